@@ -29,7 +29,7 @@ from tests.lab.lab import Lab
 from tests.lab.site import Site
 from tests.writing import Writing, access_of, application, writing
 
-from redkeep.run.load import connect
+from redkeep.meter.load import connect
 
 HOSTS = ("a11", "a12", "a13", "a14", "a15", "a16")
 FIRST, REPLACED = HOSTS[:5], (*HOSTS[:4], HOSTS[5])

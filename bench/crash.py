@@ -28,8 +28,8 @@ from typing import Any
 from bench.switchover import ENGINES, Bench
 from redis.exceptions import RedisError
 
+from redkeep.meter.load import Load, audit, connect
 from redkeep.model.slots import hash_tag
-from redkeep.run.load import Load, audit, connect
 
 MODES = {
     "cluster": "mode: cluster\nshards: 3\nreplicas: 1\nfailover: patient\n",

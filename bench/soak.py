@@ -30,8 +30,8 @@ from bench.switchover import Bench
 from redis.exceptions import RedisError
 
 from redkeep.hosts.ports import free_block
+from redkeep.meter.load import Load, connect
 from redkeep.model.slots import hash_tag
-from redkeep.run.load import Load, connect
 from redkeep.wire.replies import text
 
 MODES = {"cluster": "mode: cluster\nshards: 3\nreplicas: 1\n", "sentinel": "mode: sentinel\nreplicas: 2\n"}

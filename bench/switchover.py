@@ -32,9 +32,9 @@ from typing import Any
 from redis.asyncio import Redis
 
 from redkeep.hosts.local import LocalHost
+from redkeep.meter.hostclient import follow
+from redkeep.meter.load import Access, Connect, Lane, Load, audit, connect
 from redkeep.model.slots import hash_tag
-from redkeep.run.follow import follow
-from redkeep.run.load import Access, Connect, Lane, Load, audit, connect
 
 ENGINES = {
     "redis": "engine: {flavor: redis, source: binary, path: /usr/bin/redis-server}\n",

@@ -19,8 +19,8 @@ from redis import Redis, RedisCluster
 from redis.cluster import ClusterNode
 from redis.sentinel import Sentinel
 
+from redkeep.meter.load import Access, Lane, Load, connect
 from redkeep.model.slots import SLOTS, key_slot
-from redkeep.run.load import Access, Lane, Load, connect
 from tests.cli import Redkeep
 
 #: Runs a function to its end, somewhere: here, or with another network.

@@ -15,11 +15,11 @@ from redkeep.hosts.ssh import SshHost
 from redkeep.model.checkup import HostView
 from redkeep.model.finding import Finding
 from redkeep.model.topology import Address
+from redkeep.observe.discovery import explore
+from redkeep.observe.hostfacts import with_processes
+from redkeep.observe.routes import Visitors
+from redkeep.observe.visits import Visitor
 from redkeep.planning.evidence.trust import Policy
-from redkeep.run.hostlook import with_processes
-from redkeep.run.survey import explore
-from redkeep.run.visitors import Visitors
-from redkeep.run.visits import Visitor
 from redkeep.wire.client import Login
 
 from . import Lab

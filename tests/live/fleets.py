@@ -19,10 +19,10 @@ from redkeep.model.deploymentfile import load
 from redkeep.model.finding import Finding
 from redkeep.model.slots import even_shares
 from redkeep.model.topology import Address, Unreachable
+from redkeep.observe.discovery import explore
+from redkeep.observe.routes import Visitors
+from redkeep.observe.visits import Visitor
 from redkeep.planning.evidence.trust import Policy
-from redkeep.run.survey import explore
-from redkeep.run.visitors import Visitors
-from redkeep.run.visits import Visitor
 from tests.live.servers import Binary, Server, running, until
 
 

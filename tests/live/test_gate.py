@@ -786,7 +786,7 @@ def test_sentinel_replica_that_died_in_a_switchover(lab: Lab, installed: Install
 def test_sentinel_candidate_that_died_in_a_switchover(
     lab: Lab, installed: Installed, persistence: Persistence, promoted: bool
 ) -> None:
-    """The old primary follows it already (step 3 of run/steps/sentinelhandover.py), and it comes back with an old copy:
+    """The old primary follows it already (step 3 of run/steps/sentinelswitchover.py), and it comes back with an old copy:
     before its promotion, or just after, when no Sentinel has heard of that."""
     made = Sentinels.create(lab, installed, persistence)
     old, new, other = made.nodes

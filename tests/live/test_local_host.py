@@ -187,7 +187,7 @@ def test_local_deployment_does_not_use_sudo(tmp_path: Path) -> None:
     script = (
         "import asyncio, os, pathlib, shutil; from redkeep.hosts.hostkeys import refuse\n"
         "from redkeep.model.deploymentfile import load\n"
-        "from redkeep.run.sessions import connect; import redkeep.hosts.local\n"
+        "from redkeep.hosts.sessions import connect; import redkeep.hosts.local\n"
         "spec = load('mode: standalone\\nhosts: [local]\\n')\n"
         "async def main():\n"
         "    host = (await connect(spec, pathlib.Path('/nowhere'), refuse)).hosts['local']\n"

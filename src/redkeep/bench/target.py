@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Any
 from redkeep.bench.hostfacts import between, facts
 from redkeep.errors import EngineError, RefusedError, WireError
 from redkeep.hosts.local import LocalHost
+from redkeep.hosts.sessions import key_question
 from redkeep.keys.primaries import Node, Primaries, at_url
 from redkeep.model.events import Emit, Note
 from redkeep.model.slots import key_slot
 from redkeep.model.targets import Access, parse_target
+from redkeep.observe.vantages import Wanted, vantage_points
 from redkeep.run import prebuilt
-from redkeep.run.sessions import key_question
-from redkeep.run.vantages import Wanted, vantage_points
 
 if TYPE_CHECKING:
     from redkeep.hosts.base import Host, Session

@@ -12,16 +12,16 @@ from typing import TYPE_CHECKING
 
 from redkeep.doctor.rules import Checked, judge
 from redkeep.errors import RefusedError, UsageError, WireError
+from redkeep.hosts.sessions import key_question
 from redkeep.model.checkup import SILENT, UNKNOWN_NAME
 from redkeep.model.targets import Access, Target, parse_target
 from redkeep.model.topology import Address, Unreachable
 from redkeep.model.values import Value
+from redkeep.observe.routes import Visitors
+from redkeep.observe.vantages import VantagePoints, Wanted, vantage_points
+from redkeep.observe.visits import Visitor, visitor_for
 from redkeep.planning.evidence.handouts import handouts
 from redkeep.planning.evidence.trust import Policy
-from redkeep.run.sessions import key_question
-from redkeep.run.vantages import VantagePoints, Wanted, vantage_points
-from redkeep.run.visitors import Visitors
-from redkeep.run.visits import Visitor, visitor_for
 
 if TYPE_CHECKING:
     from redkeep.model.checkup import Checkup
@@ -43,8 +43,8 @@ async def examine(
     targets: Sequence[Target], access: Access, points: VantagePoints | None = None, spec: Spec | None = None
 ) -> tuple[Checkup, Visitor]:
     """What was found, and the visitor that found it. Raises as ``check`` does. ``spec`` names the hosts."""
-    from redkeep.run.hostlook import is_here, this_machine, with_this_machine
-    from redkeep.run.survey import explore
+    from redkeep.observe.discovery import explore
+    from redkeep.observe.hostfacts import is_here, this_machine, with_this_machine
 
     points = points or VantagePoints()
     visitor = visitor_for(targets, access)
@@ -70,7 +70,7 @@ async def examine(
         if facts:
             facts.cancel()
     if points.machines:
-        from redkeep.run.machinelook import with_machines
+        from redkeep.observe.machines import with_machines
 
         whole = await with_machines(whole, points.machines, spec)
     if not checkup.seen and judge(whole).report.verdict == "ok":

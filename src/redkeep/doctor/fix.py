@@ -22,9 +22,9 @@ from redkeep.model.events import Approval, Approve, Emit, Note
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.model.values import Value
+from redkeep.observe.visits import Visitor
 from redkeep.run.converge import Done, Look, converge
 from redkeep.run.journal import Journal
-from redkeep.run.visits import Visitor
 from redkeep.wire.client import Client
 from redkeep.wire.observe import observe
 from redkeep.wire.replies import text

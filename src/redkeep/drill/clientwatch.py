@@ -17,14 +17,14 @@ from typing import IO, TYPE_CHECKING
 from redkeep.clients import PASSWORD_VARIABLE
 from redkeep.drill.clientprograms import Command
 from redkeep.errors import RedkeepError
+from redkeep.meter.load import PREFIX
 from redkeep.model.drill import ClientFelt
 from redkeep.model.values import Value
-from redkeep.run.load import PREFIX
 from redkeep.run.measure import shard_name
 
 if TYPE_CHECKING:
+    from redkeep.meter.load import Access, Lane
     from redkeep.model.drill import Target
-    from redkeep.run.load import Access, Lane
     from redkeep.wire.client import Client
 
 #: Milliseconds that one counter of a program stands for.

@@ -20,12 +20,12 @@ from redkeep.drill.clientprograms import Command
 from redkeep.drill.clientwatch import remove_keys, writing
 from redkeep.drill.faulting import Prepared, drop_connections, prepare
 from redkeep.errors import RedkeepError, RefusedError
+from redkeep.meter.load import Lane, Load, audit
 from redkeep.model.drill import FAULTS, HELD, SLICE_MS, ClientFelt, Drill, Felt, Happened, Kind, Run, Target
 from redkeep.model.events import Approval, Approve, Emit, Note
 from redkeep.model.values import Value
 from redkeep.run import drillrecord, measure
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.load import Lane, Load, audit
 from redkeep.run.opening import opened
 from redkeep.run.watching import Log, watching
 from redkeep.usecases import client as settings

@@ -14,8 +14,8 @@ from redkeep.model.engine import Capability, Engine
 from redkeep.model.slots import SLOTS, key_slot
 from redkeep.model.targets import Access, Target, parse_target
 from redkeep.model.topology import Address, ClusterNode, NodeView
+from redkeep.observe.visits import Visitor, Way, visitor_for
 from redkeep.run.opening import opened
-from redkeep.run.visits import Visitor, Way, visitor_for
 from redkeep.wire import replies
 from redkeep.wire.client import direct
 

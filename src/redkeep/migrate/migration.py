@@ -29,8 +29,8 @@ from redkeep.wire.client import direct
 if TYPE_CHECKING:
     from redkeep.hosts.base import Host
     from redkeep.model.spec import Spec
+    from redkeep.observe.visits import Way
     from redkeep.planning.desired import DesiredNode
-    from redkeep.run.visits import Way
     from redkeep.wire.client import Opener
 
 _TIMEOUT = 5.0

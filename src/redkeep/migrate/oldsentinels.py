@@ -15,7 +15,7 @@ from redkeep.errors import ReplyError, WireError
 from redkeep.migrate.migration import way_from
 from redkeep.model.targets import parse_target
 from redkeep.model.topology import Address
-from redkeep.run.visits import visitor_for
+from redkeep.observe.visits import visitor_for
 from redkeep.wire import replies
 
 if TYPE_CHECKING:

@@ -15,13 +15,13 @@ from redkeep.planning.cluster import lines_at, primaries_of, views_of
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.provision import changed_files, gone
 from redkeep.planning.replication import current_primary
-from redkeep.planning.switchover import hand_over_step
+from redkeep.planning.switchover import switchover_step
 
 
 def departure(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Every step from a deployment with leaving nodes to one without; and the last steps of any change of members."""
     for name, successor in successors(desired, observed).items():
-        yield hand_over_step(desired, name, successor.name, f"it leaves, and {successor.name} stays")
+        yield switchover_step(desired, name, successor.name, f"it leaves, and {successor.name} stays")
     for node in desired.leaving:
         if not gone(node, observed):
             why = f"{'the Sentinel' if node.sentinel else 'the server'} is no longer wanted; its data is kept aside"

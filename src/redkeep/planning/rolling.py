@@ -14,7 +14,7 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import Observed
 from redkeep.planning.departure import successors
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.switchover import followers, hand_over_step, leads, obstacles
+from redkeep.planning.switchover import followers, leads, obstacles, switchover_step
 
 
 def rolling(desired: Desired, observed: Observed, reasons: Mapping[str, str]) -> Iterator[Step]:
@@ -51,7 +51,7 @@ def _primary(
     if replicas and (spec.mode != "standalone"):
         others = [n for name, n in leading.items() if name != primary.name]
         successor = leading[primary.name] = _heir(desired, observed, primary, replicas, others)
-        step = hand_over_step(
+        step = switchover_step(
             desired, primary.name, successor.name, "a primary hands over before it restarts"
         )
         view = observed.views.get(primary.name)

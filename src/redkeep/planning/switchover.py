@@ -39,8 +39,8 @@ class Move(Value):
         return f"{self.replica} becomes the primary instead of {self.primary}"
 
 
-def hand_over_step(desired: Desired, primary: str, replica: str, why: str) -> Step:
-    """The step for ``run/steps/handover.py``."""
+def switchover_step(desired: Desired, primary: str, replica: str, why: str) -> Step:
+    """The step for ``run/steps/switchover.py``."""
     node = desired.node(primary)
     return Step("hand-over", "hand-over", node.host, primary, why=why, args={"from": primary, "to": replica})
 

@@ -23,7 +23,7 @@ from redkeep.planning.evidence.trust import is_loopback
 from redkeep.planning.hostfiles.acl import APP, acl_changes, open_to_all
 from redkeep.planning.placing.lineup import Memory, Seen
 from redkeep.planning.rolling import rolling
-from redkeep.planning.switchover import Move, hand_over_step, leads
+from redkeep.planning.switchover import Move, leads, switchover_step
 
 #: What a server needs to follow one of Redkeep's, and to be known by the address that Redkeep announces.
 _SETTINGS = ("masteruser", "masterauth", "replica-announce-ip", "replica-announce-port")
@@ -75,7 +75,7 @@ def takeover(desired: Desired, observed: Observed) -> Iterator[Step]:
     for step in rolling(desired, observed, {n.name: why[n.name] for n in desired.servers if n.name in why}):
         yield replace(step, action="take-over") if step.action == "restart" else step
         if step.action == "hand-over":
-            back = hand_over_step(
+            back = switchover_step(
                 desired, step.args["to"], step.args["from"], "the primary is again where it was"
             )
     if back:  # carried out as a switchover that is left to do: see return_of_primary

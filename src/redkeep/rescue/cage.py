@@ -44,7 +44,7 @@ async def caged(job: str, arguments: Mapping[str, Any], emit: Emit, approve: App
     arguments = {name: value for name, value in arguments.items() if name != "mount"}
     if not remote(source) and not mount:
         return await _caged(job, arguments, emit)
-    from redkeep.run.sessions import key_question  # not needed in the cage itself
+    from redkeep.hosts.sessions import key_question  # not needed in the cage itself
 
     async with connected(source, key_question(approve) if approve else refuse) as connection:
         return await _caged(job, arguments, emit, connection.fileno())

@@ -14,6 +14,7 @@ from typing import Any
 
 from redkeep.errors import HostUnreachable, RefusedError, SpecError
 from redkeep.hosts.facts import Look
+from redkeep.hosts.sessions import reach
 from redkeep.model.engine import Engine, EngineWant, Installed, Version
 from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, NodeView, Observed, Unreachable
@@ -47,7 +48,6 @@ from redkeep.run.lock import locked
 from redkeep.run.passwords import secrets_of
 from redkeep.run.rotation import advance, for_hosts, under_way
 from redkeep.run.secretsfile import CA, Contents
-from redkeep.run.sessions import reach
 from redkeep.run.unfinished import Unfinished
 from redkeep.run.vault import Vault
 from redkeep.wire.client import Login

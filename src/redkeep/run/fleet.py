@@ -16,6 +16,7 @@ from redkeep.errors import HostError, HostUnreachable, RedkeepError, WireError
 from redkeep.hosts import facts
 from redkeep.hosts.base import Host
 from redkeep.hosts.connections import connections
+from redkeep.hosts.sessions import Sessions
 from redkeep.model.checkup import TOO_MANY_CLIENTS
 from redkeep.model.finding import listed
 from redkeep.model.spec import Spec
@@ -24,7 +25,6 @@ from redkeep.planning.clientlimit import holders
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.layout import ROOT_BASE, Layout, service_user
 from redkeep.planning.placing.placement import PlacedNode
-from redkeep.run.sessions import Sessions
 from redkeep.wire.client import Client, Login, Opener
 from redkeep.wire.observe import observe, unreachable
 

@@ -11,14 +11,14 @@ from functools import partial
 from typing import Any
 
 from redkeep.errors import RedkeepError, ReplyError
+from redkeep.meter.hostclient import follow
+from redkeep.meter.load import Access, Audit, Connect, Lane, Load, audit, connect
 from redkeep.model.slots import hash_tag
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import APP
 from redkeep.planning.switchover import leads
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.follow import follow
-from redkeep.run.load import Access, Audit, Connect, Lane, Load, audit, connect
 from redkeep.wire.client import Client, Login
 
 #: Seconds that a deployment may take to be whole again.

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from redkeep.errors import RefusedError
 from redkeep.hosts.local import LocalHost
+from redkeep.hosts.sessions import Sessions, connect, key_question, refuse_adopted
 from redkeep.model.events import Approve
 from redkeep.model.spec import Spec
 from redkeep.planning.hostfiles.quoting import check_secret
@@ -20,7 +21,6 @@ from redkeep.run.fleet import Fleet, layout_for
 from redkeep.run.hostrecord import refresh
 from redkeep.run.passwords import resolve, secrets_of, with_backup_key, with_given
 from redkeep.run.secretsfile import Contents
-from redkeep.run.sessions import Sessions, connect, key_question, refuse_adopted
 from redkeep.run.unfinished import Unfinished
 from redkeep.run.vault import Vault
 

@@ -13,18 +13,18 @@ from redkeep.errors import RedkeepError, UsageError, WireError
 from redkeep.model.checkup import Checkup, HostView, LeftOut, Node, Visit
 from redkeep.model.plan import Step
 from redkeep.model.topology import BUS_OFFSET, Address, HostFacts, Unreachable
+from redkeep.observe.discovery import visited
+from redkeep.observe.hostfacts import with_processes
+from redkeep.observe.reachability import probe
+from redkeep.observe.vantages import VantagePoints
+from redkeep.observe.visits import TIMEOUT, Seen, Visitor, Way, look
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.evidence.trust import Policy
 from redkeep.planning.placing.probes import HERE, THE_HOSTS, wanted_probes
 from redkeep.planning.whole import steps_left
 from redkeep.run.backuptimes import backup_times
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.hostlook import with_processes
-from redkeep.run.probe import probe
 from redkeep.run.removed import Removed
-from redkeep.run.survey import visited
-from redkeep.run.vantages import VantagePoints
-from redkeep.run.visits import TIMEOUT, Seen, Visitor, Way, look
 from redkeep.wire.client import Login, Opener, direct
 
 

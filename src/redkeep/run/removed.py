@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 from redkeep.errors import RedkeepError
 from redkeep.hosts import facts
 from redkeep.hosts.base import Host
+from redkeep.hosts.sessions import Sessions, reach
 from redkeep.model.topology import HostFacts
 from redkeep.planning.identity import still_serving
 from redkeep.run import members
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.sessions import Sessions, reach
 
 #: Seconds for such a host to answer. Most never do, and every command would wait for them.
 ANSWER_LIMIT = 5.0

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import HostError, RefusedError
+from redkeep.hosts.sessions import Sessions
 from redkeep.model.events import Approval, Approve, Emit, Kind, Note, confirm, question, steps_of
 from redkeep.model.plan import Plan
 from redkeep.model.spec import Spec
@@ -39,7 +40,6 @@ from redkeep.run.preconditions import check_adopted, check_hosts, require_majori
 from redkeep.run.removed import Found, removed
 from redkeep.run.rotation import begin
 from redkeep.run.secretsfile import make_password
-from redkeep.run.sessions import Sessions
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.verify import Check, Verified, verify
 from redkeep.usecases.destroy import take_down

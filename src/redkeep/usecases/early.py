@@ -6,9 +6,9 @@ import asyncio
 import importlib
 from pathlib import Path
 
+from redkeep.hosts.sessions import Sessions, connect, key_question, refuse_adopted
 from redkeep.model.events import Approve
 from redkeep.model.spec import Spec
-from redkeep.run.sessions import Sessions, connect, key_question, refuse_adopted
 from redkeep.run.vault import Vault
 
 

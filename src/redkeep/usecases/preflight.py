@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from redkeep.errors import EngineError, RefusedError
 from redkeep.model.finding import Finding, listed
 from redkeep.model.plan import Plan
+from redkeep.observe.reachability import probe
 from redkeep.planning.placing.preflight import memory, preflight
 from redkeep.planning.placing.probes import wanted_probes
 from redkeep.planning.provision import started
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.engines.common import fits
-from redkeep.run.probe import probe
 
 #: What belongs to others: refused, not failed.
 _NOT_OURS = frozenset({"preflight-port-taken", "preflight-other-redis"})

@@ -31,9 +31,9 @@ from redkeep.planning.switchover import (
     choose,
     displaced,
     exists,
-    hand_over_step,
     leads,
     primary_of,
+    switchover_step,
     without_primary,
 )
 from redkeep.run.converge import Done, Look, converge
@@ -304,7 +304,7 @@ async def _carry_out(
             if leads(state.observed, state.desired.node(move.replica)) and not again:
                 left.remove(move)
         await deployment.unfinished.put_switchover(left)
-        plan = Plan.of(hand_over_step(state.desired, m.primary, m.replica, "asked for") for m in left)
+        plan = Plan.of(switchover_step(state.desired, m.primary, m.replica, "asked for") for m in left)
         return Look(plan, Context(deployment.fleet, state.desired, state.observed, approve, emit))
 
     async def hand_over(context: Context, step: Step) -> None:

@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     from redkeep.model.checkup import Checkup
     from redkeep.model.events import Approve
     from redkeep.model.spec import Spec
+    from redkeep.observe.visits import Visitor
     from redkeep.run.deployment import Deployment
-    from redkeep.run.visits import Visitor
 
 
 #: As in ``run/lock.py``.
@@ -117,9 +117,9 @@ async def _at_urls(
     targets: Sequence[Target], access: Access, probes: dict[int, Probe]
 ) -> AsyncIterator[Source]:
     """Passwords go only to servers that ``Policy`` allows (``planning/evidence/trust.py``)."""
-    from redkeep.run.survey import explore
-    from redkeep.run.visitors import Visitors
-    from redkeep.run.visits import visitor_for
+    from redkeep.observe.discovery import explore
+    from redkeep.observe.routes import Visitors
+    from redkeep.observe.visits import visitor_for
 
     async def survey(visitor: Visitor) -> Checkup:
         names = frozenset(t.name for t in targets if t.name)

@@ -66,7 +66,7 @@ class State(NamedTuple):
     promoting: int = NOBODY
     told: bool = False  # the one that they promote was sent REPLICAOF NO ONE
     preferred: int = CANDIDATE  # by replica-priority, until it is restarted (run/steps/preferring.py)
-    late: bool = False  # the command's connection to a Sentinel has ended (EXPIRY in sentinelhandover.py)
+    late: bool = False  # the command's connection to a Sentinel has ended (EXPIRY in sentinelswitchover.py)
 
     def having(self, number: int, **changes: object) -> State:
         servers = list(self.servers)
@@ -276,7 +276,7 @@ class Model:
             yield after[0], after[1]._replace(command=state.command + 1)
 
     def sentinel_steps(self) -> list[Callable[[State], tuple[str, State] | None]]:
-        """run/steps/sentinelhandover.py, and ``leave_sentinel`` in hooks/leave.sh"""
+        """run/steps/sentinelswitchover.py, and ``leave_sentinel`` in hooks/leave.sh"""
 
         def to(primary: int) -> Callable[[State], tuple[str, State] | None]:
             def step(state: State) -> tuple[str, State] | None:
@@ -307,7 +307,7 @@ class Model:
         return [*([to(NO_PLACE), to(CANDIDATE)] if self.fence else []), ask, afterwards]
 
     def plain_steps(self) -> list[Callable[[State], tuple[str, State] | None]]:
-        """``_by_command`` in run/steps/handover.py"""
+        """``_by_command`` in run/steps/switchover.py"""
 
         def ask(state: State) -> tuple[str, State] | None:
             old, new = state.servers[:2]

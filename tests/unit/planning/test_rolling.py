@@ -123,7 +123,7 @@ def test_version_that_cannot_load_the_data_is_refused(running: Engine, wanted: E
     assert {s.engine for s in world.servers.values()} == {wanted}
 
 
-def test_hand_over_step_knows_that_there_is_no_way_back() -> None:
+def test_switchover_step_knows_that_there_is_no_way_back() -> None:
     before = setup_of(REDIS_7, mode="sentinel", replicas=1, sentinels=3)
     world = carry_out_all(before, bare(before))
     for host in world.machines:

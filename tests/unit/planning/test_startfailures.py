@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from redkeep.model.checkup import ServerLog
 from redkeep.model.deploymentfile import load
+from redkeep.observe.hostfacts import by_port
 from redkeep.planning.evidence.startfailures import start_failure
-from redkeep.run.hostlook import by_port
 
 
 def test_selinux_refuses_a_port() -> None:

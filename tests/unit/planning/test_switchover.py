@@ -28,11 +28,11 @@ from redkeep.planning.switchover import (
     choose,
     displaced,
     followers,
-    hand_over_step,
     leads,
     obstacles,
     primary_of,
     suggestions,
+    switchover_step,
 )
 
 
@@ -214,8 +214,8 @@ def test_interrupted_switchover_is_suggested_again() -> None:
     assert suggestions(desired, observed, [Move(0, ONE, "removed:6379")]) == ()
 
 
-def test_hand_over_step_names_both_nodes() -> None:
-    step = hand_over_step(desired_of(PLAIN, UP["standalone"]), ONE, TWO, "asked for")
+def test_switchover_step_names_both_nodes() -> None:
+    step = switchover_step(desired_of(PLAIN, UP["standalone"]), ONE, TWO, "asked for")
     assert (step.stage, step.action, step.node, dict(step.args)) == (
         "hand-over",
         "hand-over",

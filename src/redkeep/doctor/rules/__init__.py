@@ -17,7 +17,8 @@ deployment files, so it must not change::
 The page says what the finding means: ``Found`` takes the first paragraph of "What it means".
 
 ``Checkup`` (model/checkup.py) has everything that was observed: nodes with their settings, connections, hosts, processes,
-the deployment file. If something is missing there, add it to the survey (run/survey.py, wire/examine.py). Rules do no I/O.
+the deployment file. If something is missing there, add it to the survey (observe/discovery.py,
+wire/examine.py). Rules do no I/O.
 Many nodes with the same problem are one finding, with ``listed(...)``. If the deployment file can accept the risk, add the
 reason to ``context.py``.
 

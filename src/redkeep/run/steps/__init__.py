@@ -9,13 +9,13 @@ from redkeep.run.steps.clients import ACTIONS as CLIENTS
 from redkeep.run.steps.cluster import ACTIONS as CLUSTER
 from redkeep.run.steps.context import Action, Context
 from redkeep.run.steps.departure import ACTIONS as DEPARTURE
-from redkeep.run.steps.handover import ACTIONS as HANDOVER
 from redkeep.run.steps.moving import ACTIONS as MOVING
 from redkeep.run.steps.processes import ACTIONS as PROCESSES
 from redkeep.run.steps.provision import ACTIONS as PROVISION
 from redkeep.run.steps.replication import ACTIONS as REPLICATION
 from redkeep.run.steps.restarts import ACTIONS as RESTARTS
 from redkeep.run.steps.settings import ACTIONS as SETTINGS
+from redkeep.run.steps.switchover import ACTIONS as SWITCHOVER
 from redkeep.run.steps.takeover import ACTIONS as TAKEOVER
 
 ACTIONS: dict[str, Action] = {
@@ -26,7 +26,7 @@ ACTIONS: dict[str, Action] = {
     **REPLICATION,
     **RESTARTS,
     **SETTINGS,
-    **HANDOVER,
+    **SWITCHOVER,
     **MOVING,
     **DEPARTURE,
     **TAKEOVER,

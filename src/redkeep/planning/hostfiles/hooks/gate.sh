@@ -332,7 +332,7 @@ was_promoted() {
 }
 
 # wait_for_switchover: in a switchover with Sentinels the primary first becomes a replica, of 127.0.0.1:1 and then of the
-# candidate (leave.sh and run/steps/sentinelhandover.py). If we died in between, what our disk holds may be old, and with our
+# candidate (leave.sh and run/steps/sentinelswitchover.py). If we died in between, what our disk holds may be old, and with our
 # promotion all newer writes would be lost. So we wait until the Sentinels name the new primary, and follow that. If no other
 # replica is left, the former primary has every write, and goes on. tests/unit/planning/test_role_change_model.py checks this.
 wait_for_switchover() {
@@ -603,7 +603,7 @@ has_all() {
 }
 
 # FAILOVER TO has no time limit any more once the old primary follows the other server. If that one dies just then, no server
-# accepts writes until the failover is ended. The command that began it may be gone (run/steps/handover.py), so this
+# accepts writes until the failover is ended. The command that began it may be gone (run/steps/switchover.py), so this
 # host does. A server that is only silent gets more time: it may just be slow to take over.
 end_failover() {
     local info since=0

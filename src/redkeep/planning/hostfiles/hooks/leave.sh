@@ -139,7 +139,7 @@ follow() {
     worked "$(ask "$ME" REPLICAOF "${1%,*}" "${1##*,}")" && ask "$ME" CONFIG REWRITE >/dev/null
 }
 
-# The same steps as in run/steps/sentinelhandover.py, which says why in this order.
+# The same steps as in run/steps/sentinelswitchover.py, which says why in this order.
 leave_sentinel() {
     local i tries=0 new=''
     TARGETS=($PEERS)

@@ -10,8 +10,8 @@ import pytest
 from redkeep.errors import HostUnreachable
 from redkeep.hosts.base import Result
 from redkeep.hosts.local import LocalHost
+from redkeep.observe.reachability import outcome, probe
 from redkeep.planning.placing.probes import HERE, Outcome, Probe
-from redkeep.run.probe import outcome, probe
 
 REFUSED = "bash: connect: Connection refused bash: line 1: /dev/tcp/10.0.0.1/6379: Connection refused "
 

@@ -13,9 +13,9 @@ from redkeep.model.finding import listed
 from redkeep.model.hostspec import HostSpec
 from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Unreachable
+from redkeep.observe.hostfacts import facts_of, with_processes
+from redkeep.observe.visits import resolved
 from redkeep.planning.evidence.trust import is_loopback
-from redkeep.run.hostlook import facts_of, with_processes
-from redkeep.run.visits import resolved
 
 
 async def with_machines(checkup: Checkup, machines: Mapping[str, Host], spec: Spec | None) -> Checkup:

@@ -9,9 +9,9 @@ from dataclasses import dataclass, field, replace
 
 from redkeep.model.checkup import Visit
 from redkeep.model.topology import Address
+from redkeep.observe.visits import Seen, Visitor
 from redkeep.planning.evidence.trust import is_loopback
 from redkeep.planning.placing.probes import HERE
-from redkeep.run.visits import Seen, Visitor
 from redkeep.wire.client import Opener
 
 

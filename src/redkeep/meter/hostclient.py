@@ -14,8 +14,8 @@ from typing import Any
 
 from redkeep.errors import NodeUnreachable, RedkeepError, ReplyError
 from redkeep.hosts.base import Host
+from redkeep.meter.load import Access, Lane
 from redkeep.model.slots import key_slot
-from redkeep.run.load import Access, Lane
 from redkeep.wire.client import Client, Login
 
 #: Seconds, as the drills' other client has them.

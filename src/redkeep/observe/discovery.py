@@ -15,13 +15,13 @@ from itertools import islice
 from redkeep.errors import WireError
 from redkeep.model.checkup import Checkup, Greeting, Node, Vantage, Visit
 from redkeep.model.topology import Address, NodeView
+from redkeep.observe.guesses import Guesses
+from redkeep.observe.routes import Visitors
+from redkeep.observe.visits import Seen, Visitor
 from redkeep.planning.evidence.aliases import recognised
 from redkeep.planning.evidence.handouts import handed_out_by, handouts
 from redkeep.planning.evidence.trust import is_loopback, is_public
 from redkeep.planning.placing.probes import HERE
-from redkeep.run.guesses import Guesses
-from redkeep.run.visitors import Visitors
-from redkeep.run.visits import Seen, Visitor
 from redkeep.wire.contact import contact_bus
 from redkeep.wire.examine import hello_sentinels, listeners
 

@@ -5,7 +5,7 @@ time, writes go on where they were and the step refuses. Whatever holds writes h
 server, so that a tool which is killed leaves nothing held. A step that was cut short is done again: what is done already
 is seen, and the rest follows.
 
-How the role moves is the engine's business: CLUSTER FAILOVER, FAILOVER TO, SENTINEL FAILOVER (``sentinelhandover.py``).
+How the role moves is the engine's business: CLUSTER FAILOVER, FAILOVER TO, SENTINEL FAILOVER (``sentinelswitchover.py``).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from redkeep.planning.desired import DesiredNode
 from redkeep.planning.switchover import choose
 from redkeep.run.steps.context import Context, in_failover, role_of, running_engine, until
 from redkeep.run.steps.processes import gate_beside
-from redkeep.run.steps.sentinelhandover import by_sentinels, cut_off, sentinels_agree, sentinels_idle
+from redkeep.run.steps.sentinelswitchover import by_sentinels, cut_off, sentinels_agree, sentinels_idle
 from redkeep.wire import replies
 
 #: Milliseconds for which FAILOVER holds writes at most; the engine then gives up by itself.

@@ -7,7 +7,7 @@ import pytest
 from redkeep.errors import HostUnreachable, UsageError
 from redkeep.hosts.hostkeys import refuse
 from redkeep.hosts.local import LocalHost
-from redkeep.run.vantages import VantagePoints, Wanted, vantage_points
+from redkeep.observe.vantages import VantagePoints, Wanted, vantage_points
 
 
 async def found(wanted: Wanted, **ready: LocalHost) -> VantagePoints:

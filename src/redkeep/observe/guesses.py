@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 
 from redkeep.model.checkup import Details, Node, Visit
 from redkeep.model.topology import Address, NodeView
+from redkeep.observe.visits import Seen
 from redkeep.planning.evidence.handouts import Handout
 from redkeep.planning.evidence.trust import is_loopback
-from redkeep.run.visits import Seen
 
 #: A broken or hostile server may invent Sentinels.
 _MOST = 500

@@ -19,12 +19,12 @@ from pathlib import Path
 from redkeep.errors import HostError, RedkeepError, UsageError
 from redkeep.hosts.base import Host
 from redkeep.hosts.hostkeys import Accept, HostKeys, ssh_options
+from redkeep.hosts.sessions import open_hosts
 from redkeep.model.checkup import LeftOut
 from redkeep.model.spec import Spec
 from redkeep.model.values import Value
+from redkeep.observe.visits import TIMEOUT, Visitor, resolved
 from redkeep.planning.placing.probes import HERE
-from redkeep.run.sessions import open_hosts
-from redkeep.run.visits import TIMEOUT, Visitor, resolved
 from redkeep.wire.client import Opener
 
 #: ``[user@]host[:port]``, or an alias.
