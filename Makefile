@@ -1,4 +1,4 @@
-# make install | demo | unit | docs | check | test | test-all | bench | lock | newest | clean. Needs Python 3.11 or later, and make.
+# make install | demo | unit | docs | check | test | test-all | bench | dist | lock | newest | clean. Needs Python 3.11 or later, and make.
 
 PYTHON ?= python3
 VENV := .venv
@@ -10,7 +10,7 @@ LOCK := requirements.txt
 # compiles everything anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: install demo unit docs check test test-all packages bench lock newest clean
+.PHONY: install demo unit docs check test test-all packages bench dist lock newest clean
 
 install: $(VENV)/.installed
 
@@ -38,7 +38,7 @@ demo: install
 unit: install
 	@$(BIN)/pytest -q -n 2 tests/unit
 
-# docs/commands.md from the help of the commands; the picture of the README: python docs/generate.py --picture
+# docs/commands.md and docs/findings.md; the picture of the README: python docs/generate.py --picture
 docs: install
 	$(BIN)/python docs/generate.py
 
@@ -85,6 +85,10 @@ bench: install packages
 		echo "not root: bench/deployment.py, which needs whole hosts, is left out"; fi
 	-@if [ "$$(id -u)" = 0 ]; then $(BIN)/python bench/rescue.py; else \
 		echo "not root: bench/rescue.py, which mounts an image to compare with, is left out"; fi
+
+# The wheel and the source archive, in dist/.
+dist: install
+	$(BIN)/python -m hatchling build
 
 LOCK_NEWEST = $(BIN)/uv pip compile --quiet --universal --generate-hashes --upgrade --extra dev --no-header pyproject.toml
 

@@ -1,4 +1,4 @@
-"""Writes docs/commands.md from the commands' help; with ``--picture``, also docs/demo.svg from a run of the demo."""
+"""Writes docs/commands.md and docs/findings.md from the code; with ``--picture``, also docs/demo.svg from a run of the demo."""
 
 from __future__ import annotations
 
@@ -12,6 +12,8 @@ from pathlib import Path
 from typer.testing import CliRunner
 
 from redkeep.cli.commandline import NAMES, app
+from redkeep.doctor.explain import page
+from redkeep.doctor.rules.registry import RULES
 
 DOCS = Path(__file__).parent
 
@@ -25,6 +27,15 @@ def commands() -> str:
         for words in [name, *(f"{name} {info.name}" for info in getattr(group, "registered_commands", []))]:
             found += [f"## redkeep {words}", "", "```text", _help(*words.split()), "```", ""]
     return "\n".join(found)
+
+
+def findings() -> str:
+    """The reference page of all rules of ``redkeep check``, as Markdown."""
+    lines = ["# Findings", "", "Written by `make docs` from the rules of `redkeep check`.", ""]
+    lines += ["| finding | usual severity | meaning |", "|---|---|---|"]
+    for name, rule in sorted(RULES.items()):
+        lines.append(f"| [{name}](../src/redkeep/pages/en/{name}.md) | {rule.severity} | {page(name).summary} |")
+    return "\n".join(lines) + "\n"
 
 
 def _help(*words: str) -> str:
@@ -46,6 +57,7 @@ def picture(text: str) -> str:
 
 if __name__ == "__main__":
     (DOCS / "commands.md").write_text(commands(), encoding="utf-8")
+    (DOCS / "findings.md").write_text(findings(), encoding="utf-8")
     if "--picture" in sys.argv:
         demo = [sys.executable, "-m", "redkeep", "demo", "--once"]
         output = subprocess.run(demo, check=True, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
