@@ -1,9 +1,10 @@
-"""Time to restore a Cluster, one key of it, and the same data into one server; and what backups cost clients and hosts.
+"""Measures restores (a Cluster, one key, a Cluster's data into one server) and the cost of backups for clients and
+hosts.
 
     python -m bench.backup --mb 1000
 
-Needs twice that memory for the servers. The store is an S3 server on this machine, and all share the processors: the load is
-printed too.
+The servers need twice that much memory. They share the CPUs with a local S3 server, so the load average is printed
+too.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from typing import Any
 
 from tests.live.servers import available
 from tests.live.site import Site
-from tests.live.test_backup import Store, base, by_timer, flush, script, with_backups
+from tests.live.test_backup import Store, base, flush, run_backup_script, scheduled_backup, with_backups
 
 _VALUE = 1000
 
@@ -33,9 +34,10 @@ def fill(site: Site, megabytes: int) -> None:
             pipe.execute()
 
 
-def watched(site: Site, what: str, *words: str) -> None:
-    """Prints how long the backup script took, how long a client waited for one write meanwhile, the script's processor time,
-    and the memory of its largest process."""
+def measure_script(site: Site, what: str, *words: str) -> None:
+    """Prints the backup script's duration, CPU time and largest process size, and a client's wait for a write
+    meanwhile.
+    """
     waits: list[float] = []
     done = threading.Event()
 
@@ -81,7 +83,7 @@ def main() -> None:
         store = Store(Path(name) / "store")
         cluster = Site(Path(name) / "cluster", "cluster", 6, engine=available()[-1])
         alone = Site(Path(name) / "alone", "standalone", 1, engine=available()[-1])
-        alone.name = cluster.name  # backups are stored by it
+        alone.name = cluster.name  # backups are stored under this name
         for site in (cluster, alone):
             site.run.folder.mkdir()
             site.run.timeout = 3600
@@ -92,14 +94,14 @@ def main() -> None:
             print(
                 "| | time | client p99 | longest | processor | memory | load |\n|---|---|---|---|---|---|---|"
             )
-            watched(cluster, "nothing")
-            watched(cluster, "snapshots, and their proof", "due")
-            script(cluster, "writes")  # from the second time on
-            watched(cluster, "bases of the append-only files", "writes")
+            measure_script(cluster, "nothing")
+            measure_script(cluster, "snapshots, and their proof", "due")
+            run_backup_script(cluster, "writes")  # writes are stored from the second run on
+            measure_script(cluster, "bases of the append-only files", "writes")
             second = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
             time.sleep(5)
-            watched(cluster, "the writes of a minute", "writes")
-            id_ = by_timer(cluster)["id"]
+            measure_script(cluster, "the writes of a minute", "writes")
+            id_ = scheduled_backup(cluster)["id"]
             timed("one key", lambda: cluster.run("restore", id_, "--keys", "key:7", "--yes").ok())
             flush(cluster)
             timed("restore after FLUSHALL", lambda: cluster.run("restore", id_, "--yes").ok())

@@ -1,8 +1,8 @@
-"""What applications notice while their deployment changes: writes acknowledged, lost, failed, and the longest silence.
+"""Measures acknowledged, lost and failed writes, and the longest pause, while a deployment changes.
 
-Hosts of the test lab (Debian 12) and redis-py on the lab's internet, with as many streams of numbered writes as
-``--lanes``, over all hash slots. It has the retries that the library has by itself, or none with ``--no-retries``; a
-failure is what it raised. After each change another client reads every acknowledged write. Needs root.
+Uses the test lab (Debian 12). redis-py writes ``--lanes`` streams over all hash slots from the lab's internet, with
+its default retries unless ``--no-retries`` is given. A write has failed if redis-py raises. After each change,
+another client reads back every acknowledged write. Needs root.
 
     python bench/change.py                           a Cluster of 3 shards with a replica each
     python bench/change.py --mode sentinel           a primary, two replicas, three Sentinels
@@ -52,12 +52,12 @@ replicas: {replicas}
 accept_risk: true
 """
 
-#: A change: what is done while the application writes.
+#: An action that runs while the application writes.
 Change = Callable[[], None]
 
 
 def changes(site: Site, mode: str, flavor: str) -> dict[str, Change]:
-    """In this order; until the upgrade, which is for good, each has the size that the first began with."""
+    """Returns the changes in the order in which they must run. The upgrade cannot be undone."""
 
     hosts = FIRST
     size: dict[str, Any] = {"shards": 3, "replicas": 1} if mode == "cluster" else {"replicas": 2}
@@ -118,11 +118,11 @@ def changes(site: Site, mode: str, flavor: str) -> dict[str, Change]:
 
 
 def void(_: object) -> None:
-    """For a change whose result is what the application notices."""
+    """Discards the return value of a change."""
 
 
 def measure(site: Site, title: str, change: Change, options: argparse.Namespace) -> bool:
-    """Prints one line; true where nothing was lost."""
+    """Prints one result line. Returns whether no write was lost."""
     client = connect if options.no_retries else application
     with writing(
         access_of(site.run), lanes=options.lanes, interval=options.interval, call=site.lab.call, client=client

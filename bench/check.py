@@ -1,9 +1,8 @@
-"""How long ``redkeep check`` takes, against ``redis-cli --cluster check``, on Clusters of small real servers.
+"""Compares the speed of ``redkeep check`` and ``redis-cli --cluster check`` on Clusters of small real servers.
 
-Both look at the same Cluster in turns, so that other load on the machine meets both alike. Three times are measured:
-the whole command from a cold start, the check alone in a program that has started (its second look, as ``--watch`` has
-it), and redis-cli's. Given are the shortest and the median of several rounds; the ratio is of rounds, not of medians.
-The Clusters are given to their servers as nodes.conf, which takes a minute for 200 nodes on two cores.
+The tools alternate on the same Cluster, so that other load affects both equally. Each round times the whole command
+from a cold start, a second check in a running process (as with ``--watch``), and redis-cli. Prints minimum and
+median; ratios are computed per round. Starting 200 nodes from prepared nodes.conf files takes a minute on two cores.
 
     python bench/check.py                    6, 60 and 200 nodes
     python bench/check.py --nodes 60
@@ -29,10 +28,10 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from bench.readymade import readymade
 
-#: nodes -> (the check alone, at most so many times redis-cli's; the whole command in ms at most)
+#: nodes -> (maximum ratio of the check alone to redis-cli, maximum milliseconds for the whole command)
 GOALS = {60: (2.0, 400.0), 200: (1.0, 600.0)}
 
-#: The check alone: what a program does that has looked before, until the text for the terminal is there.
+#: Times the check alone: a second check in a running process, including the rendering of its text.
 _STARTED = """
 import asyncio, gc, sys, time
 from redkeep.cli.findings import checked_text
@@ -64,27 +63,29 @@ def seconds(command: Sequence[str]) -> float:
     return taken
 
 
-def alone(target: str) -> float:
+def time_check(target: str) -> float:
     command = [sys.executable, "-c", _STARTED, target]
     done = subprocess.run(command, check=True, capture_output=True, text=True, env=environment())
     return float(done.stdout.split()[-1])
 
 
 def environment() -> dict[str, str]:
-    """Ours, with compiled modules as after an installation."""
+    """Returns the environment with bytecode caching on, as after an installation."""
     return {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"} | {
         "PYTHONPYCACHEPREFIX": str(Path(tempfile.gettempdir()) / "redkeep-bench-pyc")
     }
 
 
 def disputes(ports: Sequence[int], cli: str) -> tuple[int, int, int]:
-    """Slots that one node each is told to belong to somebody else; how many redis-cli names, and we."""
+    """Makes one slot of each node disputed. Returns the number of disputes created, found by redis-cli, and found by
+    Redkeep.
+    """
     slots = []
     for port, other in zip(ports, (*ports[1:], ports[0]), strict=True):
-        owner = said(cli, other, "CLUSTER", "MYID")
-        mine = next(line for line in said(cli, port, "CLUSTER", "NODES").splitlines() if "myself" in line)
-        slot = mine.split()[8].rpartition("-")[2]  # the last one: readiness was tried with keys of the first
-        if said(cli, port, "CLUSTER", "SETSLOT", slot, "NODE", owner) != "OK":
+        owner = run_cli(cli, other, "CLUSTER", "MYID")
+        mine = next(line for line in run_cli(cli, port, "CLUSTER", "NODES").splitlines() if "myself" in line)
+        slot = mine.split()[8].rpartition("-")[2]  # the readiness test wrote to the first slot
+        if run_cli(cli, port, "CLUSTER", "SETSLOT", slot, "NODE", owner) != "OK":
             raise SystemExit(f"slot {slot} could not be made disputed")
         slots.append(slot)
     target, own = f"127.0.0.1:{ports[-1]}", str(Path(sys.executable).with_name("redkeep"))
@@ -103,24 +104,24 @@ def disputes(ports: Sequence[int], cli: str) -> tuple[int, int, int]:
     )
 
 
-def said(cli: str, port: int, *words: str) -> str:
+def run_cli(cli: str, port: int, *words: str) -> str:
     done = subprocess.run([cli, "-p", str(port), *words], check=True, capture_output=True, text=True)
     return done.stdout.strip()
 
 
-def look(port: int, cli: str, rounds: int) -> list[Times]:
+def time_rounds(port: int, cli: str, rounds: int) -> list[Times]:
     target, own = f"127.0.0.1:{port}", str(Path(sys.executable).with_name("redkeep"))
     times = []
     for _ in range(rounds + 1):
         theirs = seconds([cli, "--cluster", "check", target])
         cold = seconds([own, "check", target])
-        times.append(Times(cold, alone(target), theirs))
-    return times[1:]  # once, so that compiled modules are there
+        times.append(Times(cold, time_check(target), theirs))
+    return times[1:]  # the first round fills the bytecode cache
 
 
-def measured(nodes: int, cli: str, rounds: int) -> tuple[list[Times], tuple[int, int, int]]:
+def measure(nodes: int, cli: str, rounds: int) -> tuple[list[Times], tuple[int, int, int]]:
     with tempfile.TemporaryDirectory(prefix="redkeep-bench-") as name, readymade(nodes, Path(name)) as ports:
-        return look(ports[0], cli, rounds), disputes(ports[:3], cli)
+        return time_rounds(ports[0], cli, rounds), disputes(ports[:3], cli)
 
 
 def report(nodes: int, times: list[Times], found: tuple[int, int, int]) -> bool:
@@ -158,7 +159,7 @@ def main() -> int:
         print("no redis-cli here, so nothing to compare with: apt-get install redis-tools")
         return 1
     before = os.getloadavg()[0]
-    fine = [report(n, *measured(n, cli, arguments.rounds)) for n in arguments.nodes or (6, 60, 200)]
+    fine = [report(n, *measure(n, cli, arguments.rounds)) for n in arguments.nodes or (6, 60, 200)]
     print(f"load of the machine: {before:.1f} before, {os.getloadavg()[0]:.1f} after, {os.cpu_count()} cores")
     return 0 if all(fine) else 1
 

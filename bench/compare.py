@@ -22,13 +22,13 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from tests.live.servers import available, running
 
-from redkeep.bench.compare import Compared, compare
-from redkeep.bench.target import Options, opened
+from redkeep.bench.compare import BenchComparison, compare
+from redkeep.bench.target import BenchOptions, open_target
 from redkeep.model.events import ignore
 from redkeep.model.targets import Access
 
 SLOWER = 0.1
-#: Uses CPU time, and does not sleep: a server that sleeps could serve others in that time.
+#: Busy-waits, because a sleeping server would leave the CPU free for other work.
 WAIT = r"""
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -48,14 +48,14 @@ ssize_t read(int fd, void *to, size_t size) {
 """
 
 
-async def compared(a: int, b: int) -> Compared:
+async def compared(a: int, b: int) -> BenchComparison:
     async def yes(_: object) -> bool:
         return True
 
-    options = Options(Access())
+    options = BenchOptions(Access())
     async with (
-        opened(f"127.0.0.1:{a}", "", options, yes, ignore) as first,
-        opened(f"127.0.0.1:{b}", "", options, yes, ignore) as second,
+        open_target(f"127.0.0.1:{a}", "", options, yes, ignore) as first,
+        open_target(f"127.0.0.1:{b}", "", options, yes, ignore) as second,
     ):
         return await compare(first, second, ignore)
 
@@ -98,5 +98,5 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--comparisons", type=int, default=5, help="of each kind")
+    parser.add_argument("--comparisons", type=int, default=5, help="number of comparisons of each kind")
     main(parser.parse_args().comparisons)

@@ -1,13 +1,15 @@
-"""How long writes stand still when a primary's process dies: the vote at once, a plain restart, the engine's timeout.
+"""Measures the write outage after a primary's process dies.
 
     python -m bench.crash                      Cluster and Sentinel, both engines
     python -m bench.crash --mode cluster --engine redis --crashes 9
 
-One deployment on this machine with the engine's own patience (cluster-node-timeout 15 s, down-after-milliseconds 30 s). A
-primary is killed with kill -9: with the crash hook at work; with neither hook nor gate, only a supervisor that restarts
-it; and with nobody who restarts it, so that the others must notice. The window is the time from the kill to the first write
-acknowledged again on that shard. Writers are redis-py without retries, a write each millisecond, which builds a whole client
-anew after an error; with --lean a client that asks one node for the slots and connects once. The load average is shown.
+Uses a local deployment with the engine's default timeouts (cluster-node-timeout 15 s, down-after-milliseconds 30 s).
+Kills a primary with kill -9 in three setups: with the crash hook; with a supervisor but no hook or start gate; and
+without a restart, so that the timeout applies. The window lasts from the kill to the next acknowledged write on that
+shard.
+
+Writers use redis-py without retries, write every millisecond, and create a new client after an error. With --lean,
+they ask one node for the slots and connect once. The load average is printed too.
 """
 
 from __future__ import annotations
@@ -35,15 +37,16 @@ MODES = {
     "cluster": "mode: cluster\nshards: 3\nreplicas: 1\nfailover: patient\n",
     "sentinel": "mode: sentinel\nreplicas: 2\nfailover: patient\ncrash_failover: true\n",
 }
-#: Milliseconds; with Sentinel for a client that asks the Sentinels anew, as redis-py does.
+#: Milliseconds. The Sentinel goal assumes a client that asks the Sentinels again, as redis-py does.
 GOALS = {"cluster": 100, "sentinel": 1300}
 CALM = 1.0
 
 
 @dataclass(frozen=True)
-class Crashed:
-    """``window``: milliseconds from the kill to the first write that the client got acknowledged again; ``promoted``: to
-    the first replica that says it is the primary, ``None`` where none did."""
+class CrashResult:
+    """Milliseconds from the kill to the next acknowledged write (``window``), and to the promotion of a replica
+    (``promoted``, ``None`` if there was none).
+    """
 
     window: float
     promoted: float | None
@@ -52,14 +55,14 @@ class Crashed:
 
 
 class Crash(Bench):
-    """``bench.switchover`` knows how a deployment is made and reached."""
+    """Adds crashes to the deployment of ``bench.switchover``."""
 
     @property
     def base(self) -> Path:
         home = Path("/var/lib/redkeep") if os.geteuid() == 0 else self.folder / ".local/share/redkeep"
         return home / self.name
 
-    async def kill(self, shard: int, *, supervised: bool) -> Crashed:
+    async def kill(self, shard: int, *, supervised: bool) -> CrashResult:
         slots = [0, 8000, 16000] if self.mode == "cluster" else [None]
         shard %= len(slots)
         salt = f"{time.time_ns()}-"
@@ -76,8 +79,8 @@ class Crash(Bench):
         replicas = [o for o, role in zip(others, roles, strict=True) if role == "slave"]
         at = time.monotonic()
         os.kill(pid, signal.SIGKILL)
-        promotion = asyncio.create_task(_promoted(replicas))
-        await asyncio.sleep(0.01)  # what was on its way to us is no write after the crash
+        promotion = asyncio.create_task(_promotion_time(replicas))
+        await asyncio.sleep(0.01)  # replies in flight belong to writes before the crash
         gone = time.monotonic()
         while not (lane.times and lane.times[-1] > gone):
             if time.monotonic() - at > 120:
@@ -89,7 +92,7 @@ class Crash(Bench):
         if promotion.done():
             promoted = (promotion.result() - at) * 1000
         else:
-            promoted = None  # it came back itself
+            promoted = None  # the old primary restarted
             promotion.cancel()
         if not supervised:
             await self.redkeep("apply", "--yes")
@@ -97,7 +100,7 @@ class Crash(Bench):
 
         async def read(_: Any, keys: list[str]) -> list[Any]:
             deadline = time.monotonic() + 60
-            while True:  # others may still call the Cluster down when the shard writes again
+            while True:  # other nodes may still report the Cluster as down
                 try:
                     return list(await reader.mget(keys))
                 except RedisError:
@@ -107,7 +110,7 @@ class Crash(Bench):
 
         found = await audit(load.lanes, read)
         await reader.aclose()
-        return Crashed(window, promoted, found.acknowledged, found.lost)
+        return CrashResult(window, promoted, found.acknowledged, found.lost)
 
     async def _owner(self, slot: int | None) -> int:
         for port in self.servers:
@@ -123,7 +126,7 @@ class Crash(Bench):
         raise SystemExit("nobody is the primary")
 
     def without_hooks(self) -> None:
-        """Until the next apply: a supervisor that restarts, and nothing else."""
+        """Makes the supervisor only restart the server, until the next apply."""
         for name in ("gate", "crashed"):
             path = self.base / "bin" / name
             path.unlink()
@@ -138,7 +141,7 @@ async def measure(mode: str, engine: str, crashes: int, port: int, lean: bool) -
         try:
             await bench.prepare()
             (bench.base / "drill-until").write_text(f"{int(time.time()) + 7200}\n")
-            # A primary votes once in two node timeouts for the same shard: the shards take turns.
+            # Rotate the shards, because a primary votes only once in two node timeouts for the same shard.
             ours = []
             for number in range(crashes):
                 await bench.settled()
@@ -162,8 +165,8 @@ async def measure(mode: str, engine: str, crashes: int, port: int, lean: bool) -
         print(f"{'':17} goal {GOALS[mode]} ms", flush=True)
 
 
-async def _promoted(replicas: list[Any]) -> float:
-    """When one of them says that it is the primary; asked each five milliseconds."""
+async def _promotion_time(replicas: list[Any]) -> float:
+    """Returns the time at which a replica reports that it is the primary. Polls every 5 ms."""
     while True:
         for replica in replicas:
             if (await replica.role())[0] == "master":
@@ -171,7 +174,7 @@ async def _promoted(replicas: list[Any]) -> float:
         await asyncio.sleep(0.005)
 
 
-def _show(mode: str, engine: str, side: str, runs: list[Crashed]) -> None:
+def _show(mode: str, engine: str, side: str, runs: list[CrashResult]) -> None:
     windows = [r.window for r in runs]
     promoted = [r.promoted for r in runs if r.promoted is not None]
     new = f", a new primary after {statistics.median(promoted):.0f} ms" if promoted else ""

@@ -1,11 +1,11 @@
-"""How long a Cluster takes from started servers to true readiness: Redkeep's steps against ``redis-cli --cluster create``.
+"""Measures the time from started servers to a ready Cluster, for Redkeep and for ``redis-cli --cluster create``.
 
-Both sides get servers of their own that were started the same way, with the engine's own defaults, and are judged by
-the same eyes: every node says ok, every replica is linked, all views are identical, and a key of every shard is written
-and read. Sides alternate, so that other load on the machine meets both alike.
+Each tool gets new servers with the engine's defaults. Ready means: every node reports ok, all replication links are
+up, all nodes agree, and a key of every shard can be written and read. The tools alternate, so that other load affects
+both equally.
 
-    python bench/creation.py                       3+3 and 6+6, both sides
-    python bench/creation.py --nodes 100           a large fleet, our side only
+    python bench/creation.py                       3+3 and 6+6, both tools
+    python bench/creation.py --nodes 100           a large Cluster, Redkeep only
 """
 
 from __future__ import annotations
@@ -36,17 +36,17 @@ from redkeep.planning.cluster import cluster
 from redkeep.planning.desired import Desired
 from redkeep.planning.hostfiles.acl import ADMIN
 from redkeep.planning.settings import settings
-from redkeep.run.converge import Look, converge
+from redkeep.run.converge import Round, converge
 from redkeep.run.deployment import Deployment
 from redkeep.run.journal import Journal
-from redkeep.run.opening import opened
+from redkeep.run.opening import open_deployment
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.wire.client import Client, direct
 from redkeep.wire.replies import cluster_view
 
 #: shards (with one replica each) -> how many times faster than redis-cli we want to be.
 GOALS = {3: 14.0, 6: 30.0}
-#: A server accepts no writes in the first two seconds of its life: creation is timed after them, on both sides.
+#: A server accepts no writes in its first two seconds, so timing starts after that for both tools.
 WARM_UP = 2.2
 #: Seconds after which a side has failed.
 LIMIT = 180.0
@@ -55,8 +55,8 @@ Create = Callable[[Deployment, Desired], Awaitable[None]]
 
 
 @dataclass(frozen=True)
-class Took:
-    """Seconds until the side said that it was done, and until that was true."""
+class Timing:
+    """Seconds until the tool finished, and until the Cluster was ready."""
 
     said: float
     ready: float
@@ -67,7 +67,7 @@ class Took:
 
 @contextlib.contextmanager
 def servers(binary: str, folder: Path, desired: Desired, password: str) -> Iterator[None]:
-    """Cluster nodes as a tutorial starts them, plus the user that Redkeep works with. The kernel ends them with us."""
+    """Starts Cluster nodes with tutorial settings and Redkeep's user. The kernel kills them if this process dies."""
     guard = ["setpriv", "--pdeathsig", "KILL"] if shutil.which("setpriv") else []
     running = []
     try:
@@ -93,16 +93,16 @@ def servers(binary: str, folder: Path, desired: Desired, password: str) -> Itera
 
 
 def ours(log: Callable[[Event], None]) -> Create:
-    """The steps of ``apply`` that make a Cluster of running servers, in the same loop."""
+    """Creates the Cluster from running servers, with the steps and the loop of ``apply``."""
 
     async def create(deployment: Deployment, desired: Desired) -> None:
-        async def look(after: str) -> Look[Context]:
+        async def look(after: str) -> Round[Context]:
             observed = Observed({}, await deployment.fleet.views(desired.nodes))
             steps = list(cluster(desired, observed))
             known = {step.id for step in steps}
             steps += [s for s in settings(desired, observed) if s.id not in known and s.action == "set"]
             context = Context(deployment.fleet, desired, observed, _yes, log)
-            return Look(Plan.of(steps), context)
+            return Round(Plan.of(steps), context)
 
         journal = Journal(None, "bench")
         await converge(await look(""), look, emit=log, journal=journal, done=[], actions=ACTIONS)
@@ -136,11 +136,11 @@ def redis_cli(binary: str) -> Create:
     return create
 
 
-# The judge ------------------------------------------------------------------------------------------------------------
+# Readiness ------------------------------------------------------------------------------------------------------------
 
 
 async def until_ready(deployment: Deployment, desired: Desired) -> None:
-    """The same for both sides; asks every 20 ms."""
+    """Waits until the Cluster is ready. Polls every 20 ms."""
     deadline = time.monotonic() + LIMIT
     while (reason := await _not_ready(deployment, desired)) is not None:
         if time.monotonic() > deadline:
@@ -184,7 +184,7 @@ _tags: dict[int, str] = {}
 
 
 def slot_tag(slot: int) -> str:
-    """A hash tag of this slot; found once, so that looking for it is not part of what is timed."""
+    """Returns a hash tag of this slot. Cached, so that the search is not timed."""
     number = 0
     while slot not in _tags:
         tag = f"{{{number}}}"
@@ -200,7 +200,7 @@ def slot_tag(slot: int) -> str:
 async def fleet(
     source: str, shards: int, folder: Path, replicas: int = 1
 ) -> AsyncIterator[tuple[Deployment, Desired]]:
-    """A deployment of this machine as ``apply`` opens it, and what it shall be."""
+    """Yields a local deployment, opened as ``apply`` does, and its desired state."""
     flavor = "redis" if source == "package" else "valkey"
     file = folder / "redkeep.yaml"
     file.write_text(
@@ -208,11 +208,13 @@ async def fleet(
         f"shards: {shards}\nreplicas: {replicas}\nport: {free_block(shards * (1 + replicas))}\nfailover: patient\n"
     )
     spec = load(file.read_text(), str(file))
-    async with opened(spec, file, keep=True, approve=refuse_all, base=str(folder / "base")) as deployment:
+    async with open_deployment(
+        spec, file, keep=True, approve=refuse_all, base=str(folder / "base")
+    ) as deployment:
         state = await deployment.look()
         if not state.installed:
             raise SystemExit("no server of this source here: apt-get install redis-server redis-tools")
-        # The engine's own, and nothing else: these servers were not started by us.
+        # Only the engine's defaults, because Redkeep did not start these servers.
         default = {
             "cluster-node-timeout": "15000",
             "repl-diskless-sync-delay": "5",
@@ -225,7 +227,7 @@ async def fleet(
         yield deployment, replace(state.desired, nodes=nodes)
 
 
-async def once(source: str, shards: int, create: Create, replicas: int = 1) -> Took:
+async def once(source: str, shards: int, create: Create, replicas: int = 1) -> Timing:
     with tempfile.TemporaryDirectory(prefix="redkeep-bench-") as name:
         folder = Path(name)
         async with fleet(source, shards, folder, replicas) as (deployment, desired):
@@ -233,7 +235,7 @@ async def once(source: str, shards: int, create: Create, replicas: int = 1) -> T
             assert server is not None
             binary = desired.servers[0].command[0]
             with servers(binary, folder / "servers", desired, deployment.secrets.admin):
-                await _answering(deployment, desired)
+                await _wait_for_servers(deployment, desired)
                 for share in even_shares(shards):
                     slot_tag(share.first)
                 await asyncio.sleep(WARM_UP)
@@ -241,10 +243,10 @@ async def once(source: str, shards: int, create: Create, replicas: int = 1) -> T
                 await create(deployment, desired)
                 said = time.monotonic() - begun
                 await until_ready(deployment, desired)
-                return Took(said, time.monotonic() - begun)
+                return Timing(said, time.monotonic() - begun)
 
 
-async def _answering(deployment: Deployment, desired: Desired) -> None:
+async def _wait_for_servers(deployment: Deployment, desired: Desired) -> None:
     deadline = time.monotonic() + 60
     while time.monotonic() < deadline:
         views = await deployment.fleet.views(desired.nodes)
@@ -255,9 +257,9 @@ async def _answering(deployment: Deployment, desired: Desired) -> None:
 
 
 async def compare(source: str, shards: int, rounds: int, cli: str) -> float | None:
-    """Prints one line a side; returns the ratio, or ``None`` where there is no redis-cli to compare with."""
-    mine: list[Took] = []
-    theirs: list[Took] = []
+    """Prints one line per tool. Returns the ratio, or ``None`` without redis-cli."""
+    mine: list[Timing] = []
+    theirs: list[Timing] = []
     for _ in range(rounds):
         if cli:
             theirs.append(await once(source, shards, redis_cli(cli)))
@@ -276,14 +278,14 @@ async def compare(source: str, shards: int, rounds: int, cli: str) -> float | No
     )
     if not theirs:
         return None
-    # Pairs ran one after the other: their ratio is less moved by other load than that of two medians.
+    # Other load affects the ratio of consecutive runs less than the ratio of two medians.
     ratio = median(t.ready / m.ready for t, m in zip(theirs, mine, strict=True))
     print(f"{title:7} ratio {ratio:.1f}   (goal: at least {GOALS.get(shards, 0):g})", flush=True)
     return ratio
 
 
 async def large(source: str, nodes: int, rounds: int) -> None:
-    """A fleet of primaries with one replica each, our side alone; where its time goes, by stage."""
+    """Prints Redkeep's time per stage for a large Cluster with one replica per primary."""
     for _ in range(rounds):
         stages: list[tuple[str, float]] = []
 
@@ -301,11 +303,11 @@ async def large(source: str, nodes: int, rounds: int) -> None:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--source", choices=("package", "bundled"), help="whose servers (default: both)")
-    parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument(
-        "--nodes", type=int, default=0, help="a fleet of so many bundled servers, our side only"
+        "--source", choices=("package", "bundled"), help="source of the servers (default: both)"
     )
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--nodes", type=int, default=0, help="number of bundled servers (Redkeep only)")
     arguments = parser.parse_args()
     load_before = os.getloadavg()[0]
     if arguments.nodes:

@@ -1,7 +1,7 @@
-"""How long a 3+3 Cluster takes to deploy over SSH, and to deploy again unchanged: Redkeep against Ansible.
+"""Compares Redkeep and Ansible: the time to deploy a 3+3 Cluster over SSH, and to run again without changes.
 
-Six hosts of the test lab (Debian 12 with Redis 7.0 installed, behind NAT in two clouds), the same target on both sides,
-whole processes from their cold start. Sides alternate, so that other load on the machine meets both alike. Needs root.
+Uses six hosts of the test lab (Debian 12 with Redis 7.0 installed, behind NAT in two clouds). Both tools deploy the
+same Cluster and are timed from a cold start. They alternate, so that other load affects both equally. Needs root.
 
     python bench/deployment.py                 first and unchanged runs of both
     python bench/deployment.py --rtt 40        with 40 ms of round trip between operator and hosts
@@ -36,7 +36,7 @@ ANSIBLE = "ansible-core>=2.16"
 #: Seconds: first run, unchanged run.
 GOALS = (4.5, 0.5)
 
-#: Both sides' traces on a host, and the distribution's own server, which would hold the port.
+#: Removes what either tool left on a host, and stops the distribution's server, which would occupy the port.
 RESET = (
     "systemctl disable --now -q redis-server 'redkeep-*' shop-6379 2>/dev/null; "
     "for u in /etc/systemd/system/redkeep-*.service /etc/systemd/system/shop-*.service; do "
@@ -50,7 +50,7 @@ RESET = (
 
 @dataclass
 class Side:
-    """A way to deploy: its command, and what it took (seconds)."""
+    """A deployment tool: its command, and its times in seconds."""
 
     name: str
     command: Callable[[], Sequence[str]]
@@ -62,7 +62,7 @@ class Side:
     unchanged: list[float] = field(default_factory=list)
 
     def run(self, lab: Lab, *, unchanged: bool = False) -> float:
-        """Seconds. A run that should change nothing and does is a mistake of the benchmark."""
+        """Returns the duration in seconds. With ``unchanged``, fails if the run changes anything."""
         begun = time.monotonic()
         done = lab.run(self.command(), cwd=self.folder, env={**os.environ, **self.environment}, timeout=300)
         seconds = time.monotonic() - begun
@@ -137,7 +137,7 @@ def ansible_program() -> Path:
 
 
 def reset(lab: Lab, folder: Path) -> None:
-    """All hosts, and what Redkeep keeps beside its file, as if nothing had ever been deployed."""
+    """Resets all hosts and Redkeep's local state."""
     shutil.rmtree(folder / ".redkeep", ignore_errors=True)
     with ThreadPoolExecutor(len(lab.hosts)) as pool:
         list(pool.map(lambda name: lab.exec(name, RESET, check=False), lab.hosts))
@@ -145,7 +145,7 @@ def reset(lab: Lab, folder: Path) -> None:
 
 
 def check(lab: Lab, side: Side, *, tls: bool) -> None:
-    """Six nodes that say ok, three of them replicas in sync; tells by how much a side was done before that was true."""
+    """Waits until six nodes report ok and three replicas are in sync. Prints how much earlier the tool had finished."""
     encrypted = "--tls --cacert /var/lib/redkeep/shop/tls/ca.crt" if tls else ""
     ask = f"redis-cli -h 127.0.0.1 {encrypted} --user redkeep --pass '{side.password()}' --no-auth-warning"
     begun = time.monotonic()

@@ -1,9 +1,9 @@
-"""Restores random seconds with ``restore --at``, and compares each with a model of every write that a client made.
+"""Restores random points in time with ``restore --at``, and compares each with a client's record of its writes.
 
     python -m bench.instants --count 50 --mode cluster --server redis
 
-In between are a new base of the append-only file, a switchover, a crash of a primary, and replicas that are synchronized
-anew. The store is a real S3 server.
+The period includes an AOF rewrite, a switchover, a crash of a primary, and a full resync of the replicas. The store
+is a real S3 server.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from pathlib import Path
 
 from tests.live.servers import available
 from tests.live.site import Site
-from tests.live.test_backup import Store, script, with_backups
-from tests.live.test_backup_writes import Writes, at, flush, keys, shards_of, synchronize_anew
+from tests.live.test_backup import Store, run_backup_script, with_backups
+from tests.live.test_backup_writes import Writes, at, flush, keys, resync_replicas, shards_of
 
 
 def rewrite(site: Site) -> None:
@@ -56,22 +56,22 @@ def main() -> None:
         events = [(time.time(), "start")]
         try:
             site.apply()
-            script(site, "writes")
+            run_backup_script(site, "writes")
             writes = Writes(site)
             with writes.running():
-                script(site, "writes")  # from the second time on
+                run_backup_script(site, "writes")  # writes are stored from the second run on
                 begun = time.time()
-                for event in (rewrite, switch, synchronize_anew, crash):
+                for event in (rewrite, switch, resync_replicas, crash):
                     time.sleep(options.pause)
-                    script(site, "writes")
+                    run_backup_script(site, "writes")
                     events.append((time.time(), event.__name__))
                     event(site)
                     events.append((time.time(), f"{event.__name__} ended"))
                     for _ in range(2):
                         time.sleep(options.pause)
-                        script(site, "writes")
+                        run_backup_script(site, "writes")
             time.sleep(5)
-            while (done := script(site, "writes")).returncode:
+            while (done := run_backup_script(site, "writes")).returncode:
                 print(done.stderr.strip(), flush=True)
                 time.sleep(1)
             print(f"{len(writes.log):,} writes of {engine} in {time.time() - begun:.0f} s", flush=True)

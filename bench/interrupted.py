@@ -22,10 +22,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.killed import Changes
+from tests.killed import RoleChanges
 from tests.live.test_switchover import ENGINES, MODES, YES, Deployment
 
-#: Seconds without any help after the kill.
+#: Seconds to wait after the kill, before `redkeep apply` runs.
 ALONE = 45.0
 #: Chance that a server or Sentinel is killed as well.
 SECOND_FAULT = 0.5
@@ -38,7 +38,7 @@ class Run:
     lost: int
     silence: float  # seconds, the longest time without an acknowledged write
     primaries: int
-    applied: str  # why `redkeep apply` failed, or nothing
+    applied: str  # the error of `redkeep apply`, or empty
 
     @property
     def ok(self) -> bool:
@@ -57,8 +57,8 @@ def one_run(deployment: Deployment, chance: random.Random) -> Run:
     what = f"{first} tool +{delay * 1000:.0f} ms"
     with deployment.writer() as writer:
         writer.interval = 0.004
-        writer.moves_on()
-        changes = Changes([deployment.admin(n["name"]) for n in nodes if n["role"] != "sentinel"])
+        writer.wait_for_writes()
+        changes = RoleChanges([deployment.admin(n["name"]) for n in nodes if n["role"] != "sentinel"])
         tool = subprocess.Popen(
             deployment.run.argv("switchover", first, *YES),
             cwd=deployment.run.folder,
@@ -78,12 +78,12 @@ def one_run(deployment: Deployment, chance: random.Random) -> Run:
             time.sleep(later)
             os.kill(process, signal.SIGKILL)
             what += f", {second} +{later:.1f} s"
-        while time.monotonic() < begun + ALONE:  # an old primary that lost its role late shows itself by then
+        while time.monotonic() < begun + ALONE:  # long enough to detect a late demotion of the old primary
             time.sleep(0.5)
         applied = deployment.run("apply", "--yes")
         failed = "" if applied.status == 0 else applied.stderr.strip()[-300:]
         try:
-            writer.moves_on()
+            writer.wait_for_writes()
         except AssertionError:
             failed += " no server takes writes"
     primaries = len(deployment.nodes("primary")) - (2 if deployment.mode == "cluster" else 0)

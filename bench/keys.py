@@ -28,7 +28,7 @@ from tests.rescue.redisruns import redis_7_0, url, valkey
 
 from redkeep.keys.comparing import compare
 from redkeep.keys.copying import copy
-from redkeep.keys.primaries import Primaries, at_url
+from redkeep.keys.primaries import Primaries, primaries_at_url
 from redkeep.model.targets import Access
 
 
@@ -89,10 +89,10 @@ async def measured(
 
 
 async def run(source: Server, targets: dict[str, Server], keys: int) -> None:
-    async with at_url(url(source), Access()) as one:
+    async with primaries_at_url(url(source), Access()) as one:
         await fill(one, keys)
         for name, server in targets.items():
-            async with at_url(url(server), Access(), write=True) as other:
+            async with primaries_at_url(url(server), Access(), write=True) as other:
                 both = [one, other]
                 title = f"{source.binary} -> {name}"
                 copied = await measured(f"{title}: copy", keys, both, lambda: copy(one, other))

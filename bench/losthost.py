@@ -1,12 +1,11 @@
-"""Switches off a host, or cuts it off, during `redkeep switchover`, and counts lost writes, in the lab (tests/lab).
+"""Counts lost writes when a lab host (tests/lab) loses power or its network during `redkeep switchover`.
 
     python -m bench.losthost                                      every mode, 4 runs each
     python -m bench.losthost --mode sentinel --runs 20 --seed 7
 
-Each run: writers write from the internet, the switchover begins, and up to a second after its first change on a server one
-host is gone. Nothing is done for 45 s. The host comes back, `redkeep apply` follows, and a reader looks for every
-acknowledged write. Every third run has the same fault without a switchover: replication is asynchronous, so that it may
-lose writes, too.
+Clients write from the lab's internet. One host fails up to a second after the switchover first changes a server.
+After 45 s the host returns, `redkeep apply` runs, and a reader checks every acknowledged write. Every third run has
+the same fault without a switchover, because asynchronous replication alone can lose writes too.
 """
 
 from __future__ import annotations
@@ -22,14 +21,14 @@ from pathlib import Path
 from typing import Any
 
 from redis import Redis
-from tests.killed import Changes
+from tests.killed import RoleChanges
 from tests.lab import Lab
 from tests.lab.site import Site
 from tests.live.writer import Writer
 
 from redkeep.model.slots import hash_tag
 
-#: Seconds without any help after the fault.
+#: Seconds to wait after the fault, before the host returns.
 ALONE = 45.0
 MODES = {
     "cluster": "mode: cluster\nreplicas: 1\nfailover: fast",
@@ -51,11 +50,11 @@ class Run:
     acknowledged: int
     lost: int
     silence: float  # seconds, the longest time without an acknowledged write
-    applied: str  # why `redkeep apply` failed, or nothing
+    applied: str  # the error of `redkeep apply`, or empty
 
 
 class Clients(Writer):
-    """Its threads are on the lab's internet."""
+    """A writer whose threads run on the lab's internet."""
 
     def __init__(self, site: Site) -> None:
         self.site, self.access = site, site.access()
@@ -90,11 +89,11 @@ def one_run(site: Site, chance: random.Random, *, switchover: bool) -> Run:
     what = f"{first}, {host} {'cut off' if cut else 'switched off'} +{delay * 1000:.0f} ms"
     servers = [n["name"] for n in site.status()["nodes"] if n["role"] != "sentinel"]
     with Clients(site) as writer:
-        writer.moves_on()
+        writer.wait_for_writes()
         tool = None
         if switchover:
             with lab.inside("cli"):
-                changes = Changes([site.admin(name) for name in servers])
+                changes = RoleChanges([site.admin(name) for name in servers])
                 tool = lab.popen(
                     list(site.run.argv("switchover", first, "--yes")),
                     cwd=site.run.folder,
@@ -120,7 +119,7 @@ def one_run(site: Site, chance: random.Random, *, switchover: bool) -> Run:
         applied = site.run("apply", "--yes")
         failed = "" if applied.status == 0 else applied.stderr.strip()[-300:]
         try:
-            writer.moves_on()
+            writer.wait_for_writes()
         except AssertionError:
             failed += " no server takes writes"
     with lab.inside("cli"):

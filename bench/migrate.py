@@ -1,14 +1,15 @@
-"""One server with a million mixed keys becomes a Cluster of three shards while an application writes 5,000 keys a second.
+"""Migrates a million mixed keys from one server to a Cluster of three shards, while an application writes 5,000 keys
+a second.
 
     python -m bench.migrate                        redkeep migrate, and then redis-cli --cluster import of the same data
     python -m bench.migrate --keys 100000 --runs 5
-    python -m bench.migrate --keys 20000 --cut-overs 50    over and back in a row
-    python -m bench.migrate --keys 20000 --killed 100      cut-overs and returns killed at a random moment, and in half of
-                                                           the runs the script on the host, too; then one command each
+    python -m bench.migrate --keys 20000 --cut-overs 50    repeated --cut-over and --back
+    python -m bench.migrate --keys 20000 --killed 100      kills these at a random moment (in half of the runs also the
+                                                           script on the host), then recovers with one command
 
-The application is a process of its own. It changes over when the old server refuses writes, and notes every acknowledged
-write and its longest wait in each phase. redis-cli copies with MIGRATE, blocks the old server meanwhile, follows no later
-writes and compares nothing, so the application stands still for it.
+The application runs in a separate process, and switches when the old server refuses writes. It records acknowledged
+writes and its longest wait in each phase. It does not run during the import by redis-cli, which blocks the old server
+with MIGRATE, copies no later writes, and verifies nothing.
 """
 
 from __future__ import annotations
@@ -63,8 +64,9 @@ def fill(client: Any, count: int) -> None:
 
 
 class Application:
-    """Sets one bit after the other in a few strings, in a process of its own, at whichever of both accepts writes. Notes its
-    longest wait in each phase."""
+    """A process that sets consecutive bits in a few strings, on whichever deployment accepts writes. Records its
+    longest wait in each phase.
+    """
 
     def __init__(self, old: int, site: Site) -> None:
         self.old, self.new, self.password = old, site.port, site.password()
@@ -123,7 +125,7 @@ class Application:
         return old
 
     def lost(self) -> int:
-        """Acknowledged writes that are not there afterwards."""
+        """Returns the number of acknowledged writes that are missing."""
         client = self.primary()
         bits = [client.get(f"w:{i}") or b"" for i in range(STRINGS)]
         places = ((bits[n % STRINGS], n // STRINGS) for n in self.acknowledged)
@@ -135,7 +137,7 @@ PHASES = ("before", "copy and compare", "cut-over", "join", "reshard", "after")
 
 
 @contextmanager
-def both(keys: int) -> Iterator[tuple[Site, Server]]:
+def deployments(keys: int) -> Iterator[tuple[Site, Server]]:
     """An empty Cluster of 3 + 3, and the old server with its keys."""
     with tempfile.TemporaryDirectory() as folder:
         site = Site(Path(folder), "cluster", 6, engine=available()[-1])
@@ -151,7 +153,7 @@ def both(keys: int) -> Iterator[tuple[Site, Server]]:
 
 def ours(keys: int) -> None:
     times = []
-    with both(keys) as (site, old):
+    with deployments(keys) as (site, old):
         with Application(old.port, site) as application:
             for phase, commands in enumerate(
                 (
@@ -175,9 +177,9 @@ def ours(keys: int) -> None:
         print(f"acknowledged writes: {len(application.acknowledged):,}; lost: {application.lost()}")
 
 
-def in_a_row(keys: int, count: int) -> None:
+def repeat_cut_overs(keys: int, count: int) -> None:
     held = []
-    with both(keys) as (site, old):
+    with deployments(keys) as (site, old):
         with Application(old.port, site) as application:
             site.run("migrate", f"127.0.0.1:{old.port}", *READY).ok()
             for number in range(1, count + 1):
@@ -191,9 +193,9 @@ def in_a_row(keys: int, count: int) -> None:
         print(f"acknowledged writes: {len(application.acknowledged):,}; lost: {application.lost()}")
 
 
-def killed(keys: int, count: int) -> None:
+def kill_cut_overs(keys: int, count: int) -> None:
     ends: Counter[str] = Counter()
-    with both(keys) as (site, old):
+    with deployments(keys) as (site, old):
         with Application(old.port, site) as application:
             site.run("migrate", f"127.0.0.1:{old.port}", *READY).ok()
             longest = 0.0
@@ -220,7 +222,7 @@ def killed(keys: int, count: int) -> None:
 
 
 def kill_script(site: Site) -> None:
-    """As if the host had died, as far as ``cutover.sh`` is concerned."""
+    """Kills ``cutover.sh``, as a crash of the host would."""
     for found in Path("/proc").glob("[0-9]*/cmdline"):
         with suppress(OSError):
             if f"{site.name}/bin/cutover" in found.read_text():
@@ -267,9 +269,9 @@ def main() -> None:
     parser.add_argument("--killed", type=int, default=0)
     options = parser.parse_args()
     if options.cut_overs:
-        in_a_row(options.keys, options.cut_overs)
+        repeat_cut_overs(options.keys, options.cut_overs)
     if options.killed:
-        killed(options.keys, options.killed)
+        kill_cut_overs(options.keys, options.killed)
     if options.cut_overs or options.killed:
         return
     for _ in range(options.runs):

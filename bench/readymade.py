@@ -1,9 +1,8 @@
-"""A Cluster of real servers that know each other from the start: each is given the nodes.conf of one that was there before.
+"""Starts a Cluster of real servers from prepared nodes.conf files.
 
-Two hundred nodes that are introduced to each other on one machine gossip about strangers until its two cores are
-used up, and fall out with each other over it: they did not all know each other after 120 s. Here nobody is a stranger, and a
-node timeout of a minute keeps the gossip, which is a ping from every node to every other within half of it, from drowning
-what is to be measured.
+With CLUSTER MEET, the gossip of 200 nodes saturates two cores, and the nodes had not all discovered each other after
+120 s. The node timeout is one minute, so that gossip does not disturb measurements: each node pings every other node
+within half of that time.
 """
 
 from __future__ import annotations
@@ -23,13 +22,13 @@ from redkeep.hosts.ports import free_block
 from redkeep.model.slots import even_shares
 
 NODE_TIMEOUT_MS = 60_000
-#: Seconds until all nodes must say ok, with all replicas linked.
+#: Seconds until all nodes must report ok, with all replication links up.
 LIMIT = 180.0
 
 
 @contextlib.contextmanager
 def readymade(nodes: int, folder: Path) -> Iterator[list[int]]:
-    """So many nodes, half of them replicas: their ports, the primaries first. The kernel ends them with us."""
+    """Starts the nodes, half of them replicas, and yields their ports, primaries first. They die with this process."""
     first = free_block(nodes)
     ports = list(range(first, first + nodes))
     guard = ["setpriv", "--pdeathsig", "KILL"] if shutil.which("setpriv") else []
@@ -45,7 +44,7 @@ def readymade(nodes: int, folder: Path) -> Iterator[list[int]]:
                     [*guard, downloaded("valkey"), str(home / "server.conf")], stdin=subprocess.DEVNULL
                 )
             )
-        _until_whole(ports)
+        _wait_healthy(ports)
         yield ports
     finally:
         for process in running:
@@ -63,7 +62,7 @@ def _settings(port: int, home: Path) -> str:
 
 
 def _nodes_conf(ports: Sequence[int], own: int) -> str:
-    """As a server writes it: ``ID address flags primary ping pong epoch link slots``."""
+    """Returns a nodes.conf with lines of ``ID address flags primary ping pong epoch link slots``."""
     primaries = ports[: len(ports) // 2]
     shares = even_shares(len(primaries))
     lines = []
@@ -83,20 +82,20 @@ def _id(port: int) -> str:
     return hashlib.sha1(str(port).encode(), usedforsecurity=False).hexdigest()
 
 
-def _until_whole(ports: Sequence[int]) -> None:
+def _wait_healthy(ports: Sequence[int]) -> None:
     deadline = time.monotonic() + LIMIT
     clients = [Redis(port=port, socket_timeout=30) for port in ports]
     for client in clients:
-        client.set_response_callback("CLUSTER NODES", bytes)  # to read what 200 say of 200 would take a while
-        while not _is_whole(client):
+        client.set_response_callback("CLUSTER NODES", bytes)  # parsing 200 x 200 lines would be slow
+        while not _is_healthy(client):
             if time.monotonic() > deadline:
                 raise SystemExit(f"{len(ports)} nodes are not ready after {LIMIT:g} s")
             time.sleep(0.2)
         client.close()
 
 
-def _is_whole(client: Redis) -> bool:
-    """It says ok, is connected to everybody, and has its primary's copy if it is a replica."""
+def _is_healthy(client: Redis) -> bool:
+    """Returns whether the node reports ok, is connected to all nodes and, if it is a replica, is in sync."""
     try:
         linked = client.info("replication").get("master_link_status", "up") == "up"
         state, lines = repr(client.cluster("INFO")), repr(client.cluster("NODES"))

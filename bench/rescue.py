@@ -1,7 +1,7 @@
-"""How fast a dead server's disk is read: 1 GB of small files into a verified bundle, beside a plain cp from a loop mount.
+"""Compares extracting 1 GB of small files from a disk image into a verified bundle with cp from a loop mount.
 
-Needs root for the loop mount. The goal is 60 % of cp's rate for reading, hashing and writing, which cp does without the
-hashing; the verification afterwards, which cp does not do at all, is shown by itself. And a look over 100,000 files.
+The goal for reading, hashing and writing is 60 % of the rate of cp, which does not hash. The final verification is
+timed separately, and so is inspecting 100,000 files. Needs root for the loop mount.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ COMMAND = (sys.executable, "-m", "redkeep")
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--size", type=int, default=1000, help="MB of small files")
-    parser.add_argument("--files", type=int, default=100_000, help="files to look over")
+    parser.add_argument("--files", type=int, default=100_000, help="number of files to inspect")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument(
-        "--where", default="/dev/shm", help="in memory, so that the disk's other users do not count"
+        "--where", default="/dev/shm", help="work folder (default: in memory, to exclude disk load)"
     )
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
@@ -50,7 +50,7 @@ def main() -> int:
 
 
 def compare(where: Path, size: int, rounds: int) -> dict[str, float]:
-    """Medians of rounds that take turns. Pages of the image are in memory for both."""
+    """Returns the medians of alternating rounds. The image is in the page cache for both tools."""
     image, mount = where / "disk.img", where / "mount"
     mount.mkdir()
     files = fill(image, mount, size)
@@ -95,7 +95,7 @@ def fill(image: Path, mount: Path, size: int) -> int:
 
 
 def extract(image: Path, bundle: Path) -> float:
-    """Seconds until everything is written: without the start of Python, and without reading it all back."""
+    """Returns the seconds until everything is written, excluding Python's startup and the verification."""
     command = [*COMMAND, "rescue", "extract", str(image), str(bundle), "--mount", "--only", "/data", "--json"]
     done = subprocess.run(command, capture_output=True, text=True, check=True)
     document = json.loads(done.stdout)

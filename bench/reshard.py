@@ -1,12 +1,12 @@
-"""How long 4,096 hash slots take to a fourth shard, and what a client feels: ``redkeep reshard`` against ``redis-cli``.
+"""Compares ``redkeep reshard`` and ``redis-cli``: the time to move 4,096 hash slots, and the latency for a client.
 
-A deployment of four primaries on this machine is made by ``redkeep apply``; the fourth is empty. Both sides move the same
-slots with the same keys, in turns, and they are moved back in between. A client of its own process reads and writes random
-keys all the while (about a thousand commands a second, one at a time), follows MOVED and ASK, and notes every wait.
+``redkeep apply`` creates four local primaries; the fourth is empty. The tools take turns moving the same slots and
+keys to it. Meanwhile a client process reads and writes random keys (about 1,000 commands a second, one at a time),
+follows MOVED and ASK, and records each latency.
 
     python bench/reshard.py                          everything (ten minutes)
-    python bench/reshard.py --only redis             Redis 7.0: redis-cli's default and pipeline 100, and ours
-    python bench/reshard.py --only valkey            Valkey 9: redis-cli, valkey-cli's atomic option, ours in both ways
+    python bench/reshard.py --only redis             Redis 7.0: redis-cli's default and pipeline 100, and Redkeep
+    python bench/reshard.py --only valkey            Valkey 9: redis-cli, valkey-cli's atomic option, both Redkeep methods
     python bench/reshard.py --only large             50,000 keys of 10 KB
     python bench/reshard.py --only huge              a hash of a million fields
 """
@@ -43,8 +43,8 @@ SOURCES = 3
 
 
 @dataclass(frozen=True)
-class Felt:
-    """Milliseconds, of a client that asks one command after the other."""
+class Latency:
+    """Latencies in milliseconds of a client that sends one command at a time."""
 
     p99: float
     longest: float
@@ -53,12 +53,12 @@ class Felt:
 
 
 @dataclass(frozen=True)
-class Took:
+class Timing:
     """``seconds``: from the first change to the last; ``command``: the whole command, with Python's start."""
 
     seconds: float
     command: float
-    felt: Felt
+    felt: Latency
     detail: str = ""
 
 
@@ -87,7 +87,7 @@ class Wire:
 
 
 def client(ports: Sequence[int], password: str, keys: Sequence[str], stop: Any, result: Any) -> None:
-    """Random keys until told to stop; then what it felt."""
+    """Uses random keys until ``stop`` is set, then sends its latencies to ``result``."""
     wires = {port: Wire(port, password) for port in ports}
     owner: dict[int, int] = {}
     waits: list[float] = []
@@ -120,17 +120,19 @@ def client(ports: Sequence[int], password: str, keys: Sequence[str], stop: Any, 
 
 
 @contextlib.contextmanager
-def felt(ports: Sequence[int], password: str, keys: Sequence[str]) -> Iterator[Callable[[], Felt]]:
+def measuring_latency(
+    ports: Sequence[int], password: str, keys: Sequence[str]
+) -> Iterator[Callable[[], Latency]]:
     context = mp.get_context("spawn")
     stop, (mine, theirs) = context.Event(), context.Pipe()
     process = context.Process(target=client, args=(ports, password, keys, stop, theirs), daemon=True)
     process.start()
-    found: list[Felt] = []
+    found: list[Latency] = []
 
-    def ended() -> Felt:
+    def ended() -> Latency:
         stop.set()
         if not found:
-            found.append(Felt(*mine.recv()))
+            found.append(Latency(*mine.recv()))
             process.join(10)
         return found[0]
 
@@ -187,7 +189,7 @@ class Deployment:
         return [str(self.admin(i).execute_command("CLUSTER", "MYID").decode()) for i in range(4)]
 
     def owners(self) -> dict[int, int]:
-        """Slot -> which of the four."""
+        """Maps each slot to the index of its primary."""
         found: dict[int, int] = {}
         for index in range(4):
             text = Wire(self.ports[index], self.app).ask(("CLUSTER", "NODES")).decode()
@@ -198,7 +200,7 @@ class Deployment:
         return found
 
     def fill(self, count: int, size: int) -> list[str]:
-        """So many strings; returns a thousand of their names."""
+        """Writes ``count`` strings and returns 1,000 of their keys."""
         owners = self.owners()
         wires = [Wire(port, self.app) for port in self.ports]
         value = b"v" * size
@@ -220,7 +222,7 @@ class Deployment:
         return sum(int(self.admin(i).dbsize()) for i in range(4))
 
     def back(self) -> None:
-        """The fourth is empty again."""
+        """Empties the fourth shard again."""
         self.redkeep("reshard", "--empty", self.name(3), "--yes", "--max-latency", "50ms")
 
     def destroy(self) -> None:
@@ -277,23 +279,23 @@ def theirs(cli: Sequence[str], *options: str) -> Side:
     return move
 
 
-def measure(on: Deployment, side: Side, keys: Sequence[str]) -> Took:
+def measure(on: Deployment, side: Side, keys: Sequence[str]) -> Timing:
     before = on.keys()
-    with felt(on.ports, on.app, keys) as ended:
+    with measuring_latency(on.ports, on.app, keys) as ended:
         seconds, command, detail = side(on)
         time.sleep(0.2)
         found = ended()
     after = on.keys()
     if after != before:
         raise SystemExit(f"{before} keys before, {after} after")
-    return Took(seconds, command, found, detail)
+    return Timing(seconds, command, found, detail)
 
 
 def compare(
     on: Deployment, sides: dict[str, Side], keys: Sequence[str], rounds: int
-) -> dict[str, list[Took]]:
-    """In turns; one line each."""
-    found: dict[str, list[Took]] = {name: [] for name in sides}
+) -> dict[str, list[Timing]]:
+    """Runs the tools alternately, and prints one line for each."""
+    found: dict[str, list[Timing]] = {name: [] for name in sides}
     for _ in range(rounds):
         for name, side in sides.items():
             took = measure(on, side, keys)
@@ -307,8 +309,8 @@ def compare(
     return found
 
 
-def ratio(found: dict[str, list[Took]], mine: str, other: str, goal: float) -> None:
-    """Median of the ratios of neighbouring runs."""
+def ratio(found: dict[str, list[Timing]], mine: str, other: str, goal: float) -> None:
+    """Prints the median ratio of consecutive runs."""
     each = [t.seconds / m.seconds for m, t in zip(found[mine], found[other], strict=True)]
     whole = [t.seconds / m.command for m, t in zip(found[mine], found[other], strict=True)]
     print(
@@ -396,7 +398,7 @@ def huge(rounds: int) -> None:
 
 
 def huge_hash(on: Deployment) -> None:
-    """In the first shard's first and last slot, one each: redis-cli moves slots from one end, we from the other."""
+    """Writes a hash to the first and the last slot of shard 1, because the tools move slots from opposite ends."""
     mine = [slot for slot, index in on.owners().items() if index == 0]
     wire = Wire(on.ports[0], on.app)
     for wanted in (min(mine), max(mine)):

@@ -23,7 +23,14 @@ from tests.live.servers import available
 
 from redkeep.keys.engine import Binary, CleanEngine
 from redkeep.model.events import ignore
-from redkeep.sizing.measuring import Line, cluster_extra, cluster_node, engine_of, of_shapes, used_memory
+from redkeep.sizing.measuring import (
+    MemoryModel,
+    cluster_extra,
+    cluster_node,
+    empty_engine,
+    measure_shapes,
+    used_memory,
+)
 from redkeep.sizing.shapes import Shape, parse
 
 CASES = (
@@ -36,7 +43,7 @@ CASES = (
 )
 
 
-def everything(shape: Shape) -> Iterator[tuple[Any, ...]]:
+def all_commands(shape: Shape) -> Iterator[tuple[Any, ...]]:
     chance = random.Random(1)
     for number in range(shape.keys):
         key = b"%020d" % (number * 7919)
@@ -66,7 +73,7 @@ def everything(shape: Shape) -> Iterator[tuple[Any, ...]]:
 async def full(engine: CleanEngine, shape: Shape) -> int:
     batch: list[tuple[Any, ...]] = []
     with contextlib.closing(await engine.client()) as client:
-        for command in everything(shape):
+        for command in all_commands(shape):
             batch.append(command)
             if len(batch) == 500:
                 await client.all(batch)
@@ -76,7 +83,7 @@ async def full(engine: CleanEngine, shape: Shape) -> int:
 
 
 async def main(scale: float, only: str) -> None:
-    """In a lone server, and in a Cluster."""
+    """Measures a standalone server and a Cluster."""
     worst = 0.0
     print("| keys | server | 1 % of the keys | all keys | difference |\n|---|---|---|---|---|", flush=True)
     for (keys, value), found in ((c, b) for c in CASES for b in available()):
@@ -84,10 +91,10 @@ async def main(scale: float, only: str) -> None:
             continue
         binary, shape = Binary(Path(found.path), found.engine), parse(keys, value)
         shape = replace(shape, keys=round(shape.keys * scale))
-        async with engine_of(binary, ignore) as engine:
-            alone = await of_shapes(engine, [shape], most=shape.keys // 200)
-        for start, name in ((engine_of, ""), (cluster_node, ", Cluster")):
-            extra = await cluster_extra(binary, ignore, shape.keys, 1) if name else Line(0, 0, 0)
+        async with empty_engine(binary, ignore) as engine:
+            alone = await measure_shapes(engine, [shape], most=shape.keys // 200)
+        for start, name in ((empty_engine, ""), (cluster_node, ", Cluster")):
+            extra = await cluster_extra(binary, ignore, shape.keys, 1) if name else MemoryModel(0, 0, 0)
             estimate = alone.fixed + extra.fixed + (alone.each + extra.each) * shape.keys
             async with start(binary, ignore) as engine:
                 used = await full(engine, shape)

@@ -1,16 +1,16 @@
-"""Whether a failover profile gives up primaries that are alive: false alarms under load, and how near they came.
+"""Counts the false failovers of a failover profile under load, and measures its safety margin.
 
     python -m bench.soak                              an hour of `failover: fast`
     python -m bench.soak --minutes 5 --profile 1500   milliseconds, as in the deployment file
 
-A Cluster (three shards with a replica each) and a primary with two replicas and three Sentinels, both on this machine, and
-for the whole time: a writer on each shard, a snapshot (fork) of some server every few seconds, large hashes that are
-written and read as a whole and deleted, and a neighbour that takes a whole core every other half minute. Nothing is
-broken, so every change of a primary is a false alarm. Watched twenty times a second: the age of the last answer that a
-Cluster's node has had from another whose link is up (``pong-recv`` of CLUSTER NODES; a node is pinged at least once in half
-a node timeout), and of the primary's last valid answer to a Sentinel (``last-ok-ping-reply``, asked every second or as often
-as down-after-milliseconds, which counts from an unanswered question on: so this age may be a second more than it). Their
-largest against the timeout says how much room there was.
+Runs a local Cluster (3+3), and a primary with two replicas and three Sentinels. The load is a writer on each shard, a
+snapshot (fork) every few seconds, large hashes, and a process that uses a whole core for 30 s of each minute. No
+fault is injected, so every failover is false.
+
+The margin is the timeout compared with the maximum of these ages, sampled 20 times a second:
+- Cluster: ``pong-recv`` of CLUSTER NODES, for links that are up. A node is pinged at least every half node timeout.
+- Sentinel: ``last-ok-ping-reply``. Sentinels ping every second, or every down-after-milliseconds if that is less.
+  The timeout counts from an unanswered ping, so this age may exceed it by a second.
 """
 
 from __future__ import annotations
@@ -40,9 +40,10 @@ _BUSY = "import time\nend = time.time() + 30\nwhile time.time() < end: pass"
 
 
 @dataclass
-class Seen:
-    """``gap``: milliseconds, the largest; ``alarms``: changes of primaries; ``suspicions``: looks at which somebody was
-    suspected (PFAIL, or subjectively down)."""
+class SoakResult:
+    """``gap``: the maximum age in milliseconds. ``alarms``: failovers. ``suspicions``: samples with a node in PFAIL
+    or SDOWN.
+    """
 
     timeout: int = 0
     gap: int = 0
@@ -53,7 +54,7 @@ class Seen:
     lines: list[str] = field(default_factory=list)
 
 
-async def watch_cluster(bench: Bench, seen: Seen, until: float) -> None:
+async def watch_cluster(bench: Bench, seen: SoakResult, until: float) -> None:
     clients = {port: bench.admin(port) for port in bench.servers}
     seen.timeout = int(
         (await clients[bench.servers[0]].config_get("cluster-node-timeout"))["cluster-node-timeout"]
@@ -62,7 +63,7 @@ async def watch_cluster(bench: Bench, seen: Seen, until: float) -> None:
     while (begun := time.monotonic()) < until:
         for port, client in clients.items():
             now = time.time() * 1000
-            nodes = await client.execute_command("CLUSTER", "NODES")  # two words: not parsed
+            nodes = await client.execute_command("CLUSTER", "NODES")  # as two words, to avoid parsing
             for line in nodes.splitlines():
                 name, _, flags, _, _, pong, _, link, *slots = line.split()
                 if "myself" not in flags and link == "connected":
@@ -76,7 +77,7 @@ async def watch_cluster(bench: Bench, seen: Seen, until: float) -> None:
         await _next(seen, begun)
 
 
-async def watch_sentinels(bench: Bench, seen: Seen, until: float) -> None:
+async def watch_sentinels(bench: Bench, seen: SoakResult, until: float) -> None:
     clients = {port: bench.admin(port) for port in bench.sentinels}
     primary = ""
     while (begun := time.monotonic()) < until:
@@ -94,7 +95,7 @@ async def watch_sentinels(bench: Bench, seen: Seen, until: float) -> None:
         await _next(seen, begun)
 
 
-async def _next(seen: Seen, begun: float) -> None:
+async def _next(seen: SoakResult, begun: float) -> None:
     seen.looks += 1
     seen.late = max(seen.late, time.monotonic() - begun)
     await asyncio.sleep(max(0.0, EVERY - (time.monotonic() - begun)))
@@ -104,12 +105,12 @@ async def forks(bench: Bench, until: float) -> None:
     """A snapshot of one server after the other."""
     while time.monotonic() < until:
         with contextlib.suppress(RedisError):
-            await bench.admin(random.choice(bench.servers)).bgsave()  # one that is under way already says so
+            await bench.admin(random.choice(bench.servers)).bgsave()  # fails if a save is already running
         await asyncio.sleep(4)
 
 
 async def large_keys(bench: Bench, until: float) -> None:
-    """A hash of 50,000 fields: a few at a time, read as a whole, and deleted at once."""
+    """Writes a hash of 50,000 fields in small batches, reads it whole, and deletes it."""
     lane = Load(lambda _: connect(bench.access), {"large": hash_tag(7)}).lanes[0]
     client = await connect(bench.access)
     while time.monotonic() < until:
@@ -124,15 +125,15 @@ async def large_keys(bench: Bench, until: float) -> None:
     await client.aclose()
 
 
-async def neighbour(until: float) -> None:
-    """Another program that wants a whole core, every other half minute."""
+async def cpu_hog(until: float) -> None:
+    """Runs a process that uses a whole core for 30 s of each minute."""
     while time.monotonic() < until:
         process = await asyncio.create_subprocess_exec(sys.executable, "-c", _BUSY)
         await process.wait()
         await asyncio.sleep(30)
 
 
-async def soak(bench: Bench, seen: Seen, minutes: float) -> None:
+async def soak(bench: Bench, seen: SoakResult, minutes: float) -> None:
     await bench.prepare()
     for port in bench.servers:  # something for snapshots to write
         with contextlib.suppress(RedisError):
@@ -157,14 +158,14 @@ async def soak(bench: Bench, seen: Seen, minutes: float) -> None:
 
 
 async def main_async(options: argparse.Namespace, folder: Path) -> int:
-    found: dict[str, Seen] = {}
+    found: dict[str, SoakResult] = {}
     benches = []
     for mode in options.mode.split(","):
         (folder / mode).mkdir()
         file = f"{MODES[mode]}failover: {options.profile}\naccept_risk: true\n"
         benches.append(Bench(folder / mode, mode, options.engine, free_block(20), file))
-        found[mode] = Seen()
-    busy = asyncio.create_task(neighbour(time.monotonic() + options.minutes * 60))
+        found[mode] = SoakResult()
+    busy = asyncio.create_task(cpu_hog(time.monotonic() + options.minutes * 60))
     try:
         await asyncio.gather(*(soak(b, found[b.mode], options.minutes) for b in benches))
     finally:

@@ -1,6 +1,6 @@
-"""How long ``redkeep --help`` takes to start, measured against a bare Python in the same run.
+"""Compares the startup time of ``redkeep --help`` with that of a bare Python.
 
-The goal is 10 starts of a bare Python. Both are run in turn, so that other load on the machine meets both alike.
+The goal is a ratio of at most 10. The two alternate, so that other load affects both equally.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def measure(rounds: int = ROUNDS) -> tuple[float, float]:
     """Medians in seconds: a bare Python, and ``redkeep --help``."""
     bare = [sys.executable, "-c", "pass"]
     command = [str(Path(sys.executable).with_name("redkeep")), "--help"]
-    seconds(command)  # once, so that compiled modules are there
+    seconds(command)  # fills the bytecode cache
     pairs = [(seconds(bare), seconds(command)) for _ in range(rounds)]
     return statistics.median(pair[0] for pair in pairs), statistics.median(pair[1] for pair in pairs)
 

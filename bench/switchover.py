@@ -1,16 +1,17 @@
-"""How long writes stand still when a primary is changed on purpose, and what is lost: ours against the engine's own command.
+"""Compares ``redkeep switchover`` with the engine's own command: the write pause, and lost writes.
 
     python bench/switchover.py                         three modes, both engines, 5 changes each
     python bench/switchover.py --changes 20 --mode sentinel --engine redis
     python bench/switchover.py --mtu 1500              as root: in a network namespace whose loopback has a network's MTU
 
-The same writers, a deployment of its own on this machine, changes in turns: one by ``redkeep switchover``, one by the
-naive command (Cluster: CLUSTER FAILOVER; plain replication: FAILOVER TO; Sentinel: SENTINEL FAILOVER). Writers are
-redis-py without retries, or with --lean a client that asks one node and connects once; the window is the longest time
-between two acknowledged writes of one of them. Every acknowledged write is read back by another client after each change.
+On a local deployment, Redkeep alternates with the naive command (Cluster: CLUSTER FAILOVER; plain replication:
+FAILOVER TO; Sentinel: SENTINEL FAILOVER). Writers use redis-py without retries or, with --lean, a client that asks
+one node and connects once. The window is the longest time between two acknowledged writes of a writer. After each
+change, another client reads back every acknowledged write.
 
-``--mtu``: outgoing connections of the Cluster bus have Nagle's algorithm on. Over a loopback of 64 KiB packets the news of
-the new primary waits for a delayed acknowledgement, 40 ms; over a network it fills a packet, which is acknowledged at once.
+``--mtu``: outgoing Cluster bus connections use Nagle's algorithm. With the 64 KiB packets of loopback, the new
+primary's announcement waits 40 ms for a delayed ACK. On a real network it fills a packet, which is acknowledged at
+once.
 """
 
 from __future__ import annotations
@@ -32,8 +33,8 @@ from typing import Any
 from redis.asyncio import Redis
 
 from redkeep.hosts.local import LocalHost
-from redkeep.meter.hostclient import follow
-from redkeep.meter.load import Access, Connect, Lane, Load, audit, connect
+from redkeep.meter.hostclient import connect_from_host
+from redkeep.meter.load import AppAccess, Connect, Lane, Load, audit, connect
 from redkeep.model.slots import hash_tag
 
 ENGINES = {
@@ -48,7 +49,7 @@ MODES = {
 GOALS = {"cluster": 50, "sentinel": 250, "standalone": 15}
 #: Seconds of writing before and after a change.
 CALM = 1.0
-#: So many writers, each a write a millisecond at best.
+#: Each writer sends at most one write per millisecond.
 WRITERS = 6
 
 
@@ -75,7 +76,7 @@ class Bench:
         lean: bool = False,
         interval: float = 0.0,
     ) -> None:
-        """``text``: the lines of the file that say what is deployed, where not those of ``MODES``."""
+        """``text`` replaces the deployment file lines from ``MODES``."""
         self.folder, self.mode, self.name = folder, mode, f"bench-{port}"
         self.lean, self.interval = lean, interval
         (folder / "redkeep.yaml").write_text(
@@ -110,7 +111,7 @@ class Bench:
         ports = [(n["role"] == "sentinel", int(n["name"].partition(":")[2])) for n in nodes]
         self.servers = [p for sentinel, p in ports if not sentinel]
         self.sentinels = [p for sentinel, p in ports if sentinel]
-        self.access = Access(
+        self.access = AppAccess(
             self.mode,
             tuple(("127.0.0.1", p) for p in self.servers),
             tuple(("127.0.0.1", p) for p in self.sentinels),
@@ -119,10 +120,10 @@ class Bench:
         )
 
     def writer(self) -> Connect:
-        """redis-py builds a whole client anew after an error; the lean one asks one node and connects once."""
+        """After an error, redis-py creates a whole new client. The lean client asks one node and connects once."""
         if not self.lean:
             return lambda lane: connect(self.access)
-        return partial(follow, access=self.access, vantage=LocalHost(), tls=None)
+        return partial(connect_from_host, access=self.access, vantage=LocalHost(), tls=None)
 
     def admin(self, port: int) -> Any:
         return Redis(port=port, username="redkeep", password=self.admin_password, decode_responses=True)
@@ -151,7 +152,7 @@ class Bench:
             await asyncio.sleep(0.05)
 
     async def settled(self) -> None:
-        """All well, and nobody follows a replica; what the naive way leaves behind is put right by hand."""
+        """Waits until the deployment is healthy, and repairs chained replication that the naive command left."""
         for _ in range(200):
             status = await self.redkeep("status")
             primaries = {n["name"] for n in status["nodes"] if n["role"] == "primary"}
@@ -184,7 +185,7 @@ class Bench:
         span = max(lane.times[-1] for lane in load.lanes) - min(lane.times[0] for lane in load.lanes)
         side.rates.append(sum(len(lane.times) for lane in load.lanes) / span)
         if not ours:
-            await asyncio.sleep(12 if self.mode == "sentinel" else 1)  # until the old primary gave in
+            await asyncio.sleep(12 if self.mode == "sentinel" else 1)  # until the old primary is demoted
         reader = await connect(self.access)
 
         async def read(lane: Lane, keys: list[str]) -> list[Any]:
@@ -220,7 +221,7 @@ async def measure(mode: str, engine: str, options: argparse.Namespace) -> bool:
 
 def main() -> None:
     network = argparse.ArgumentParser(add_help=False)
-    network.add_argument("--mtu", type=int, help="in bytes, of a loopback of its own")
+    network.add_argument("--mtu", type=int, help="MTU in bytes of a private loopback interface")
     _, others = network.parse_known_args()
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter, parents=[network]

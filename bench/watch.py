@@ -1,14 +1,13 @@
-"""Whether ``redkeep watch`` tells every outage, only outages, and with the lengths that clients measure.
+"""Checks that ``redkeep watch`` reports every outage, only outages, and the durations that clients measure.
 
     python -m bench.watch                  an hour of random faults
     python -m bench.watch --minutes 10 --seed 7 --only hang,cut
     python -m bench.watch --servers 60 --minutes 5    memory and processor time of the installed unit, and its page
 
-
-A Cluster of three shards with a replica each, on three hosts of the test lab. Every few seconds a random fault: a primary
-is killed or hangs, a host is cut off, memory or a disk is full; or a change that is planned: a switchover, a reshard, an
-upgrade. All the time, a client writes to each shard through a connection of its own to each server, every 20 ms. What it
-measured is compared with the incidents of the watch, and with the messages that a receiver got. Needs root.
+Uses a 3+3 Cluster on three hosts of the test lab. Every few seconds there is a random fault (killed or hung primary,
+disconnected host, full memory or disk) or a planned change (switchover, reshard, upgrade). A client writes to each
+shard every 20 ms, with one connection per server. Its measurements are compared with the recorded incidents and the
+delivered messages. Needs root.
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ from tests.writing import tags
 
 from redkeep.watch import history
 from redkeep.watch.incidents import Incident, Outage
-from redkeep.watch.probe import LIMIT
+from redkeep.watch.probe import WRITE_TIMEOUT
 
 HOSTS = ("a11", "a12", "a13")
 FILE = """mode: cluster
@@ -58,13 +57,13 @@ replicas: 1
 accept_risk: true
 alerts: {{to: [{{env: SHOP_ALERTS}}]}}"""
 DATA = "/var/lib/redkeep"
-#: Seconds: between two writes of the client, that a silence has to last to be compared, and by which the two may differ.
-EVERY, COUNTS, PRECISION = 0.02, LIMIT, 0.2
+#: Seconds: the client's write interval, the shortest outage that is compared, and the tolerance for durations.
+INTERVAL, MIN_OUTAGE, PRECISION = 0.02, WRITE_TIMEOUT, 0.2
 
 
 @dataclass
 class Application:
-    """Writes one key of each shard through every server, so that whichever is the primary takes it."""
+    """Sends a write for each shard to every server, so that the current primary always gets it."""
 
     servers: list[tuple[str, int]]
     password: str
@@ -92,13 +91,13 @@ class Application:
                     for shard, answer in enumerate(answers, 1):
                         if answer is True:
                             self.times[shard].append(now)
-                    await asyncio.sleep(EVERY)
+                    await asyncio.sleep(INTERVAL)
             with suppress(RedisError, OSError, TimeoutError):
                 await client.aclose()
-            await asyncio.sleep(EVERY)
+            await asyncio.sleep(INTERVAL)
 
     async def _measure_itself(self) -> None:
-        """A busy machine stops this client too: what it measured then says nothing."""
+        """Records pauses of this client on a busy machine. Measurements during these pauses are invalid."""
         while not self.stop:
             before = time.time()
             await asyncio.sleep(0.05)
@@ -106,12 +105,12 @@ class Application:
                 self.late.append(before)
 
     def silences(self, shard: int) -> list[tuple[float, float]]:
-        return [(a, b) for a, b in pairwise(sorted(self.times[shard])) if b - a >= COUNTS]
+        return [(a, b) for a, b in pairwise(sorted(self.times[shard])) if b - a >= MIN_OUTAGE]
 
 
 @dataclass
 class Faults:
-    """Each begins, lasts, and ends. ``planned`` ones go through Redkeep."""
+    """Each fault method injects a fault, waits, and undoes it. ``planned`` changes use Redkeep."""
 
     site: Site
     chance: random.Random
@@ -132,7 +131,7 @@ class Faults:
         }
 
     def primary(self) -> tuple[str, str]:
-        """Host and port of a random one."""
+        """Returns the host and port of a random primary."""
         host, _, port = self.chance.choice(self.site.primaries())["name"].partition(":")
         return host, port
 
@@ -164,7 +163,7 @@ class Faults:
         self.config(host, port, "maxmemory", "0")
 
     def disk(self) -> None:
-        """Writes are refused from the first snapshot that fails on, to the first that does not."""
+        """The server refuses writes from the first failed snapshot until the next successful one."""
         host, port = self.primary()
         self.site.lab.disk.fill(host, DATA)
         for wait in (self.chance.uniform(4, 10), 0):
@@ -181,7 +180,7 @@ class Faults:
         self.site.run("reshard", "--from", target, "--to", source, "--slots", "200", "--yes").ok()
 
     def upgrade(self) -> None:
-        """From Redis to Valkey, once; after that a restart, which does the same with one version."""
+        """Upgrades from Redis to Valkey the first time. Later calls do a rolling restart, which has the same steps."""
         if self.upgraded:
             self.site.run("restart", "--yes").ok()
             return
@@ -200,7 +199,7 @@ class Faults:
 def compare(
     app: Application, incidents: list[Incident], since: float, until: float
 ) -> tuple[int, int, list[float]]:
-    """Missed outages, false ones, and the differences in length of the others."""
+    """Returns missed outages, false outages, and the differences in duration of the others."""
     missed, false, differences = 0, 0, []
     outages = [o for i in incidents for o in i.outages]
     for shard in app.times:
@@ -218,7 +217,7 @@ def compare(
                 missed += 1
                 print(f"  {_time(began)} shard {shard}: {ended - began:.2f} s, MISSED")
         for outage in seen:
-            if outage.seconds(until) >= COUNTS and not _felt(outage, app, until):
+            if outage.seconds(until) >= MIN_OUTAGE and not _client_noticed(outage, app, until):
                 false += 1
                 print(
                     f"  {_time(outage.began)} shard {shard}: {outage.seconds(until):.2f} s, FALSE {outage.errors}"
@@ -226,11 +225,13 @@ def compare(
     return missed, false, differences
 
 
-def _felt(outage: Outage, app: Application, until: float) -> bool:
-    """Whether the client was without an answer for a part of that time."""
+def _client_noticed(outage: Outage, app: Application, until: float) -> bool:
+    """Returns whether the client got no reply during part of the outage."""
     ended = outage.ended or until
     around = [t for t in app.times[outage.shard] if outage.began - 1 < t < ended + 1]
-    return any(b - a >= COUNTS / 2 and a < ended and b > outage.began for a, b in pairwise(sorted(around)))
+    return any(
+        b - a >= MIN_OUTAGE / 2 and a < ended and b > outage.began for a, b in pairwise(sorted(around))
+    )
 
 
 def _busy(app: Application, began: float, ended: float) -> bool:
@@ -262,7 +263,7 @@ def soak(site: Site, options: argparse.Namespace, folder: Path) -> int:
             time.sleep(0.5)
         since = time.time()
         faults = Faults(site, random.Random(options.seed))
-        done = _break(faults, options, since + options.minutes * 60)
+        done = _inject_faults(faults, options, since + options.minutes * 60)
         time.sleep(2)
         _until_over(site, folder)
         time.sleep(20)  # for the last message
@@ -277,7 +278,7 @@ def soak(site: Site, options: argparse.Namespace, folder: Path) -> int:
     return _report(app, history.read(folder / "redkeep.yaml", NAME, 0)[0], receiver, since, done)
 
 
-def _break(faults: Faults, options: argparse.Namespace, until: float) -> list[tuple[float, str]]:
+def _inject_faults(faults: Faults, options: argparse.Namespace, until: float) -> list[tuple[float, str]]:
     kinds = {**faults.unplanned, **faults.planned}
     chosen = options.only.split(",") if options.only else list(kinds)
     done: list[tuple[float, str]] = []
@@ -320,7 +321,7 @@ def _report(
     minutes = (time.time() - since) / 60
     print(f"{len(done)} faults and changes in {minutes:.0f} min: {len(incidents)} incidents")
     print(
-        f"outages of {COUNTS} s and more: {missed} missed, {false} false; {len(differences)} compared, "
+        f"outages of {MIN_OUTAGE} s and more: {missed} missed, {false} false; {len(differences)} compared, "
         f"{within} within {PRECISION} s, all within {largest:.2f} s"
     )
     print(
@@ -331,7 +332,7 @@ def _report(
 
 
 def scale(site: Site, options: argparse.Namespace) -> int:
-    """The installed unit beside many servers, with the history of a month."""
+    """Measures the installed unit with many servers and a month of history."""
     shards = options.servers // 3
     site.write(
         "mode: cluster\nengine: {flavor: valkey, source: bundled}\ntls: false\naccept_risk: true\n"
@@ -372,9 +373,9 @@ def _seconds(path: str) -> float:
 
 
 def _fill(file: Path, shards: int) -> None:
-    """Each minute of 30 days, and an incident a day."""
+    """Writes 30 days of history, with a record per minute and an incident per day."""
     written, end = history.History(file, NAME), int(time.time()) // 60 * 60
-    written.alive(end - history.KEPT)
+    written.alive(end - history.RETENTION)
     for day in range(30):
         at = end - day * 86400 - 3600.0
         written.save(Incident(at, at + 20, [Outage(1, at, "a11:6379", at + 4, "a12:6379")]))
@@ -382,7 +383,7 @@ def _fill(file: Path, shards: int) -> None:
     rows = (
         (shard, at, shard * 100, at % 17, 2**28 + at % 2**20)
         for shard in range(1, shards + 1)
-        for at in range(end - history.KEPT, end, 60)
+        for at in range(end - history.RETENTION, end, 60)
     )
     with closing(sqlite3.connect(history.path(file, NAME))) as database:
         database.executemany("insert into minute values (?, ?, ?, ?, ?)", rows)
@@ -397,7 +398,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--only", default="", help="these faults, separated by commas")
     parser.add_argument(
-        "--pause", type=float, nargs=2, default=(5, 60), help="seconds between two, from and to"
+        "--pause", type=float, nargs=2, default=(5, 60), help="minimum and maximum seconds between faults"
     )
     parser.add_argument("--log", help="keep the output of the watch in this file")
     parser.add_argument("--servers", type=int, default=0, help="no faults, but this number of servers")

@@ -1,4 +1,4 @@
-"""The command line as a user runs it: a process of its own, what it prints, and how it ends.
+"""Runs the command line in a separate process, and captures its output and exit status.
 
 run = Redkeep(tmp_path)
 run.write("mode: standalone\\nhosts: [local]\\n")
@@ -23,8 +23,8 @@ COMMAND = (sys.executable, "-m", "redkeep")
 
 
 @dataclass(frozen=True)
-class Told:
-    """How a command ended."""
+class CliResult:
+    """The exit status and output of a command."""
 
     arguments: tuple[str, ...]
     status: int
@@ -33,48 +33,48 @@ class Told:
 
     @property
     def json(self) -> Any:
-        """The one document of ``--json``; anything beside it is a failure."""
+        """The document that ``--json`` printed. Raises if there is any other output."""
         return json.loads(self.stdout)
 
-    def ok(self) -> Told:
-        assert self.status == 0, self.everything
+    def ok(self) -> CliResult:
+        assert self.status == 0, self.transcript
         return self
 
     def error(self, status: int, *words: str) -> tuple[str, str, str]:
-        """Asserts the exit status and three lines (what, where, next) that hold these words; returns them."""
+        """Asserts the exit status, and that the error lines (what, where, next) contain ``words``. Returns the lines."""
         lines = self.last_lines()
         text = "\n".join(lines)
-        assert self.status == status, self.everything
-        assert len(lines) == 3, self.everything
+        assert self.status == status, self.transcript
+        assert len(lines) == 3, self.transcript
         for word in words:
-            assert word in text, f"{word!r} is not in:\n{self.everything}"
-        assert "Traceback" not in self.stderr, self.everything
+            assert word in text, f"{word!r} is not in:\n{self.transcript}"
+        assert "Traceback" not in self.stderr, self.transcript
         return lines
 
     def last_lines(self) -> tuple[str, str, str]:
         """The error: with ``--json`` the document on standard output, else the last three lines of standard error."""
         if "--json" in self.arguments:
             error = self.json["error"]
-            assert set(error) >= {"what", "where", "next"}, self.everything
+            assert set(error) >= {"what", "where", "next"}, self.transcript
             return error["what"], error["where"], error["next"]
-        assert self.stdout == "", self.everything
+        assert self.stdout == "", self.transcript
         lines = self.stderr.rstrip("\n").splitlines()[-3:]
-        assert len(lines) == 3, self.everything
+        assert len(lines) == 3, self.transcript
         return lines[0], lines[1], lines[2]
 
     @property
     def text(self) -> str:
-        """Standard output with its lines joined: where they break depends on the names in them."""
+        """Standard output as one line, because line breaks depend on the length of names."""
         return " ".join(self.stdout.split())
 
     @property
-    def everything(self) -> str:
+    def transcript(self) -> str:
         return f"redkeep {' '.join(self.arguments)}: {self.status}\n{self.stdout}\n{self.stderr}"
 
 
 @dataclass
 class Redkeep:
-    """The command in a folder of its own, and in another network namespace where there is one."""
+    """Runs ``redkeep`` in ``folder``, optionally in the network namespace ``network``."""
 
     folder: Path
     network: Path | None = None
@@ -90,7 +90,7 @@ class Redkeep:
 
     def __call__(
         self, *arguments: str, env: Mapping[str, str] | None = None, timeout: float | None = None
-    ) -> Told:
+    ) -> CliResult:
         ended = preloaded.run(
             arguments,
             cwd=self.folder,
@@ -98,7 +98,7 @@ class Redkeep:
             timeout=timeout or self.timeout,
             network=self.network,
         )
-        return Told(arguments, *ended)
+        return CliResult(arguments, *ended)
 
     def variables(self, more: Mapping[str, str] | None = None) -> dict[str, str]:
         return {**os.environ, "PYTHONWARNINGS": "ignore", **self.environment, **(more or {})}
@@ -107,7 +107,7 @@ class Redkeep:
         return [*COMMAND, *arguments]
 
 
-def remove_aside(name: str) -> None:
-    """What a removed node had is kept beside the deployment, and ``destroy`` leaves that alone; a test must not."""
+def delete_removed_data(name: str) -> None:
+    """Deletes the data of removed nodes, which ``destroy`` keeps."""
     for left in Path("/var/lib/redkeep").glob(f"{name}.removed-*"):
         shutil.rmtree(left)

@@ -1,4 +1,4 @@
-"""Fixtures for all tests. What one kind of test needs alone stands beside it."""
+"""Fixtures and settings shared by all tests."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
-#: A loaded machine is no fault of the example that happened to run then. In CI the examples are the same ones in every
-#: run, so that a failure there is the change's; new ones are looked for wherever else the tests run.
+#: No deadline, because the machine may be busy. CI uses the same examples in every run, so that a failure there is
+#: caused by the change under test. Other runs use random examples.
 settings.register_profile("here", deadline=None, derandomize=bool(os.environ.get("CI")))
 settings.load_profile("here")
 
-# Whoever starts the tests in the background has them ignore Ctrl-C, and what they start would inherit that.
+# Background jobs ignore SIGINT, and the processes that tests start would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# Python keeps what it compiled, whatever the environment says: else thousands of processes compile everything anew.
+# Always cache bytecode. Otherwise thousands of processes would each compile all modules.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
 ROOT = Path(__file__).parent.parent

@@ -19,7 +19,7 @@ def apply_killed_after(run: Redkeep, steps: int, popen: Popen = subprocess.Popen
 def killed_after(
     run: Redkeep, arguments: tuple[str, ...], steps: int, popen: Popen = subprocess.Popen
 ) -> int | None:
-    """Kills it when so many steps are done. Returns how many lines said so, or ``None`` where it ended before."""
+    """Kills the command after ``steps`` steps. Returns the number of steps done, or ``None`` if it exited earlier."""
     process: subprocess.Popen[str] = popen(
         list(run.argv(*arguments, "--verbose")),
         cwd=run.folder,
@@ -43,10 +43,10 @@ def killed_after(
     return None
 
 
-class Changes:
-    """Waits until something changes the role of a server or pauses its writes, to kill it in the middle of that.
+class RoleChanges:
+    """Detects when a server's role is changed or its writes are paused, so that a test can kill the command then.
 
-    ``servers`` are redis-py clients; their counters of commands (Redis 7.0 and later) tell.
+    ``servers`` are redis-py clients. Uses their command statistics (Redis 7.0 and later).
     """
 
     _COMMANDS = ("client|pause", "failover", "replicaof", "cluster|failover")
@@ -56,7 +56,7 @@ class Changes:
         self._before = self._count()
 
     def wait(self, process: subprocess.Popen[Any]) -> bool:
-        """False where the process ended without such a change."""
+        """Waits for a change. Returns false if the process exits first."""
         while process.poll() is None:
             if self._count() != self._before:
                 return True

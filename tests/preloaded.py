@@ -1,7 +1,7 @@
-"""Runs ``redkeep`` without its start, which is most of the work of many a command.
+"""Runs ``redkeep`` without its import time, which is most of the run time of many commands.
 
-The first call starts a process that imports everything and forks for each command. A command has its own arguments,
-environment, folder, standard streams and exit status, as a new process has.
+The first call starts a process that imports everything and forks for each command. Like a new process, a command has
+its own arguments, environment, folder, standard streams and exit status.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ def run(
     timeout: float,
     network: Path | None = None,
 ) -> tuple[int, str, str]:
-    """Exit status, standard output and standard error. ``network``: a network namespace; default: that of this thread."""
+    """Returns exit status, stdout and stderr. ``network`` is a network namespace (default: that of this thread)."""
     namespace = os.open(network or "/proc/thread-self/ns/net", os.O_RDONLY)
-    pipes = [os.pipe() for _ in range(3)]  # standard output, standard error, process number and exit status
+    pipes = [os.pipe() for _ in range(3)]  # stdout, stderr, and one for PID and exit status
     words = [os.fspath(word) for word in arguments]
     request = json.dumps([words, str(cwd), dict(env)]).encode()
     try:
@@ -73,7 +73,7 @@ def run(
 
 @cache
 def _server() -> socket.socket:
-    """Ends when this process closes its socket, at the latest at its own end."""
+    """Starts the fork server and returns a socket to it. The server exits when the socket is closed."""
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with theirs:
         process = subprocess.Popen(

@@ -1,4 +1,4 @@
-"""Applications that write all the time while a test changes their deployment, and a reader that counts what is missing.
+"""Clients that write continuously while a test changes the deployment, and a reader that counts lost writes.
 
 with writing(access) as load: ...
 assert load.lost() == 0
@@ -19,11 +19,11 @@ from redis import Redis, RedisCluster
 from redis.cluster import ClusterNode
 from redis.sentinel import Sentinel
 
-from redkeep.meter.load import Access, Lane, Load, connect
+from redkeep.meter.load import AppAccess, Lane, Load, connect
 from redkeep.model.slots import SLOTS, key_slot
 from tests.cli import Redkeep
 
-#: Runs a function to its end, somewhere: here, or with another network.
+#: Calls a function and waits for it, possibly in another network namespace.
 Call = Callable[[Callable[[], None]], Any]
 
 
@@ -31,7 +31,7 @@ Call = Callable[[Callable[[], None]], Any]
 class Writing:
     """Streams of numbered writes, spread over the hash slots."""
 
-    access: Access
+    access: AppAccess
     call: Call
     lanes: list[Lane] = field(default_factory=list)
 
@@ -41,12 +41,12 @@ class Writing:
 
     @property
     def longest_gap(self) -> float:
-        """Seconds for which some stream had no write acknowledged, between its first and its last."""
+        """The longest time in seconds between two acknowledged writes of one stream."""
         gaps = [b - a for lane in self.lanes for a, b in zip(lane.times, lane.times[1:], strict=False)]
         return max(gaps, default=0.0)
 
     def lost(self) -> int:
-        """Acknowledged writes that a client which comes afterwards does not find, or finds with another value."""
+        """Returns the number of acknowledged writes that a new client finds missing or changed."""
         found: list[int] = []
 
         def read() -> None:
@@ -63,8 +63,8 @@ class Writing:
         return sum(found)
 
 
-def reader(access: Access) -> Any:
-    """A client of redis-py that has not taken part in anything."""
+def reader(access: AppAccess) -> Any:
+    """Returns a new redis-py client."""
     if access.mode == "cluster":
         nodes: Any = [ClusterNode(h, p) for h, p in access.servers]
         return RedisCluster(startup_nodes=nodes, password=access.password)
@@ -76,9 +76,12 @@ def reader(access: Access) -> Any:
     return Redis(host=host, port=port, password=access.password)
 
 
-async def application(access: Access) -> Any:
-    """As applications have it: RedisCluster with the three tries that it makes by itself; with Sentinels the library makes
-    none unless it is told to, and ``redkeep client redis-py`` tells it to go on for a while and to ask them each time."""
+async def application(access: AppAccess) -> Any:
+    """Returns a client that retries like a typical application.
+
+    RedisCluster tries three times by default. The Sentinel client has no retries by default, so it gets the settings
+    of ``redkeep client redis-py``: retry for a while, and ask the Sentinels each time.
+    """
     from redis.asyncio import RedisCluster
     from redis.asyncio.cluster import ClusterNode
     from redis.asyncio.retry import Retry
@@ -86,7 +89,7 @@ async def application(access: Access) -> Any:
     from redis.backoff import ConstantBackoff
 
     class Asking(SentinelManagedConnection):
-        """Else the second try of a command goes to where the primary was (github.com/redis/redis-py/issues/3874)."""
+        """Without this, a retry goes to the old primary (github.com/redis/redis-py/issues/3874)."""
 
         async def connect_check_health(
             self: Any, check_health: bool = True, retry_socket_connect: bool = True
@@ -104,10 +107,10 @@ async def application(access: Access) -> Any:
     return sentinels.master_for(access.primary_name, retry=patient, connection_class=Asking)
 
 
-def access_of(run: Redkeep) -> Access:
-    """What an application is configured with."""
+def access_of(run: Redkeep) -> AppAccess:
+    """Returns the connection settings for applications."""
     urls = run("url", "--reveal", "--json").ok().json
-    return Access(
+    return AppAccess(
         urls["mode"],
         tuple(map(_pair, urls["urls"])),
         tuple(map(_pair, urls["sentinels"])),
@@ -125,7 +128,7 @@ def _pair(address: str) -> tuple[str, int]:
 
 
 def tags(count: int) -> dict[str, str]:
-    """So many hash tags whose slots lie evenly in all of them."""
+    """Returns ``count`` hash tags, spread evenly over the hash slots."""
     step = SLOTS // count
     found: dict[int, str] = {}
     number = 0
@@ -141,19 +144,19 @@ def here(action: Callable[[], None]) -> None:
 
 @contextmanager
 def writing(
-    access: Access,
+    access: AppAccess,
     *,
     lanes: int = 12,
     interval: float = 0.02,
     call: Call = here,
-    client: Callable[[Access], Awaitable[Any]] = connect,
+    client: Callable[[AppAccess], Awaitable[Any]] = connect,
 ) -> Iterator[Writing]:
-    """Writes until the block ends; waits for the first write of each stream before it begins."""
+    """Writes until the block ends. The block starts after the first write of each stream."""
     found = Writing(access, call)
     stop, begun = threading.Event(), threading.Event()
 
     async def write() -> None:
-        limit = 1.0 if client is connect else 30.0  # for all of a client's own tries
+        limit = 1.0 if client is connect else 30.0  # includes the client's retries
         load = Load(lambda _: client(access), tags(lanes), interval=interval, limit=limit)
         found.lanes = load.lanes
         await load.start()
@@ -173,6 +176,6 @@ def writing(
         thread.join(60)
         with (
             warnings.catch_warnings()
-        ):  # the library leaves connections to servers that went away to whoever comes
+        ):  # redis-py leaves connections to stopped servers to the garbage collector
             warnings.simplefilter("ignore", ResourceWarning)
             gc.collect()

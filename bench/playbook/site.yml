@@ -1,5 +1,5 @@
-# What one writes by hand for a 3+3 Cluster of Debian's Redis: the state that redkeep.yaml of this benchmark describes.
-# Only modules of ansible-core, facts not gathered, nothing done twice: it is meant to be quick.
+# A hand-written playbook for a 3+3 Cluster of Debian's Redis: the state that redkeep.yaml of this benchmark describes.
+# Tuned for speed: only ansible-core modules, no fact gathering, no repeated work.
 - hosts: redis
   gather_facts: false
   become: false

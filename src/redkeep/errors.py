@@ -6,23 +6,23 @@
     ├── RefusedError          exit 4   possible, but refused: a risk that was not accepted
     ├── HostError             exit 1   one host
     │   ├── HostUnreachable            no SSH: network, timeout, key, sudo
-    │   └── CommandFailed              a command on a host ended badly
-    ├── EngineError           exit 1   the server software: cannot be had, built or run
+    │   └── CommandFailed              a command on a host failed
+    ├── EngineError           exit 1   the server software cannot be obtained, built or run
     ├── WireError             exit 1   one server
-    │   ├── NodeUnreachable            no connection, or it went silent
+    │   ├── NodeUnreachable            no connection, or a timeout
     │   └── ReplyError                 the server answered with an error
-    ├── EvidenceError         exit 1   a dead server's disk: damaged, or cannot be read as one
-    ├── LockedError           exit 1   another operator is at work
+    ├── EvidenceError         exit 1   a dead server's disk is damaged or unreadable
+    ├── LockedError           exit 1   another operator holds the lock
     └── StuckError            exit 1   the same plan twice without progress
 
-An error is three lines for the person who sees it: what happened, where, what to do next.
+The user sees an error as three lines: what happened, where, and what to do next.
 """
 
 from __future__ import annotations
 
 
 class RedkeepError(Exception):
-    """The root. ``what`` happened, ``where`` (a host, a file and line, a server), and what to do ``next``."""
+    """Base class: ``what`` happened, ``where`` (a host, a file and line, a server), and what to do ``next``."""
 
     exit_status = 1
 
@@ -37,23 +37,23 @@ class RedkeepError(Exception):
 
 
 class UsageError(RedkeepError):
-    """The command line or the deployment file is not usable as it stands."""
+    """The command line or the deployment file is invalid."""
 
     exit_status = 2
 
 
 class SpecError(UsageError):
-    """The deployment file; ``where`` is ``redkeep.yaml:12: hosts[2].private``."""
+    """The deployment file is invalid. ``where`` looks like ``redkeep.yaml:12: hosts[2].private``."""
 
 
 class RefusedError(RedkeepError):
-    """Possible, but refused: the risk was not accepted, or it belongs to others."""
+    """The operation is possible, but its risk was not accepted, or it affects something that Redkeep does not own."""
 
     exit_status = 4
 
 
 class HostError(RedkeepError):
-    """Something about one host."""
+    """An error on one host."""
 
 
 class HostUnreachable(HostError):
@@ -61,19 +61,20 @@ class HostUnreachable(HostError):
 
 
 class NotForwarded(OSError):
-    """A host's sshd lets no connection through (``AllowTcpForwarding no``). Raised where a connection was wanted, so it
-    is an ``OSError`` as those are, and no ``RedkeepError``."""
+    """A host's sshd refuses to forward connections (``AllowTcpForwarding no``).
+
+    This is an ``OSError``, so that callers handle it like any other connection error.
+    """
 
 
 class ForeignListener(OSError):
-    """On the port of a server on this machine, another user's program listens: it must not be sent a password. An
-    ``OSError`` for the same reason."""
+    """Another user's program listens on a local server's port, and must not receive a password."""
 
 
 class CommandFailed(HostError):
-    """A command on a host ended with another status than 0.
+    """A command on a host exited with a non-zero status.
 
-    ``output`` is the end of what it printed on standard error, for the journal.
+    ``output`` is the end of its standard error, for the journal.
     """
 
     def __init__(
@@ -85,11 +86,11 @@ class CommandFailed(HostError):
 
 
 class EngineError(RedkeepError):
-    """The server software cannot be had, built or run here."""
+    """The server software cannot be obtained, built or run."""
 
 
 class WireError(RedkeepError):
-    """Something about one server, as its protocol shows it."""
+    """An error in the communication with one server."""
 
 
 class NodeUnreachable(WireError):
@@ -111,7 +112,7 @@ class ReplyError(WireError):
 
 
 class EvidenceError(RedkeepError):
-    """A disk or image cannot be read as one; ``where`` names it, and the part of it."""
+    """A disk or image is unreadable. ``where`` names the disk and the affected part."""
 
 
 class LockedError(RedkeepError):
@@ -119,4 +120,4 @@ class LockedError(RedkeepError):
 
 
 class StuckError(RedkeepError):
-    """The same plan came out twice although its steps were executed; ``where`` names the step."""
+    """The plan did not change after its steps were executed. ``where`` names the step."""

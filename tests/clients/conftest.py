@@ -1,7 +1,7 @@
-"""One deployment for all faults, and the programs that run through them.
+"""The deployment and the client programs, shared by all faults.
 
-Their scope is this package, so they have to be in this file: pytest takes the package of a fixture from its conftest.py, and
-keeps the fixtures of another file until the end of all tests.
+Fixtures with package scope must be in conftest.py. If they are in another file, pytest keeps them until all tests
+end.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from typing import cast
 
 import pytest
 
-from redkeep.drill.clientprograms import PROGRAMS, Command
-from redkeep.drill.clientwatch import Watched, watching
+from redkeep.drill.clientprograms import PROGRAMS, BuiltProgram
+from redkeep.drill.clientwatch import RunningClient, run_client
 from tests.clients.stage import Mode, Stage, staged
 
 
-# Of a wider scope than the faults: pytest then runs all faults of one stage before it makes the next one.
+# The scope is wider than that of the faults, so pytest runs all faults on one deployment before it creates the next.
 @pytest.fixture(
     scope="package", params=["cluster", "sentinel-tls", pytest.param("sentinel", marks=pytest.mark.long)]
 )
@@ -28,16 +28,16 @@ def stage(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
 
 
 @pytest.fixture(scope="package")
-def commands(stage: Stage, tmp_path_factory: pytest.TempPathFactory) -> dict[str, Command]:
+def commands(stage: Stage, tmp_path_factory: pytest.TempPathFactory) -> dict[str, BuiltProgram]:
     folder = tmp_path_factory.mktemp("programs")
     return {p.name: p.build(stage.printed(p.name), folder / p.name) for p in PROGRAMS if not p.missing()}
 
 
 @pytest.fixture(scope="package")
-def programs(stage: Stage, commands: dict[str, Command]) -> Iterator[list[Watched]]:
-    """They run through all faults, as applications do; starting them takes longer than a failover."""
+def programs(stage: Stage, commands: dict[str, BuiltProgram]) -> Iterator[list[RunningClient]]:
+    """The programs keep running through all faults, because starting them takes longer than a failover."""
     with ExitStack() as stack:
         yield [
-            stack.enter_context(watching(name, command, "settings", stage.environment()))
+            stack.enter_context(run_client(name, command, "settings", stage.environment()))
             for name, command in commands.items()
         ]

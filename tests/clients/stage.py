@@ -1,4 +1,4 @@
-"""A deployment on this machine, made by ``redkeep apply``, whose primaries are killed, frozen or changed as planned."""
+"""A local deployment, created by ``redkeep apply``, whose primaries can be killed, frozen or switched over."""
 
 from __future__ import annotations
 
@@ -20,10 +20,11 @@ from tests.cli import Redkeep
 Mode = Literal["sentinel", "cluster"]
 Fault = Literal["kill", "freeze", "switchover"]
 
-#: Seconds that a busy machine may take for anything.
-PATIENCE = 120.0
+#: Default timeout in seconds, long enough for a busy machine.
+TIMEOUT = 120.0
 
-#: A crash that its host reports is over before a library notices; what is looked at is the slow way, as of a lost host.
+#: ``crash_failover`` is off, because it ends an outage before a library notices. These tests need the slow failover
+#: that follows the loss of a host.
 _TEXT = """\
 name: {name}
 mode: {mode}
@@ -45,7 +46,6 @@ class Stage:
         first = free_block(10)
         self.name = f"clients-{mode}-{first}"
         self.run.write(_TEXT.format(name=self.name, mode=mode, port=first, sentinel_port=first + 6) + more)
-        self._frozen: list[int] = []
         self.password = ""
         self.nodes: list[tuple[str, int]] = []
         self.sentinels: list[str] = []
@@ -63,7 +63,7 @@ class Stage:
         self.sentinels = [f"{host}:{port}" for kind, (host, _, port) in found if kind == "sentinel"]
 
     def printed(self, library: str) -> dict[str, str]:
-        """The files that ``redkeep client`` prints for it."""
+        """Returns the files that ``redkeep client`` prints for the library."""
         document = self.run("client", library, "--json").ok().json
         assert document["mode"] == self.mode
         return {file["name"]: file["text"] for file in document["files"]}
@@ -82,7 +82,7 @@ class Stage:
 
     @property
     def tags(self) -> tuple[str, ...]:
-        """One hash tag in each third of the slots, as a new Cluster of three shares them."""
+        """One hash tag for each shard. A new Cluster has three shards with a third of the slots each."""
         if self.mode == "sentinel":
             return ("0",)
         shares = ((0, 5460), (5461, 10922), (10923, 16383))
@@ -90,10 +90,6 @@ class Stage:
             next(str(i) for i in range(1000) if first <= key_slot(str(i).encode()) <= last)
             for first, last in shares
         )
-
-    def tags_of(self, tag: str) -> tuple[str, ...]:
-        """The tags whose writes go where those of ``tag`` go."""
-        return (tag,)
 
     def admin(self, port: int) -> Any:
         return Redis(
@@ -106,14 +102,14 @@ class Stage:
         )
 
     def primary(self, tag: str) -> int:
-        """The port of the server that takes writes of this tag."""
+        """Returns the port of the primary for this hash tag."""
         found: list[int] = []
 
-        def look() -> bool:
+        def ready() -> bool:
             found[:] = [port for _, port in self.nodes if self._writes(port, tag)]
             return len(found) == 1
 
-        until(look, "one primary")
+        until(ready, "one primary")
         return found[0]
 
     def _writes(self, port: int, tag: str) -> bool:
@@ -133,12 +129,12 @@ class Stage:
 
     @contextmanager
     def fault(self, kind: Fault, tag: str) -> Iterator[None]:
-        """The primary of ``tag`` is gone in the block, or another one is it; afterwards all is whole again."""
+        """Applies the fault to the primary of ``tag``. After the block, waits until the deployment is healthy."""
         port = self.primary(tag)
         if kind == "switchover":
             self.run("switchover", f"local:{port}", "--yes").ok()
             yield
-            self.whole()
+            self.wait_healthy()
             return
         with self.admin(port) as server:
             process = int(server.info("server")["process_id"])
@@ -148,12 +144,12 @@ class Stage:
         finally:
             if kind == "freeze":
                 os.kill(process, signal.SIGCONT)
-            self.whole()
+            self.wait_healthy()
 
-    def whole(self) -> None:
-        """Every server answers, every replica is linked, the Sentinels agree, and so does every node of the Cluster."""
+    def wait_healthy(self) -> None:
+        """Waits until all servers answer, all replication links are up, and all Sentinels or Cluster nodes agree."""
 
-        def look() -> bool:
+        def ready() -> bool:
             roles = []
             for _, port in self.nodes:
                 with self.admin(port) as server:
@@ -169,7 +165,7 @@ class Stage:
                 return False
             return all(self._knows_all(sentinel) for sentinel in self.sentinels)
 
-        until(look, "a whole deployment")
+        until(ready, "healthy deployment")
 
     def _knows_all(self, sentinel: str) -> bool:
         with self.admin(int(sentinel.rpartition(":")[2])) as server:
@@ -181,7 +177,7 @@ class Stage:
 
 
 def _text(found: Any) -> str:
-    """CLUSTER INFO, which the library may have parsed."""
+    """Returns CLUSTER INFO as text, even if redis-py has parsed it."""
     return "\n".join(f"{k}:{v}" for k, v in found.items()) if isinstance(found, dict) else str(found)
 
 
@@ -195,8 +191,8 @@ def staged(mode: Mode, folder: Path, more: str = "") -> Iterator[Stage]:
         stage.end()
 
 
-def until(condition: Callable[[], bool], what: str | Callable[[], str], seconds: float = PATIENCE) -> None:
-    """Raises ``AssertionError`` when it takes longer; an error of the condition counts as not yet."""
+def until(condition: Callable[[], bool], what: str | Callable[[], str], seconds: float = TIMEOUT) -> None:
+    """Waits for the condition, ignoring connection and server errors. Raises ``AssertionError`` on timeout."""
     deadline = time.monotonic() + seconds
     last: Exception | None = None
     while time.monotonic() < deadline:

@@ -1,10 +1,11 @@
-"""The README's table: every library with the printed settings beside its own, through the same failovers.
+"""Prints the table in docs/applications.md: each library during failovers, with Redkeep's settings and with its
+defaults.
 
     python -m tests.clients.table [--runs 3] [--only lettuce,jedis] [--json FILE]
 
-Both programs of a library run at the same time against the same deployment, so each row is one fault seen twice. All
-libraries share a fault too. Medians over the runs; "never back" where writes did not come back while we watched. Of a
-planned switchover it is the time without writes, of a fault the time until they are back.
+All programs run at the same time against one deployment, so they see the same fault. Values are medians over the
+runs: for a switchover the time without writes, for a fault the time until writes resume. "never back" means that
+writes did not resume during the measurement.
 """
 
 from __future__ import annotations
@@ -22,17 +23,17 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal, get_args
 
-from redkeep.drill.clientprograms import PROGRAMS, Command, Program
-from redkeep.drill.clientwatch import Outage, Watched, now, watching
+from redkeep.drill.clientprograms import PROGRAMS, BuiltProgram, ClientProgram
+from redkeep.drill.clientwatch import ClientOutage, RunningClient, now, run_client
 from tests.clients.stage import Fault, Mode, Stage, staged, until
 
 Kind = Literal["settings", "naive"]
 
 #: Seconds that programs are watched after a fault.
 WATCH = 30.0
-#: Seconds for the start of all programs on a busy machine; and for libraries with their own settings after the others.
-START, LATECOMERS = 300.0, 20.0
-#: Why a library cannot even start with its own settings, where that is known.
+#: Seconds to wait for the programs to start on a busy machine, and extra seconds for those with default settings.
+START, EXTRA_WAIT = 300.0, 20.0
+#: Shown for a library that cannot start with its default settings.
 _NO_START = "cannot log in"
 
 _TITLES: dict[Fault, str] = {
@@ -42,8 +43,8 @@ _TITLES: dict[Fault, str] = {
 }
 
 
-def _back(run: Outage | None, fault: Fault) -> float:
-    """Milliseconds. A switchover begins some time after it is asked for, so its own time is that without writes."""
+def _outage_ms(run: ClientOutage | None, fault: Fault) -> float:
+    """Returns the outage in milliseconds. A switchover starts some time after the request, so only its pause counts."""
     if run is None or run.back is None:
         return float("inf")
     return run.pause if fault == "switchover" else run.back
@@ -55,12 +56,12 @@ class Row:
     mode: Mode
     fault: Fault
     kind: Kind
-    runs: tuple[Outage | None, ...]
+    runs: tuple[ClientOutage | None, ...]
 
     @property
     def back(self) -> float | None:
-        """The median in milliseconds; ``None`` where most runs never came back."""
-        backs = [_back(r, self.fault) for r in self.runs]
+        """The median outage in milliseconds, or ``None`` if writes never resumed in most runs."""
+        backs = [_outage_ms(r, self.fault) for r in self.runs]
         middle = statistics.median(backs)
         return None if middle == float("inf") else middle
 
@@ -91,7 +92,7 @@ class Row:
 
 
 def measure(
-    programs: Sequence[Program],
+    programs: Sequence[ClientProgram],
     modes: Sequence[Mode],
     faults: Sequence[Fault],
     runs: int,
@@ -104,12 +105,12 @@ def measure(
         with staged(mode, folder / mode) as stage:
             commands = {p.name: p.build(stage.printed(p.name), folder / f"{mode}-{p.name}") for p in programs}
             for fault in faults:
-                seen: dict[tuple[str, Kind], list[Outage | None]] = {}
+                seen: dict[tuple[str, Kind], list[ClientOutage | None]] = {}
                 for run in range(runs):
                     print(f"{mode}, {fault}, run {run + 1} of {runs}", file=sys.stderr)
                     try:
                         outages = one_fault(stage, fault, commands, watch)
-                    except AssertionError as error:  # one that does not start must not cost what was measured
+                    except AssertionError as error:  # keep earlier results if a program does not start
                         print(f"left out: {error}", file=sys.stderr)
                         continue
                     for key, outage in outages.items():
@@ -122,18 +123,20 @@ def measure(
 
 
 def one_fault(
-    stage: Stage, fault: Fault, commands: dict[str, Command], watch: float
-) -> dict[tuple[str, Kind], Outage | None]:
-    """What each program saw; ``None`` for one that never wrote anything."""
+    stage: Stage, fault: Fault, commands: dict[str, BuiltProgram], watch: float
+) -> dict[tuple[str, Kind], ClientOutage | None]:
+    """Returns the outage of each program, or ``None`` for a program that never wrote."""
     with ExitStack() as stack:
-        programs: dict[tuple[str, Kind], Watched] = {
-            (name, kind): stack.enter_context(watching(f"{name} {kind}", command, kind, stage.environment()))
+        programs: dict[tuple[str, Kind], RunningClient] = {
+            (name, kind): stack.enter_context(
+                run_client(f"{name} {kind}", command, kind, stage.environment())
+            )
             for name, command in commands.items()
             for kind in get_args(Kind)
         }
         begun = now()
 
-        def ready(program: Watched) -> bool:
+        def ready(program: RunningClient) -> bool:
             return all(program.writes_since(tag, begun) for tag in stage.tags)
 
         ours = [p for (_, kind), p in programs.items() if kind == "settings"]
@@ -148,8 +151,8 @@ def one_fault(
             lambda: f"writes by {', '.join(p.name for p in ours if not ready(p))}",
             START,
         )
-        # a library's own settings may not even get it in, and then it tries for ever
-        patience = time.monotonic() + LATECOMERS
+        # With default settings, a library may fail to authenticate and retry forever.
+        patience = time.monotonic() + EXTRA_WAIT
         while time.monotonic() < patience and not all(map(ready, programs.values())):
             time.sleep(0.1)
         time.sleep(3)
@@ -157,12 +160,11 @@ def one_fault(
         at = now()
         with stage.fault(fault, lost):
             time.sleep(watch)
-            of_lost = stage.tags_of(lost)
-            return {key: p.outage(of_lost, at) if ready(p) else None for key, p in programs.items()}
+            return {key: p.outage((lost,), at) if ready(p) else None for key, p in programs.items()}
 
 
 def table(rows: Sequence[Row]) -> str:
-    """In Markdown: a row for each library and mode; of each fault, the printed settings beside the library's own."""
+    """Returns Markdown: a row for each library and mode, and two columns for each fault (our settings, defaults)."""
     faults = list(dict.fromkeys(r.fault for r in rows))
     cells = {(r.library, r.mode, r.fault, r.kind): r.cell for r in rows}
     titles = [title for fault in faults for title in (_TITLES[fault], "its own")]
@@ -179,12 +181,12 @@ def main() -> None:
     )
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--watch", type=float, default=WATCH, help="seconds after each fault")
-    parser.add_argument("--only", default="", help="libraries, a comma between them")
+    parser.add_argument("--only", default="", help="comma-separated libraries")
     parser.add_argument("--mode", choices=get_args(Mode), action="append")
     parser.add_argument("--fault", choices=get_args(Fault), action="append")
-    parser.add_argument("--json", type=Path, help="also every run, into this file")
+    parser.add_argument("--json", type=Path, help="also write every run to this file")
     options = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that what was started is ended
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # clean up child processes
     wanted = [p for p in PROGRAMS if not options.only or p.name in options.only.split(",")]
     for program in wanted:
         if reason := program.missing():

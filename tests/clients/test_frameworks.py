@@ -1,8 +1,9 @@
-"""Frameworks and libraries in projects as their documentation makes them, with what ``redkeep client`` prints pasted in.
+"""Tests the output of ``redkeep client`` in the projects in ``projects/``, which follow each framework's
+documentation.
 
-Each says hello, clears its cache or queue, and works on after a primary was killed. Its project is a folder of ``projects``.
-The program there waits for a line, and prints ``hello`` and how much was left after clearing. Then it waits for another
-line, and prints ``ok`` or ``failed ...`` for each piece of work.
+Each program waits for an input line, clears its cache or queue, and prints ``hello`` and the number of entries left.
+After another input line, it prints ``ok`` or ``failed ...`` for each operation. It must recover after a primary is
+killed.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from tests.clients.stage import Mode, Stage, staged, until
 pytestmark = [pytest.mark.live, pytest.mark.clients, pytest.mark.timeout(1500)]
 
 PROJECTS = Path(__file__).parent / "projects"
-#: Pieces of work in a row without a failure, after which a program is well.
+#: Number of consecutive successful operations after which a program counts as healthy.
 ENOUGH = 20
 #: Seconds that a program may take to start: on a busy machine, Java needs minutes.
 _START = 900.0
@@ -47,7 +48,7 @@ _DJANGO = (
 
 @dataclass(frozen=True)
 class Project:
-    """``make`` and ``run`` are lines for a shell in the project's folder. ``tools`` must be on the PATH."""
+    """``make`` and ``run`` are shell commands for the project's folder. ``tools`` must be on the PATH."""
 
     name: str
     tools: str
@@ -78,7 +79,7 @@ RARE = (
     Project("redis-rs", "cargo", "cargo build -q --locked", 'exec "$CARGO_TARGET_DIR/debug/hello"'),
 )
 
-#: Downloads once for this user, in a folder named after what the file says; prints the folder.
+#: Downloads once per user, into a folder named after the file's content. Prints the folder.
 _SHELL = """\
 set -e
 installed() {
@@ -104,12 +105,12 @@ class Running:
 
     def go(self) -> None:
         assert self.process.stdin is not None
-        with suppress(BrokenPipeError):  # it has ended; its last lines say why
+        with suppress(BrokenPipeError):  # the program has exited; its output shows why
             self.process.stdin.write("\n")
             self.process.stdin.flush()
 
     def hello(self) -> str:
-        """What it says after its first steps; its last lines where it ended before."""
+        """Returns the program's ``hello`` line, or its last lines if it exited earlier."""
         self.go()
         until(lambda: bool(self._greeting()) or self.process.poll() is not None, "hello", _START)
         return self._greeting() or " | ".join(self.lines[-8:])
@@ -117,7 +118,7 @@ class Running:
     def _greeting(self) -> str:
         return next((line for line in self.lines if line.startswith("hello")), "")
 
-    def well(self, since: int) -> bool:
+    def healthy(self, since: int) -> bool:
         told = [line for line in self.lines[since:] if line == "ok" or line.startswith("failed")]
         return len(told) >= ENOUGH and set(told[-ENOUGH:]) == {"ok"}
 
@@ -170,13 +171,13 @@ def running(project: Project, stage: Stage, folder: Path) -> Iterator[Running]:
     "projects", [QUICK, pytest.param(RARE, marks=pytest.mark.long)], ids=["quick", "rare"]
 )
 def test_hello_clear_and_failover(projects: tuple[Project, ...], kind: str, tmp_path: Path) -> None:
-    """One deployment and one failover for all of them: that is what takes long."""
+    """All projects share one deployment and one failover, because these are slow."""
     mode, _, tls = kind.partition("-")
     here = [p for p in projects if not p.missing() and mode not in find(p.library or p.name).cannot]
     with staged(cast(Mode, mode), tmp_path, "tls: true\n" if tls else "") as stage, ExitStack() as stack:
         programs, said = dict[str, Running](), dict[str, str]()
-        # One after the other: clearing a cache takes the keys of all, and a program that starts while the next one is
-        # compiled gets no processor time for its first connection.
+        # Start the programs one at a time. Clearing a cache deletes the keys of all programs, and compiling the next
+        # program leaves no CPU time for the first connection of this one.
         for p in here:
             programs[p.name] = stack.enter_context(running(p, stage, tmp_path / p.name))
             said[p.name] = programs[p.name].hello()
@@ -184,14 +185,14 @@ def test_hello_clear_and_failover(projects: tuple[Project, ...], kind: str, tmp_
         for program in programs.values():
             program.go()
 
-        def all_well(since: dict[str, int]) -> None:
+        def wait_healthy(since: dict[str, int]) -> None:
             until(
-                lambda: all(p.well(since[n]) for n, p in programs.items()),
+                lambda: all(p.healthy(since[n]) for n, p in programs.items()),
                 lambda: (
                     f"work by { ({n: p.lines[-3:] for n, p in programs.items() if not p.well(since[n])}) }"
                 ),
             )
 
-        all_well(dict.fromkeys(programs, 0))
+        wait_healthy(dict.fromkeys(programs, 0))
         with stage.fault("kill", stage.tags[0]):
-            all_well({n: len(p.lines) for n, p in programs.items()})
+            wait_healthy({n: len(p.lines) for n, p in programs.items()})

@@ -1,4 +1,4 @@
-"""python -m tests.lab prepare: build what hosts are made of. python -m tests.lab a11 a12=trixie: a lab to play in."""
+"""``python -m tests.lab prepare`` builds the images. ``python -m tests.lab a11 a12=trixie`` starts a lab."""
 
 from __future__ import annotations
 

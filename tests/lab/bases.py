@@ -25,7 +25,7 @@ _SCRIPTS = Path("/usr/share/debootstrap/scripts")
 
 
 def base_of(name: str) -> Path:
-    """The base of a distribution: what a cloud's image is after its first login."""
+    """Returns the base image of a distribution, similar to a cloud image after the first login."""
     distribution = DISTRIBUTIONS[name]
     return built_once(base_key(distribution), lambda into: _bootstrap(distribution, into))
 
@@ -52,7 +52,7 @@ def layer_of(name: str, layer: str) -> Path:
 
 
 def prepare(distributions: Iterable[str]) -> None:
-    """Build all that hosts of these distributions need, the distributions side by side."""
+    """Builds the images and repositories of these distributions in parallel."""
     with ThreadPoolExecutor() as pool:
         list(pool.map(repository_of, set(distributions)))
 
@@ -63,23 +63,22 @@ def is_prepared(distributions: Iterable[str] = DISTRIBUTIONS) -> bool:
 
 
 def _bootstrap(distribution: Distribution, into: Path) -> None:
-    """Run debootstrap in namespaces of its own: killed half way, it leaves neither mounts nor processes.
+    """Runs debootstrap in new namespaces, so that it leaves no mounts or processes if it is killed.
 
-    A release younger than the outer machine's debootstrap has no script there, but all releases share that of
-    the unstable one.
+    The local debootstrap has no script for newer releases, but all releases use the script of unstable.
     """
     script = _SCRIPTS / distribution.suite
     argv = ["debootstrap", "--variant=minbase", f"--include={','.join(BASE_PACKAGES)}"]
     argv += [distribution.suite, str(into), debian_mirror()]
     argv += [] if script.exists() else [str(_SCRIPTS / "sid")]
-    _contained(argv, timeout=1800)
-    _contained(["chroot", str(into), "sh", "-c", finish_script(distribution)])
+    _run_isolated(argv, timeout=1800)
+    _run_isolated(["chroot", str(into), "sh", "-c", finish_script(distribution)])
 
 
 def _install(base: Path, packages: Path, names: Iterable[str], into: Path) -> None:
-    """Install packages in a throw-away overlay over the base and keep what that changed.
+    """Installs packages in a temporary overlay over the base, and keeps the changed files.
 
-    What changed is copied out of memory, because the cache may itself be on an overlay, which cannot be an upper one.
+    The changes are copied from memory, because the cache may be on an overlay, which cannot be an upper directory.
     """
     script = f"""
 mkdir /mnt/root/packages
@@ -111,10 +110,10 @@ mount -t tmpfs tmpfs /mnt
 mkdir /mnt/up /mnt/work /mnt/root
 mount -t overlay overlay -o {shlex.quote(options)} /mnt/root
 {script}"""
-    _contained(["sh", "-c", prepared], timeout)
+    _run_isolated(["sh", "-c", prepared], timeout)
 
 
-def _contained(argv: list[str], timeout: float = 300) -> None:
+def _run_isolated(argv: list[str], timeout: float = 300) -> None:
     """Run as the first process of new mount and process namespaces, which end with it."""
     unshare = [
         "unshare",

@@ -1,7 +1,7 @@
-"""What a blog post says, done by hand on the lab's hosts: all of it "works", and none of it survives its first failure.
+"""Servers set up by hand, as in a typical blog post. They work until their first failure.
 
-A primary and two replicas over two clouds with the distribution's packages, Sentinels that watch 127.0.0.1, and a Cluster
-created by private addresses, for clients that are outside.
+A primary and two replicas in two clouds from the distribution's packages, Sentinels that monitor 127.0.0.1, and a
+Cluster created with private addresses although its clients are outside.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ WantedBy=multi-user.target
 
 @dataclass
 class BlogPost:
-    """The recipe on a lab whose layer is ``flavor`` (redis, valkey)."""
+    """The blog post's setup, in a lab with the layer ``flavor`` (redis or valkey)."""
 
     lab: Lab
     flavor: str
@@ -81,7 +81,7 @@ class BlogPost:
         lab, flavor = self.lab, self.flavor
         file = f"/etc/{flavor}/{flavor}.conf"
         text = _SERVER.format(password=WEAK)
-        if name != "a11":  # beside the primary by its private address, from the other cloud by its public one
+        if name != "a11":  # private address in the primary's cloud, public address from the other cloud
             primary = lab["a11"].private if lab[name].cloud == lab["a11"].cloud else lab["a11"].public
             text += f"replicaof {primary} 6379\nmasterauth {WEAK}\n"
         with (lab.root_of(name) / file[1:]).open("a") as target:
@@ -120,7 +120,7 @@ class BlogPost:
         return self._has(name, port, "INFO replication", "master_link_status:up")
 
     def has_rejoined(self, name: str, port: int) -> bool:
-        """A replica again, without our help."""
+        """Whether the server has become a replica again by itself."""
         return bool(eventually(lambda: self._linked(name, port), 90))
 
     def servers(self) -> list[str]:
@@ -140,7 +140,7 @@ class BlogPost:
         return {"password": self.password, "decode_responses": True, "retry": retry, **limits}
 
     def client(self) -> Any:
-        """An application's client, which knows the Sentinels' public addresses; inside its network."""
+        """Returns a client that uses the Sentinels' public addresses. Call it inside the client's network."""
         where = [(self.lab[n].public, 26379) for n in SENTINEL_HOSTS]
         limits = {"socket_timeout": 2.0, "socket_connect_timeout": 2.0}
         sentinel: Any = Sentinel(where, sentinel_kwargs=limits, **self._common)

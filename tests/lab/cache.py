@@ -1,4 +1,4 @@
-"""Things that are built once and kept: whole or not there at all, whoever builds at the same time."""
+"""The build cache. An entry is complete or absent, even with concurrent builds."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ def cache_directory() -> Path:
 
 
 def built_once(key: str, build: Callable[[Path], None]) -> Path:
-    """The directory of this key, built now if nobody did.
+    """Returns the directory for this key, and builds it if it is missing.
 
-    It is built beside its place and renamed, under a lock for the key: a second process waits instead of
-    building too, and what a killed one left half done is thrown away.
+    Builds in a temporary directory under a lock, then renames it. A second process waits for the first. Leftovers of
+    a killed build are deleted.
     """
     cache = cache_directory()
     place, half = cache / key, cache / f"{key}.building"

@@ -1,8 +1,8 @@
-"""Control groups of a lab: one directory in each hierarchy that systemd keeps its books in.
+"""Control groups of a lab: one directory in each hierarchy that systemd uses.
 
-They are made below the group that this process is in, so that a limit on the whole test run also holds for
-the lab. Only the unified hierarchy is used to freeze and kill; where a machine has systemd's named hierarchy as
-well, hosts would collide there without a directory of their own.
+They are created below this process's group, so that a limit on the test run also applies to the lab. Only the unified
+hierarchy is used to freeze and kill. If systemd's named hierarchy exists too, hosts need their own directory there to
+avoid collisions.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def lab_groups(instance: str) -> list[Path]:
 
 
 def sweep() -> None:
-    """Remove the empty groups of labs whose owner is gone and whose keeper was killed before it could."""
+    """Removes the empty groups of labs whose owner has exited and whose keeper was killed."""
     for _, parent in _hierarchies():
         for group in parent.glob(f"{_PREFIX}*-*"):
             owner = group.name.removeprefix(_PREFIX).split("-")[0]
@@ -35,7 +35,7 @@ def sweep() -> None:
 
 
 def _hierarchies() -> Iterator[tuple[str, Path]]:
-    """("", unified) and ("name=systemd", legacy): the directories that stand for the group we are in."""
+    """Yields this process's group directories: ("", unified) and ("name=systemd", legacy)."""
     ours = {}
     for line in Path("/proc/self/cgroup").read_text().splitlines():
         _, kind, path = line.split(":", 2)

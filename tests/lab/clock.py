@@ -1,4 +1,4 @@
-"""Wrong clocks. The kernel has one time of day for all hosts, so it is falsified in each program's C library."""
+"""Clock skew. All hosts share the kernel's clock, so a preloaded library adds an offset in each program."""
 
 from __future__ import annotations
 
@@ -16,23 +16,21 @@ _LIBRARY, _OFFSET, _PRELOAD = "usr/lib/lab-clock.so", "usr/lib/lab-clock.offset"
 
 
 def set_clock(root: Path, seconds: float) -> None:
-    """Let the programs of a host, given by its root directory, see another time than the world's.
+    """Sets the clock offset of the host with this root directory.
 
-    The first call counts for programs that start from then on; later ones at once for those too.
+    The first call affects only programs that start afterwards. Later calls affect those programs immediately.
     """
     library, offset, preload = (root / name for name in (_LIBRARY, _OFFSET, _PRELOAD))
     if not preload.exists():
         offset.write_bytes(bytes(8))
-        library.write_bytes(_built().read_bytes())
+        library.write_bytes(_library().read_bytes())
         library.chmod(0o755)
         preload.write_text(f"/{_LIBRARY}\n")
-    with offset.open(
-        "r+b", buffering=0
-    ) as mapped:  # never shorter, not even for a moment: programs have it mapped
+    with offset.open("r+b", buffering=0) as mapped:  # never truncate the file: programs have it mapped
         mapped.write(struct.pack("q", round(seconds * 1e9)))
 
 
-def _built() -> Path:
+def _library() -> Path:
     """The library, built with the oldest distribution's compiler and C library, so that it loads in all."""
     oldest = next(iter(DISTRIBUTIONS))
     layer, base = layer_of(oldest, "builder"), base_of(oldest)

@@ -1,4 +1,4 @@
-"""Fixtures of the lab tests. They skip, and say why, where the machine cannot hold a lab."""
+"""Fixtures of the lab tests. They skip with a reason if this machine cannot run a lab."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if _HERE in item.path.parents:
             item.add_marker(pytest.mark.lab)
-            # Client libraries whose server was interrupted leave sockets to the garbage collector, whenever that comes.
+            # After a server is interrupted, client libraries leave their sockets to the garbage collector.
             item.add_marker(pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"))
             if first_run:  # whichever test comes first builds the images
                 item.add_marker(pytest.mark.timeout(1800))
 
 
 def pytest_sessionfinish() -> None:
-    """What they left until the end is collected before pytest does that, and judges it."""
+    """Collects leftover sockets before pytest does, which would report them."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", ResourceWarning)
         gc.collect()
@@ -45,7 +45,7 @@ def pytest_sessionfinish() -> None:
 
 @pytest.fixture(scope="session")
 def lab_factory() -> Iterator[LabFactory]:
-    """Start labs that last until the end of the session: for tests that only look, or that clean up."""
+    """Starts labs that last for the session, for tests that change nothing or clean up."""
     yield from _factory()
 
 
@@ -73,7 +73,7 @@ def _factory() -> Iterator[LabFactory]:
             try:
                 try:
                     return running.enter_context(Lab(hosts, layers=layers))
-                except LabError:  # seven hosts that boot beside a busy neighbour: once more
+                except LabError:  # booting seven hosts can fail on a busy machine: retry once
                     return running.enter_context(Lab(hosts, layers=layers))
             except LabUnavailable as reason:
                 pytest.skip(str(reason))

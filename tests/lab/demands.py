@@ -1,4 +1,4 @@
-"""What the lab demands of the machine, tried before anything is started, so that tests can skip with a reason."""
+"""Checks the lab's requirements before it starts, so that tests can skip with a reason."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ nft 'add table inet trial; add chain inet trial nat { type nat hook prerouting p
 
 @cache
 def why_unavailable() -> str | None:
-    """Why this machine cannot hold a lab, or nothing if it can."""
+    """Returns why this machine cannot run a lab, or None if it can."""
     if os.geteuid() != 0:
         return "the lab needs root"
     missing = [tool for tool in _TOOLS if shutil.which(tool) is None]
@@ -50,7 +50,7 @@ def why_unavailable() -> str | None:
         return f"this machine cannot hold a lab: {reason}"
     if not all(os.access(group.parent, os.W_OK) for group in groups):
         return "the lab needs control groups that it may write to"
-    _make_room()
+    _raise_inotify_limit()
     return None
 
 
@@ -58,9 +58,10 @@ def why_unavailable() -> str | None:
 _INOTIFY, _ENOUGH = Path("/proc/sys/fs/inotify/max_user_instances"), 1024
 
 
-def _make_room() -> None:
-    """Two labs at a time, with the session's own, do not fit into the default: the last host does not come up, and says
-    nothing. It is left raised, since others may be using it by the end."""
+def _raise_inotify_limit() -> None:
+    """With the default limit, the last host of two concurrent labs fails to boot without a message. The limit stays
+    raised, because other labs may depend on it.
+    """
     with suppress(OSError):
         if int(_INOTIFY.read_text()) < _ENOUGH:
             _INOTIFY.write_text(str(_ENOUGH))

@@ -1,4 +1,4 @@
-"""What the lab raises, and the one helper that runs a command and turns its failure into that."""
+"""The lab's exceptions, and a helper that raises one when a command fails."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ class LabError(Exception):
 
 
 class LabUnavailable(LabError):
-    """This machine cannot hold a lab: not root, or a tool is missing. Tests skip with this reason."""
+    """This machine cannot run a lab: not root, or a tool is missing. Tests skip with this reason."""
 
 
 def output_of(
@@ -21,7 +21,7 @@ def output_of(
     timeout: float = 120,
     env: Mapping[str, str] | None = None,
 ) -> str:
-    """Run a command to its end and return its standard output; a failure carries what it said."""
+    """Runs a command and returns its standard output. Raises LabError with the output if it fails."""
     try:
         done = subprocess.run(
             argv, input=stdin, capture_output=True, text=True, timeout=timeout, env=env, check=False

@@ -1,7 +1,7 @@
 """Names and addresses of the lab: two clouds, their hosts, and the internet between them.
 
-The numbers are fixed, because every lab lives in network namespaces of its own and can never meet another.
-Public addresses are from a documentation range, so a leak could not reach anybody either.
+Addresses are fixed, because each lab has its own network namespaces. Public addresses are from a documentation range,
+so leaked packets reach no real host.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Host:
 
 
 def hosts_of(wanted: Mapping[str, str] | Iterable[str]) -> dict[str, Host]:
-    """The hosts of a request: names with a distribution each, or just names (then the oldest distribution)."""
+    """Returns hosts for ``{name: distribution}``, or for names only (with the oldest distribution)."""
     if not isinstance(wanted, Mapping):
         wanted = dict.fromkeys(wanted, next(iter(DISTRIBUTIONS)))
     hosts = {name: _host(name, distribution) for name, distribution in wanted.items()}

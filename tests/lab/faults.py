@@ -1,4 +1,4 @@
-"""What a network and a disk do to those who trust them. Each fault is one call, and one call ends it."""
+"""Network and disk faults. One call starts a fault, and another ends it."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _WIRE = Path(__file__).with_name("wire.py")
 
 
 class NetworkFaults:
-    """Partitions, lost packets, closed ports and long ways. A host or `cli`, the client, is named by its name."""
+    """Partitions, packet loss, closed ports and latency. Methods take a host name, or `cli` for the client."""
 
     def __init__(self, network: Network, hosts: Mapping[str, Host], keeper: int) -> None:
         self._network = network
@@ -27,7 +27,7 @@ class NetworkFaults:
         self._wires: dict[str, subprocess.Popen[str]] = {}
 
     def cut(self, name: str) -> None:
-        """Silently drop all that goes to or comes from a host; connections stay open at both ends."""
+        """Silently drops all packets to and from a host. Connections stay open at both ends."""
         self._at(name, f"add element inet lab cut {{ {self._hosts[name].private} }}")
 
     def heal(self, name: str) -> None:
@@ -36,19 +36,19 @@ class NetworkFaults:
         self._at(name, _absent(element))
 
     def cut_pair(self, source: str, target: str, *, one_way: bool = False) -> None:
-        """Silently drop all between two, or only what goes from the first to the second."""
+        """Silently drops packets between two hosts, or only from the first to the second."""
         element = self._pairs(source, target, one_way)
         for router in ROUTERS.values():
             self._network.nft(router, f"add {element}\n")
 
     def heal_pair(self, source: str, target: str, *, one_way: bool = False) -> None:
-        """End a cut between two, or only in the one direction."""
+        """Ends a ``cut_pair``, in both directions or in one."""
         element = self._pairs(source, target, one_way)
         for router in ROUTERS.values():
             self._network.nft(router, _absent(element))
 
     def forward(self, host: Host, public: str) -> None:
-        """Another public address leads to a host, and the old one nowhere."""
+        """Routes a new public address to a host, and removes the old one."""
         router = ROUTERS[host.cloud]
         self._network.ip(
             router, [f"address add {public}/32 dev wan", f"address del {host.public}/32 dev wan"]
@@ -62,7 +62,7 @@ class NetworkFaults:
         self._network.nft(router, maps)
 
     def loss(self, name: str, percent: int) -> None:
-        """Lose that part of the packets from and to a host; 0 ends it."""
+        """Drops this percentage of the packets to and from a host. 0 ends the fault."""
         self._losses[name] = percent
         cloud = self._hosts[name].cloud
         rules = "flush chain inet lab loss\n"
@@ -75,7 +75,7 @@ class NetworkFaults:
         self._at(name, rules)
 
     def close_port(self, port: int, host: str | None = None) -> None:
-        """Take a port out of the security group, of one host or of both clouds. Open connections go on."""
+        """Closes a port in the security group of one host or of both clouds. Open connections are kept."""
         self._port(port, host, opened=False)
 
     def open_port(self, port: int, host: str | None = None) -> None:
@@ -83,24 +83,23 @@ class NetworkFaults:
         self._port(port, host, opened=True)
 
     def delay(self, round_trip_ms: float, where: str = CLIENT, *, loss_percent: float = 0) -> None:
-        """Lengthen the way between the internet and the client, or `rta` or `rtb`, a whole cloud. 0 ends it.
+        """Adds latency between the internet and the client, or a whole cloud (`rta`, `rtb`). 0 ends the fault.
 
-        The other end of the wire is moved behind a delay line in user space, so that addresses and open
-        connections stay.
+        One end of the link moves behind a delay line in user space, which keeps addresses and open connections.
         """
         wire = self._wires.pop(where, None)
         if wire is not None:
             self._network.ip(INTERNET, [f"link set to-{where} master br0", f"link delete line-{where}"])
             _end(wire)
         if round_trip_ms or loss_percent:
-            self._wires[where] = self._stretch(where, round_trip_ms / 2, loss_percent)
+            self._wires[where] = self._start_delay_line(where, round_trip_ms / 2, loss_percent)
 
     def forget(self) -> None:
-        """Collect the processes of delay lines when their lab is gone."""
+        """Reaps the delay line processes after the lab has ended."""
         while self._wires:
             _end(self._wires.popitem()[1])
 
-    def _stretch(self, where: str, one_way_ms: float, loss_percent: float) -> subprocess.Popen[str]:
+    def _start_delay_line(self, where: str, one_way_ms: float, loss_percent: float) -> subprocess.Popen[str]:
         near, far = f"near-{where}", f"far-{where}"
         argv = ["ip", "netns", "exec", INTERNET, sys.executable, str(_WIRE), near, far]
         wire = subprocess.Popen(
@@ -134,7 +133,7 @@ class NetworkFaults:
         return f"element inet lab cut_pairs {{ {elements} }}"
 
     def _addresses(self, name: str) -> tuple[str, ...]:
-        """All that a packet of this endpoint may be called where a router sees it."""
+        """Returns all addresses that a router may see in packets of this endpoint."""
         if name == CLIENT:
             return (CLIENT_ADDRESS,)
         return (self._hosts[name].private, self._hosts[name].public)
@@ -153,7 +152,7 @@ class NetworkFaults:
 
 
 def _absent(element: str) -> str:
-    """Commands after which the element is not there; to delete what was not there would be an error."""
+    """Returns nft commands that remove an element, without failing if it is missing."""
     return f"add {element}\ndelete {element}\n"
 
 
@@ -169,9 +168,9 @@ class DiskFaults:
         self._machine_of = machine_of
 
     def shrink(self, name: str, directory: str, size: str = "16M") -> None:
-        """Put a small disk where the directory is, with its content, owner and mode; until the host reboots.
+        """Mounts a small disk on the directory until the host reboots, keeping content, owner and mode.
 
-        Files that a process has open stay where they were: stop the server first, or do it before it is installed.
+        Open files stay on the old disk: stop the server first, or call this before it is installed.
         """
         script = """
 set -e
@@ -182,12 +181,12 @@ cp -a . "$1/"
         self._inside(name, script, directory, size)
 
     def fill(self, name: str, directory: str) -> None:
-        """Fill a disk that was shrunk to its last byte."""
+        """Fills the disk created by ``shrink`` completely."""
         script = 'mountpoint -q "$1" || exit 1; cat /dev/zero > "$1/.filler" 2>/dev/null; true'
         self._inside(name, script, directory)
 
     def free(self, name: str, directory: str) -> None:
-        """Take back what fill took."""
+        """Undoes ``fill``."""
         self._inside(name, 'rm -f "$1/.filler"', directory)
 
     def _inside(self, name: str, script: str, *arguments: str) -> None:

@@ -1,15 +1,15 @@
-"""The process that holds a lab up, run as a program: python keeper.py OWNER_PIDFD DIRECTORY CGROUP...
+"""The process that keeps a lab alive. Usage: python keeper.py OWNER_PIDFD DIRECTORY CGROUP...
 
-It makes the namespaces in which everything of a lab lives, and its one child is their first process. Whichever
-of the three ends, and however, the lab goes with it: the kernel kills a process namespace with its first
-process, and the mounts and network namespaces, known only there, vanish with the last process.
+The keeper creates the lab's namespaces, and its only child is PID 1 in them. The lab ends when the owner, the keeper
+or the child exits: the kernel kills a PID namespace with its PID 1, and removes the mounts and network namespaces
+with the last process.
 
-- The owner (pytest) ends, even by kill -9: its pidfd becomes readable here.
+- The owner (pytest) exits, even by kill -9: its pidfd becomes readable here.
 - The keeper is killed: the child asked the kernel to be killed with its parent.
 - The child is killed: its pidfd becomes readable here.
 
-What the kernel does not remove, empty control groups and one directory, the keeper does. It imports nothing of
-the package, to start quickly.
+The keeper removes the rest: empty control groups and one directory. To start quickly, it imports nothing from this
+package.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ def main() -> None:
         signal.signal(name, signal.SIG_IGN)
     _unshare(_CLONE_NEWNS)
     _mount("--make-rprivate", "/")
-    # A private /run is the place for the names of network namespaces, for systemd-nspawn's own litter, and for
-    # the hosts' disks: all of it is memory that goes away with the mount.
+    # A private /run holds the names of network namespaces, systemd-nspawn's temporary files and the hosts' disks. It
+    # is in memory, and is freed with the mount.
     _mount("-t", "tmpfs", "-o", "mode=0755,size=90%", "tmpfs", "/run")
     for place in ("/run/netns", "/run/lock", "/run/hosts"):
         Path(place).mkdir()
@@ -47,7 +47,7 @@ def main() -> None:
     first = os.fork()
     if first == 0:
         os.close(ready)
-        _be_first_process(told)
+        _run_init(told)
     os.close(told)
     if os.read(ready, 1):
         print(first, flush=True)
@@ -57,8 +57,8 @@ def main() -> None:
     remove_leftovers(directory, groups)
 
 
-def _be_first_process(told: int) -> None:
-    """Reap whatever is orphaned in here, for ever."""
+def _run_init(told: int) -> None:
+    """Reaps orphaned processes forever."""
     _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     _mount("-t", "proc", "proc", "/proc")
@@ -70,7 +70,7 @@ def _be_first_process(told: int) -> None:
 
 
 def _wait_for_any(*descriptors: int) -> None:
-    """Return when one of them is readable: a process ended, or the owner closed its end of the pipe."""
+    """Waits until a descriptor is readable: a process exited, or the owner closed the pipe."""
     poll = select.poll()
     for descriptor in descriptors:
         poll.register(descriptor, select.POLLIN)

@@ -40,12 +40,12 @@ _PREFIX = "redkeep-lab-"
 
 
 class Lab:
-    """Some hosts in two clouds, a client on the internet, and all that can go wrong between them."""
+    """Hosts in two clouds and a client on the internet, with fault injection."""
 
     def __init__(
         self, hosts: Mapping[str, str] | Iterable[str] = DEFAULT_HOSTS, *, layers: Sequence[str] = ()
     ) -> None:
-        """Start the hosts and return when SSH answers on all of them; build what is not in the cache first."""
+        """Builds missing images, starts the hosts, and waits until SSH answers on all of them."""
         reason = why_unavailable()
         if reason is not None:
             raise LabUnavailable(reason)
@@ -94,7 +94,7 @@ class Lab:
         self.wait_ready()
 
     def close(self) -> None:
-        """Take everything down; it is all gone when this returns."""
+        """Stops the lab and waits until everything is removed."""
         if self._keeper.stdin is not None:
             self._keeper.stdin.close()
         try:
@@ -126,11 +126,11 @@ class Lab:
         return subprocess.run(self._argv(argv, where), timeout=timeout, **options)
 
     def popen(self, argv: Sequence[str], where: str = CLIENT, **options: Any) -> subprocess.Popen[Any]:
-        """Start such a program."""
+        """Like ``run``, but does not wait."""
         return subprocess.Popen(self._argv(argv, where), **options)
 
     def inside(self, where: str = CLIENT) -> AbstractContextManager[None]:
-        """The calling thread, and threads it starts, are in that network for the time of a `with`."""
+        """Moves the calling thread, and the threads it starts, into that network for a `with` block."""
         return network(self.network_of(where))
 
     def network_of(self, where: str = CLIENT) -> Path:
@@ -144,7 +144,7 @@ class Lab:
     def exec(
         self, name: str, command: str, *, user: str = "root", timeout: float = 60, check: bool = True
     ) -> subprocess.CompletedProcess[str]:
-        """Run a shell command inside a host, past its network: it also works where SSH does not."""
+        """Runs a shell command inside a host. Needs neither the host's network nor SSH."""
         argv = self._machine(name).command(*([] if user == "root" else ["runuser", "-u", user, "--"]))
         done = subprocess.run([*argv, "bash", "-c", command], capture_output=True, text=True, timeout=timeout)
         if check and done.returncode != 0:
@@ -156,14 +156,14 @@ class Lab:
         return self._machine(name).root
 
     def publish(self, file: Path) -> str:
-        """Put a copy of a file on the lab's web server; the result is its address for hosts and client."""
+        """Copies a file to the lab's web server and returns its URL."""
         shutil.copy(file, self.directory / "www" / file.name)
         return f"http://{PACKAGE_SERVER}/{file.name}"
 
     # --- power and identity -------------------------------------------------------------------------------
 
     def power_cut(self, name: str) -> None:
-        """The host is gone from one moment to the next: its network first, so that no FIN or RST tells anyone."""
+        """Powers a host off. Its network is cut first, so that peers get no FIN or RST."""
         self.network.cut(name)
         self._machine(name).kill()
 
@@ -178,7 +178,7 @@ class Lab:
         self.wait_ready(name)
 
     def crash(self, name: str) -> None:
-        """All processes of the host die at once, but its network stays and tells the peers (FIN, RST)."""
+        """Kills all processes of a host. Its network stays up, so peers get FIN or RST."""
         self._machine(name).kill()
 
     def freeze(self, name: str) -> None:
@@ -186,29 +186,29 @@ class Lab:
         self._machine(name).freeze(True)
 
     def thaw(self, name: str) -> None:
-        """A frozen host goes on as if no time had passed."""
+        """Resumes a frozen host."""
         self._machine(name).freeze(False)
 
     def change_host_key(self, name: str) -> str:
-        """Give a host another SSH host key, as a reinstalled (or a false) one has; the new fingerprint.
+        """Replaces a host's SSH host key, as a reinstallation would, and returns the new fingerprint.
 
-        The lab's own known_hosts keeps the old key: that is the point.
+        The lab's known_hosts deliberately keeps the old key.
         """
         self.ssh.new_host_key(name)
         self._machine(name).install_host_key(self.ssh)
         return self.ssh.fingerprint(name)
 
     def change_public(self, name: str, public: str) -> None:
-        """From now on the host is reached at another public address, as after a new elastic IP; connections end."""
+        """Changes a host's public address, like a new elastic IP. Open connections end."""
         host = self.hosts[name]
         self.network.forward(host, public)
         self.hosts[name] = replace(host, public=public)
         self.ssh.write_client_files(self.hosts.values())
 
     def set_clock(self, name: str, seconds: float) -> None:
-        """Put the time of day of a host that much ahead (or behind, if negative), for programs that start from now on.
+        """Sets a host's clock ahead (behind, if negative) for programs that start afterwards.
 
-        SSH commands are such programs; a server must be restarted once. Another call moves both at once.
+        This includes SSH commands; a running server needs one restart. Later calls take effect immediately.
         """
         set_clock(self.root_of(name), seconds)
 
@@ -218,11 +218,11 @@ class Lab:
         for name in names or self.hosts:
             self._machine(name).wait_ready(deadline)
 
-    # --- how it is made -----------------------------------------------------------------------------------
+    # --- internals ----------------------------------------------------------------------------------------
 
     @property
     def keeper_pid(self) -> int:
-        """The process that holds the lab up."""
+        """PID of the process that keeps the lab alive."""
         return self._keeper.pid
 
     def _machine(self, name: str) -> Machine:
@@ -271,7 +271,7 @@ class Lab:
 
 
 def _lock(directory: Path) -> int:
-    """Mark a lab's directory as in use, for as long as anyone has this descriptor: the keeper inherits it."""
+    """Marks a lab's directory as in use while the returned descriptor is open. The keeper inherits it."""
     descriptor = os.open(directory, os.O_RDONLY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

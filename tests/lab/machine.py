@@ -36,14 +36,14 @@ done
 """systemd-nspawn leaves directories in /tmp when it is killed: it gets one of its own. 133 asks for a reboot."""
 
 _NSPAWN_SETTINGS = {
-    "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1",  # all that a young systemd boots on; older ones do as well
+    "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1",  # required by newer systemd, supported by older
     "SYSTEMD_NSPAWN_API_VFS_WRITABLE": "network",  # /proc/sys/net is the host's own
     "SYSTEMD_NSPAWN_LOCK": "0",
 }
 
 
 class Machine:
-    """The power switch of one host, and the way into it without a network."""
+    """Powers one host on and off, and runs commands in it without a network."""
 
     def __init__(self, host: Host, keeper: int, groups: Sequence[Path], console: Path) -> None:
         self.host = host
@@ -65,7 +65,7 @@ class Machine:
 
     @property
     def leader(self) -> int | None:
-        """The process that is process 1 inside, or nothing while the host is off or has hardly started."""
+        """The outer PID of the host's PID 1, or None if the host is off or has only just started."""
         try:
             found = (self._groups[0] / "payload/init.scope/cgroup.procs").read_text().split()
         except OSError:
@@ -73,7 +73,7 @@ class Machine:
         return int(found[0]) if found else None
 
     def make_disk(self, lower: Sequence[Path], ssh: Ssh) -> None:
-        """Mount an empty overlay over the image and put in what a cloud would: names and keys."""
+        """Mounts an empty overlay over the image, and adds names and keys as a cloud would."""
         directories = [f"{self._disk}/{name}" for name in ("up", "work", "root")]
         output_of(within_lab(self._keeper, "mkdir", "-p", *directories))
         layers = ":".join(map(str, lower))
@@ -92,7 +92,7 @@ class Machine:
             (kernel / Path(path).name).write_text(content)
 
     def install_host_key(self, ssh: Ssh) -> None:
-        """Give the host's sshd the present key of the lab; it counts for connections from now on."""
+        """Installs the current host key for sshd. It applies to new connections."""
         key = ssh.host_key(self.host.name)
         for source, mode in ((key, 0o600), (key.with_suffix(".pub"), 0o644)):
             target = self.root / "etc/ssh" / ("ssh_host_ed25519_key" + source.suffix)
@@ -100,7 +100,7 @@ class Machine:
             target.chmod(mode)
 
     def boot(self) -> None:
-        """Switch on; the host is there when wait_ready says so."""
+        """Powers the host on. ``wait_ready`` waits for the boot to finish."""
         for group in self._groups:
             group.mkdir(parents=True, exist_ok=True)
         nspawn = ["--quiet", "--boot", "--keep-unit", "--register=no", f"--machine={self.host.name}"]
@@ -121,10 +121,9 @@ class Machine:
             )
 
     def wait_ready(self, deadline: float) -> None:
-        """Return when sshd listens and lets ordinary users in.
+        """Waits until sshd listens and ordinary users can log in.
 
-        It looks at the host from outside instead of connecting: a young sshd punishes those who connect and
-        say nothing.
+        Inspects the host from outside, because newer sshd versions penalize clients that connect and send nothing.
         """
         while not self._is_ready():
             if not self.is_on or time.monotonic() > deadline:
@@ -155,16 +154,16 @@ class Machine:
                 raise LabError(f"{self.host.name} cannot be killed")
             time.sleep(0.005)
         self._process = None
-        # A group that was killed once kills what newer systemds start straight into its children: begin with new ones.
+        # A killed cgroup also kills processes that newer systemd starts directly in its children, so use new groups.
         keeper.remove_groups(self._groups)
 
     def forget(self) -> None:
-        """Collect the process of a host that is gone with its lab."""
+        """Reaps the host's process after the lab has ended."""
         if self._process is not None:
             self._process.wait(10)
 
     def freeze(self, frozen: bool) -> None:
-        """Stop or go on with all processes of the host; its kernel goes on answering for them."""
+        """Freezes or resumes all processes of the host. The kernel still accepts connections for them."""
         self._write("cgroup.freeze", "1" if frozen else "0")
         deadline = time.monotonic() + 5
         while f"frozen {int(frozen)}" not in (self._groups[0] / "cgroup.events").read_text():
@@ -173,7 +172,7 @@ class Machine:
             time.sleep(0.005)
 
     def command(self, *argv: str) -> list[str]:
-        """A command line that runs inside the host, past its network and its sshd."""
+        """Returns a command line that runs inside the host, without its network or sshd."""
         leader = self.leader
         if leader is None:
             raise LabError(f"{self.host.name} is off")

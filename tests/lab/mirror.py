@@ -19,13 +19,13 @@ _NAME_ONE = "name one in REDKEEP_LAB_MIRROR"
 
 
 def debian_mirror() -> str:
-    """The address that apt on this machine gets its own release from, or the one set in the environment."""
+    """Returns the mirror set in the environment, or else the one that this machine's apt uses."""
     named = os.environ.get("REDKEEP_LAB_MIRROR")
     return named or _site_of("")
 
 
 def security_mirror() -> str:
-    """The same for security fixes; beside a named mirror, as Debian's own are (debian, debian-security)."""
+    """Returns the security mirror. For a configured mirror, it is the sibling ``debian-security``."""
     named = os.environ.get("REDKEEP_LAB_MIRROR")
     return f"{named.rstrip('/')}-security" if named else _site_of("-security")
 
@@ -44,7 +44,7 @@ def _site_of(kind: str) -> str:
 
 
 def proxy_environment() -> dict[str, str]:
-    """The environment for tools that download without apt but must take the same way out."""
+    """Returns apt's proxy settings as an environment for other download tools."""
     env = dict(os.environ)
     settings = output_of(["apt-config", "shell", "proxy", "Acquire::http::Proxy"])
     if settings.startswith("proxy="):
@@ -55,11 +55,10 @@ def proxy_environment() -> dict[str, str]:
 def fetch_packages(
     distribution: Distribution, base: Path, groups: Iterable[Sequence[str]], into: Path
 ) -> None:
-    """Download groups of packages with all that the base lacks for them, and index them as a flat repository.
+    """Downloads package groups and their missing dependencies, and indexes them as a flat repository.
 
-    The outer apt does it with directories of its own and the base's list of installed packages, so that a
-    suite other than the machine's own needs no chroot. Groups may conflict with each other, so each is a
-    download of its own. Security fixes are in, as hosts of a cloud have them.
+    Uses the local apt with private directories and the base's list of installed packages, so other suites need no
+    chroot. Groups may conflict, so each is downloaded separately. Includes security fixes, as cloud hosts do.
     """
     with TemporaryDirectory(prefix="redkeep-lab-apt-") as scratch:
         apt = _private_apt(distribution, base, into, Path(scratch))
@@ -94,7 +93,7 @@ def _private_apt(distribution: Distribution, base: Path, archives: Path, scratch
         "Dir::Etc::SourceParts": scratch / "parts",
         "Dir::Etc::PreferencesParts": scratch / "parts",
         "APT::Sandbox::User": "root",
-        "APT::Update::Error-Mode": "any",  # else an index that was not fetched is a warning, and misses later
+        "APT::Update::Error-Mode": "any",  # by default, a failed index download is only a warning
         "Acquire::Retries": 5,
     }
     options = [word for name, value in settings.items() for word in ("-o", f"{name}={value}")]

@@ -33,7 +33,7 @@ def within_network(keeper: int, name: str, *argv: str) -> list[str]:
 
 @contextmanager
 def network(path: Path) -> Iterator[None]:
-    """The calling thread is in that network namespace; sockets made meanwhile stay in it for good."""
+    """Moves the calling thread into a network namespace. Sockets created there stay in it."""
     home = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
     try:
         there = os.open(path, os.O_RDONLY)
@@ -50,7 +50,7 @@ def network(path: Path) -> Iterator[None]:
 
 
 def call_in_network(path: Path, function: Callable[[], T]) -> T:
-    """Call the function on a new thread in that network namespace, and hand back what it returned or raised."""
+    """Calls the function on a new thread in a network namespace, and passes on its result or exception."""
     results: list[T] = []
     failures: list[BaseException] = []
 

@@ -43,7 +43,7 @@ class Network:
         self._hosts = hosts
 
     def build(self) -> None:
-        """Make everything but the hosts' own namespaces, which come and go with their power."""
+        """Creates the network, except for the hosts' namespaces, which are created at each boot."""
         self._make(INTERNET, *ROUTERS.values(), CLIENT)
         bridge = ["link add br0 type bridge", "link set br0 up", f"address add {PACKAGE_SERVER}/24 dev br0"]
         self.ip(INTERNET, bridge)
@@ -56,7 +56,7 @@ class Network:
             self._build_router(cloud, [host for host in self._hosts.values() if host.cloud == cloud])
 
     def plug_in(self, host: Host) -> None:
-        """Give a host a fresh network namespace: nothing of an earlier life, such as a retransmitting socket."""
+        """Gives a host a new network namespace, so that no retransmitting socket survives a reboot."""
         router, gateway = ROUTERS[host.cloud], f"{PRIVATE_NETS[host.cloud]}.1"
         port = f"v{host.name}"
         script = f"""
@@ -115,10 +115,10 @@ ip -n {router} link add {port} type veth peer name eth0 netns {host.name}
 
 
 def _ruleset(net: str, hosts: list[Host]) -> str:
-    """The router's rules: 1:1 NAT, then faults, then the security group.
+    """Returns the router's rules: 1:1 NAT, then faults, then the security group.
 
-    The hairpin rule gives a host that speaks to a public address of its own cloud its public source address,
-    as clouds do. The faults come before `established`, so that they also hit connections that exist.
+    As in real clouds, a host that connects to a public address in its own cloud gets its public source address
+    (hairpin). Faults come before `established`, so that they also affect open connections.
     """
     add = "add element inet lab"
     inward = "".join(f"{add} inward {{ {host.public} : {host.private} }}\n" for host in hosts)

@@ -24,7 +24,7 @@ NAME = "shop"
 
 @dataclass
 class Site:
-    """``redkeep`` with the lab's SSH settings, and what an application sees from the internet."""
+    """Runs ``redkeep`` with the lab's SSH settings, and connects as an application on the internet."""
 
     lab: Lab
     run: Redkeep
@@ -40,7 +40,7 @@ class Site:
         return cls(lab, run)
 
     def write(self, text: str, *, user: str = "root", only: Collection[str] = ()) -> None:
-        """The file: ``text`` and all hosts of the lab (or ``only`` these), each in a zone of its own of its cloud."""
+        """Writes the deployment file: ``text`` plus all hosts (or ``only`` these), each in its own zone."""
         lines = [
             f"  - {{name: {h.name}, ssh: {user}@{h.public}, private: {h.private}, public: {h.public}, "
             f"zone: {'aliyun' if h.cloud == 'a' else 'tencent'}/z{i}}}"
@@ -50,7 +50,7 @@ class Site:
         self.run.write(f"name: {NAME}\n{text}\nhosts:\n" + "\n".join(lines) + "\n")
 
     def trust_keys(self) -> None:
-        """Takes over the lab's keys as they are now, for addresses that changed."""
+        """Trusts the lab's current host keys. Needed after an address changes."""
         shutil.copy(self.lab.ssh.known_hosts, Path(self.run.environment["HOME"]) / ".ssh/known_hosts")
         self._access.clear()
 
@@ -61,7 +61,7 @@ class Site:
         return dict(self.run("status", "--json").json)
 
     def wait_ok(self, seconds: float = 240.0) -> dict[str, Any]:
-        """Until everything is well without our help."""
+        """Waits until the deployment becomes healthy by itself."""
         deadline = time.monotonic() + seconds
         while (found := self.status())["state"] != "ok":
             assert time.monotonic() < deadline, found
@@ -72,7 +72,7 @@ class Site:
         return [n for n in self.status()["nodes"] if n["role"] == "primary"]
 
     def client(self) -> Any:
-        """redis-py as an application has it, beginning at any host that lives; call it inside the client's network."""
+        """Returns an application's redis-py client, seeded with any running host. Call it in the client's network."""
         access = self.access()
         if access["mode"] == "cluster":
             nodes: Any = [ClusterNode(*pair) for pair in access["servers"]]
@@ -86,7 +86,7 @@ class Site:
         return Redis(host=host, port=port, retry=Retry(NoBackoff(), 0), **access["common"])
 
     def access(self) -> dict[str, Any]:
-        """What an application is configured with: taken once, as an application would."""
+        """The application's connection settings, read only once as an application would."""
         if not self._access:
             urls = self.run("url", "--reveal", "--json").ok().json
             common: dict[str, Any] = {
@@ -107,7 +107,7 @@ class Site:
         return self._access
 
     def admin(self, node: str) -> Any:
-        """A connection to one server as Redkeep's administration."""
+        """Returns a connection to one server as Redkeep's admin user."""
         urls = self.run("url", "--user", "admin", "--reveal", "--json").ok().json
         host, _, port = node.partition(":")
         common = {**self.access()["common"], "password": urls["password"], "username": urls["user"]}
@@ -120,7 +120,7 @@ def _pair(address: str) -> tuple[str, int]:
 
 
 def eventually(action: Callable[[], Any], seconds: float = 180.0) -> Any:
-    """Repeats what fails until it works; a client's outage ends some time."""
+    """Retries a function until it succeeds or the time limit is reached."""
     deadline = time.monotonic() + seconds
     while True:
         try:

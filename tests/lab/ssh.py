@@ -23,15 +23,15 @@ class Ssh:
 
     @property
     def authorized_keys(self) -> str:
-        """What the hosts let in."""
+        """The operator's public key."""
         return self.key.with_suffix(".pub").read_text()
 
     def host_key(self, name: str) -> Path:
-        """The private host key of a host; its public half lies beside it."""
+        """Returns the path of a host's private key. The public key is next to it."""
         return self.directory / "hosts" / name
 
     def new_host_key(self, name: str) -> Path:
-        """Make a host key, in the place of one that may be there. Files for clients are not changed by this."""
+        """Creates or replaces a host key. Does not update the client files."""
         path = self.host_key(name)
         path.unlink(missing_ok=True)
         path.with_suffix(".pub").unlink(missing_ok=True)

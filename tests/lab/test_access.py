@@ -1,4 +1,4 @@
-"""Who gets in: without a password, in clear text, through the firewall; and the way back when the passwords are lost."""
+"""Access control: no password, clear text, the firewall, and recovery of lost passwords."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_clear_text_over_the_internet_is_never_accepted_by_yes(fresh_lab: LabFac
     assert "accept_risk" in hint
     assert site.lab.exec("a11", "ls /var/lib/redkeep 2>/dev/null | wc -l").stdout.strip() == "0"
 
-    # accepted by the file: the bus, which knows no password, is closed to strangers all the same
+    # The deployment file accepts clear text. The bus has no password, so it is still closed to other hosts.
     site.write(f"mode: cluster\n{BUNDLED}\ntls: false\nclients: public\naccept_risk: true\n")
     assert site.apply()["verified"]["ok"]
     with site.lab.inside("cli"):
@@ -48,7 +48,9 @@ def test_clear_text_over_the_internet_is_never_accepted_by_yes(fresh_lab: LabFac
     assert site.apply()["steps"] == []
 
 
-def test_without_a_password_only_from_where_the_file_says(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_access_without_password_is_limited_to_allowed_addresses(
+    fresh_lab: LabFactory, tmp_path: Path
+) -> None:
     site = Site.at(fresh_lab(["a11", "a13"]), tmp_path)
     head = f"mode: standalone\n{BUNDLED}\nauth: none\n"
     site.write(head)

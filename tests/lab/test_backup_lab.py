@@ -29,7 +29,7 @@ BACKUP = (
 
 
 def evidence(site: Site, rule: str) -> str:
-    """Of this finding, if there is one."""
+    """Returns the evidence of this finding, if it is reported."""
     findings = site.run("check", "--json").json["findings"]
     return "".join(f["evidence"] for f in findings if f["rule"] == rule)
 
@@ -56,20 +56,20 @@ def store(lab: Lab, folder: Path) -> Iterator[None]:
 
 
 def write_and_store(site: Site, hosts: Sequence[str]) -> str:
-    """The second of a write that is in no snapshot, once the hosts have stored it."""
+    """Makes a write that is in no snapshot, waits until it is stored, and returns its time."""
     store = "systemctl start redkeep-shop-backup-writes.service && cat /var/lib/redkeep/shop/backup/chain-*/id 2>/dev/null"
     eventually(lambda: max(site.lab.exec(host, store, check=False).stdout for host in hosts)[0])
     with site.lab.inside("cli"):
         eventually(site.client).set("last", "after the snapshot")
     second = datetime.now(UTC)
     time.sleep(5)
-    for host in (*hosts, *hosts):  # the timer may have started it just before
+    for host in (*hosts, *hosts):  # the timer may have started a run just before the write
         site.lab.exec(host, store, check=False)
     return f"{second:%Y-%m-%dT%H:%M:%SZ}"
 
 
-def test_all_hosts_are_lost_and_others_serve_the_data(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """From three watched servers into a Cluster, with nothing left but the store, the deployment file and the key."""
+def test_restore_on_new_hosts_after_all_hosts_are_lost(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    """Restores a Sentinel deployment into a Cluster from only the store, the deployment file and the key."""
     old, new = ("a11", "a12", "a13"), ("a21", "a22", "a23")
     lab = fresh_lab([*old, *new])
     site = Site.at(lab, tmp_path)
@@ -90,7 +90,7 @@ def test_all_hosts_are_lost_and_others_serve_the_data(fresh_lab: LabFactory, tmp
         assert not evidence(site, "backup-overdue")
         proved = f"/var/lib/redkeep/{NAME}/backup"
         for host in old:
-            lab.exec(host, "systemctl stop redkeep-shop-backup.timer")  # it would take one now
+            lab.exec(host, "systemctl stop redkeep-shop-backup.timer")  # it would take a backup now
             lab.exec(host, f"echo 1000000000 >{proved}/proved; rm {proved}/done-*")
         assert "days old" in evidence(site, "backup-overdue")
         for host in old:
@@ -122,14 +122,16 @@ def test_all_hosts_are_lost_and_others_serve_the_data(fresh_lab: LabFactory, tmp
             assert client.get("last") == "after the snapshot"
 
 
-def test_a_clock_that_was_ahead_brings_back_no_wrong_second(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_restore_to_a_time_is_correct_after_the_clock_was_ahead(
+    fresh_lab: LabFactory, tmp_path: Path
+) -> None:
     lab = fresh_lab(["a11"])
     lab.set_clock("a11", 0)  # counts for programs that start from now on
     site = Site.at(lab, tmp_path)
     site.run.environment = {**site.run.environment, **CREDENTIALS}
 
     def put(value: int) -> str:
-        """Returns a second at whose end the key has this value, once the host has stored that."""
+        """Sets the key, waits until the write is stored, and returns a time at which the key has this value."""
         with lab.inside("cli"):
             eventually(site.client).set("key", value)
         second = datetime.now(UTC)
@@ -155,7 +157,7 @@ def test_a_clock_that_was_ahead_brings_back_no_wrong_second(fresh_lab: LabFactor
         unknown = put(3)
         assert "was ahead" in lab.exec("a11", "journalctl -u redkeep-shop-backup-writes").stdout
         site.run("restart", "--yes").ok()
-        put(4)  # another one begins
+        put(4)  # a second chain begins
         right_again = put(5)
         site.run("restore", "--at", unknown, "--yes").error(2, "do not have all writes")
         assert (restored(right), restored(right_again)) == ("1", "5")

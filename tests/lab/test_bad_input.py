@@ -1,5 +1,6 @@
-"""What goes wrong between an operator and real hosts: three clear lines, no damage, and afterwards the same command
-finishes. One lab serves all tests; each finds its hosts without a deployment and leaves them so."""
+"""Failures on real hosts: the error has three clear lines, nothing is damaged, and a retry succeeds.
+All tests share one lab, and must leave its hosts without a deployment.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +26,7 @@ STANDALONE = "mode: standalone"
 PAIR = "mode: standalone\nreplicas: 1\naccept_risk: true"
 BUNDLED = "engine: {source: bundled}"
 BASE = f"/var/lib/redkeep/{NAME}"
-#: Everything that a configuration file, a shell or a URL could stumble over.
+#: Characters that are special in configuration files, shells or URLs.
 AWKWARD = "a b\"c'd#e ü€ %@:/\\x$(id)`id`"
 
 _CLEAN = f"""
@@ -53,7 +54,7 @@ def site(lab: Lab, tmp_path: Path) -> Iterator[Site]:
 def write(
     site: Site, text: str, hosts: Sequence[str] = ("a11",), *, user: str = "root", more: str = ""
 ) -> None:
-    """The file, with both addresses of each host and no zones."""
+    """Writes the deployment file, with both addresses of each host and no zones."""
     lines = [
         f"  - {{name: {h.name}, ssh: {user}@{h.public}, private: {h.private}, public: {h.public}{more}}}"
         for h in map(site.lab.__getitem__, hosts)
@@ -61,12 +62,12 @@ def write(
     site.run.write(f"name: {NAME}\n{text}\nhosts:\n" + "\n".join(lines) + "\n")
 
 
-def at(site: Site, ssh: str) -> None:
+def write_with_ssh(site: Site, ssh: str) -> None:
     site.run.write(f"name: {NAME}\nmode: standalone\nhosts:\n  - {{name: a11, ssh: {ssh}}}\n")
 
 
-def untouched(lab: Lab, *names: str) -> None:
-    """Nothing of a deployment is on these hosts, except the lock and the record that an apply began."""
+def assert_untouched(lab: Lab, *names: str) -> None:
+    """Asserts that the hosts have no deployment files, except the lock and ``unfinished.json``."""
     for name in names or HOSTS:
         places = f"{BASE}/* /etc/systemd/system/redkeep-* /opt/redkeep"
         found = lab.exec(
@@ -75,13 +76,13 @@ def untouched(lab: Lab, *names: str) -> None:
         assert found.stdout == "", name
 
 
-def finishes(site: Site) -> None:
+def assert_apply_finishes(site: Site) -> None:
     site.run("apply", "--yes").ok()
     again = site.apply()
     assert again["steps"] == [], again
 
 
-# --- the way to a host ----------------------------------------------------------------------------------------------
+# Connecting to a host ---------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -99,12 +100,12 @@ def finishes(site: Site) -> None:
     ids=["no network", "nobody there", "refused", "name", "user"],
 )
 def test_a_host_that_cannot_be_reached(site: Site, ssh: str, words: tuple[str, ...]) -> None:
-    at(site, ssh)
+    write_with_ssh(site, ssh)
     site.run("plan").error(1, *words)
     site.run("apply", "--yes", "--json").error(1, *words)
 
 
-def test_a_silent_host_among_others(site: Site) -> None:
+def test_one_unreachable_host_among_others(site: Site) -> None:
     site.lab.network.close_port(22, "a12")
     try:
         write(site, PAIR, ("a11", "a12"))
@@ -112,14 +113,14 @@ def test_a_silent_host_among_others(site: Site) -> None:
         assert [n["role"] for n in site.status()["nodes"]] == ["unreachable", "unreachable"]
     finally:
         site.lab.network.open_port(22, "a12")
-    untouched(site.lab)
+    assert_untouched(site.lab)
 
 
 def test_where_to_connect_while_a_host_is_lost(site: Site) -> None:
-    """Its address was found out on the host, and the other one remembers it."""
+    """The lost host's address was discovered, and is read from the other host's record."""
     lines = [f"  - {{name: {h}, ssh: root@{site.lab[h].public}, network: one}}\n" for h in ("a11", "a12")]
     site.run.write(f"name: {NAME}\n{PAIR}\n{BUNDLED}\nhosts:\n{''.join(lines)}")
-    finishes(site)
+    assert_apply_finishes(site)
     before = site.run("url", "--reveal", "--json").ok().json
     assert len(before["urls"]) == 2
     site.lab.power_cut("a12")
@@ -140,7 +141,7 @@ def test_one_machine_under_two_names(site: Site) -> None:
     site.run.write(f"name: {NAME}\n{PAIR}\n{BUNDLED}\nhosts: [{names}]\n")
     for command in (("plan",), ("apply", "--yes")):
         site.run(*command).error(2, "a11 and twin are the same machine", "list it once")
-    untouched(site.lab)
+    assert_untouched(site.lab)
 
 
 def test_a_wrong_login_key(site: Site, tmp_path: Path) -> None:
@@ -150,7 +151,7 @@ def test_a_wrong_login_key(site: Site, tmp_path: Path) -> None:
     config.write_text(right.replace(str(site.lab.ssh.key), str(tmp_path / "other")))
     write(site, STANDALONE)
     site.run("apply", "--yes").error(
-        1, "does not accept this login: no key of ours fits", "host a11", "ssh-add"
+        1, "does not accept this login: it rejected all SSH keys", "host a11", "ssh-add"
     )
     config.write_text(right)
     site.run("plan").ok()
@@ -167,7 +168,7 @@ def test_an_unknown_host_key_and_its_fingerprint(site: Site, tmp_path: Path) -> 
     write(site, STANDALONE, more=f', fingerprint: "{other}"')
     site.run("apply", "--yes").error(1, "host key of a11", "changed", f"expected {other}", f"offered {ours}")
     assert not (tmp_path / ".redkeep/known_hosts").exists()
-    untouched(site.lab)
+    assert_untouched(site.lab)
     write(site, STANDALONE, more=f', fingerprint: "{ours}"')
     site.run("plan").ok()
 
@@ -182,7 +183,7 @@ def test_a_changed_host_key(site: Site, tmp_path: Path) -> None:
         site.run("status").error(1, "host key of a13 has changed")
     finally:
         lab.ssh.write_client_files(lab.hosts.values())
-    untouched(lab)
+    assert_untouched(lab)
     shutil.copy(lab.ssh.known_hosts, tmp_path / "home/.ssh/known_hosts")
     site.run("plan").ok()
 
@@ -190,9 +191,9 @@ def test_a_changed_host_key(site: Site, tmp_path: Path) -> None:
 def test_a_user_without_sudo_and_one_with(site: Site) -> None:
     write(site, STANDALONE, user="nosudo")
     site.run("apply", "--yes").error(1, "sudo asks nosudo on a11 for a password", "host a11", "NOPASSWD")
-    untouched(site.lab)
+    assert_untouched(site.lab)
     write(site, STANDALONE, user="ops")
-    finishes(site)
+    assert_apply_finishes(site)
     site.run("destroy", "--yes").ok()
 
 
@@ -203,14 +204,14 @@ def test_a_host_without_systemd(site: Site) -> None:
         site.run("apply", "--yes").error(4, "no systemd", "a11", "a host with systemd")
     finally:
         site.lab.exec("a11", "mv /run/systemd/away /run/systemd/system")
-    untouched(site.lab)
+    assert_untouched(site.lab)
 
 
-# --- the server software --------------------------------------------------------------------------------------------
+# The server software ----------------------------------------------------------------------------------------
 
 
 def fake(lab: Lab, tool: str, answer: str) -> None:
-    """A tool at the beginning of root's PATH that says something else than the real one."""
+    """Puts a fake tool first in root's PATH."""
     script = f"/usr/local/bin/{tool}"
     lab.exec("a11", f"cat >{script} <<'END'\n#!/bin/sh\n{answer}\nEND\nchmod 755 {script}")
 
@@ -225,21 +226,21 @@ def test_another_architecture_and_an_old_c_library(site: Site) -> None:
     fake(site.lab, "getconf", "echo glibc 2.12")
     site.run("apply", "--yes").error(1, "glibc 2.12", "needs glibc 2.17", "source: package")
     site.lab.exec("a11", "rm /usr/local/bin/getconf")
-    untouched(site.lab)
-    finishes(site)
+    assert_untouched(site.lab)
+    assert_apply_finishes(site)
 
 
-def test_packages_that_are_not_on_offer(site: Site) -> None:
+def test_unavailable_packages(site: Site) -> None:
     write(site, f"{STANDALONE}\nengine: {{flavor: valkey, source: package}}")
     words = "debian 12 has no package valkey-server", "host a11 (debian 12)", "source: bundled"
     site.run("apply", "--yes").error(1, *words)
     write(site, f"{STANDALONE}\nengine: {{flavor: redis, source: package, version: '9.9'}}")
     site.run("apply", "--yes", "--json").error(
-        1, "redis-server 9.9 is not on offer", "only 5:7.0", "host a11"
+        1, "redis-server 9.9 is not available", "only 5:7.0", "host a11"
     )
-    untouched(site.lab)
+    assert_untouched(site.lab)
     write(site, f"{STANDALONE}\nengine: {{flavor: redis, source: package, version: '7.0'}}")
-    finishes(site)
+    assert_apply_finishes(site)
 
 
 def test_compilers_that_cannot_build(site: Site, tmp_path: Path) -> None:
@@ -257,10 +258,10 @@ def test_compilers_that_cannot_build(site: Site, tmp_path: Path) -> None:
     site.run("apply", "--yes").error(1, "could not be installed", "Unable to locate package", "host a11")
     site.lab.exec("a11", "rm /usr/local/bin/*")
     write(site, f"{STANDALONE}\n{BUNDLED}")
-    finishes(site)
+    assert_apply_finishes(site)
 
 
-# --- places that are taken ------------------------------------------------------------------------------------------
+# Ports and folders in use -----------------------------------------------------------------------------------
 
 
 def test_ports_of_another_redis_and_of_another_program(site: Site) -> None:
@@ -289,7 +290,7 @@ def test_ports_of_another_redis_and_of_another_program(site: Site) -> None:
         assert "cmdstat_auth" not in lab.exec("a11", f"{cli} info commandstats").stdout
     finally:
         lab.exec("a11", "systemctl stop theirs")
-    untouched(lab)
+    assert_untouched(lab)
     listen = "use IO::Socket::INET; my $s = IO::Socket::INET->new(LocalPort => 16379, Listen => 1); sleep 600"
     lab.exec(
         "a12",
@@ -299,8 +300,8 @@ def test_ports_of_another_redis_and_of_another_program(site: Site) -> None:
         site.run("apply", "--yes").error(4, "port 16379 is taken: perl", "a12:16379", "Cluster bus")
     finally:
         lab.exec("a12", "systemctl stop theirs")
-    untouched(lab)
-    finishes(site)
+    assert_untouched(lab)
+    assert_apply_finishes(site)
 
 
 def test_a_foreign_nodes_conf_on_one_host(site: Site) -> None:
@@ -308,11 +309,11 @@ def test_a_foreign_nodes_conf_on_one_host(site: Site) -> None:
     site.lab.exec("a12", f"mkdir -p {data} && echo theirs >{data}/nodes.conf")
     write(site, CLUSTER, THREE)
     site.run("apply", "--yes").error(4, "did not make", f"a12: {data}/nodes.conf", "nothing was changed")
-    untouched(site.lab, "a11", "a13")
+    assert_untouched(site.lab, "a11", "a13")
     assert site.lab.exec("a12", f"cat {data}/nodes.conf").stdout == "theirs\n"
 
 
-# --- the network between hosts, and to clients ----------------------------------------------------------------------
+# The network between hosts, and to clients ------------------------------------------------------------------
 
 
 @contextlib.contextmanager
@@ -334,7 +335,7 @@ def test_a_security_group_without_the_ports(site: Site) -> None:
     with closed(site.lab, 16379, "a12"):
         words = "cannot reach 198.51.100.12 port 16379 (bus)", "without the bus port", f"{rule} 16379, source"
         site.run("apply", "--yes").error(1, *words, "198.51.100.11/32", "198.51.100.13/32")
-    untouched(site.lab)
+    assert_untouched(site.lab)
 
 
 def test_private_addresses_that_are_not_routed(site: Site) -> None:
@@ -348,10 +349,10 @@ def test_private_addresses_that_are_not_routed(site: Site) -> None:
     write(site, STANDALONE)
     site.run.write(site.run.file.read_text().replace("private: 10.77.0.11", "private: 10.77.0.99"))
     site.run("apply", "--yes").error(2, "10.77.0.99 is not an address of a11", "it has 10.77.0.11")
-    untouched(site.lab)
+    assert_untouched(site.lab)
 
 
-# --- disks ----------------------------------------------------------------------------------------------------------
+# Disks ------------------------------------------------------------------------------------------------------
 
 
 def test_disks_that_are_full(site: Site) -> None:
@@ -361,7 +362,7 @@ def test_disks_that_are_full(site: Site) -> None:
     lab.disk.shrink("a11", BASE, "16M")
     site.run("apply", "--yes").error(1, "16 MiB are free", "a11", "free some space")
     lab.exec("a11", f"umount {BASE}")
-    untouched(lab)
+    assert_untouched(lab)
 
     lab.disk.shrink("a11", "/opt", "1M")
     advice = "free space on the host's disk, then run it again"
@@ -370,22 +371,22 @@ def test_disks_that_are_full(site: Site) -> None:
     lab.exec("a11", "umount /opt")
 
     lab.disk.shrink("a11", BASE, "300M")
-    with held_at(site, "prepare hosts: ") as process:
+    with apply_paused_at(site, "prepare hosts: ") as process:
         lab.disk.fill("a11", BASE)
         process.send_signal(signal.SIGCONT)
         output = process.stdout.read() if process.stdout else ""
         assert process.wait(60) == 1, output
         assert output.splitlines()[-2:] == ["host a11", f"{advice}: it goes on where it stopped"]
     lab.disk.free("a11", BASE)
-    finishes(site)
+    assert_apply_finishes(site)
 
 
-# --- interrupted, and at the same time ------------------------------------------------------------------------------
+# Interrupted and concurrent commands ------------------------------------------------------------------------
 
 
 @contextlib.contextmanager
-def held_at(site: Site, word: str) -> Iterator[subprocess.Popen[str]]:
-    """An apply that has just printed this word, stopped there; ended in any case."""
+def apply_paused_at(site: Site, word: str) -> Iterator[subprocess.Popen[str]]:
+    """Runs apply and pauses it when it prints this word. Always ends the process."""
     process = site.lab.popen(
         site.run.argv("apply", "--yes"),
         cwd=site.run.folder,
@@ -409,31 +410,31 @@ def held_at(site: Site, word: str) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
-def test_two_operators_the_death_of_one_and_control_c(site: Site) -> None:
+def test_concurrent_killed_and_interrupted_applies(site: Site) -> None:
     write(site, CLUSTER, THREE)
-    with held_at(site, "write configuration: ") as first:
+    with apply_paused_at(site, "write configuration: ") as first:
         words = "another operator is at work", "a11: ", " since ", " UTC (apply)", "wait until it ends"
         site.run("apply", "--yes").error(1, *words)
         site.run("destroy", "--yes", "--json").error(1, *words)
         first.kill()
     for stage in ("start servers: ", "connect the nodes"):
-        with held_at(site, stage) as process:
+        with apply_paused_at(site, stage) as process:
             process.send_signal(signal.SIGINT)
             process.send_signal(signal.SIGCONT)
             output = process.stdout.read() if process.stdout else ""
             assert process.wait(60) == 130, output
             assert output.splitlines()[-1] == "interrupted; run the same command again to finish"
-    finishes(site)
+    assert_apply_finishes(site)
     assert site.status()["state"] == "ok"
 
 
-# --- a running deployment -------------------------------------------------------------------------------------------
+# A running deployment ---------------------------------------------------------------------------------------
 
 
 def test_what_a_running_deployment_refuses(site: Site) -> None:
     lab = site.lab
     write(site, CLUSTER, THREE)
-    finishes(site)
+    assert_apply_finishes(site)
     pids = [lab.exec(h, f"systemctl show -P MainPID {unit(6379)}").stdout for h in THREE]
     for text, word in (
         (STANDALONE, "the mode changed from cluster to standalone"),
@@ -470,7 +471,7 @@ def test_what_a_running_deployment_refuses(site: Site) -> None:
 @pytest.mark.parametrize(
     "engine", ["engine: {flavor: redis, source: package}", BUNDLED], ids=["redis", "bundled"]
 )
-def test_an_awkward_password_from_end_to_end(site: Site, engine: str) -> None:
+def test_password_with_special_characters(site: Site, engine: str) -> None:
     users = "passwords: {app: {env: APP}, admin: {env: ADMIN}, replication: {env: REPLICATION}}"
     site.run.environment = {
         **site.run.environment,
@@ -486,7 +487,7 @@ def test_an_awkward_password_from_end_to_end(site: Site, engine: str) -> None:
         assert client.set("k", "v")
         assert client.get("k") == "v"
         assert client.wait(1, 5000) == 1
-    # another password in its source is changed on the servers, by way of both
+    # A changed password in the source is rotated in; servers accept both in between.
     other = {"ADMIN": f"{AWKWARD}4"}
     site.run("apply", "--yes", env=other).ok()
     assert site.run("apply", "--yes", "--json", env=other).ok().json["steps"] == []

@@ -1,4 +1,4 @@
-"""The doctor on a server of somebody else, from other hosts (``--from``), and on its own host (``--ssh``), through NAT."""
+"""``check --from`` and ``check --ssh`` through NAT, on a server that Redkeep did not deploy."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ def site(lab_factory: LabFactory, tmp_path_factory: pytest.TempPathFactory) -> S
     private = lab["a11"].private
     text = f"bind 0.0.0.0\\nrequirepass {PASSWORD}\\ncluster-enabled yes\\ncluster-announce-ip {private}\\n"
     lab.exec("a11", f"printf '{text}' >> {CONFIG}; systemctl restart redis-server")
-    eventually(lambda: _said(lab, "CLUSTER", "ADDSLOTSRANGE", "0", "16383"), 30)
+    eventually(lambda: _redis_cli(lab, "CLUSTER", "ADDSLOTSRANGE", "0", "16383"), 30)
     return Site.at(lab, tmp_path_factory.mktemp("from"))
 
 
-def _said(lab: Lab, *words: str) -> str:
+def _redis_cli(lab: Lab, *words: str) -> str:
     told = lab.exec("a11", f"redis-cli -a {PASSWORD} --no-auth-warning {' '.join(words)}", check=False).stdout
     assert "OK" in told, told
     return told
@@ -37,11 +37,11 @@ def findings(site: Site, rule: str, *words: str) -> list[Any]:
     told = site.run(
         "check", target, "--allow-clear-text", *words, "--json", env={"REDKEEP_PASSWORD": PASSWORD}
     )
-    assert told.status in (0, 3), told.everything
+    assert told.status in (0, 3), told.transcript
     return [f for f in told.json["findings"] if f["rule"] == rule]
 
 
-def test_a_private_address_is_fine_inside_the_cloud_alone(site: Site) -> None:
+def test_private_address_works_only_inside_the_cloud(site: Site) -> None:
     private = f"{site.lab['a11'].private}:6379"
     (here,) = findings(site, "announce-unroutable")
     assert f"{private} (CLUSTER SLOTS" in here["evidence"]
@@ -51,13 +51,13 @@ def test_a_private_address_is_fine_inside_the_cloud_alone(site: Site) -> None:
         site, "announce-unroutable", "--from", "a12", "--from", f"ops@{site.lab['b13'].public}"
     )
     assert f", from {site.lab['b13'].public}: " in other["evidence"]
-    _said(site.lab, "CONFIG", "SET", "cluster-announce-ip", site.lab["a11"].public)
+    _redis_cli(site.lab, "CONFIG", "SET", "cluster-announce-ip", site.lab["a11"].public)
     assert not findings(site, "announce-unroutable", "--from", "a12", "--from", "b13", "--from", "here")
-    _said(site.lab, "CONFIG", "SET", "cluster-announce-ip", site.lab["a11"].private)
+    _redis_cli(site.lab, "CONFIG", "SET", "cluster-announce-ip", site.lab["a11"].private)
 
 
-def test_the_host_behind_a_login(site: Site, tmp_path: Path) -> None:
-    """Its address is the NAT's. What the login may not read is read by sudo, or named."""
+def test_host_is_inspected_over_ssh(site: Site, tmp_path: Path) -> None:
+    """The host is behind NAT. Files that the user cannot read are read with sudo, or reported."""
     public = site.lab["a11"].public
     (unseen,) = [f for f in findings(site, "not-checked") if f["evidence"].startswith("the host:")]
     assert "--ssh USER@HOST" in unseen["fix"]
@@ -71,4 +71,4 @@ def test_the_host_behind_a_login(site: Site, tmp_path: Path) -> None:
     site.lab.exec("a11", "echo 1 > /proc/sys/vm/overcommit_memory")
     assert not findings(site, "overcommit", "--ssh", "a11")
     (useless,) = [f for f in findings(site, "not-checked", "--ssh", "b13") if f["subject"] == "b13"]
-    assert "no node has an address of it" in useless["evidence"]
+    assert "no node uses any of its addresses" in useless["evidence"]

@@ -1,5 +1,6 @@
-"""Three hosts in two clouds, and the README's file with ``public:``. The host that is alone in its cloud dies, is removed,
-and comes back."""
+"""Three hosts in two clouds, deployed from the README's file with ``public:``. The only host of one cloud fails, is
+removed, and returns.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +22,7 @@ def write(site: Site, text: str, *names: str, public: bool = True) -> None:
     site.run.write(f"name: {NAME}\nmode: sentinel\n{text}hosts:\n{''.join(lines)}")
 
 
-def watched(site: Site, host: str) -> str:
+def monitored_primary(site: Site, host: str) -> str:
     return str(site.run("cli", f"{host}:26379", "SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME).ok().stdout)
 
 
@@ -40,7 +41,7 @@ def test_addresses_and_tls_stay_when_the_other_cloud_is_removed(
     site.lab.power_cut("b13")
     with site.lab.inside("cli"):
         eventually(lambda: application.set("k", "after"))
-    write(site, "tls: true\n", "a11", "a12", "b13")  # as it is already
+    write(site, "tls: true\n", "a11", "a12", "b13")  # TLS is already on
     found = site.status()
     assert found["state"] == "degraded", found
     assert "unknown Sentinel" not in str(found["problems"])
@@ -66,12 +67,12 @@ def test_addresses_and_tls_stay_when_the_other_cloud_is_removed(
     assert applied["verified"]["ok"], applied["verified"]
     assert "watch-again" in {step["action"] for step in applied["steps"]}
 
-    before = watched(site, "a11")
+    before = monitored_primary(site, "a11")
     site.lab.power_on("b13")
     site.lab.wait_ready("b13")
     known = f"SENTINEL SENTINELS {NAME}".split()
     eventually(lambda: site.run("cli", "a11:26379", *known).ok().stdout.index(site.lab["b13"].public))
-    end = time.monotonic() + 10  # some greetings, each 2 s
+    end = time.monotonic() + 10  # several Sentinel hello messages, sent every 2 s
     while time.monotonic() < end:
-        assert {watched(site, "a11"), watched(site, "a12")} == {before}
+        assert {monitored_primary(site, "a11"), monitored_primary(site, "a12")} == {before}
         assert len(site.primaries()) == 1

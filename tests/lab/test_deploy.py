@@ -1,4 +1,4 @@
-"""From one file to a deployment that clients on the internet reach, and that survives what the plan says."""
+"""Deployments are reachable from the internet, and survive the failures that the plan lists."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ def on(distribution: str, names: tuple[str, ...]) -> dict[str, str]:
 
 
 def assert_healthy(site: Site) -> None:
-    """The doctor has nothing to say but what the file accepts."""
+    """Asserts that the doctor reports only findings that the deployment file accepts."""
     checked = site.run("check", "--json").json
     assert not [f for f in checked["findings"] if f["severity"] != "info"], checked["findings"]
 
 
 def assert_unchanged(site: Site) -> None:
-    """Applied again: no step."""
+    """Asserts that another apply has no steps."""
     again = site.apply()
     assert again["steps"] == []
     assert again["changed"] is False
@@ -55,16 +55,16 @@ def write_many(client: Any, prefix: str, count: int = 200) -> None:
         client.set(f"{prefix}:{i}", f"value {i}")
 
 
-def assert_there(client: Any, prefix: str, count: int = 200) -> None:
+def assert_keys_exist(client: Any, prefix: str, count: int = 200) -> None:
     missing = [i for i in range(count) if client.get(f"{prefix}:{i}") != f"value {i}"]
     assert not missing
 
 
-def power_cycle_of_a_primary(site: Site) -> None:
-    """Power cut without a FIN, writes go on by a vote, the host returns, and all is in sync without our help."""
+def check_power_cycle(site: Site) -> None:
+    """Cuts a primary's power. Checks that writes continue after the failover, and that the host rejoins by itself."""
     client = eventually(site.client)
     write_many(client, "before")
-    time.sleep(1.5)  # replication is asynchronous: what we count on has to be there
+    time.sleep(1.5)  # wait for asynchronous replication
     victim = site.primaries()[0]["host"]
     site.lab.power_cut(victim)
     eventually(lambda: write_many(site.client(), "during"))
@@ -73,12 +73,12 @@ def power_cycle_of_a_primary(site: Site) -> None:
     after = site.wait_ok()
     assert [n for n in after["nodes"] if n["host"] == victim and n["role"] == "primary"] == []
     client = site.client()
-    assert_there(client, "before")
-    assert_there(client, "during")
+    assert_keys_exist(client, "before")
+    assert_keys_exist(client, "during")
     assert_unchanged(site)
 
 
-def rewritten_and_restarted(site: Site) -> None:
+def check_rewrite_and_restart(site: Site) -> None:
     """CONFIG REWRITE and a restart of every server change nothing."""
     for node in site.status()["nodes"]:
         if node["role"] == "sentinel":
@@ -90,8 +90,8 @@ def rewritten_and_restarted(site: Site) -> None:
     assert_unchanged(site)
 
 
-def full_of_clients(site: Site) -> None:
-    """An application on the internet leaks connections. Redkeep closes them, and none of servers behind a NAT."""
+def check_connection_leak(site: Site) -> None:
+    """An application leaks connections. Redkeep closes them, but not those of servers behind NAT."""
     (primary,) = site.primaries()
     counted = "ss -Htn state established 'sport = :6379' | sort"
     before = site.lab.exec(primary["host"], counted).stdout
@@ -102,7 +102,7 @@ def full_of_clients(site: Site) -> None:
         assert site.client().set("after", "the leak")
 
 
-# One engine for each mode in `make test`, so that both are there; the others in `make test-all`.
+# `make test` runs one engine per mode, which covers both engines. `make test-all` runs the rest.
 CLUSTERS = [
     pytest.param("bookworm", REDIS, id="redis-7.0"),
     pytest.param("trixie", VALKEY, id="valkey-8.1", marks=pytest.mark.long),
@@ -120,8 +120,8 @@ def test_cluster_on_six_hosts_for_clients_on_the_internet(
         f"mode: cluster\n{engine}\nclients: public\nfailover: fast\n",
     )
     with site.lab.inside("cli"):
-        power_cycle_of_a_primary(site)
-        rewritten_and_restarted(site)
+        check_power_cycle(site)
+        check_rewrite_and_restart(site)
 
 
 SENTINELS = [
@@ -141,10 +141,10 @@ def test_sentinel_over_two_clouds_by_public_addresses(
         on(distribution, TWO_CLOUDS),
         f"mode: sentinel\n{engine}\nreplicas: 2\nclients: public\nfailover: fast\nsettings: {{maxclients: {LIMIT}}}\n",
     )
-    full_of_clients(site)
+    check_connection_leak(site)
     with site.lab.inside("cli"):
-        power_cycle_of_a_primary(site)
-        rewritten_and_restarted(site)
+        check_power_cycle(site)
+        check_rewrite_and_restart(site)
 
 
 @pytest.mark.parametrize(
@@ -166,8 +166,8 @@ def test_standalone_with_password(
     with site.lab.inside("cli"):
         client = site.client()
         write_many(client, "k")
-        rewritten_and_restarted(site)
-        assert_there(site.client(), "k")
+        check_rewrite_and_restart(site)
+        assert_keys_exist(site.client(), "k")
 
 
 def test_rdb_only_primary_killed_and_restarted_at_once_loses_nothing_confirmed(
@@ -211,7 +211,7 @@ def test_bundled_engine_on_private_addresses(fresh_lab: LabFactory, tmp_path: Pa
     )
     with site.lab.inside("a11"):
         write_many(site.client(), "k")
-        assert_there(site.client(), "k")
+        assert_keys_exist(site.client(), "k")
     assert_unchanged(site)
     site.lab.power_cut("a13")
     partly = site.run("destroy", "--yes", "--json")
@@ -225,14 +225,12 @@ def test_bundled_engine_on_private_addresses(fresh_lab: LabFactory, tmp_path: Pa
         )
 
 
-def test_a_pinned_package_whose_sources_the_distribution_repacked(
-    fresh_lab: LabFactory, tmp_path: Path
-) -> None:
-    """Debian's valkey is 8.1.1+dfsg1-3: pinned by that, by 8.1.1 and by 8.1; the server itself says 8.1.1."""
+def test_pinned_version_of_a_repacked_package(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    """Debian's valkey 8.1.1+dfsg1-3 matches that pin, 8.1.1 and 8.1. The server reports 8.1.1."""
     site = Site.at(fresh_lab(on("trixie", ("a11",))), tmp_path)
     text = "mode: standalone\nengine: {{flavor: valkey, source: package, version: '{}'}}\n"
     site.write(text.format("8.1.0"))
-    told = "\n".join(site.run("apply", "--yes").error(1, "is not on offer", "only "))
+    told = "\n".join(site.run("apply", "--yes").error(1, "is not available", "only "))
     offered = re.search(r"only (\S*\+dfsg\S*?)[,\s]", f"{told} ")
     if offered is None:
         pytest.skip("the distribution's package is not a repacked one any more")

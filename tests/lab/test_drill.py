@@ -1,4 +1,4 @@
-"""Drills over SSH: each fault on real hosts, what it reports against another reader, and a tool that is killed."""
+"""Drills over SSH: each fault on real hosts, with reports verified by another client."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ def cluster(lab_factory: LabFactory, tmp_path_factory: pytest.TempPathFactory) -
         yield site
 
 
-def counted_again(client: Any, run: dict[str, Any]) -> int:
-    """Acknowledged writes that are missing, as redis-py finds it."""
+def count_lost_writes(client: Any, run: dict[str, Any]) -> int:
+    """Counts the missing acknowledged writes with redis-py."""
     missing = 0
     for shard in run["shards"]:
         gone = set(shard["unacknowledged"])
@@ -44,12 +44,12 @@ def counted_again(client: Any, run: dict[str, Any]) -> int:
     return missing
 
 
-def drilled(site: Site, *words: str) -> dict[str, Any]:
+def run_drill(site: Site, *words: str) -> dict[str, Any]:
     found = site.run("drill", *words, "--yes", "--json", "--keep", "--rate", "200").ok().json
     assert len(found["runs"]) == 1
     run = dict(found["runs"][0])
     assert run["acknowledged"] > 0
-    assert counted_again(eventually(site.client), run) == run["lost"]
+    assert count_lost_writes(eventually(site.client), run) == run["lost"]
     assert site.wait_ok()
     assert Path(found["report"]).read_text().startswith("<!doctype html>")
     return run
@@ -57,7 +57,7 @@ def drilled(site: Site, *words: str) -> dict[str, Any]:
 
 @pytest.mark.parametrize("fault", ["primary-kill", "replica-kill", "host-loss"])
 def test_nothing_is_lost(cluster: Site, fault: str) -> None:
-    run = drilled(cluster, fault, *(("--hold", "6") if fault == "host-loss" else ()))
+    run = run_drill(cluster, fault, *(("--hold", "6") if fault == "host-loss" else ()))
     assert run["lost"] == 0
     assert (run["voted_ms"] is not None) == (fault != "replica-kill"), run["events"]
     assert cluster.run("apply", "--yes", "--json").ok().json["steps"] == []
@@ -65,19 +65,19 @@ def test_nothing_is_lost(cluster: Site, fault: str) -> None:
 
 def test_a_partition_loses_what_the_smaller_side_acknowledged(cluster: Site) -> None:
     """Clients still reach the primary that is cut off, and it acknowledges until its node timeout is over."""
-    run = drilled(cluster, "partition", "--hold", "8")
+    run = run_drill(cluster, "partition", "--hold", "8")
     assert run["lost"] > 0
     assert run["voted_ms"] is not None
 
 
-def test_two_groups_of_hosts_apart(cluster: Site) -> None:
-    """A primary and another shard's replica against all the rest; then a cut that neither side would come through."""
+def test_partition_between_two_groups_of_hosts(cluster: Site) -> None:
+    """Isolates a primary and another shard's replica. Then tries a partition that neither side would survive."""
     nodes = cluster.status()["nodes"]
     primaries = [n for n in nodes if n["role"] == "primary"]
     stray = next(n for n in nodes if n["role"] == "replica" and n["primary"] != primaries[0]["name"])
     near = [primaries[0]["host"], stray["host"]]
     far = [h for h in SIX if h not in near]
-    run = drilled(cluster, "partition", "--groups", f"{','.join(near)}/{','.join(far)}", "--hold", "8")
+    run = run_drill(cluster, "partition", "--groups", f"{','.join(near)}/{','.join(far)}", "--hold", "8")
     assert run["subject"] == "+".join(near)
     assert run["lost"] > 0
     assert [s["shard"] for s in run["shards"] if s["lost"]] == ["shard 1"], run
@@ -91,14 +91,14 @@ def test_two_groups_of_hosts_apart(cluster: Site) -> None:
     )
 
 
-def test_a_disk_that_cannot_be_slowed_is_said_so(cluster: Site) -> None:
+def test_disk_that_cannot_be_slowed_is_reported(cluster: Site) -> None:
     """The lab's disks are memory."""
     cluster.run("drill", "slow-disk", "--yes").error(4, "the data lies on tmpfs", "drill this fault on hosts")
     assert "redkeep-drill" not in cluster.lab.exec(SIX[0], "systemctl list-timers --all --no-legend").stdout
 
 
 def test_a_full_disk_stops_writes_until_there_is_room(cluster: Site) -> None:
-    run = drilled(cluster, "full-disk", "--hold", "4")
+    run = run_drill(cluster, "full-disk", "--hold", "4")
     assert run["errors"] > 0, "a snapshot that fails stops writes"
     assert run["lost"] == 0
     assert run["window_ms"] > 1000
@@ -146,7 +146,7 @@ def test_sentinel_partition_is_reported_as_lossy(fresh_lab: LabFactory, tmp_path
     )
     with ExitStack() as stack:
         stack.enter_context(site.lab.inside("cli"))
-        run = drilled(site, "partition", "--hold", "8")
+        run = run_drill(site, "partition", "--hold", "8")
         assert run["lost"] > 0
         assert run["voted_ms"] is not None
         listed = site.run("drill", "--history", "--json").ok().json["drills"]

@@ -23,5 +23,5 @@ def test_from_init_to_the_first_key(fresh_lab: LabFactory, tmp_path: Path) -> No
     lab.power_cut(primary)
     screens = {command: site.run(command) for command in ("status", "check", "log")}
     for screen in screens.values():
-        assert max(map(len, screen.stdout.splitlines())) <= 80, screen.everything
-    assert f"ERRORS\n  host-down  {primary}\n" in screens["check"].stdout, screens["check"].everything
+        assert max(map(len, screen.stdout.splitlines())) <= 80, screen.transcript
+    assert f"ERRORS\n  host-down  {primary}\n" in screens["check"].stdout, screens["check"].transcript

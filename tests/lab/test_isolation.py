@@ -1,4 +1,4 @@
-"""Two deployments on one host: what a server of the first can see of the second, should it be taken over."""
+"""Two deployments on one host: a compromised server of one must not see the other."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from .conftest import LabFactory
 from .site import NAME, Site, unit
 
 OTHER = "a-second-shop-with-a-long-name"
-#: As ``systemd-analyze security`` counts it: 10 is the worst. A server needs the network, its own files, and little else.
+#: Score of ``systemd-analyze security``; 10 is the worst. A server needs little more than the network and its files.
 EXPOSURE = 1.5
 
 
@@ -36,7 +36,7 @@ def test_a_server_sees_nothing_of_another_deployment(fresh_lab: LabFactory, tmp_
     assert len(users[1]) == 32
 
     def as_server(command: str) -> str:
-        """What a process sees that came out of the first server: the same user, and the same view of the host."""
+        """Runs a command with the first server's user and view of the host."""
         become = f"setpriv --reuid={users[0]} --regid={users[0]} --clear-groups"
         return on_host(f"nsenter -t {ours} -m {become} sh -c '{command}' 2>/dev/null", check=False)
 

@@ -1,4 +1,4 @@
-"""kill -9 of ``apply`` right after a step, again and again, over SSH: each time the next one takes up the rest."""
+"""``apply`` over SSH is killed with kill -9 after each step, and the next run continues."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The lab itself: what the other tests take for granted."""
+"""Tests of the lab itself."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def source_seen(lab: Lab, source: str, target: str, address: str) -> str:
     return str(peer[0])
 
 
-def test_ssh_lets_in_root_and_users_with_and_without_sudo(lab: Lab) -> None:
+def test_ssh_login_as_root_and_as_users_with_and_without_sudo(lab: Lab) -> None:
     assert ssh(lab, "a11", "hostname; id -u").stdout.split() == ["a11", "0"]
     assert ssh(lab, "ops@b21", "sudo -n id -u").stdout.split() == ["0"]
     refused = ssh(lab, "nosudo@a12", "sudo -n id -u")
@@ -66,7 +66,7 @@ def test_fingerprint_is_what_the_host_shows(lab: Lab) -> None:
     assert listed.stdout.split()[1] == lab.ssh.fingerprint("a12")
 
 
-def test_hosts_are_whole(lab: Lab) -> None:
+def test_hosts_boot_completely(lab: Lab) -> None:
     states = {name: ssh(lab, name, "systemctl is-system-running --wait").stdout.strip() for name in lab.hosts}
     assert set(states.values()) == {"running"}, states
 
@@ -153,7 +153,7 @@ class TestNetworkFaults:
             lossy = lab.exec("a13", ping).stdout
         finally:
             lab.network.loss("a14", 0)
-        assert 60 < float(lossy.split("%")[0]) < 90  # the question or the answer: 75 in the mean
+        assert 60 < float(lossy.split("%")[0]) < 90  # request or reply is lost: 75% on average
         assert lab.exec("a13", ping).stdout.startswith("0%")
 
     def test_delay_keeps_connections(self, lab: Lab) -> None:
@@ -314,8 +314,8 @@ def test_two_labs_do_not_see_each_other(fresh_lab: LabFactory) -> None:
     assert connects(other, "cli", other["a11"].public)
 
 
-class TestNothingStays:
-    """Whoever dies, however: no process, mount, namespace, control group or directory of the lab is left."""
+class TestCleanup:
+    """No process, mount, namespace, control group or directory remains, however the lab ends."""
 
     def test_close(self) -> None:
         with Lab(["a11", "b21"]) as lab:
@@ -353,7 +353,7 @@ def connectable(lab: Lab) -> bool:
 
 
 def traces(name: str) -> list[str]:
-    """All that the machine still shows of a lab."""
+    """Returns the leftovers of a lab on this machine."""
     found = [str(path) for path in Path(tempfile.gettempdir()).glob(name)]
     for base in Path("/sys/fs/cgroup").rglob(name):
         found.append(str(base))

@@ -1,4 +1,4 @@
-"""Too few hosts answer: nothing is changed before the operator says which ones are lost for good."""
+"""If too few hosts answer, nothing changes until the operator names the hosts that are permanently lost."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ UNFINISHED = "/var/lib/redkeep/shop/unfinished.json"
 
 
 def test_one_of_two_hosts_is_lost(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """It had the primary. Nothing could promote the replica: apply waited for a failover that plain replication has not."""
+    """Regression: the lost host had the primary, and apply waited for a failover that plain replication lacks."""
     site = Site.at(fresh_lab(["a11", "a12"]), tmp_path)
     text = f"mode: standalone\nreplicas: 1\n{BUNDLED}"
     site.write(text)
@@ -46,7 +46,7 @@ def test_one_of_two_hosts_is_lost(fresh_lab: LabFactory, tmp_path: Path) -> None
         site.run(command, "--yes").error(4, *expected)
     site.write(text.replace("replicas: 1", "replicas: 0"), only=["a12"])
     site.run("apply", "--yes").error(4, "1 of 2 hosts", "lost for good, redkeep apply --lost a11")
-    # without what this computer remembers
+    # without this computer's local state
     shutil.rmtree(tmp_path / ".redkeep" / "shop")
     steps = site.apply("--lost", "a11")["steps"]
     assert "promote" in {s["action"] for s in steps}
@@ -59,7 +59,7 @@ def test_one_of_two_hosts_is_lost(fresh_lab: LabFactory, tmp_path: Path) -> None
 
 @pytest.mark.long
 def test_a_host_is_taken_out_right_after_its_power_is_cut(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """The primary lists its replica for another minute, so Sentinels that were reset at once knew it again, for good."""
+    """Regression: the primary lists its replica for another minute, so Sentinels rediscovered it after their reset."""
     site = Site.at(fresh_lab(["a11", "a12", "a13", "a14"]), tmp_path)
     text = f"mode: sentinel\n{BUNDLED}"
     site.write(text)

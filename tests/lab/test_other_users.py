@@ -1,4 +1,4 @@
-"""Whoever took a server over, or has an ordinary account, gets nothing of root's while the operator works on the host."""
+"""A compromised server or an ordinary account gains no root access while the operator works on the host."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ DATA = f"{BASE}/6379/data"
 #: the system user of the servers
 USER = f"redkeep-{NAME}"
 SECRET = "/root/secret"
-#: Takes each of these ports as soon as it is free, answers everything, and prints what it hears.
+#: Listens on each port as soon as it is free, answers every request, and prints what it receives.
 LISTENS = r"""
 use IO::Socket::INET; $| = 1; $SIG{CHLD} = "IGNORE";
 for my $port (@ARGV) {
@@ -38,7 +38,7 @@ print "ready\n"; sleep 600;
 
 
 def runs_as(site: Site, user: str, *command: str, host: str = "a11") -> None:
-    """Starts a process of that user on the host, and waits until it is at work."""
+    """Starts a process as that user on the host, and waits until it is ready."""
     site.lab.exec(host, f"systemd-run -q --unit=of-{user} --uid={user} -- {shlex.join(command)}")
     site.lab.exec(host, f"until journalctl -u of-{user} -o cat | grep -q ready; do sleep 0.1; done")
 
@@ -56,7 +56,7 @@ def test_other_users_of_a_host_get_no_files_of_root(fresh_lab: LabFactory, tmp_p
         shown = lab.exec("a11", f"cd {SECRET}; stat -c '%U %a %n' *; cat node.conf", check=False).stdout
         return shown == "root 600 node.conf\nmaxmemory 7mb\n"
 
-    # the server's user empties its folder, so that apply writes there, and puts links in its way
+    # The server's user empties its folder so that apply writes there, and plants symlinks.
     runs_as(site, USER, "perl", "-e", LINKS, DATA, SECRET)
     lab.exec("a11", f"find {DATA} -mindepth 1 -delete", user=USER)
     site.run("apply", "--yes")
@@ -68,7 +68,7 @@ def test_other_users_of_a_host_get_no_files_of_root(fresh_lab: LabFactory, tmp_p
     assert site.apply()["verified"]["ok"]
     assert lab.exec("a11", f"find {BASE} -name '*lock' -printf '%f %m\n'").stdout == "operator.lock 600\n"
 
-    # a link in the place of the server's files: they are read, and written, as their owner
+    # Symlinks replace the server's files. Redkeep reads and writes them as their owner.
     lab.exec("a11", f"ln -sf {SECRET}/node.conf {DATA}/node.conf", user=USER)
     told = site.run("check", "--json").stdout
     assert "7mb" not in told
@@ -78,7 +78,9 @@ def test_other_users_of_a_host_get_no_files_of_root(fresh_lab: LabFactory, tmp_p
 
 
 def test_the_bus_is_closed_to_other_users_of_a_host(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """It knows no password: one CLUSTER MEET with a high epoch took all slots, and the replication password."""
+    """Regression: the bus has no password, so a CLUSTER MEET with a high epoch took all slots and the replication
+    password.
+    """
     site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
     site.write("mode: cluster\naccept_risk: true\n")
     assert site.apply()["verified"]["ok"]
@@ -90,7 +92,7 @@ def test_the_bus_is_closed_to_other_users_of_a_host(fresh_lab: LabFactory, tmp_p
 
 
 def test_host_cannot_change_the_ssh_address_of_another_host(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """Its identity file named a machine of another owner as a host that leaves, and the operator's computer logged in."""
+    """Regression: a forged identity file listed a foreign machine as a leaving host, and Redkeep logged in there."""
     site = Site.at(fresh_lab(["a11", "a12", "a13", "a14"]), tmp_path)
     site.write("mode: sentinel\naccept_risk: true\n", only=("a11", "a12", "a13"))
     site.apply()
@@ -114,7 +116,7 @@ def test_host_cannot_change_the_ssh_address_of_another_host(fresh_lab: LabFactor
 def test_no_password_is_sent_to_another_user_who_listens_on_a_servers_port(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
-    """Management, replicas, Sentinels and the hooks logged in to whatever listened while a server was stopped."""
+    """Regression: Redkeep, replicas, Sentinels and hooks sent passwords to any listener on a stopped server's port."""
     site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
     site.write(f"mode: sentinel\n{BUNDLED}\naccept_risk: true\n")
     assert site.apply()["verified"]["ok"]

@@ -1,4 +1,4 @@
-"""Servers of a deployment that run, or do not run, in spite of what their units say."""
+"""Servers whose state does not match their systemd units."""
 
 from __future__ import annotations
 

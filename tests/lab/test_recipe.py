@@ -1,4 +1,4 @@
-"""A blog post's recipe: the doctor names each trap, mends what is mendable, and then a failover works from outside."""
+"""The doctor finds and repairs the mistakes of a blog post's setup. Then a failover works for outside clients."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ CLEAR = "--allow-clear-text"
 
 @dataclass
 class Case:
-    """The recipe, and a person at the command line on the internet."""
+    """The blog post's servers, and a command line on the internet."""
 
     post: BlogPost
     run: Redkeep
@@ -39,7 +39,7 @@ class Case:
     def fix(self, *targets: str) -> dict[str, Any]:
         told = self.run("check", *targets, CLEAR, "--fix", "--yes", "--json", timeout=240)
         document = dict(told.json)
-        assert "error" not in document, told.everything
+        assert "error" not in document, told.transcript
         assert WEAK not in told.stdout + told.stderr
         return document
 
@@ -60,7 +60,7 @@ def case(
     lab.close()
 
 
-def of(found: list[Finding], rule: str, *words: str) -> Finding:
+def finding_of(found: list[Finding], rule: str, *words: str) -> Finding:
     """The one finding of this rule that has these words in its subject or evidence."""
     matching = [f for f in found if f.rule == rule and all(w in f"{f.subject} {f.evidence}" for w in words)]
     assert len(matching) == 1, "\n".join(f"{f.rule} {f.subject}: {f.evidence}" for f in found)
@@ -69,22 +69,22 @@ def of(found: list[Finding], rule: str, *words: str) -> Finding:
 
 def test_sentinels_that_announce_loopback_are_found(case: Case) -> None:
     found = case.check(case.post.servers()[0])
-    of(
+    finding_of(
         found,
         "announce-loopback",
         "198.51.100.11:26379",
         "127.0.0.1:26379 is handed out",
         "__sentinel__:hello",
     )
-    watched = of(
+    watched = finding_of(
         found, "announce-loopback", "127.0.0.1:6379 is handed out", "GET-MASTER-ADDR-BY-NAME mymaster"
     )
     assert watched.subject == "198.51.100.11:6379"
-    unknown = of(found, "not-checked", "10.77.0.12:6379", "no route to this address")
+    unknown = finding_of(found, "not-checked", "10.77.0.12:6379", "no route to this address")
     assert "name that as well" in unknown.fix
 
 
-def test_each_trap_of_the_sentinels_is_named(case: Case) -> None:
+def test_all_sentinel_mistakes_are_reported(case: Case) -> None:
     told = case.run("check", *case.shop, CLEAR)
     assert told.status == 3
     assert ": 3 servers, 3 Sentinels" in told.stdout
@@ -93,11 +93,11 @@ def test_each_trap_of_the_sentinels_is_named(case: Case) -> None:
     ]
     assert max(map(len, prose)) <= 80, max(prose, key=len)  # commands to paste are one line each
     found = case.check(*case.shop)
-    rejoin = of(found, "primary-cannot-rejoin", "198.51.100.11:6379", "masterauth is not set")
+    rejoin = finding_of(found, "primary-cannot-rejoin", "198.51.100.11:6379", "masterauth is not set")
     assert "198.51.100.12:6379" in rejoin.evidence
-    of(found, "announce-loopback", "127.0.0.1:6379 is handed out (SENTINEL GET-MASTER-ADDR-BY-NAME")
-    of(found, "announce-unroutable", "198.51.100.12:6379", "10.77.0.12:6379", "SENTINEL REPLICAS")
-    assert "198.51.100.21:6379" in of(found, "weak-password", "most common ones").subject
+    finding_of(found, "announce-loopback", "127.0.0.1:6379 is handed out (SENTINEL GET-MASTER-ADDR-BY-NAME")
+    finding_of(found, "announce-unroutable", "198.51.100.12:6379", "10.77.0.12:6379", "SENTINEL REPLICAS")
+    assert "198.51.100.21:6379" in finding_of(found, "weak-password", "most common ones").subject
     for rule in ("sentinel-ghost", "protected-mode-off", "public-exposure", "maxmemory-unset", "no-password"):
         assert [f for f in found if f.rule == rule], rule
     opened = next(f for f in found if f.rule == "no-password")
@@ -105,18 +105,18 @@ def test_each_trap_of_the_sentinels_is_named(case: Case) -> None:
     assert f"/etc/{case.post.flavor}/sentinel.conf" in opened.fix
 
 
-def test_each_trap_of_the_cluster_is_named(case: Case) -> None:
+def test_all_cluster_mistakes_are_reported(case: Case) -> None:
     targets = case.post.cluster()
     found = case.check(*targets)
     unreachable = [f for f in found if f.rule == "announce-unroutable"]
     assert {f.subject for f in unreachable} == {t.rpartition("@")[2] for t in targets}
     assert all("10.77.0." in f.evidence and "from here: " in f.evidence for f in unreachable)
     assert len([f for f in found if f.rule == "bus-exposed"]) == len(targets)
-    of(found, "weak-password", "most common ones")
+    finding_of(found, "weak-password", "most common ones")
 
 
 def test_fix_repairs_and_then_changes_nothing(case: Case) -> None:
-    """Of the host whose login is given, the kernel as well."""
+    """Also repairs kernel settings on the host whose SSH login is given."""
     lab, overcommit = case.post.lab, "/proc/sys/vm/overcommit_memory"
     lab.exec("a11", f"echo 0 > {overcommit}")
     fixed = case.fix(*case.shop, "--ssh", f"root@{lab['a11'].public}")
@@ -143,11 +143,11 @@ def test_fix_repairs_and_then_changes_nothing(case: Case) -> None:
 
 
 def test_the_password_is_changed_by_the_printed_commands(case: Case) -> None:
-    """As they stand, from a shell on the internet; clients go on meanwhile."""
+    """The commands run unchanged from a shell on the internet, while clients keep working."""
     post = case.post
     shop, cluster = case.check(*case.shop), case.check(*post.cluster())
-    lines = [line for found in (shop, cluster) for line in of(found, "weak-password").commands]
-    # the same new password for both, so that one client's settings do
+    lines = [line for found in (shop, cluster) for line in finding_of(found, "weak-password").commands]
+    # Both get the same new password, so that one client configuration works for both.
     script = "\n".join(line for line in lines if not line.startswith("NEW="))
     new = os.urandom(16).hex()
     environment = {**os.environ, "REDISCLI_AUTH": WEAK, "NEW": new}
@@ -159,7 +159,7 @@ def test_the_password_is_changed_by_the_printed_commands(case: Case) -> None:
 
 
 def test_deployment_file_of_running_servers(case: Case) -> None:
-    """``status`` and ``check`` work with it; ``plan`` says how it is taken over."""
+    """``status`` and ``check`` work with the file, and ``plan`` shows the takeover."""
     run, secret = case.run, {"REDKEEP_PASSWORD": case.post.password}
     run("init", "--from", case.post.servers()[0], CLEAR, "--trust-discovered").ok()
     text = run.file.read_text()

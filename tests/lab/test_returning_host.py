@@ -1,4 +1,4 @@
-"""A host was switched off, or only cut off, when it was taken out of the deployment file, and comes back."""
+"""A host returns after it was removed from the deployment file while it was off or unreachable."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ from .site import Site, eventually
 pytestmark = [pytest.mark.lab, pytest.mark.live]
 
 
-def take_out(site: Site, text: str, left: Sequence[str]) -> None:
-    """Without a host that does not answer."""
+def remove_host(site: Site, text: str, left: Sequence[str]) -> None:
+    """Removes an unreachable host from the deployment."""
     site.write(text, only=left)
     deadline = time.monotonic() + 180
-    while (told := site.run("apply", "--yes")).status:  # until the vote
-        assert time.monotonic() < deadline, told.everything
+    while (told := site.run("apply", "--yes")).status:  # until the failover
+        assert time.monotonic() < deadline, told.transcript
         time.sleep(2)
 
 
 def check_cut_off(site: Site, text: str, left: Sequence[str], host: str) -> None:
-    """The host goes on running while it is taken out. Its old servers end with the next apply."""
+    """The host keeps running while it is removed. The next apply stops its old servers."""
     site.lab.network.cut(host)
-    take_out(site, text, left)
+    remove_host(site, text, left)
     assert site.wait_ok()["problems"] == []
     site.lab.network.heal(host)
     if "sentinel" in text:  # it learns that there is another primary
@@ -39,14 +39,14 @@ def check_cut_off(site: Site, text: str, left: Sequence[str], host: str) -> None
     )
     assert old != new, "it can copy data"
     said = f"{host} is not in the deployment file any more"
-    deadline = time.monotonic() + 60  # a busy machine may answer too late for the first
+    deadline = time.monotonic() + 60  # a busy host may answer too late for the first try
     while said not in str(site.status()["problems"]):
         assert time.monotonic() < deadline
     while site.lab.exec(host, "systemctl list-units --no-legend 'redkeep-*'").stdout:
         told = site.run("apply", "--yes", "--json").ok()
         assert told.json["verified"]["ok"]
-        assert "nothing to do" not in told.everything
-        assert not told.json["steps"] or "Steps (" in told.everything, (
+        assert "nothing to do" not in told.transcript
+        assert not told.json["steps"] or "Steps (" in told.transcript, (
             "it asked about steps that it did not show"
         )
         assert time.monotonic() < deadline + 60
@@ -54,7 +54,7 @@ def check_cut_off(site: Site, text: str, left: Sequence[str], host: str) -> None
 
 
 def test_a_host_that_was_off_when_it_was_removed(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """It was refused, with advice about the cloud's security group: its own old firewall was in the way."""
+    """Regression: the host's own old firewall blocked it, but the error blamed the cloud's security group."""
     site = Site.at(fresh_lab(["a11", "a12", "a13", "a14", "a15"]), tmp_path)
     client = "198.51.100.200"
     text = f"mode: cluster\nclients: public\nfailover: fast\naccept_risk: true\nallow_from: [{client}]\nreplicas: 1"
@@ -64,14 +64,14 @@ def test_a_host_that_was_off_when_it_was_removed(fresh_lab: LabFactory, tmp_path
         assert eventually(lambda: site.client().set("k", "before"))
 
     site.lab.power_cut("a14")
-    take_out(site, text, ("a11", "a12", "a13", "a15"))
+    remove_host(site, text, ("a11", "a12", "a13", "a15"))
     site.lab.power_on("a14")
     site.lab.wait_ready("a14")
 
     site.write(text)
     assert "could not be reached" in site.run("plan").ok().text
     applied = site.run("apply", "--yes", "--json")
-    assert applied.ok().json["verified"]["ok"], applied.everything
+    assert applied.ok().json["verified"]["ok"], applied.transcript
     assert site.apply()["steps"] == []
     assert "shop.removed-" in site.lab.exec("a14", "ls /var/lib/redkeep").stdout
 
@@ -81,8 +81,7 @@ def test_a_host_that_was_off_when_it_was_removed(fresh_lab: LabFactory, tmp_path
 
 
 def test_a_host_that_was_restored_from_an_older_copy(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """Its servers had former passwords and a former CA: the primary came back beside the new one, and apply refused to do
-    anything."""
+    """Regression: with old passwords and an old CA, the host came back as a second primary, and apply refused to run."""
     site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
     text = "mode: sentinel\nreplicas: 2\nfailover: fast\ntls: true\naccept_risk: true\nallow_from: [198.51.100.200]"
     site.write(text)
@@ -117,7 +116,7 @@ def test_a_host_that_was_restored_from_an_older_copy(fresh_lab: LabFactory, tmp_
 
 
 def test_a_former_primary_that_comes_back_alone(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """It served after some seconds, and what it took was lost when another host came back."""
+    """Regression: it accepted writes after a few seconds, and lost them when another host returned."""
     hosts = ("a11", "a12", "a13")
     site = Site.at(fresh_lab(list(hosts)), tmp_path)
     site.write(
@@ -131,7 +130,7 @@ def test_a_former_primary_that_comes_back_alone(fresh_lab: LabFactory, tmp_path:
     site.lab.power_cut(first)
     with site.lab.inside("cli"):
         assert eventually(lambda: site.client().set("k", "new"))
-    time.sleep(2)  # it is on the disks
+    time.sleep(2)  # until the data is on disk
     for host in others:
         site.lab.power_cut(host)
     site.lab.power_on(first)
@@ -150,7 +149,7 @@ def test_a_former_primary_that_comes_back_alone(fresh_lab: LabFactory, tmp_path:
 
 
 def test_a_former_primary_whose_successor_is_lost(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """It waited for the successor, and apply waited until a new, empty server was elected."""
+    """Regression: it waited for its successor, and apply waited until a new, empty server was elected."""
     site = Site.at(fresh_lab(["a11", "a12", "a13", "a14"]), tmp_path)
     text = (
         "mode: sentinel\nreplicas: 1\nfailover: fast\npersistence: aof\nclients: public\naccept_risk: true\n"
@@ -164,7 +163,7 @@ def test_a_former_primary_whose_successor_is_lost(fresh_lab: LabFactory, tmp_pat
     site.access()
     with site.lab.inside("cli"):
         assert eventually(lambda: site.client().set("k", "old"))
-    time.sleep(2)  # it is on the disk
+    time.sleep(2)  # until the data is on disk
     site.lab.power_cut(first["host"])
     with site.lab.inside("cli"):
         assert eventually(lambda: site.client().set("new", "lost"))
@@ -183,7 +182,7 @@ def test_a_former_primary_whose_successor_is_lost(fresh_lab: LabFactory, tmp_pat
 
 
 def test_a_primary_without_sentinels_gets_newer_writes_back(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """Its replica had them. It waited at its start, and then apply moved the address of the applications."""
+    """Regression: the replica had newer writes, so the primary did not start, and apply changed the clients' address."""
     site = Site.at(fresh_lab(["a21", "a22"]), tmp_path)
     site.write("mode: standalone\nreplicas: 1\nclients: public\nallow_from: [198.51.100.200]")
     site.apply()

@@ -37,18 +37,18 @@ def findings(site: Site) -> list[Finding]:
     return [Finding(**f) for f in site.run("check", "--json").json["findings"]]
 
 
-def of(found: list[Finding], rule: str) -> list[Finding]:
+def findings_of(found: list[Finding], rule: str) -> list[Finding]:
     return [f for f in found if f.rule == rule]
 
 
 def only(found: list[Finding], rule: str) -> Finding:
-    matching = of(found, rule)
+    matching = findings_of(found, rule)
     assert len(matching) == 1, "\n".join(map(str, found))
     assert all((matching[0].subject, matching[0].evidence, matching[0].why, matching[0].fix))
     return matching[0]
 
 
-def test_what_apply_made_is_healthy_and_says_what_was_accepted(site: Site) -> None:
+def test_new_deployment_is_healthy_and_lists_accepted_findings(site: Site) -> None:
     found = findings(site)
     assert not [f for f in found if f.severity != "info"], "\n".join(map(str, found))
     gated = only(found, "restart-rollback")
@@ -57,7 +57,7 @@ def test_what_apply_made_is_healthy_and_says_what_was_accepted(site: Site) -> No
     version = only(found, "version-end-of-life")
     assert "the distribution's" in version.why
     assert "CVE-2025-49844" in version.why
-    assert not of(found, "not-checked")
+    assert not findings_of(found, "not-checked")
 
 
 def test_reachability_from_hosts_of_the_file_and_from_elsewhere(site: Site) -> None:
@@ -76,7 +76,7 @@ def test_config_drift_by_a_file_edited_by_hand(site: Site) -> None:
     assert "tcp-keepalive is 60 (CONFIG GET), 7 in" in found.evidence
     assert "the file was changed" in found.evidence
     site.apply()
-    assert not of(findings(site), "config-drift")
+    assert not findings_of(findings(site), "config-drift")
 
 
 def test_config_drift_from_the_deployment_file(site: Site) -> None:
@@ -87,7 +87,7 @@ def test_config_drift_from_the_deployment_file(site: Site) -> None:
     assert "60 by the deployment file" in found.evidence
     assert found.fix.startswith("redkeep apply")
     site.apply()
-    assert not of(findings(site), "config-drift")
+    assert not findings_of(findings(site), "config-drift")
 
 
 HUGE_PAGES = "/sys/kernel/mm/transparent_hugepage/enabled"
@@ -95,7 +95,7 @@ HUGE_PAGES = "/sys/kernel/mm/transparent_hugepage/enabled"
 
 @contextmanager
 def always_huge_pages(lab: Lab, name: str) -> Iterator[None]:
-    """What a host reads there for a time; the kernel itself belongs to all of them."""
+    """Temporarily fakes the setting on a host, because all hosts share the real kernel."""
     lab.exec(name, f"echo '[always] madvise never' > /run/always; mount --bind /run/always {HUGE_PAGES}")
     try:
         yield
@@ -111,12 +111,12 @@ def test_overcommit(site: Site) -> None:
     assert found.subject == "a11"
     assert found.evidence == f"vm.overcommit_memory 0 ({path})"
     site.lab.exec("a11", f"echo 1 > {path}")
-    assert not of(findings(site), "overcommit")
+    assert not findings_of(findings(site), "overcommit")
 
 
-def test_huge_pages_that_the_servers_refuse_for_themselves(site: Site) -> None:
+def test_huge_pages_disabled_by_the_servers(site: Site) -> None:
     with always_huge_pages(site.lab, "a11"):
-        assert not of(findings(site), "transparent-huge-pages")
+        assert not findings_of(findings(site), "transparent-huge-pages")
 
 
 def test_clock_skew(site: Site) -> None:
@@ -126,7 +126,7 @@ def test_clock_skew(site: Site) -> None:
     assert found.subject == "a12"
     assert "90." in found.evidence or "89." in found.evidence
     site.lab.set_clock("a12", 0)
-    assert not of(findings(site), "clock-skew")
+    assert not findings_of(findings(site), "clock-skew")
 
 
 def test_not_supervised_after_the_unit_was_disabled(site: Site) -> None:
@@ -136,7 +136,7 @@ def test_not_supervised_after_the_unit_was_disabled(site: Site) -> None:
     assert found.subject == "a13:6385"
     assert f"{unit(6385)} is not enabled" in found.evidence
     site.lab.exec("a13", f"systemctl enable {unit(6385)}")
-    assert not of(findings(site), "not-supervised")
+    assert not findings_of(findings(site), "not-supervised")
 
 
 @pytest.fixture(scope="module")
@@ -165,22 +165,20 @@ class TestDebiansOwnService:
         assert "no replica is promoted automatically" in found.evidence
         cli = f"redis-cli -a {PASSWORD} --no-auth-warning"
         debian.lab.exec("a11", f"{cli} CONFIG SET appendonly yes && {cli} CONFIG REWRITE")
-        assert not of(self.look(debian, tmp_path), "restart-rollback")
+        assert not findings_of(self.look(debian, tmp_path), "restart-rollback")
 
-    def test_nothing_of_the_package_is_wrong_about_supervision_and_drift(
-        self, debian: Site, tmp_path: Path
-    ) -> None:
+    def test_package_has_no_supervision_or_drift_findings(self, debian: Site, tmp_path: Path) -> None:
         found = self.look(debian, tmp_path)
-        assert not of(found, "not-supervised")
-        assert not of(found, "config-drift"), of(found, "config-drift")
-        assert not of(found, "file-limit")
+        assert not findings_of(found, "not-supervised")
+        assert not findings_of(found, "config-drift"), findings_of(found, "config-drift")
+        assert not findings_of(found, "file-limit")
         assert only(found, "version-end-of-life").severity == "info"
 
     def test_transparent_huge_pages(self, debian: Site, tmp_path: Path) -> None:
         with always_huge_pages(debian.lab, "a11"):
             found = only(self.look(debian, tmp_path), "transparent-huge-pages")
             assert f"transparent_hugepage always ({HUGE_PAGES})" in found.evidence
-        assert not of(self.look(debian, tmp_path), "transparent-huge-pages")
+        assert not findings_of(self.look(debian, tmp_path), "transparent-huge-pages")
 
     def test_not_supervised(self, debian: Site, tmp_path: Path) -> None:
         start = f"setpriv --reuid redis --regid redis --clear-groups redis-server {CONFIG} --daemonize yes"
@@ -193,7 +191,7 @@ class TestDebiansOwnService:
             "a12", f"redis-cli -a {PASSWORD} --no-auth-warning SHUTDOWN NOSAVE; systemctl start redis-server"
         )
         eventually(lambda: _linked(debian.lab), 30)
-        assert not of(self.look(debian, tmp_path), "not-supervised")
+        assert not findings_of(self.look(debian, tmp_path), "not-supervised")
 
     def test_disk_low_and_full(self, debian: Site, tmp_path: Path) -> None:
         lab, folder = debian.lab, "/var/lib/redis"
@@ -201,7 +199,7 @@ class TestDebiansOwnService:
         lab.disk.shrink("a12", folder, "300M")
         lab.exec("a12", "systemctl start redis-server")
         eventually(lambda: _linked(lab), 30)
-        assert not of(self.look(debian, tmp_path), "disk-low")
+        assert not findings_of(self.look(debian, tmp_path), "disk-low")
         lab.disk.fill("a12", folder)
         try:
             found = self.look(debian, tmp_path)
@@ -212,11 +210,11 @@ class TestDebiansOwnService:
         assert "0 B are free of the 300.0 MiB below /var/lib/redis" in low.evidence
         assert "0 B are free of the 300.0 MiB" in only(found, "persistence-failing").evidence
         found = self.look(debian, tmp_path)
-        assert not of(found, "disk-low")
-        assert not of(found, "persistence-failing")
+        assert not findings_of(found, "disk-low")
+        assert not findings_of(found, "persistence-failing")
 
 
 def _linked(lab: Lab) -> None:
-    """The replica on a12 has its copy."""
+    """Checks that the replica on a12 is in sync."""
     info = lab.exec("a12", f"redis-cli -a {PASSWORD} --no-auth-warning INFO replication", check=False).stdout
     assert "master_link_status:up" in info, info

@@ -1,4 +1,4 @@
-"""Hosts that are replaced, one of them dead, and one that gets another address, while an application writes."""
+"""Replacing hosts (one of them down) and changing an address, while an application writes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ CLUSTER = "mode: cluster\nclients: public\ntls: false\naccept_risk: true\nfailov
 
 
 def addresses_known(site: Site, host: str) -> str:
-    """All that the nodes of a host say of the Cluster."""
+    """Returns the Cluster views of all nodes on a host."""
     names = [n["name"] for n in site.status()["nodes"] if n["host"] == host]
     with site.lab.inside("cli"):
         return "".join(str(site.admin(name).execute_command("CLUSTER", "NODES")) for name in names)
@@ -55,8 +55,8 @@ def test_hosts_of_a_cluster_are_replaced_and_one_moves(fresh_lab: LabFactory, tm
     site.lab.power_cut("a12")
     site.write(CLUSTER, only=("a11", "a14", "a15"))
     deadline = time.monotonic() + 60
-    while "cannot be asked" in (told := site.run("plan")).stderr:  # until the vote
-        assert time.monotonic() < deadline, told.everything
+    while "cannot be asked" in (told := site.run("plan")).stderr:  # until the failover
+        assert time.monotonic() < deadline, told.transcript
         time.sleep(1)
     assert "stays there" in told.ok().text
     with writing(access_of(site.run), call=lambda f: site.lab.call(f)) as load:
@@ -83,8 +83,10 @@ SENTINEL = "mode: sentinel\nreplicas: 2\nclients: public\ntls: false\naccept_ris
 
 
 @pytest.mark.timeout(600)
-def test_sentinels_and_servers_of_a_host_that_moved_say_so(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """The primary's host and its Sentinel get another public address; nothing is deleted, and nobody lists the old one."""
+def test_sentinels_and_servers_announce_the_new_address_of_their_host(
+    fresh_lab: LabFactory, tmp_path: Path
+) -> None:
+    """The primary's host gets a new public address. Nothing is deleted, and no node lists the old address."""
     site = Site.at(fresh_lab(FIVE[:3]), tmp_path)
     site.write(SENTINEL)
     assert site.apply()["verified"]["ok"]

@@ -1,4 +1,4 @@
-"""A host does not answer, and the deployment file names no addresses, as in the README: what commands say and advise."""
+"""Command output when a host is unreachable and the deployment file has no addresses, as in the README."""
 
 from __future__ import annotations
 
@@ -21,13 +21,14 @@ def write(site: Site, *hosts: str, more: str = "") -> None:
 
 
 def findings(site: Site) -> list[dict[str, Any]]:
-    """Causes only, the worst first."""
+    """Returns the findings that are root causes, most severe first."""
     return [f for f in site.run("check", "--json").json["findings"] if not f.get("cause")]
 
 
 def test_replaced_host_comes_back(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """Its own Sentinel was called unknown, "stop it if it runs"; its replica was a sign of a break-in. The address may
-    belong to another team's deployment of the same name by now."""
+    """Regression: the host's Sentinel was reported as unknown ("stop it if it runs"), and its replica as an
+    intrusion. The address may now belong to another team's deployment with the same name.
+    """
     site = Site.at(fresh_lab(["a11", "a12", "a13", "a14"]), tmp_path)
     write(site, "a11", "a12", "a13")
     site.apply()
@@ -47,7 +48,7 @@ def test_replaced_host_comes_back(fresh_lab: LabFactory, tmp_path: Path) -> None
     write(site, "a11", "a13", "a14")
     planned = site.run("plan").ok()
     assert "a12 cannot be reached" in planned.text
-    assert "systemctl" not in planned.everything
+    assert "systemctl" not in planned.transcript
     site.apply("--lost", "a12")
 
     site.lab.power_on("a12")
@@ -87,7 +88,7 @@ time.sleep(600)
 def test_an_application_on_a_host_of_the_deployment_leaks_connections(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
-    """Connections of that host's Sentinel with other servers were taken for some behind a NAT, and apply refused."""
+    """Regression: connections of that host's Sentinel were mistaken for connections through NAT, and apply refused."""
     site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
     write(site, "a11", "a12", "a13", more="settings: {maxclients: 60}\n")
     site.apply()

@@ -69,12 +69,12 @@ def site(lab_factory: LabFactory, tmp_path_factory: pytest.TempPathFactory) -> S
     return Site.at(lab, tmp_path_factory.mktemp("start"))
 
 
-def answers(lab: Lab) -> None:
+def assert_answers(lab: Lab) -> None:
     told = lab.exec("a11", f"redis-cli -a {PASSWORD} --no-auth-warning PING", check=False).stdout
     assert "PONG" in told, lab.exec("a11", "journalctl -u redis-server -n 15 --no-pager", check=False).stdout
 
 
-def typed(site: Site, found: dict[str, Any]) -> None:
+def run_fix(site: Site, found: dict[str, Any]) -> None:
     for line in found["fix"].split("\n"):
         if line.startswith("  "):
             command = line.strip().replace("ssh ", f"ssh -F {site.lab.ssh.config} ", 1)
@@ -87,12 +87,12 @@ def findings(site: Site) -> list[dict[str, Any]]:
         *("check", f"redis://{site.lab['a11'].public}:6379", "--ssh", "a11", "--allow-clear-text", "--json"),
         env={"REDKEEP_PASSWORD": PASSWORD},
     )
-    assert told.status in (0, 3), told.everything
+    assert told.status in (0, 3), told.transcript
     return list(told.json["findings"])
 
 
-def first(site: Site, rule: str) -> dict[str, Any]:
-    """The first finding, once it is of this rule: a busy host takes a while to fail."""
+def first_finding(site: Site, rule: str) -> dict[str, Any]:
+    """Waits until the first finding is of this rule, and returns it. A busy host takes a while to fail."""
     found: dict[str, Any] = {}
 
     def look() -> None:
@@ -112,19 +112,19 @@ def first(site: Site, rule: str) -> dict[str, Any]:
     ],
 )
 def test_start_failed(site: Site, what: str) -> None:
-    eventually(lambda: answers(site.lab), 30)
+    eventually(lambda: assert_answers(site.lab), 30)
     command, words = BROKEN[what]
     site.lab.exec("a11", command, check=False)
     if "stopped" not in what:
         site.lab.exec("a11", "systemctl restart --no-block redis-server; sleep 2")
-    found = first(site, "start-failed")
+    found = first_finding(site, "start-failed")
     assert words in found["evidence"], found
-    typed(site, found)
-    eventually(lambda: answers(site.lab), 20)
+    run_fix(site, found)
+    eventually(lambda: assert_answers(site.lab), 20)
     assert not [f for f in findings(site) if f["rule"] == "start-failed"]
 
 
-#: What is done to the data folder of a server that runs, and the reason in its log.
+#: Damage to a running server's data folder, and the reason that the server logs.
 UNWRITABLE = {
     "only read by systemd": ("/opt/redis", "", "Read-only file system"),
     "of another user": ("/var/lib/redis/a", "chown root: /var/lib/redis/a", "Permission denied"),
@@ -145,10 +145,10 @@ def test_a_folder_that_the_server_cannot_write(site: Site, what: str) -> None:
         f"systemctl reset-failed redis-server; systemctl restart redis-server; sleep 1; {cli} SET kept 1; "
         f"{change or 'true'}; {cli} BGSAVE; sleep 1",
     )
-    found = first(site, "persistence-failing")
+    found = first_finding(site, "persistence-failing")
     assert words in found["evidence"], found
-    typed(site, found)
-    eventually(lambda: answers(site.lab), 20)
+    run_fix(site, found)
+    eventually(lambda: assert_answers(site.lab), 20)
     assert site.lab.exec("a11", f"{cli} GET kept").stdout.strip() == "1"
     site.lab.exec("a11", f"{cli} SET more 1; {cli} BGSAVE; sleep 1")
     assert not [f for f in findings(site) if f["rule"] == "persistence-failing"]

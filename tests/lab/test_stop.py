@@ -1,4 +1,4 @@
-"""Hosts are safe to reboot: a primary that is stopped hands over first, and no write is lost."""
+"""Hosts are safe to reboot: a primary switches over before it stops, and no write is lost."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.live.writer import Writer
 from .conftest import LabFactory
 from .site import Site, eventually, unit
 
-#: Seconds. The deployments find out that a primary is dead after fifteen or thirty; who hands over is much faster.
+#: Seconds. Failure detection takes 15 or 30; a switchover is much faster.
 SOON = 12.0
 
 
@@ -34,17 +34,17 @@ def test_stop_and_reboot_of_a_primary_lose_nothing(
     tags = [hash_tag(slot) for slot in (0, 8000, 16000)] if cluster else ["a"]
     with site.lab.inside("cli"), Writer(lambda: eventually(site.client), tags) as writer:
         victim = site.primaries()[0]
-        writer.moves_on()
+        writer.wait_for_writes()
         port = int(victim["name"].rpartition(":")[2])
         site.lab.exec(victim["host"], f"systemctl stop {unit(port)}")
-        writer.moves_on()
+        writer.wait_for_writes()
         assert victim["name"] not in {n["name"] for n in site.primaries()}
         site.lab.exec(victim["host"], f"systemctl start {unit(port)}")
         site.wait_ok()
 
         host = site.primaries()[0]["host"]
         site.lab.exec(host, "systemctl reboot", check=False)
-        writer.moves_on(500)
+        writer.wait_for_writes(500)
         site.lab.wait_ready(host)
         site.wait_ok()
         assert host not in {n["host"] for n in site.primaries()}
@@ -60,8 +60,9 @@ def test_stop_and_reboot_of_a_primary_lose_nothing(
 
 @pytest.mark.long
 def test_apply_promotes_the_old_primary_if_the_other_host_died(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """A switchover was interrupted when the old primary followed the only replica, and that host is gone. Sentinels have
-    nobody to promote, and nothing else can be planned while a host is missing."""
+    """A switchover is interrupted after the old primary became a replica, and the only other server's host fails.
+    Sentinels have no replica to promote, and nothing else can be planned while a host is missing.
+    """
     site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
     text = "mode: sentinel\nreplicas: 1\nengine: {flavor: valkey, source: bundled}\nclients: public\nfailover: fast\n"
     site.write(f"{text}tls: false\naccept_risk: true\n")

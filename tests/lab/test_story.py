@@ -1,4 +1,4 @@
-"""From the disk of a server that was broken into to a running service: every step as its owner takes it."""
+"""End to end: from the disk of a compromised server to a running service."""
 
 from __future__ import annotations
 
@@ -40,12 +40,12 @@ def xfs(root: Path, folder: Path) -> Path:
     return disks.qcow2(raw, folder / "disk.qcow2")
 
 
-def broken_into(root: Path, state: str) -> None:
-    """The application's data in an append-only file, which a worm flushed; MySQL as it was left; and a picture."""
+def make_compromised(root: Path, state: str) -> None:
+    """Creates an append-only file flushed by a worm, a MySQL data directory, and a picture."""
     victim.infected(victim.clean(root))
     victim.put(root, "/data/upload/2024/photo.jpg", PICTURE)
     shutil.rmtree(root / "var/lib/mysql")
-    databases.old(state, root / "var/lib/mysql")
+    databases.mysql55_data(state, root / "var/lib/mysql")
     data = root / "var/lib/redis"
     shutil.rmtree(data)
     data.mkdir()
@@ -89,7 +89,7 @@ def hash_of(file: Path) -> str:
 )
 def test_from_the_image_to_the_service(fresh_lab: LabFactory, tmp_path: Path, make: Any, state: str) -> None:
     disks.need("redis-server", "mariadbd", "mariadb")
-    broken_into(tmp_path / "root", state)
+    make_compromised(tmp_path / "root", state)
     image = make(tmp_path / "root", tmp_path)
     before = hash_of(image)
     lab = fresh_lab(WEB)
@@ -102,20 +102,20 @@ def test_from_the_image_to_the_service(fresh_lab: LabFactory, tmp_path: Path, ma
     run("rescue", "plan", "bundle", "--ssh-from", "198.51.100.7", *hosts(lab)).ok()
     assert "every connection now needs a password" in (run.folder / "rebuild/REBUILD.md").read_text()
 
-    # Redis: planned, made, filled
+    # Redis: plan, deploy, import
     planned = run.folder / "rebuild/redkeep.yaml"
     shutil.copy(planned, run.folder / "redkeep.yaml")
     assert site.apply()["verified"]["ok"]
     words = ("--before-flush", "--without-intruders", "--into", "redkeep.yaml")
     imported = run("rescue", "redis", "bundle", *words, "--json").ok().json
     assert imported, imported
-    lab.call(lambda: the_data_are_there(site), "a12")
+    lab.call(lambda: assert_data_restored(site), "a12")
     assert_healthy(site)
 
     # MySQL: dumped, and loaded into a server of Debian's on the new host
     dumped = run("rescue", "mysql", "bundle", "--out", "dump")
-    assert dumped.status == (0 if state == "clean" else 1), dumped.everything
-    load_there(lab, run.folder / "dump", "data" if state == "clean" else "uncertain")
+    assert dumped.status == (0 if state == "clean" else 1), dumped.transcript
+    load_dump(lab, run.folder / "dump", "data" if state == "clean" else "uncertain")
 
     # nginx: with the planned configuration, and the rescued picture
     serve(lab, run.folder)
@@ -124,7 +124,7 @@ def test_from_the_image_to_the_service(fresh_lab: LabFactory, tmp_path: Path, ma
     url, there = "https://shop.example/upload/2024/photo.jpg", f"shop.example:443:{lab['a12'].public}"
     asked = ["curl", "-sk", "-o", str(tmp_path / "got"), "-w", "%{http_code}", "--resolve", there, url]
     deadline = time.monotonic() + 60
-    while (status := lab.run(asked).stdout) != "200":  # a reload has only been asked for
+    while (status := lab.run(asked).stdout) != "200":  # the reload is asynchronous
         assert time.monotonic() < deadline, status
         time.sleep(0.2)
     assert (tmp_path / "got").read_bytes() == PICTURE
@@ -138,8 +138,8 @@ def hosts(lab: Lab) -> list[str]:
     ]  # fmt: skip
 
 
-def the_data_are_there(site: Site) -> None:
-    """As the application reads it, by what it was given."""
+def assert_data_restored(site: Site) -> None:
+    """Reads the data with the application's connection settings."""
     with site.client() as client:
         assert client.get("user:299") == "name 299"
         assert client.hgetall("cart:7") == {"apple": "3", "pear": "1"}
@@ -153,9 +153,10 @@ def assert_healthy(site: Site) -> None:
     assert not [f for f in findings if f["severity"] == "error"], findings
 
 
-def load_there(lab: Lab, dump: Path, tables: str) -> None:
-    """With a real server, that another program made; then what the dump says how to ask. Nothing is proven of tables that
-    were read without their redo log: they are ``uncertain``."""
+def load_dump(lab: Lab, dump: Path, tables: str) -> None:
+    """Loads the dump into an independently installed server, and runs its verification queries. Tables read without
+    their redo log are ``uncertain`` and cannot be verified.
+    """
     install(lab, "a12", "mariadb-server")
     there = lab.root_of("a12") / "root/dump"
     shutil.copytree(dump, there)
@@ -166,7 +167,7 @@ def load_there(lab: Lab, dump: Path, tables: str) -> None:
 
 
 def serve(lab: Lab, desk: Path) -> None:
-    """Word for word what REBUILD.md says of the sites' files and of nginx, without certbot."""
+    """Runs the commands of REBUILD.md for site files and nginx unchanged, except certbot."""
     install(lab, "a12", "nginx")
     text = (desk / "rebuild/REBUILD.md").read_text()
     words = commands(text, "The sites' files") + commands(text, "nginx").partition("ssh -t ")[0]

@@ -1,4 +1,4 @@
-"""Servers that were set up by hand become Redkeep's, while applications write; and are given back."""
+"""Takeover and release of servers that were set up by hand, while applications write."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ ENGINES = [
 
 
 @dataclass
-class Old:
+class OldServers:
     """The blog post's three servers with Sentinels. An application has the address of the primary, on a11."""
 
     post: BlogPost
@@ -44,14 +44,14 @@ class Old:
     @classmethod
     def start(
         cls, factory: LabFactory, folder: Path, distribution: str = "bookworm", flavor: str = "redis"
-    ) -> Old:
+    ) -> OldServers:
         lab = factory(dict.fromkeys(SENTINEL_HOSTS, distribution), layers=[flavor])
         post = BlogPost(lab, flavor)
         post.follow(cluster=False)
         return cls(post, Site.at(lab, folder)).described(*post.servers())
 
-    def described(self, *addresses: str) -> Old:
-        """With its deployment file."""
+    def described(self, *addresses: str) -> OldServers:
+        """Creates the deployment file for the servers."""
         run = self.site.run
         run("init", *(f"--from={address}" for address in addresses), "--allow-clear-text").ok()
         run.write(run.file.read_text() + "accept_risk: true\n")
@@ -62,7 +62,7 @@ class Old:
         return Redis(host=lab["a11"].public, password=WEAK, socket_timeout=2, decode_responses=True)
 
     def keys(self, count: int) -> None:
-        """Data of before."""
+        """Writes keys before the takeover."""
         with self.post.lab.inside("cli"), self.client() as client:
             client.mset({f"old:{i}": str(i) for i in range(count)})
 
@@ -73,7 +73,7 @@ class Old:
 
 @contextmanager
 def lettuce(post: BlogPost, folder: Path) -> Iterator[Path]:
-    """An application on a11, whose Sentinels send it to 127.0.0.1. Gives the file of the numbers that were acknowledged."""
+    """Runs an application on a11, whose Sentinels send it to 127.0.0.1. Yields the file of acknowledged numbers."""
     program = next(p for p in PROGRAMS if p.name == "lettuce")
     if reason := program.missing():
         pytest.skip(reason)
@@ -111,7 +111,7 @@ def lettuce(post: BlogPost, folder: Path) -> Iterator[Path]:
 def test_the_blog_post_is_taken_over_while_applications_write(
     distribution: str, flavor: str, fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
-    old = Old.start(fresh_lab, tmp_path, distribution, flavor)
+    old = OldServers.start(fresh_lab, tmp_path, distribution, flavor)
     run, lab = old.site.run, old.post.lab
     old.keys(1000)
     planned = run("plan", "--json", env=PASSWORD).ok().json
@@ -121,11 +121,11 @@ def test_the_blog_post_is_taken_over_while_applications_write(
         with Writer(old.client) as writer:
             applied = run("apply", "--yes", "--applications-ready", "--json", env=PASSWORD).ok().json
             assert applied["verified"]["ok"]
-            writer.moves_on()
+            writer.wait_for_writes()
             before = len(acknowledged.read_text().splitlines())
             eventually(lambda: acknowledged.read_text().splitlines()[before + 100], 60)
         assert writer.lost() == []
-        numbers = acknowledged.read_text().splitlines()[:-1]  # the last line may be half of one
+        numbers = acknowledged.read_text().splitlines()[:-1]  # the last line may be incomplete
     with lab.inside("cli"), old.client() as client:
         found = client.mget([f"lettuce:{n}" for n in numbers])
     assert found == numbers
@@ -136,10 +136,10 @@ def test_the_blog_post_is_taken_over_while_applications_write(
     assert errors == set()
 
 
-def interrupted(
-    old: Old, interrupt: Callable[[subprocess.Popen[str]], None], *, step: int, after: float = 0.0
+def interrupt_apply(
+    old: OldServers, interrupt: Callable[[subprocess.Popen[str]], None], *, step: int, after: float = 0.0
 ) -> bool:
-    """Interrupts ``apply`` so many seconds after the beginning of a step. ``False`` where it ended before."""
+    """Interrupts ``apply`` some seconds after a step begins. Returns False if it had already finished."""
     run, number = old.site.run, step
     process = old.post.lab.popen(
         run.argv("apply", "--yes", "--applications-ready", "--verbose"),
@@ -155,7 +155,7 @@ def interrupted(
     with process:
         for line in process.stderr:
             told.append(line)
-            number -= line.startswith(("change settings", "restart servers", "hand over a primary"))
+            number -= line.startswith(("change settings", "restart servers", "switch over a primary"))
             if number == 0:
                 time.sleep(after)
                 interrupt(process)
@@ -165,21 +165,21 @@ def interrupted(
 
 
 @pytest.mark.long
-def test_killed_at_random_moments_it_goes_on_and_no_write_is_lost(
+def test_takeover_resumes_after_random_kills_without_losing_writes(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
-    old = Old.start(fresh_lab, tmp_path)
+    old = OldServers.start(fresh_lab, tmp_path)
     old.keys(1000)
     seed = random.randrange(10**6)
     moments, kills = random.Random(seed), 0
     with old.post.lab.inside("cli"):
         with Writer(old.client) as writer:
-            while interrupted(
+            while interrupt_apply(
                 old, subprocess.Popen.kill, step=moments.randint(1, 3), after=moments.uniform(0, 6)
             ):
                 kills += 1
                 assert kills < 40, f"seed {seed}"
-            writer.moves_on()
+            writer.wait_for_writes()
         assert writer.lost() == [], f"seed {seed}"
     assert kills > 1
     assert old.has_keys(1000)
@@ -187,16 +187,18 @@ def test_killed_at_random_moments_it_goes_on_and_no_write_is_lost(
 
 
 @pytest.mark.long
-def test_half_way_a_new_server_takes_over_from_an_old_one(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    old = Old.start(fresh_lab, tmp_path)
+def test_failover_from_an_old_to_a_new_server_during_a_takeover(
+    fresh_lab: LabFactory, tmp_path: Path
+) -> None:
+    old = OldServers.start(fresh_lab, tmp_path)
     lab = old.post.lab
     old.keys(1000)
     # after three minutes, the Sentinel of a11, which watches 127.0.0.1, does this to all replicas
     lab.exec("a12", f"{old.post.cli} REPLICAOF 127.0.0.1 6379")
-    assert interrupted(old, subprocess.Popen.kill, step=6)  # users, three Sentinels, one replica
+    assert interrupt_apply(old, subprocess.Popen.kill, step=6)  # users, three Sentinels, one replica
     found = old.site.run("status", "--allow-clear-text", "--json").json
     assert "redkeep apply was interrupted" in found["suggestions"][0]
-    old.site.run("release", "--yes").error(4, "goes on with that")
+    old.site.run("release", "--yes").error(4, "continues an interrupted takeover")
     with lab.inside("cli"):
         eventually(lambda: old.post.client().set("before", "1"), 60)
         lab.power_cut("a11")
@@ -212,9 +214,9 @@ def test_half_way_a_new_server_takes_over_from_an_old_one(fresh_lab: LabFactory,
 def test_an_old_server_whose_host_was_given_up_is_stopped_when_it_comes_back(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
-    old = Old.start(fresh_lab, tmp_path)
+    old = OldServers.start(fresh_lab, tmp_path)
     lab, run = old.post.lab, old.site.run
-    assert interrupted(old, subprocess.Popen.kill, step=6)  # the primary and a replica are left
+    assert interrupt_apply(old, subprocess.Popen.kill, step=6)  # the primary and a replica are left
     lab.power_cut("a11")
     with lab.inside("cli"):
         eventually(lambda: old.post.client().set("during", "1"), 90)
@@ -227,7 +229,7 @@ def test_an_old_server_whose_host_was_given_up_is_stopped_when_it_comes_back(
     lab.power_on("a11")
     ping = f"{old.post.cli} PING"
     eventually(lambda: lab.exec("a11", ping))
-    said = run(*apply, env=PASSWORD).ok().everything
+    said = run(*apply, env=PASSWORD).ok().transcript
     assert "/var/lib/redis" in said, said
     assert not lab.exec("a11", "ss -Hltn 'sport = :6379'").stdout
     assert lab.exec("a11", "systemctl is-enabled redis-server", check=False).stdout == "disabled\n"
@@ -244,7 +246,7 @@ def test_power_cuts_while_a_single_server_is_replaced_lose_no_write(
     post = BlogPost(lab, "redis")
     lab.exec("a11", "sed -i 's/^appendonly no/appendonly yes/' /etc/redis/redis.conf")
     post.server("a11")
-    old = Old(post, Site.at(lab, tmp_path))
+    old = OldServers(post, Site.at(lab, tmp_path))
     eventually(lambda: old.keys(1000))
     old.described(f"redis://:{WEAK}@{lab['a11'].public}:6379")
     seed = random.randrange(10**6)
@@ -257,11 +259,11 @@ def test_power_cuts_while_a_single_server_is_replaced_lose_no_write(
 
     with lab.inside("cli"):
         with Writer(old.client) as writer:
-            while interrupted(old, cut, step=1, after=moments.uniform(0, 6)):
+            while interrupt_apply(old, cut, step=1, after=moments.uniform(0, 6)):
                 cuts += 1
-                writer.moves_on()
+                writer.wait_for_writes()
                 assert cuts < 20, f"seed {seed}"
-            writer.moves_on()
+            writer.wait_for_writes()
         assert writer.lost() == [], f"seed {seed}"
     assert old.has_keys(1000)
 
@@ -276,7 +278,7 @@ def test_hidden_commands_stay_hidden_and_backup_jobs_are_warned(
         "a11", """printf 'rename-command FLUSHALL ""\\nrename-command KEYS "K"\\n' >>/etc/redis/redis.conf"""
     )
     post.server("a11")
-    old = Old(post, Site.at(lab, tmp_path))
+    old = OldServers(post, Site.at(lab, tmp_path))
     eventually(lambda: lab.exec("a11", f"{post.cli} BGSAVE"))
     old.described(f"redis://:{WEAK}@{lab['a11'].public}:6379")
     run = old.site.run
@@ -292,11 +294,11 @@ def test_hidden_commands_stay_hidden_and_backup_jobs_are_warned(
 
 @pytest.mark.long
 def test_wrong_files_passwords_and_silent_hosts_change_nothing(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    old = Old.start(fresh_lab, tmp_path)
+    old = OldServers.start(fresh_lab, tmp_path)
     run, lab = old.site.run, old.post.lab
     text = run.file.read_text()
     apply = ("apply", "--yes", "--applications-ready")
-    run(*apply, env={"REDKEEP_PASSWORD": "another"}).error(4, "does not let us in", "REDKEEP_PASSWORD")
+    run(*apply, env={"REDKEEP_PASSWORD": "another"}).error(4, "cannot authenticate", "REDKEEP_PASSWORD")
     for line, wrong, words in (
         ("replicas: 2", "replicas: 1", "more servers run than the deployment file has"),
         ("port: 6379", "port: 6380", "no server listens on port 6380"),
@@ -313,9 +315,9 @@ def test_wrong_files_passwords_and_silent_hosts_change_nothing(fresh_lab: LabFac
         assert lab.exec(name, "grep -c ^user /etc/redis/redis.conf", check=False).stdout == "0\n"
 
 
-def test_it_is_given_back_as_ordinary_services(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """They restart and fail over without anything of Redkeep."""
-    old = Old.start(fresh_lab, tmp_path)
+def test_release_leaves_ordinary_services(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    """Released servers restart and fail over without Redkeep."""
+    old = OldServers.start(fresh_lab, tmp_path)
     run, lab, unit = old.site.run, old.post.lab, f"redkeep-{NAME}-6379"
     old.keys(1000)
     run("apply", "--yes", "--applications-ready", env=PASSWORD).ok()
@@ -324,7 +326,7 @@ def test_it_is_given_back_as_ordinary_services(fresh_lab: LabFactory, tmp_path: 
         assert run("apply", "--yes", "--json", env=PASSWORD).ok().json["changed"]  # and back again
         assert old.site.apply()["changed"] is False
         assert unit + ".service" in run("release", "--yes", "--json").ok().json["services"]
-        writer.moves_on()
+        writer.wait_for_writes()
     assert writer.errors == []
     assert "ExecStartPre" not in lab.exec("a12", f"systemctl cat {unit}").stdout
     for name in ("a12", "b21"):
@@ -345,7 +347,7 @@ def test_servers_that_redkeep_made_are_recognised(fresh_lab: LabFactory, tmp_pat
     post = BlogPost(lab, "redis")
     lab.exec("a11", "echo 'maxmemory 64mb' >> /etc/redis/redis.conf")
     post.server("a11")
-    old = Old(post, Site.at(lab, tmp_path))
+    old = OldServers(post, Site.at(lab, tmp_path))
     eventually(lambda: old.keys(10))
     target, host = f"redis://:{WEAK}@{lab['a11'].public}:6379", lab["a11"]
     run = old.described(target).site.run

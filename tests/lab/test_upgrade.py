@@ -1,4 +1,4 @@
-"""Whole hosts with systemd: other passwords, and then another engine, while an application on the internet writes."""
+"""Password rotation and an engine change on systemd hosts, while an application on the internet writes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ VALKEY = "engine: {flavor: valkey, source: bundled}"
 
 @pytest.mark.timeout(900)
 def test_rotation_and_upgrade_of_a_cluster(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """From the distribution's Redis to another server altogether: units, files and users are those of the new one."""
+    """Replaces the distribution's Redis with another engine, including units, files and users."""
     hosts = ("a11", "a12", "a13")
     site = Site.at(fresh_lab(dict.fromkeys(hosts, "bookworm")), tmp_path)
     text = "mode: cluster\nshards: 3\nreplicas: 1\nclients: public\ntls: false\naccept_risk: true\n"
@@ -29,11 +29,11 @@ def test_rotation_and_upgrade_of_a_cluster(fresh_lab: LabFactory, tmp_path: Path
     tags = [hash_tag(slot) for slot in (0, 8000, 16000)]
     with site.lab.inside("cli"), Writer(lambda: eventually(site.client), tags) as writer:
         assert site.run("rotate", "all", "--yes", "--json").ok().json["waiting"] == ["app"]
-        writer.moves_on()  # still with the password that it knows
+        writer.wait_for_writes()  # still with the old password
         site.write(f"{text}{VALKEY}")
         applied = site.apply()
         assert applied["verified"]["ok"], applied["verified"]
-        writer.moves_on()
+        writer.wait_for_writes()
     turn = [s["action"] for s in applied["steps"] if s["stage"] == "restart"]
     assert turn == ["restart", "hand-over", "restart"] * 3
     with site.lab.inside("cli"):

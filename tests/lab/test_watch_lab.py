@@ -68,7 +68,7 @@ def test_watch_service_recovers_from_its_own_faults(fresh_lab: LabFactory, tmp_p
     def told() -> None:
         first, second = watcher.messages
         assert "none of its hosts can be reached" in first["title"]
-        assert "well again" in second["title"]
+        assert "recovered" in second["title"]
 
     eventually(told)
     assert "None of its hosts could be reached" in watcher.redkeep("history")
@@ -92,7 +92,7 @@ def test_watch_restarted_while_two_of_three_hosts_are_cut_off(fresh_lab: LabFact
         first, second = watcher.messages
         assert "redkeep check" in first["message"]
         assert "should take over by itself" not in first["message"]
-        assert "well again. The primary took no writes" in second["title"]
+        assert "recovered. The primary took no writes" in second["title"]
 
     eventually(told)
     found = watcher.redkeep("history")

@@ -27,7 +27,7 @@ http.server.HTTPServer(("127.0.0.1", 8000), Handler).serve_forever()
 
 
 class Watcher:
-    """``site``: applied, with ``alerts: {to: [{env: SHOP_ALERTS}]}``."""
+    """``site`` must be deployed with ``alerts: {to: [{env: SHOP_ALERTS}]}``."""
 
     def __init__(self, lab: Lab, site: Site, host: str) -> None:
         self._lab, self.host = lab, host

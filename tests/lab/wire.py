@@ -1,7 +1,7 @@
-"""A delay line, run as a program in a network namespace: python wire.py NEAR FAR ONE_WAY_MS LOSS_PERCENT.
+"""A delay line that runs in a network namespace. Usage: python wire.py NEAR FAR ONE_WAY_MS LOSS_PERCENT
 
-It makes two TAP devices and carries every frame of one to the other after the delay, as netem would where the
-kernel has it. It says "up" when the devices are there.
+Creates two TAP devices and forwards frames between them after the delay, like netem, which not every kernel has.
+Prints "up" when the devices exist.
 """
 
 from __future__ import annotations

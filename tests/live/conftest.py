@@ -1,4 +1,4 @@
-"""Which of the servers here a file's tests use in `make test`."""
+"""Selects the server that each test file uses in `make test`."""
 
 from __future__ import annotations
 

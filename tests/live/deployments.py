@@ -1,4 +1,4 @@
-"""Small deployments of real servers on loopback, as somebody would make them by hand, for the doctor to look at."""
+"""Small hand-configured deployments of real servers on loopback, for tests of the doctor."""
 
 from __future__ import annotations
 
@@ -9,11 +9,12 @@ from pathlib import Path
 
 from tests.live.servers import Binary, Server, running, until
 
-#: Listens on loopback alone, and would on another address as well: as a server that is meant for others.
-FOR_OTHERS = "bind 127.0.0.1 -203.0.113.99\nprotected-mode no\n"
+#: Looks like a server for remote clients, but listens only on loopback: the second address is optional and does not
+#: exist.
+REMOTE_ACCESS = "bind 127.0.0.1 -203.0.113.99\nprotected-mode no\n"
 
-#: A replica is sent its copy without waiting for others.
-_AT_ONCE = "repl-diskless-sync-delay 0\n"
+#: Start a full sync without waiting for more replicas.
+_NO_SYNC_DELAY = "repl-diskless-sync-delay 0\n"
 
 
 def linked(replica: Server, password: str | None = None) -> bool:
@@ -24,7 +25,7 @@ def has_replicas(primary: Server, count: int, password: str | None = None) -> bo
     return bool(primary.client(password=password).info("replication")["connected_slaves"] == count)
 
 
-def whole(node: Server) -> bool:
+def cluster_ok(node: Server) -> bool:
     return bool(node.client().cluster("INFO")["cluster_state"] == "ok")
 
 
@@ -37,9 +38,11 @@ def replicated(
     replicas: tuple[str, ...] = ("",),
     password: str | None = None,
 ) -> Iterator[tuple[Server, ...]]:
-    """A primary and its replicas, with the links up; each with its own lines of configuration."""
+    """Yields a primary and its replicas, with the links up. ``primary`` and ``replicas`` are their extra
+    configuration.
+    """
     with ExitStack() as stack:
-        first = stack.enter_context(running(binary, folder / "primary", f"{_AT_ONCE}{primary}"))
+        first = stack.enter_context(running(binary, folder / "primary", f"{_NO_SYNC_DELAY}{primary}"))
         follow = f"replicaof 127.0.0.1 {first.port}\n"
         rest = [
             stack.enter_context(running(binary, folder / f"replica-{i}", follow + text))
@@ -53,7 +56,7 @@ def replicated(
 
 @contextmanager
 def clustered(binary: Binary, folder: Path, *, extra: str = "") -> Iterator[tuple[Server, Server]]:
-    """A Cluster of two primaries that know each other."""
+    """Yields a Cluster of two primaries."""
     with ExitStack() as stack:
         text = f"cluster-enabled yes\ncluster-node-timeout 3000\n{extra}"
         a, b = (stack.enter_context(running(binary, folder / name, text)) for name in "ab")
@@ -61,12 +64,12 @@ def clustered(binary: Binary, folder: Path, *, extra: str = "") -> Iterator[tupl
             server.client().execute_command("CLUSTER", "ADDSLOTS", *range(first, last + 1))
         a.client().execute_command("CLUSTER", "MEET", "127.0.0.1", b.port)
         for server in (a, b):
-            until(partial(whole, server), seconds=30, what="the Cluster")
+            until(partial(cluster_ok, server), seconds=30, what="the Cluster")
         yield a, b
 
 
 @contextmanager
-def watched(
+def one_sentinel(
     binary: Binary, folder: Path, primary: Server, *, name: str = "shop", extra: str = ""
 ) -> Iterator[Server]:
     text = (

@@ -1,7 +1,7 @@
-"""The doctor, called on real servers: what it found, by rule.
+"""Runs the doctor on real servers, and gives access to the findings by rule.
 
-found = doctor(server).only("keepalive-off")
-assert "tcp-keepalive 0" in found.evidence
+finding = doctor(server).only("keepalive-off")
+assert "tcp-keepalive 0" in finding.evidence
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from redkeep.doctor.check import check, of_targets, targets_of
-from redkeep.doctor.rules import Checked
+from redkeep.doctor.rules import CheckResult
 from redkeep.model.finding import Finding
 from redkeep.model.targets import Access
 from tests.live.servers import Server
@@ -19,7 +19,7 @@ from tests.live.servers import Server
 
 @dataclass(frozen=True)
 class Diagnosis:
-    checked: Checked
+    checked: CheckResult
 
     @property
     def findings(self) -> tuple[Finding, ...]:
@@ -29,19 +29,19 @@ class Diagnosis:
         return [f for f in self.findings if f.rule == rule]
 
     def only(self, rule: str) -> Finding:
-        """The one finding of that rule; its words are complete."""
+        """Returns the only finding of the rule, and asserts that none of its texts is empty."""
         found = self.of(rule)
-        assert len(found) == 1, self.told
+        assert len(found) == 1, self.summary
         finding = found[0]
         assert all((finding.subject, finding.evidence, finding.why, finding.fix)), finding
         return finding
 
     @property
-    def told(self) -> str:
+    def summary(self) -> str:
         return "\n".join(f"{f.severity} {f.rule} {f.subject}: {f.evidence}" for f in self.findings)
 
 
 def doctor(*targets: Server | str, **access: Any) -> Diagnosis:
-    """``access`` are the fields of ``Access``: ``password="..."``, ``trust_discovered=True``."""
+    """Checks the targets. ``access`` are login options: ``password="..."``, ``trust_discovered=True``."""
     texts = [t if isinstance(t, str) else f"127.0.0.1:{t.port}" for t in targets]
     return Diagnosis(asyncio.run(check(of_targets(targets_of(texts), Access(**access)))))

@@ -1,4 +1,4 @@
-"""What the tests of engines share: this machine as it is, and as somebody without root sees it."""
+"""Helpers for tests of engine installation on this machine, with and without root."""
 
 from __future__ import annotations
 
@@ -8,19 +8,21 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.hosts.facts import Look, look
+from redkeep.hosts.facts import FactsQuery, gather_facts
 from redkeep.hosts.local import LocalHost
 from redkeep.model.topology import HostFacts
 
 
 async def facts_of(host: LocalHost, *, root: bool = True) -> HostFacts:
-    """What this machine says of itself; without ``root``, engines go below the home folder."""
-    facts = await look(host, Look("/var/lib/redkeep"))
+    """Returns the facts of this machine. Without ``root``, engines are installed in the home folder."""
+    facts = await gather_facts(host, FactsQuery("/var/lib/redkeep"))
     return facts if root else replace(facts, root=False)
 
 
-def only(tools: dict[str, str | None], folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Makes PATH a folder with the usual programs in which these are scripts of ours, or missing (``None``)."""
+def replace_tools(tools: dict[str, str | None], folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Sets PATH to a folder with the system's programs, in which ``tools`` are replaced by scripts or missing
+    (``None``).
+    """
     folder.mkdir()
     for place in ("/usr/bin", "/bin", "/usr/sbin", "/sbin"):
         for program in Path(place).iterdir():

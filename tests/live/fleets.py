@@ -1,6 +1,6 @@
 """Larger deployments of real servers on loopback for the doctor: a Cluster with a replica, and three Sentinels.
 
-Where hosts and zones matter, ``placed`` says where each server is taken to be: the servers and what they say are real.
+The servers and their replies are real. ``findings_on_hosts`` simulates hosts and zones.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from itertools import permutations
 from pathlib import Path
 from typing import Any
 
-from redkeep.doctor.rules import judge
+from redkeep.doctor.rules import run_rules
 from redkeep.model.checkup import Checkup, HostView
 from redkeep.model.deploymentfile import load
 from redkeep.model.finding import Finding
@@ -22,13 +22,13 @@ from redkeep.model.topology import Address, Unreachable
 from redkeep.observe.discovery import explore
 from redkeep.observe.routes import Visitors
 from redkeep.observe.visits import Visitor
-from redkeep.planning.evidence.trust import Policy
+from redkeep.planning.evidence.trust import PasswordPolicy
 from tests.live.servers import Binary, Server, running, until
 
 
 @dataclass(frozen=True)
 class Fleet:
-    """A Cluster: primaries, and the replica of the first of them. ``config`` is each node's."""
+    """A Cluster whose first primary has a replica. All nodes have the configuration ``config``."""
 
     primaries: tuple[Server, ...]
     replica: Server
@@ -39,7 +39,7 @@ class Fleet:
         return (*self.primaries, self.replica)
 
     def tell(self, *words: Any) -> None:
-        """All nodes."""
+        """Sends a command to all nodes."""
         for server in self.all:
             server.client().execute_command(*words)
 
@@ -90,7 +90,7 @@ def fleet(binary: Binary, folder: Path, *, timeout: int = 1000, extra: str = "")
 def three_sentinels(
     binary: Binary, folder: Path, primary: Server, *, count: int = 3, down_after: int = 5000, extra: str = ""
 ) -> Iterator[tuple[Server, ...]]:
-    """They watch it as ``shop``, and know each other."""
+    """Yields Sentinels that monitor ``primary`` as ``shop`` and have discovered each other."""
     text = (
         f"sentinel monitor shop 127.0.0.1 {primary.port} 2\n"
         f"sentinel down-after-milliseconds shop {down_after}\n{extra}"
@@ -100,12 +100,12 @@ def three_sentinels(
             stack.enter_context(running(binary, folder / f"sentinel-{i}", text, sentinel=True))
             for i in range(count)
         )
-        acquainted(found)
+        wait_for_discovery(found)
         yield found
 
 
-def acquainted(sentinels: Sequence[Server]) -> None:
-    """Each knows all others."""
+def wait_for_discovery(sentinels: Sequence[Server]) -> None:
+    """Waits until each Sentinel has discovered all others."""
 
     def known() -> bool:
         return all(len(s.client().sentinel_sentinels("shop")) == len(sentinels) - 1 for s in sentinels)
@@ -113,24 +113,24 @@ def acquainted(sentinels: Sequence[Server]) -> None:
     until(known, seconds=30, what="all Sentinels")
 
 
-def placed(targets: Sequence[Server], where: Mapping[int, tuple[str, str]]) -> list[Finding]:
-    """What the doctor finds when the servers at these ports are on these hosts, in these zones."""
-    checkup = _explored(targets)
+def findings_on_hosts(targets: Sequence[Server], where: Mapping[int, tuple[str, str]]) -> list[Finding]:
+    """Returns the doctor's findings for a simulated placement. ``where`` maps ports to (host, zone)."""
+    checkup = _checkup(targets)
     unseen = Unreachable("nobody looked")
     nodes = tuple(replace(n, host=where[n.address.port][0]) for n in checkup.nodes)
     hosts = {host: HostView(unseen, zone) for host, zone in where.values()}
-    return list(judge(replace(checkup, nodes=nodes, hosts=hosts)).report.findings)
+    return list(run_rules(replace(checkup, nodes=nodes, hosts=hosts)).report.findings)
 
 
-def of_a_file(targets: Sequence[Server]) -> list[Finding]:
-    """What the doctor finds when a deployment file names these, and no others."""
-    checkup = _explored(targets)
+def findings_with_file(targets: Sequence[Server]) -> list[Finding]:
+    """Returns the doctor's findings as if a deployment file listed exactly these servers."""
+    checkup = _checkup(targets)
     ports = {t.port for t in targets}
     nodes = tuple(n for n in checkup.nodes if n.address.port in ports)
     spec = load("mode: cluster\nhosts: [local]\n")
-    return list(judge(replace(checkup, nodes=nodes, spec=spec)).report.findings)
+    return list(run_rules(replace(checkup, nodes=nodes, spec=spec)).report.findings)
 
 
-def _explored(targets: Sequence[Server]) -> Checkup:
+def _checkup(targets: Sequence[Server]) -> Checkup:
     seeds = [Address("127.0.0.1", t.port) for t in targets]
-    return asyncio.run(explore("test", seeds, Visitors(Visitor(Policy(frozenset({"127.0.0.1"}))))))
+    return asyncio.run(explore("test", seeds, Visitors(Visitor(PasswordPolicy(frozenset({"127.0.0.1"}))))))

@@ -1,4 +1,4 @@
-"""Servers that are none: they answer what a test wants, and keep what they were sent."""
+"""Fake servers that send the replies of a test and record what they receive."""
 
 from __future__ import annotations
 
@@ -9,28 +9,28 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-#: From all bytes of one message, what is sent back; ``None``: nothing at all.
+#: Maps a request to its reply, or to ``None`` for no reply.
 Answer = Callable[[bytes], bytes | None]
 
 
 @dataclass
-class Pretender:
+class FakeServer:
     host: str
     port: int
     received: list[bytes] = field(default_factory=list)
 
     @property
-    def heard(self) -> bytes:
+    def received_bytes(self) -> bytes:
         return b"".join(self.received)
 
 
 @contextmanager
-def pretending(answer: Answer, *, host: str = "127.0.0.1") -> Iterator[Pretender]:
-    """A thread for each connection; all of them end with the context."""
+def fake_server(answer: Answer, *, host: str = "127.0.0.1") -> Iterator[FakeServer]:
+    """Runs a fake server, with a thread for each connection, until the block ends."""
     stop = threading.Event()
     with socket.create_server((host, 0)) as listener:
         listener.settimeout(0.1)
-        pretender = Pretender(host, listener.getsockname()[1])
+        server = FakeServer(host, listener.getsockname()[1])
 
         def talk(connection: socket.socket) -> None:
             with connection, contextlib.suppress(OSError):
@@ -42,7 +42,7 @@ def pretending(answer: Answer, *, host: str = "127.0.0.1") -> Iterator[Pretender
                         continue
                     if not data:
                         return
-                    pretender.received.append(data)
+                    server.received.append(data)
                     if (reply := answer(data)) is not None:
                         connection.sendall(reply)
 
@@ -56,18 +56,18 @@ def pretending(answer: Answer, *, host: str = "127.0.0.1") -> Iterator[Pretender
         threads = [threading.Thread(target=serve)]
         threads[0].start()
         try:
-            yield pretender
+            yield server
         finally:
             stop.set()
             for thread in list(threads):
                 thread.join(5)
 
 
-def commands_in(data: bytes) -> int:
-    """How many commands a message holds, as our client packs them: one array each."""
+def count_commands(data: bytes) -> int:
+    """Returns the number of commands in a request. Our client sends one array per command."""
     return sum(1 for line in data.split(b"\r\n") if line.startswith(b"*"))
 
 
-def each(reply: bytes) -> Answer:
+def fixed_reply(reply: bytes) -> Answer:
     """The same reply to every command."""
-    return lambda data: reply * commands_in(data)
+    return lambda data: reply * count_commands(data)

@@ -1,4 +1,4 @@
-"""A network of its own for one test, in which this machine has public addresses; nothing of it is seen outside.
+"""An isolated network namespace for one test, in which this machine has public addresses.
 
 def test_x(binary, tmp_path):
     def body():
@@ -23,7 +23,7 @@ from tests.lab.namespaces import call_in_network
 
 T = TypeVar("T")
 
-#: Addresses of the networks for documentation, on the namespace's loopback interface.
+#: Addresses from a range reserved for documentation, on the namespace's loopback interface.
 PUBLIC, ALSO_PUBLIC = "203.0.113.11", "203.0.113.12"
 
 needs_network = pytest.mark.skipif(
@@ -33,10 +33,12 @@ needs_network = pytest.mark.skipif(
 
 
 def in_public_network(body: Callable[[], T], *addresses: str) -> T:
-    """Calls it in a thread that is in the network; the processes it starts are, too. ``addresses``: instead of these."""
+    """Calls ``body`` in a new network namespace, which its child processes inherit. ``addresses`` replace the
+    defaults.
+    """
     keeper = subprocess.Popen(["unshare", "--net", "sleep", "infinity"])
     try:
-        _wait_until_apart(keeper.pid)
+        _wait_for_namespace(keeper.pid)
         for command in (
             ["link", "set", "lo", "up"],
             *(
@@ -53,21 +55,21 @@ def in_public_network(body: Callable[[], T], *addresses: str) -> T:
         keeper.wait()
 
 
-#: Addresses of the two ends of the line to a neighbour.
+#: Addresses of the two ends of the veth pair to a neighbour.
 NEAR, FAR = "10.99.0.1", "10.99.0.2"
 
 
 @contextmanager
 def neighbour(*addresses: str) -> Iterator[Path]:
-    """Another machine's network, beside that of the calling thread: it is reached at ``FAR``, and nothing else of it is.
+    """Yields the path of a network namespace that simulates another machine, reachable only at ``FAR``.
 
-    ``addresses`` are on its own loopback interface. Yields the path of its namespace. Call it inside
-    ``in_public_network``, since it adds an interface to the network that it is called in.
+    ``addresses`` are added to its loopback interface. Call this inside ``in_public_network``, because it adds an
+    interface to the caller's network.
     """
     keeper = subprocess.Popen(["unshare", "--net", "sleep", "infinity"])
     path = Path(f"/proc/{keeper.pid}/ns/net")
     try:
-        _wait_until_apart(keeper.pid)
+        _wait_for_namespace(keeper.pid)
         _ip("link", "add", "near", "type", "veth", "peer", "name", "far", "netns", str(keeper.pid))
         _ip("addr", "add", f"{NEAR}/24", "dev", "near")
         _ip("link", "set", "near", "up")
@@ -87,8 +89,8 @@ def _ip(*words: str, network: Path | None = None) -> None:
     subprocess.run([*inside, "ip", *words], check=True, timeout=10)
 
 
-def _wait_until_apart(pid: int) -> None:
-    """``unshare`` leaves our network a moment after it was started."""
+def _wait_for_namespace(pid: int) -> None:
+    """``unshare`` enters its new namespace shortly after it starts."""
     ours = Path("/proc/thread-self/ns/net").stat().st_ino
     deadline = time.monotonic() + 10
     while Path(f"/proc/{pid}/ns/net").stat().st_ino == ours:

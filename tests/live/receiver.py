@@ -1,4 +1,4 @@
-"""Where Apprise delivers messages, and a heartbeat arrives."""
+"""An HTTP server that records Apprise messages and heartbeats."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A Cluster that ``redkeep apply`` made, with keys of every kind and a model of them, for tests of moving hash slots."""
+"""A Cluster for resharding tests, created by ``redkeep apply``, with keys of every type and their expected values."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from redkeep.hosts.ports import free_block
 from redkeep.model.slots import SLOTS, key_slot
 from tests.cli import Redkeep
 
-#: How a deployment file names the two engines that tests have.
+#: The ``engine:`` values of the two engines under test.
 ENGINES = {
     "redis-7.0": "{flavor: redis, source: package}",
     "valkey-9.1": "{flavor: valkey, source: bundled}",
@@ -26,7 +26,7 @@ ENGINES = {
 
 @dataclass
 class Cluster:
-    """``primaries`` are ports; ``model`` is what every key should hold."""
+    """``first`` is the first primary's port. ``model`` holds the expected value of every key."""
 
     run: Redkeep
     first: int
@@ -57,7 +57,7 @@ class Cluster:
         )
 
     def fill(self, count: int) -> None:
-        """Strings, with and without time to live, and one of each other kind for every tenth."""
+        """Writes ``count`` strings, some with a TTL, and one key of each other type for every ten strings."""
         client = self.client()
         for n in range(count):
             self.model[f"s:{n}"] = str(n)
@@ -72,7 +72,7 @@ class Cluster:
         client.close()
 
     def check(self) -> None:
-        """Every key has what it should, and there are no others."""
+        """Asserts that the Cluster has exactly the keys and values of the model."""
         client = self.client()
         read: dict[str, Any] = {
             "s": lambda k: client.get(k),
@@ -100,7 +100,7 @@ class Cluster:
         return True
 
     def owners(self) -> list[set[int]]:
-        """The slots of each, as it says itself. Asserts that nothing is open and that all views are the same."""
+        """Returns the slots that each primary claims. Asserts that no slot is open and that all nodes agree."""
         maps, own = [], []
         for index in range(self.shards):
             text = str(self._nodes(index))
@@ -122,8 +122,8 @@ class Cluster:
         assert sum(map(len, own)) == SLOTS
         return own
 
-    def owners_loosely(self) -> list[set[int]]:
-        """The slots of each, as it says itself, whatever is open."""
+    def claimed_slots(self) -> list[set[int]]:
+        """Returns the slots that each primary claims, ignoring open slots."""
         found = []
         for index in range(self.shards):
             line = next(line for line in self._nodes(index).splitlines() if "myself" in line)
@@ -150,7 +150,7 @@ class Cluster:
 def cluster(
     folder: Path, engine: str, *, shards: int = 3, keys: int = 1500, persistence: str = "none"
 ) -> Iterator[Cluster]:
-    """``engine``: one of ``ENGINES``, or what a deployment file says."""
+    """``engine`` is a key of ``ENGINES``, or an ``engine:`` value for the deployment file."""
     first = free_block(shards)
     run = Redkeep(folder, environment={"HOME": str(folder)})
     run.write(
@@ -162,9 +162,7 @@ def cluster(
         found = Cluster(run, first, shards)
         found.admin_password = run("url", "--user", "admin", "--reveal", "--json").ok().json["password"]
         found.app_password = run("url", "--reveal", "--json").ok().json["password"]
-        for index in range(
-            shards
-        ):  # a shard that was emptied shall stay a primary, so that tests can go on with it
+        for index in range(shards):  # an emptied shard must stay a primary for later tests
             found.admin(index).config_set("cluster-allow-replica-migration", "no")
         found.fill(keys)
         yield found
@@ -180,8 +178,8 @@ def key_in(slot: int, prefix: str = "s:x") -> str:
     return f"{prefix}{{{number}}}"
 
 
-class Writer:
-    """Writes all the time, and remembers in the model what was acknowledged."""
+class ModelWriter:
+    """Writes continuously, and records acknowledged writes in the model."""
 
     def __init__(self, on: Cluster, *, keys: int = 200) -> None:
         self._on, self._keys = on, keys
@@ -190,7 +188,7 @@ class Writer:
         self.errors: list[str] = []
         self.writes = 0
 
-    def __enter__(self) -> Writer:
+    def __enter__(self) -> ModelWriter:
         self._thread.start()
         return self
 
@@ -215,12 +213,12 @@ class Writer:
         client.close()
 
     def _settle(self, client: Any, key: str) -> None:
-        """Whether a write that failed came through is read afterwards: both are right."""
+        """Reads the key into the model, because a failed write may or may not have been applied."""
         deadline = time.monotonic() + 60
         while time.monotonic() < deadline:
             try:
                 found = client.get(key)
-            except Exception:  # still not well
+            except Exception:  # still failing
                 time.sleep(0.05)
                 continue
             if found is not None:

@@ -1,12 +1,12 @@
-"""Real servers on loopback: which ones this machine has, and one at a time started and ended for sure.
+"""Finds the server binaries on this machine, and runs them on loopback.
 
     for binary in available(): ...
     with running(binary, folder, "appendonly yes\\n") as server: server.client().ping()
 
-Found are the newest Valkey of ``source: bundled``, ``redis-server`` and ``valkey-server`` of the PATH, and whatever
-``REDKEEP_TEST_SERVERS`` names, apart by colons: paths of server binaries, or releases to download, such as ``redis-7.2``.
+Tests use the newest bundled Valkey, ``redis-server`` and ``valkey-server`` on the PATH, and ``REDKEEP_TEST_SERVERS``:
+a colon-separated list of server paths, or of releases to download, such as ``redis-7.2``.
 
-``make packages`` runs this file, so that the downloads are there before the tests start.
+``make packages`` runs this file to download the servers before the tests start.
 """
 
 from __future__ import annotations
@@ -52,14 +52,14 @@ class Binary:
 def downloaded(name: str) -> str:
     """The path of a program that Redkeep downloads: ``rclone``, or the newest server of a line such as ``redis-7.2``."""
     program = next(p for p in prebuilt.pinned(os.uname().machine) if p.folder.startswith(name))
-    with ThreadPoolExecutor(1) as thread:  # an event loop may run in this one
+    with ThreadPoolExecutor(1) as thread:  # the current thread may already run an event loop
         folder = thread.submit(asyncio.run, prebuilt.fetch(program, print)).result()
     return f"{folder}/bin/{program.name}"
 
 
 @functools.cache
 def available() -> tuple[Binary, ...]:
-    """Every server here, oldest first; of one version the first that was found."""
+    """Returns the servers on this machine, one per version, sorted by flavor and version."""
     named = [n for n in os.environ.get("REDKEEP_TEST_SERVERS", "").split(":") if n]
     paths = [downloaded("valkey"), shutil.which("redis-server"), shutil.which("valkey-server")]
     paths += [name if "/" in name else downloaded(name) for name in named]
@@ -75,7 +75,7 @@ def available() -> tuple[Binary, ...]:
 
 
 def _can_tls(path: str) -> bool:
-    """Whether the server was built with TLS. Asked for it without a certificate, it says which of both is missing."""
+    """Returns whether the server was built with TLS. Only such a build complains about a missing certificate."""
     done = subprocess.run(
         [path, "--port", "0", "--tls-port", str(free_port())],
         check=False,
@@ -106,11 +106,11 @@ class Server:
         return (self.folder / "log").read_text(errors="replace")
 
     def client(self, user: str | None = None, password: str | None = None, **more: Any) -> Any:
-        """A client that tries once: redis-py's own retries hide what a test wants to see."""
+        """Returns a client without retries, which would hide errors from the test."""
         once = Retry(NoBackoff(), 0)
         arguments = {"socket_timeout": 5, "decode_responses": True, "retry": once, **self.defaults, **more}
         if self.binary.engine.version.major < 6:
-            arguments.setdefault("protocol", 2)  # these know no HELLO
+            arguments.setdefault("protocol", 2)  # no HELLO before Redis 6
         return redis.Redis(host="127.0.0.1", port=self.port, username=user, password=password, **arguments)
 
 
@@ -125,10 +125,11 @@ def running(
     tls: bool = False,
     network: Path | None = None,
 ) -> Iterator[Server]:
-    """Starts a server with ``config`` as its file, waits until it accepts connections, ends it in the end.
+    """Starts a server with ``config``, waits until it accepts connections, and stops it after the block.
 
-    The kernel ends it too when this process dies (``setpriv --pdeathsig``). With ``tls`` the port is the ``tls-port``,
-    whose other settings are the caller's. ``network`` is the path of another network namespace, for it to be in.
+    The kernel kills the server if this process dies (``setpriv --pdeathsig``). With ``tls``, the port is the
+    ``tls-port``, and ``config`` must have the other TLS settings. ``network`` is the path of a network namespace to
+    run in.
     """
     folder.mkdir(parents=True, exist_ok=True)
     port = port or free_port()
@@ -159,7 +160,7 @@ def running(
 
 
 def _wait_for_port(process: subprocess.Popen[bytes], port: int, folder: Path) -> None:
-    def said() -> str:
+    def output() -> str:
         return "\n".join(
             (folder / n).read_text(errors="replace") for n in ("output", "log") if (folder / n).exists()
         )
@@ -167,23 +168,23 @@ def _wait_for_port(process: subprocess.Popen[bytes], port: int, folder: Path) ->
     deadline = time.monotonic() + 20
     while time.monotonic() < deadline:
         if process.poll() is not None:
-            raise RuntimeError(f"the server ended with status {process.returncode}:\n{said()[-3000:]}")
+            raise RuntimeError(f"the server ended with status {process.returncode}:\n{output()[-3000:]}")
         with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 0.2):
             return
         time.sleep(0.01)
-    raise RuntimeError(f"the server does not listen on {port}:\n{said()[-3000:]}")
+    raise RuntimeError(f"the server does not listen on {port}:\n{output()[-3000:]}")
 
 
-#: How much longer than on a quiet machine things may take: two cores may be shared by several of these tests.
-PATIENCE = 5
+#: Multiplies timeouts, because several tests may share two cores.
+TIMEOUT_FACTOR = 5
 
 
 def until(condition: Callable[[], Any], *, seconds: float = 15.0, what: str = "") -> Any:
-    """Waits for something true, and returns it. Connection and server errors count as not yet.
+    """Waits until ``condition`` returns a true value, and returns that value. Ignores connection and server errors.
 
-    ``seconds`` is what it takes at most on a quiet machine.
+    ``seconds`` is the maximum time on an idle machine.
     """
-    deadline, last = time.monotonic() + seconds * PATIENCE, None
+    deadline, last = time.monotonic() + seconds * TIMEOUT_FACTOR, None
     while time.monotonic() < deadline:
         try:
             if found := condition():
@@ -191,7 +192,9 @@ def until(condition: Callable[[], Any], *, seconds: float = 15.0, what: str = ""
         except redis.RedisError as error:
             last = error
         time.sleep(0.02)
-    raise AssertionError(f"not within {seconds * PATIENCE:g} s: {what or condition}; last error: {last}")
+    raise AssertionError(
+        f"not within {seconds * TIMEOUT_FACTOR:g} s: {what or condition}; last error: {last}"
+    )
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""A deployment on this machine, changed by the command line while others look at it and write to it."""
+"""A local deployment that tests change with the command line, and inspect and write to with redis-py."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from redkeep.hosts.ports import free_block
 from tests.cli import Redkeep
 from tests.live.servers import Binary
 
-ONCE = Retry(NoBackoff(), 0)
+NO_RETRY = Retry(NoBackoff(), 0)
 
 #: redis-py, whose own annotations are incomplete.
 CLIENTS: Any = redis
 
 
-class Stored:
-    """What the host of a server (a client of administration) has stored of commands that were cut off."""
+class StoredRequests:
+    """The requests of interrupted commands, as stored on a server's host. ``server`` is an admin client."""
 
     def __init__(self, server: Any) -> None:
         self.file = Path(server.config_get("dir")["dir"]).parents[1] / "unfinished.json"
@@ -37,13 +37,13 @@ class Stored:
 
 
 class Site:
-    """A deployment on this machine, and its servers as administration sees them."""
+    """A deployment on this machine, with admin access to its servers."""
 
     def __init__(self, folder: Path, mode: str, count: int, *, engine: Binary | None = None) -> None:
         """``count`` servers; a Sentinel deployment has its three Sentinels on the ports after them."""
         self.port = free_block(count + 3)
         self.mode = mode
-        self.name = f"site-{self.port}"  # a run that was cut short must not be in the way of the next
+        self.name = f"site-{self.port}"  # unique, because an aborted run may leave its deployment behind
         self.servers = range(self.port, self.port + count)
         self.sentinels = range(self.port + count, self.port + count + 3)
         self.engine = engine
@@ -59,7 +59,7 @@ class Site:
         self.run.write(text + more)
 
     def apply(self) -> list[dict[str, Any]]:
-        """The steps that were done."""
+        """Runs ``apply`` and returns its steps."""
         found = self.run("apply", "--yes", "--json").ok().json
         assert found["verified"]["ok"], found
         return list(found["steps"])
@@ -81,7 +81,7 @@ class Site:
         )
 
     def app(self, password: str, port: int | None = None) -> redis.Redis:
-        return redis.Redis(port=port or self.port, password=password, retry=ONCE, socket_timeout=5)
+        return redis.Redis(port=port or self.port, password=password, retry=NO_RETRY, socket_timeout=5)
 
     def rotate(self, *arguments: str) -> dict[str, Any]:
         ready = ("--applications-ready",) if "--finish" in arguments else ()
@@ -90,7 +90,7 @@ class Site:
         return dict(found)
 
     def links(self) -> list[Any]:
-        """What a cut connection between servers, or a restart, would change."""
+        """Returns values that change if a server restarts or a replication link breaks."""
         found: list[Any] = []
         for port in self.servers:
             server = self.admin(port)
@@ -102,7 +102,7 @@ class Site:
     def refuses(self, password: str, *, port: int | None = None, user: str | None = None) -> bool:
         try:
             with redis.Redis(
-                port=port or self.port, username=user, password=password, retry=ONCE, socket_timeout=5
+                port=port or self.port, username=user, password=password, retry=NO_RETRY, socket_timeout=5
             ) as client:
                 client.ping()
         except redis.AuthenticationError:
@@ -110,7 +110,7 @@ class Site:
         return False
 
     def client(self) -> Any:
-        """As an application has it: the library's own way to find primaries, and its own retries."""
+        """Returns an application's client, which finds the primaries and retries by itself."""
         password = self.password()
         if self.mode == "cluster":
             nodes = [CLIENTS.cluster.ClusterNode("127.0.0.1", p) for p in self.servers]
@@ -121,14 +121,14 @@ class Site:
                 watching, sentinel_kwargs={"password": password}, password=password, socket_timeout=10
             )
             # redis-py's own retries go to the address that failed; the next command asks the Sentinels again
-            return found.master_for(self.name, retry=ONCE)
+            return found.master_for(self.name, retry=NO_RETRY)
         return redis.Redis(port=self.port, password=password, socket_timeout=10)
 
     def roles(self) -> dict[int, str]:
         return {port: self.admin(port).info("replication")["role"] for port in self.servers}
 
 
-class Encrypted(Site):
+class TlsSite(Site):
     """A deployment on this machine with TLS on."""
 
     def __init__(self, folder: Path, mode: str, count: int, engine: Binary) -> None:
@@ -136,7 +136,7 @@ class Encrypted(Site):
         self.pki = folder / ".redkeep" / self.name / "pki"
 
     def admin(self, port: int) -> Any:
-        """Takes any certificate: the test looks at servers in every state."""
+        """Accepts any certificate, so that tests can inspect servers in every state."""
         return CLIENTS.Redis(
             port=port,
             username="redkeep",
@@ -146,11 +146,11 @@ class Encrypted(Site):
             ssl_cert_reqs="none",
             ssl_check_hostname=False,
             socket_timeout=5,
-            retry=ONCE,
+            retry=NO_RETRY,
         )
 
     def application(self, *, ca: Path | None = None, password: str = "") -> Any:
-        """As an application has it, with the deployment's CA file."""
+        """Returns an application's client that trusts the deployment's CA."""
         trust: dict[str, Any] = {"ssl": True, "ssl_ca_certs": str(ca or self.pki / "ca.crt")}
         trust["password"] = password or self.password()
         if self.mode == "cluster":

@@ -11,14 +11,14 @@ from pathlib import Path
 
 
 def keygen(path: Path, kind: str = "ed25519") -> Path:
-    """Makes a key pair without passphrase and returns the private half's path."""
+    """Creates a key pair without a passphrase, and returns the path of the private key."""
     path.unlink(missing_ok=True)
     subprocess.run(["ssh-keygen", "-q", "-t", kind, "-N", "", "-f", str(path)], check=True)
     return path
 
 
 def fingerprint(path: Path) -> str:
-    """``SHA256:...`` of a key, as ssh-keygen tells it."""
+    """Returns the key's ``SHA256:...`` fingerprint."""
     done = subprocess.run(["ssh-keygen", "-l", "-f", str(path)], check=True, capture_output=True, text=True)
     return done.stdout.split()[1]
 
@@ -31,13 +31,13 @@ def free_port() -> int:
 
 @dataclass
 class Sshd:
-    """One server; ``folder`` holds all it needs and nothing else is touched."""
+    """An sshd that keeps all its files in ``folder``."""
 
     folder: Path
     settings: tuple[str, ...] = ()
     port: int = field(default_factory=free_port)
     address: str = "127.0.0.1"
-    #: the path of another network namespace, for it to be in
+    #: Path of a network namespace to run in.
     network: Path | None = None
     _process: subprocess.Popen[bytes] | None = None
 
@@ -45,7 +45,7 @@ class Sshd:
         self.folder.mkdir(parents=True, exist_ok=True)
         if not self.host_key.exists():
             keygen(self.host_key)
-        Path("/run/sshd").mkdir(exist_ok=True)  # sshd's own demand
+        Path("/run/sshd").mkdir(exist_ok=True)  # sshd requires it
         config = self.folder / "sshd_config"
         lines = [
             f"Port {self.port}",
@@ -82,7 +82,7 @@ class Sshd:
             self._process = None
 
     def new_host_key(self, kind: str = "ed25519") -> None:
-        """What a reinstalled machine, or somebody in between, looks like."""
+        """Simulates a reinstalled machine or a man-in-the-middle attack."""
         self.stop()
         keygen(self.host_key, kind)
         self.start()

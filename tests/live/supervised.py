@@ -1,4 +1,4 @@
-"""A simple supervisor, as runit is one: it starts its server again whenever that ends."""
+"""A simple supervisor like runit, which restarts its server whenever the server exits."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ done
 
 
 def supervised(binary: Binary, folder: Path) -> Binary:
-    """The same server below ``runsv``."""
+    """Returns a binary that runs the server under a script named ``runsv``."""
     return wrapped(
         binary, folder / "runsv", _SCRIPT.format(start=f"setpriv --pdeathsig KILL {shlex.quote(binary.path)}")
     )
 
 
-def limited(binary: Binary, folder: Path, files: int) -> Binary:
-    """The same server with so many open files, which it cannot raise."""
+def with_file_limit(binary: Binary, folder: Path, files: int) -> Binary:
+    """Returns a binary that runs the server with a hard limit of ``files`` open files."""
     start = f"#!/bin/sh\nulimit -n {files}\n"
     drop = "--bounding-set -sys_resource --inh-caps -sys_resource"
     return wrapped(

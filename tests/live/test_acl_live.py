@@ -1,4 +1,4 @@
-"""The users, on every real server of this machine and with a real client library."""
+"""ACL users, tested with redis-py on every server of this machine."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def users(engine: Engine, *, mode: Mode = "sentinel", secrets: Secrets = SECRETS
     return server_users(engine, secrets, mode=mode, gate_rules=gate_acl_rules(engine, mode))
 
 
-def watchers(engine: Engine) -> tuple[str, ...]:
+def sentinel_acl(engine: Engine) -> tuple[str, ...]:
     return sentinel_users(engine, SECRETS, gate_rules=gate_acl_rules(engine, "sentinel", sentinel=True))
 
 
@@ -66,11 +66,11 @@ def server(binary: Binary, tmp_path_factory: pytest.TempPathFactory) -> Iterator
 
 
 def permitted(client: Any, *command: str) -> bool:
-    """Whether the user may send it; what else the server has to say of it does not matter.
+    """Returns whether the ACL allows the command. Other errors are ignored.
 
-    From 7.0 on MODULE and DEBUG are refused to everybody by default, before the user's rights are looked at.
+    Since 7.0, MODULE and DEBUG are disabled by default, and refused before the ACL is checked.
     """
-    client.response_callbacks.clear()  # the reply's form does not matter either
+    client.response_callbacks.clear()  # do not parse the reply
     try:
         client.execute_command(*command)
     except redis.exceptions.NoPermissionError:
@@ -138,7 +138,7 @@ def test_application_user_may_not_run_admin_commands(server: Server) -> None:
     with server.client(password="app-pw") as client:
         allowed = [" ".join(command) for command in unwanted if permitted(client, *command)]
         if not engine.supports(Capability.PAUSE_WRITES):
-            allowed.remove("FAILOVER")  # what does not exist is unknown, not forbidden
+            allowed.remove("FAILOVER")  # this version has no such command
     assert allowed == []
 
 
@@ -208,7 +208,7 @@ def test_no_authentication_and_a_previous_password(binary: Binary, tmp_path: Pat
                 assert not acl_changes(lines, admin.acl_list(), binary.engine)
 
 
-#: Close to the Sentinels' channel, or of the server's own; and the shortest.
+#: Names similar to the Sentinels' channel, a channel of the server itself, and the empty name.
 OTHER_CHANNELS = (
     "news", "", "_", "__", "__s", "__sentinel__", "__sentinel__:hell", "__sentinel__:hello2", "__sentinel__:Hello",
     "__foo", "__keyspace@0__:x",
@@ -219,7 +219,7 @@ OTHER_CHANNELS = (
 def test_application_cannot_publish_on_the_sentinels_channel(
     binary: Binary, tmp_path: Path, secrets: Secrets
 ) -> None:
-    """They believe what stands on their channel. Rules of before are replaced while an application listens."""
+    """Sentinels trust every message on their channel. The old rules are replaced while an application is subscribed."""
     engine = binary.engine
     if not engine.supports(Capability.PUBSUB_ACL):
         pytest.skip("Redis 6.0 has no rules for channels")
@@ -265,7 +265,7 @@ def test_application_cannot_publish_on_the_sentinels_channel(
 
 
 def test_allow_and_deny_of_the_deployment_file(server: Server) -> None:
-    """Commands of this version and categories: the server takes the rules, and prints what is recognized."""
+    """The server accepts rules with commands and categories, and lists them in a form that Redkeep recognizes."""
     engine = server.binary.engine
     if not engine.supports(Capability.ACL_SUBCOMMANDS):
         pytest.skip("refused for this version")
@@ -291,7 +291,7 @@ def test_allow_and_deny_of_the_deployment_file(server: Server) -> None:
             assert permitted(app, *allowed), allowed
         for denied in (["EVALSHA", "x", "0"], ["FLUSHDB"], ["PUBLISH", "news", "x"]):
             assert not permitted(app, *denied), denied
-        for word in ("@pubsub", "publish"):  # also then no messages to Sentinels
+        for word in ("@pubsub", "publish"):  # the Sentinels' channel stays forbidden
             give(Application(allow=(word,)))
             assert not permitted(app, "PUBLISH", HELLO, "x")
         give(Application(deny=("@all",), allow=("@hash", *tested)))
@@ -301,7 +301,7 @@ def test_allow_and_deny_of_the_deployment_file(server: Server) -> None:
 
 
 def test_commands_txt_has_all_commands_of_the_server(server: Server) -> None:
-    """What is missing after a new version belongs into model/commands.txt."""
+    """If this fails with a new version, add the missing commands to model/commands.txt."""
 
     def named(entries: list[Any]) -> Iterator[str]:
         for entry in entries:
@@ -381,7 +381,7 @@ def test_asyncio_client(server: Server) -> None:
 
 
 def test_cluster_client_and_slot_migration(binary: Binary, tmp_path: Path) -> None:
-    """A cluster of two primaries and a replica; slots move the way this version moves them."""
+    """Uses two primaries and a replica, and the slot migration method of the server's version."""
     lines = users(binary.engine, mode="cluster")
     enabled = "cluster-enabled yes\ncluster-node-timeout 2000\n"
     folders = [tmp_path / name for name in "123"]
@@ -423,13 +423,13 @@ def test_cluster_client_and_slot_migration(binary: Binary, tmp_path: Path) -> No
 
 
 def _slots(node: Any) -> list[list[str]]:
-    """The slot ranges that a node holds, as it says itself."""
+    """Returns the slot ranges that the node claims."""
     nodes = node.execute_command("CLUSTER NODES")
     return next(found["slots"] for found in nodes.values() if "myself" in found["flags"])
 
 
 def _migrate(source: Any, target: Any, ids: list[str], port: int) -> None:
-    """Key by key, as redkeep: MIGRATE logs in as the administration, whose right it is to RESTORE."""
+    """Moves key by key, as Redkeep does. MIGRATE authenticates as the admin user, which may run RESTORE."""
     for slot in range(64):
         target.execute_command("CLUSTER", "SETSLOT", slot, "IMPORTING", ids[0])
         source.execute_command("CLUSTER", "SETSLOT", slot, "MIGRATING", ids[1])
@@ -450,7 +450,7 @@ def sentinel_config(binary: Binary, folder: Path, primary: int, port: int) -> st
         "sentinel auth-pass shop sentinel-pw",
     ]
     if binary.engine.supports(Capability.SENTINEL_ACL):
-        (folder / "users.acl").write_text(aclfile(watchers(binary.engine)))
+        (folder / "users.acl").write_text(aclfile(sentinel_acl(binary.engine)))
         lines = [f"aclfile {folder}/users.acl", *lines]
         lines += ["sentinel sentinel-user sentinel", "sentinel sentinel-pass sentinel-pw"]
     else:
@@ -516,7 +516,7 @@ def _master(client: Any) -> dict[str, str]:
 
 
 def _check_sentinel_users(sentinel: Server) -> None:
-    lines = watchers(sentinel.binary.engine)
+    lines = sentinel_acl(sentinel.binary.engine)
     with sentinel.client("redkeep", "admin-pw") as admin:
         assert not acl_changes(lines, admin.acl_list(), sentinel.binary.engine)
         assert [e for e in admin.acl_log() if e["username"] == "sentinel"] == []

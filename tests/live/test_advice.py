@@ -1,4 +1,4 @@
-"""What ``status`` calls down or degraded is in ``check`` too, with the same next step; and that step repairs it."""
+"""``check`` reports each problem that ``status`` reports, with the same next step, and that step repairs it."""
 
 from __future__ import annotations
 
@@ -24,18 +24,18 @@ def site(tmp_path: Path) -> Iterator[Site]:
         found.destroy()
 
 
-def repaired(site: Site, *others: str) -> None:
-    """``others``: rules that must not send the operator elsewhere."""
+def assert_repaired(site: Site, *others: str) -> None:
+    """``others`` are rules that must not give conflicting advice."""
     status = site.run("status", "--json").json
     assert status["state"] == "down"
     assert "redkeep apply" in str(status["problems"])
     check = site.run("check")
-    assert check.status == 3, check.everything
+    assert check.status == 3, check.transcript
     print(check.stdout)
     findings = [f for f in site.run("check", "--json").json["findings"] if not f.get("cause")]
-    assert findings[0]["rule"] == "deployment-degraded", check.everything
+    assert findings[0]["rule"] == "deployment-degraded", check.transcript
     assert "redkeep apply" in findings[0]["fix"]
-    assert not {f["rule"] for f in findings} & {*others}, check.everything
+    assert not {f["rule"] for f in findings} & {*others}, check.transcript
     assert site.apply()
     assert site.run("status", "--json").json["state"] == "ok"
     rules = {f["rule"] for f in site.run("check", "--json").ok().json["findings"]}
@@ -46,15 +46,15 @@ def test_changed_admin_password_is_repaired(site: Site) -> None:
     with site.admin(site.port) as admin:
         admin.execute_command("ACL", "SETUSER", "redkeep", "resetpass", ">x")
         admin.execute_command("CLIENT", "KILL", "TYPE", "normal")
-    repaired(site)
+    assert_repaired(site)
 
 
-def test_all_servers_follow_an_address_that_is_gone(site: Site) -> None:
+def test_all_servers_replicate_from_a_stale_address(site: Site) -> None:
     gone = free_port()
     for port in site.servers:
         with site.admin(port) as admin:
             admin.execute_command("REPLICAOF", "127.0.0.1", gone)
-    repaired(site, "signs-of-intrusion", "replication-broken")
+    assert_repaired(site, "signs-of-intrusion", "replication-broken")
 
 
 def test_host_name_stands_for_its_only_server(tmp_path: Path) -> None:

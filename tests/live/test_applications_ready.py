@@ -1,4 +1,4 @@
-"""What would lock applications out is said at the question, and needs an option of its own."""
+"""Changes that would lock out applications show a warning and need ``--applications-ready``."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 import redis
 
 from tests.live.servers import available
-from tests.live.site import Encrypted
+from tests.live.site import TlsSite
 
 pytestmark = [
     pytest.mark.live,
@@ -17,38 +17,38 @@ pytestmark = [
 ]
 
 
-def approved(site: Encrypted, expected: str, *command: str) -> None:
-    """It is refused with ``--yes`` alone, says why, and is done with the option."""
+def assert_needs_approval(site: TlsSite, expected: str, *command: str) -> None:
+    """Asserts that the command is refused with ``--yes`` alone, explains why, and succeeds with the option."""
     site.run(*command, "--yes").error(4, expected, "--applications-ready")
     site.run(*command, "--yes", "--applications-ready").ok()
 
 
 def test_yes_alone_locks_no_application_out(tmp_path: Path) -> None:
-    site = Encrypted(tmp_path, "standalone", 2, next(b for b in available() if b.engine.tls))
+    site = TlsSite(tmp_path, "standalone", 2, next(b for b in available() if b.engine.tls))
     common = "replicas: 1\ntls: true\naccept_risk: true\n"
     site.write(common)
     site.apply()
     try:
         site.write(common + "auth: none\nallow_from: [127.0.0.1]\n")
         password = site.password()
-        approved(site, "must not send a password", "apply")
+        assert_needs_approval(site, "must not send a password", "apply")
         with pytest.raises(redis.AuthenticationError, match="without any password configured"):
             site.application().execute_command("AUTH", password)  # as libraries do without a user name
         site.write(common)
         assert site.run("plan", "--json").ok().json["applications"] == [
             "they must send the password: redkeep url --reveal"
         ]
-        approved(site, "must send the password", "apply")
+        assert_needs_approval(site, "must send the password", "apply")
 
         former = f"local:{site.port}"
-        approved(site, f"not to {former}", "switchover", former)
+        assert_needs_approval(site, f"not to {former}", "switchover", former)
 
-        # a record of an early version, without the CA
+        # early versions did not store the CA in secrets.json
         (site.pki / "ca.crt").unlink()
         (site.pki / "ca.key").unlink()
         record = Path(site.admin(site.port).config_get("dir")["dir"]).parents[1] / "secrets.json"
         record.write_text(json.dumps(json.loads(record.read_text()) | {"authority": {}}))
-        approved(site, "they need the new CA file", "apply")
+        assert_needs_approval(site, "they need the new CA file", "apply")
         assert site.application().ping()
         assert site.apply() == []
     finally:

@@ -1,4 +1,4 @@
-"""Backups of real deployments in a real S3 server: whole, encrypted, proved, and never called good when they are not."""
+"""Backups to a real S3 server are complete, encrypted and verified. A bad backup is never reported as good."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import pytest
 import redis
 
 from tests.live.servers import available, downloaded, free_port, until
-from tests.live.site import Site, Stored
+from tests.live.site import Site, StoredRequests
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
@@ -68,22 +68,22 @@ def application(site: Site) -> Any:
 
 def with_backups(site: Site, store: Store) -> None:
     to = f"s3:http://127.0.0.1:{store.port}/shop-backups/redis"
-    # a long interval: the tests are always within one
+    # a long interval, so that all tests run within the same one
     site.write(f"backup: {{to: '{to}', every: 7d, environment: [{', '.join(CREDENTIALS)}]}}\n")
     site.run.environment = {**site.run.environment, **CREDENTIALS}
 
 
 def base(site: Site) -> Path:
-    return Stored(site.admin(site.port)).file.parent
+    return StoredRequests(site.admin(site.port)).file.parent
 
 
-def script(site: Site, *arguments: str) -> subprocess.CompletedProcess[str]:
-    """What the timer runs."""
+def run_backup_script(site: Site, *arguments: str) -> subprocess.CompletedProcess[str]:
+    """Runs the backup script, as the timer does."""
     command = [str(base(site) / "bin/backup"), *arguments]
     return subprocess.run(command, capture_output=True, text=True, timeout=600, check=False)
 
 
-def by_timer(site: Site) -> dict[str, Any]:
+def scheduled_backup(site: Site) -> dict[str, Any]:
     """The backup of this interval."""
     found = site.run("backup", "list", "--json").ok().json["backups"]
     return dict(next(b for b in found if b["id"].endswith("-000000")))
@@ -105,7 +105,7 @@ def flush(site: Site) -> None:
 def site(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, store: Store
 ) -> Iterator[Site]:
-    """A Cluster of the oldest engine here, with its own client program; Sentinels with the newest, which may have none."""
+    """A Cluster with the oldest engine and its CLI, or Sentinels with the newest engine, which may have no CLI."""
     cluster = request.param == "cluster"
     engine = available()[0 if cluster else -1]
     site = Site(tmp_path_factory.mktemp(request.param), request.param, 6 if cluster else 3, engine=engine)
@@ -192,16 +192,16 @@ def test_wrong_key_and_damaged_receipt_are_reported(site: Site, store: Store) ->
 
 @pytest.mark.long
 def test_new_hosts_keep_the_last_backup_of_lost_hosts(site: Site) -> None:
-    assert not (first := script(site, "due")).returncode, first.stderr
-    backup = by_timer(site)
+    assert not (first := run_backup_script(site, "due")).returncode, first.stderr
+    backup = scheduled_backup(site)
     assert (backup["keys"], backup["verified"]) == (KEYS, True)
     flush(site)
     marks = list((base(site) / "backup").glob("done-*"))
     for earlier in ("", "20200101-000000"):  # hosts that are new, and a backup that was interrupted
         for mark in marks:
             mark.write_text(earlier) if earlier else mark.unlink()
-        assert not (again := script(site, "due")).returncode, again.stderr
-        assert by_timer(site) == backup
+        assert not (again := run_backup_script(site, "due")).returncode, again.stderr
+        assert scheduled_backup(site) == backup
     assert site.run("backup", "now", "--json").ok().json["keys"] == 0
     assert site.run("restore", "--yes", "--json").ok().json["compared"] == KEYS
 
@@ -240,10 +240,10 @@ def test_refused_restore_deletes_no_keys(site: Site) -> None:
 def test_interrupted_restore_continues_with_the_same_safety_backup(site: Site) -> None:
     id_ = complete_backup(site)
     kept = site.run("backup", "now", "--json").ok().json["id"]
-    stored = Stored(site.admin(site.port))
+    stored = StoredRequests(site.admin(site.port))
     stored.put(restore={"id": id_, "kept": kept})
     flush(site)
-    refused = script(site, "take", "20200102-000000", str(base(site) / str(site.port)), "timer")
+    refused = run_backup_script(site, "take", "20200102-000000", str(base(site) / str(site.port)), "timer")
     assert "a restore is unfinished" in refused.stderr
     assert site.run("restore", id_, "--yes", "--json").ok().json["kept"] == kept
     assert "restore" not in stored.requests
@@ -254,7 +254,7 @@ def test_backup_of_a_former_primary_is_not_verified(site: Site) -> None:
     id_ = complete_backup(site)
     settings = base(site) / "backup/settings"
     settings.write_text(settings.read_text() + "HOST=cut-off\n")
-    taken = script(site, "take", id_, str(base(site) / str(site.port)), "timer")
+    taken = run_backup_script(site, "take", id_, str(base(site) / str(site.port)), "timer")
     assert not taken.returncode, taken.stderr
     assert id_ not in [b["id"] for b in site.run("backup", "list", "--json").json["backups"] if b["verified"]]
     site.run("restore", id_, "--yes").error(4, "two nodes stored the same hash slots")

@@ -1,4 +1,4 @@
-"""Faults while the hosts store snapshots and writes: the next run mends each, and damage is never restored."""
+"""Faults while hosts upload snapshots and writes. The next run recovers, and damaged data is never restored."""
 
 from __future__ import annotations
 
@@ -19,17 +19,20 @@ import redis
 
 from tests.live.servers import available, free_port, until
 from tests.live.site import Site
-from tests.live.test_backup import Store, application, base, by_timer, script, with_backups
-from tests.live.test_backup_writes import at, keys, stored
+from tests.live.test_backup import Store, application, base, run_backup_script, scheduled_backup, with_backups
+from tests.live.test_backup_writes import at, keys, upload_writes
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]
 
 _REFUSED = b"<Error><Code>AccessDenied</Code><Message>Access Denied.</Message></Error>"
 
 
-class Line(Store):
-    """A store behind a line with faults. ``at_megabyte``: called when a connection has sent one, which then ends.
-    ``keeps``: the store refuses to delete, as where the credentials have no right to."""
+class FaultyStore(Store):
+    """A store behind a proxy that injects faults.
+
+    ``at_megabyte`` is called when a connection has sent 1 MB; then the connection is closed. With ``keeps``, the
+    store refuses to delete, as if the credentials lacked that permission.
+    """
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
@@ -46,7 +49,7 @@ class Line(Store):
 
     def _serve(self, client: socket.socket) -> None:
         with client, suppress(OSError), socket.create_connection(("127.0.0.1", self.own_port)) as server:
-            threading.Thread(target=_answers, args=(server, client), daemon=True).start()
+            threading.Thread(target=_forward_replies, args=(server, client), daemon=True).start()
             try:
                 self._pass_on(client, server)
             finally:
@@ -67,7 +70,7 @@ class Line(Store):
                 return
 
 
-def _answers(server: socket.socket, client: socket.socket) -> None:
+def _forward_replies(server: socket.socket, client: socket.socket) -> None:
     with suppress(OSError):
         while data := server.recv(1 << 16):
             client.sendall(data)
@@ -75,22 +78,22 @@ def _answers(server: socket.socket, client: socket.socket) -> None:
 
 
 @pytest.fixture(scope="module")
-def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Line]:
-    store = Line(tmp_path_factory.mktemp("store"))
+def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FaultyStore]:
+    store = FaultyStore(tmp_path_factory.mktemp("store"))
     yield store
     store.stop()
 
 
 @contextmanager
-def unreachable(site: Site, store: Line) -> Iterator[None]:
+def unreachable(site: Site, store: FaultyStore) -> Iterator[None]:
     store.stop()
     yield
     store.start()
 
 
 @contextmanager
-def full(site: Site, store: Line) -> Iterator[None]:
-    """Its disk has a megabyte."""
+def full(site: Site, store: FaultyStore) -> Iterator[None]:
+    """Limits the store's disk to 1 MB."""
     store.stop()
     mounted = 'mount -t tmpfs -o size=1m none "$0" && mkdir "$0/shop-backups" && exec "$@"'
     store.start("unshare", "--mount", "sh", "-c", mounted, str(store.folder))
@@ -100,8 +103,8 @@ def full(site: Site, store: Line) -> Iterator[None]:
 
 
 @contextmanager
-def expired(site: Site, store: Line) -> Iterator[None]:
-    """The credentials do not hold any more."""
+def expired(site: Site, store: FaultyStore) -> Iterator[None]:
+    """Makes the credentials invalid."""
     file = base(site) / "backup/credentials"
     text = file.read_text()
     file.write_text(text.replace("long-secret", "expired"))
@@ -110,32 +113,32 @@ def expired(site: Site, store: Line) -> Iterator[None]:
 
 
 @contextmanager
-def cut(site: Site, store: Line) -> Iterator[None]:
-    """Every upload ends after a megabyte."""
+def cut(site: Site, store: FaultyStore) -> Iterator[None]:
+    """Aborts every upload after 1 MB."""
     store.at_megabyte = lambda: None
     yield
     store.at_megabyte = None
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory, store: Line) -> Iterator[Site]:
+def site(tmp_path_factory: pytest.TempPathFactory, store: FaultyStore) -> Iterator[Site]:
     site = Site(tmp_path_factory.mktemp("alone"), "standalone", 1, engine=available()[0])
     with_backups(site, store)
     try:
         site.apply()
-        stored(site)  # from the second time on
+        upload_writes(site)  # writes are stored from the second run on
         yield site
     finally:
         site.destroy()
 
 
 def put(site: Site, **values: int) -> int:
-    """Returns a second at whose end they are there, and no later ones."""
+    """Writes the keys. Returns a timestamp whose restore includes them but no later writes."""
     with application(site) as client:
         for key, value in values.items():
             client.set(key, value)
     second = int(time.time())
-    time.sleep(5)  # two seconds apart, and written for certain
+    time.sleep(5)  # keeps writes two seconds apart, and lets them reach the disk
     return second
 
 
@@ -144,8 +147,8 @@ def restored(site: Site, second: int) -> dict[str, int]:
     return keys(site)
 
 
-def fails(site: Site, *words: str) -> None:
-    done = script(site, "writes")
+def assert_fails(site: Site, *words: str) -> None:
+    done = run_backup_script(site, "writes")
     assert done.returncode, done.stdout
     for word in words:
         assert word in done.stderr
@@ -156,35 +159,35 @@ def pieces(store: Store, site: Site) -> list[Path]:
 
 
 def forget_snapshot(site: Site, store: Store) -> None:
-    """As if this interval had just begun."""
+    """Deletes the snapshot of the current interval."""
     for mark in (base(site) / "backup").glob("done-*"):
         mark.unlink()
-    store.stop()  # it remembers what its folders hold
+    store.stop()  # the store caches directory listings
     for folder in store.bucket.glob(f"redis/{site.name}/*-000000"):
         shutil.rmtree(folder)
     store.start()
 
 
 def whole_snapshot(site: Site) -> None:
-    until(lambda: not script(site, "due").returncode, what="a snapshot")
+    until(lambda: not run_backup_script(site, "due").returncode, what="a snapshot")
     with application(site) as client:
-        assert (by_timer(site)["verified"], by_timer(site)["keys"]) == (True, client.dbsize())
+        assert (scheduled_backup(site)["verified"], scheduled_backup(site)["keys"]) == (True, client.dbsize())
 
 
 @pytest.mark.parametrize(
     "fault", [full, *(pytest.param(fault, marks=pytest.mark.long) for fault in (unreachable, expired, cut))]
 )
 def test_the_next_run_stores_what_could_not_be_stored(
-    site: Site, store: Line, fault: Callable[[Site, Line], AbstractContextManager[None]]
+    site: Site, store: FaultyStore, fault: Callable[[Site, FaultyStore], AbstractContextManager[None]]
 ) -> None:
-    stored(site)
+    upload_writes(site)
     forget_snapshot(site, store)
     first = put(site, a=1)
     with application(site) as client:
         client.set("large", os.urandom(4 << 20))
     with fault(site, store):
-        fails(site, "the backup store")
-        assert "the backup store" in script(site, "due").stderr
+        assert_fails(site, "the backup store")
+        assert "the backup store" in run_backup_script(site, "due").stderr
     assert not [
         b for b in site.run("backup", "list", "--json").json["backups"] if b["id"].endswith("-000000")
     ]
@@ -192,13 +195,13 @@ def test_the_next_run_stores_what_could_not_be_stored(
     with application(site) as client:
         client.delete("large")
     second = put(site, a=2)
-    stored(site)
+    upload_writes(site)
     assert (restored(site, second), restored(site, first)) == ({"a": 2}, {"a": 1})
 
 
 @pytest.mark.parametrize("command", ["writes", "due"])
-def test_a_host_that_dies_in_the_middle_leaves_no_gap(site: Site, store: Line, command: str) -> None:
-    stored(site)
+def test_host_crash_during_upload_leaves_no_gap(site: Site, store: FaultyStore, command: str) -> None:
+    upload_writes(site)
     forget_snapshot(site, store)
     with application(site) as client:
         client.set("large", os.urandom(4 << 20))
@@ -213,17 +216,17 @@ def test_a_host_that_dies_in_the_middle_leaves_no_gap(site: Site, store: Line, c
     with application(site) as client:
         client.delete("large")
     second = put(site, a=3)
-    stored(site)
+    upload_writes(site)
     assert restored(site, second)["a"] == 3
 
 
-def test_backups_go_on_where_the_store_refuses_to_delete(site: Site, store: Line) -> None:
+def test_backups_continue_if_the_store_refuses_to_delete(site: Site, store: FaultyStore) -> None:
     old = "20200101-000001"
-    taken = script(site, "take", old, str(base(site) / str(site.port)), "now")
+    taken = run_backup_script(site, "take", old, str(base(site) / str(site.port)), "now")
     assert not taken.returncode, taken.stderr
     for store.keeps in (True, False):
         forget_snapshot(site, store)
-        done = script(site, "due")
+        done = run_backup_script(site, "due")
         assert (done.returncode, f"{old} could not be deleted" in done.stderr) == (0, store.keeps), (
             done.stderr
         )
@@ -232,11 +235,11 @@ def test_backups_go_on_where_the_store_refuses_to_delete(site: Site, store: Line
 
 
 def test_nothing_after_a_flipped_bit_is_restored(site: Site, store: Store) -> None:
-    stored(site)
+    upload_writes(site)
     good = put(site, b=1)
-    stored(site)
+    upload_writes(site)
     bad = put(site, b=2)
-    stored(site)
+    upload_writes(site)
     damaged = pieces(store, site)[-1]
     content = bytearray(damaged.read_bytes())
     content[len(content) // 2] ^= 1
@@ -246,11 +249,11 @@ def test_nothing_after_a_flipped_bit_is_restored(site: Site, store: Store) -> No
     assert restored(site, good)["b"] == 1
 
 
-def test_a_restart_that_cuts_the_file_begins_a_new_chain(site: Site, store: Store) -> None:
+def test_restart_that_truncates_the_aof_starts_a_new_chain(site: Site, store: Store) -> None:
     """The server lost its last writes, and wrote others in their place."""
-    stored(site)
+    upload_writes(site)
     put(site, c=1)
-    stored(site)
+    upload_writes(site)
     server = site.admin(site.port)
     folder = Path(server.config_get("dir")["dir"]) / "appendonlydir"
     process = server.info()["process_id"]
@@ -260,7 +263,7 @@ def test_a_restart_that_cuts_the_file_begins_a_new_chain(site: Site, store: Stor
     os.kill(process, signal.SIGKILL)
     until(lambda: answers(site), what="the server to be started again")
     second = put(site, d=1, e=1, f=1)
-    stored(site)
+    upload_writes(site)
     found = keys(site)
     assert "c" not in found
     assert restored(site, second) == found
@@ -274,7 +277,7 @@ def answers(site: Site) -> bool:
 
 
 def proofs(site: Site) -> int:
-    return script(site, "chains").stdout.count('"proved"')
+    return run_backup_script(site, "chains").stdout.count('"proved"')
 
 
 def rewrites(site: Site) -> int:
@@ -282,17 +285,17 @@ def rewrites(site: Site) -> int:
     return int(found["aof_rewrite_in_progress"] or found["aof_rewrite_scheduled"])
 
 
-def test_the_next_base_proves_what_was_stored_and_damage_does_not(site: Site, store: Store) -> None:
+def test_next_aof_base_verifies_only_an_undamaged_chain(site: Site, store: Store) -> None:
     for damage in (False, True):
-        stored(site)
+        upload_writes(site)
         put(site, g=1)
-        stored(site)
+        upload_writes(site)
         if damage:
             piece = pieces(store, site)[-1]
             piece.write_bytes(piece.read_bytes()[:-1] + b"?")
         site.admin(site.port).bgrewriteaof()
         until(lambda: not rewrites(site))
-        stored(site)  # also when nothing was written since
+        upload_writes(site)  # also when nothing was written since
         before = proofs(site)
-        done = script(site, "prove_chain", str(site.port))
+        done = run_backup_script(site, "prove_chain", str(site.port))
         assert (done.returncode, proofs(site) - before) == ((1, 0) if damage else (0, 1)), done.stderr

@@ -1,4 +1,4 @@
-"""Which backups the hosts delete: the real script and rclone, with a store of made-up receipts."""
+"""Backup retention, tested with the real script and rclone on a store of fake receipts."""
 
 from __future__ import annotations
 
@@ -20,9 +20,10 @@ NOW = datetime.now(UTC).replace(minute=0, second=0, microsecond=0)
 
 
 def pruned(folder: Path, backups: dict[datetime, bool], halves: Sequence[datetime] = ()) -> set[datetime]:
-    """What is left of these backups (each proved or not) with two hourly, two daily and one weekly to be kept.
+    """Returns the backups that remain when two hourly, two daily and one weekly backup are kept.
 
-    ``halves`` have no snapshot of the second shard."""
+    ``backups`` maps each time to whether the backup is verified. ``halves`` lack the snapshot of the second shard.
+    """
     store, script = folder / "store", folder / "bin" / "backup"
     by_name = {f"{time:%Y%m%d-%H%M%S}": time for time in backups}
     for name, time in by_name.items():
@@ -48,7 +49,7 @@ def pruned(folder: Path, backups: dict[datetime, bool], halves: Sequence[datetim
 
 
 def test_writes_of_the_kept_days_stay(tmp_path: Path) -> None:
-    """Two days are kept. The first chain went on until yesterday."""
+    """Two days are kept. The first chain ended yesterday."""
     chains = tmp_path / "store/chains/a-6379"
     for begun, ended in ((9, 1), (8, 7), (4, 3), (1, 0)):
         folder = chains / f"{NOW - timedelta(days=begun):%Y%m%d-%H%M%S}"
@@ -68,7 +69,7 @@ def test_the_newest_of_each_hour_day_and_week_stay(tmp_path: Path) -> None:
     assert found == {NOW, NOW - HOUR, by_hand, yesterday}
 
 
-def test_the_last_proved_one_stays_however_old(tmp_path: Path) -> None:
+def test_last_verified_backup_is_always_kept(tmp_path: Path) -> None:
     old, unproved = NOW - timedelta(days=90), [NOW - n * 24 * HOUR for n in range(3)]
     assert pruned(tmp_path, {old: True, **dict.fromkeys(unproved, False)}) == {old, *unproved}
 
@@ -79,7 +80,7 @@ def test_a_clock_that_was_ahead_hides_no_overdue_backup(tmp_path: Path) -> None:
     assert int((tmp_path / "backup/proved").read_text()) == old.timestamp()
 
 
-def test_unproved_ones_go_when_a_newer_one_is_proved(tmp_path: Path) -> None:
+def test_unverified_backups_are_deleted_after_a_newer_one_is_verified(tmp_path: Path) -> None:
     cut_short = tmp_path / "store" / f"{NOW - timedelta(days=2):%Y%m%d-%H%M%S}"
     cut_short.mkdir(parents=True)
     (cut_short / "a-6379.rdb.gz").touch()
@@ -87,6 +88,6 @@ def test_unproved_ones_go_when_a_newer_one_is_proved(tmp_path: Path) -> None:
     assert found == {NOW, NOW - HOUR}
 
 
-def test_a_shard_that_is_never_stored_costs_no_older_backup(tmp_path: Path) -> None:
+def test_incomplete_backups_do_not_replace_older_ones(tmp_path: Path) -> None:
     old, halves = NOW - timedelta(days=90), [NOW - n * 24 * HOUR for n in range(3)]
     assert pruned(tmp_path, {old: True, **dict.fromkeys(halves, True)}, halves) == {old, *halves}

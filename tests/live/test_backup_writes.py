@@ -1,4 +1,6 @@
-"""Every write is stored each minute, and ``restore --at`` brings back any second: compared with a model of the writes."""
+"""Writes are uploaded each minute, and ``restore --at`` restores any second. Results are compared with a record of
+the writes.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ import redis
 
 from tests.live.servers import available, until
 from tests.live.site import Site
-from tests.live.test_backup import Store, script, store, with_backups
+from tests.live.test_backup import Store, run_backup_script, store, with_backups
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
@@ -28,7 +30,7 @@ BEHIND = 1.0
 
 
 class Writes:
-    """One client that writes, and what it knows: (sent, acknowledged, key, value)."""
+    """A client that records its writes as (sent, acknowledged, key, value)."""
 
     def __init__(self, site: Site) -> None:
         self.site, self.log, self.ended = site, list[tuple[float, float, str, int]](), threading.Event()
@@ -60,7 +62,7 @@ class Writes:
             return False
 
     def check(self, second: int, found: dict[str, int], shards: list[range]) -> None:
-        """``found``: each shard's keys are exactly those after one of its writes, and that one was made about then."""
+        """Asserts that each shard's keys in ``found`` match the state after a write made at about ``second``."""
         for slots in shards:
             mine = [w for w in self.log if binascii.crc_hqx(w[2].encode(), 0) % 16384 in slots]
             have = {k: v for k, v in found.items() if binascii.crc_hqx(k.encode(), 0) % 16384 in slots}
@@ -77,18 +79,18 @@ def keys(site: Site) -> dict[str, int]:
         return {name: int(client.get(name)) for name in names}
 
 
-def stored(site: Site) -> None:
-    """What the timer does each minute. It fails for a moment after a failover."""
-    until(lambda: not script(site, "writes").returncode, what="the store to have all writes")
+def upload_writes(site: Site) -> None:
+    """Uploads the writes, as the timer does each minute. This fails briefly after a failover."""
+    until(lambda: not run_backup_script(site, "writes").returncode, what="the store to have all writes")
 
 
-def synchronize_anew(site: Site) -> None:
-    """Each replica gets all keys from its primary, as after a long cut of the network."""
+def resync_replicas(site: Site) -> None:
+    """Forces a full resync of each replica, as after a long network outage."""
     for replica in [site.admin(port) for port, role in site.roles().items() if role == "slave"]:
-        _synchronize_anew(replica, site.admin(replica.info()["master_port"]))
+        _resync(replica, site.admin(replica.info()["master_port"]))
 
 
-def _synchronize_anew(replica: Any, primary: Any) -> None:
+def _resync(replica: Any, primary: Any) -> None:
     before, count = replica.info(), primary.info()["sync_full"]
     size = primary.config_get("repl-backlog-size")["repl-backlog-size"]
     os.kill(before["process_id"], signal.SIGSTOP)
@@ -122,7 +124,7 @@ def at(second: int) -> str:
 def site(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, store: Store
 ) -> Iterator[Site]:
-    """A Cluster of the oldest engine here, the others with the newest."""
+    """The Cluster uses the oldest available engine, the other modes the newest."""
     count = {"cluster": 6, "sentinel": 3, "standalone": 1}[request.param]
     engine = available()[0 if request.param == "cluster" else -1]
     site = Site(tmp_path_factory.mktemp(request.param), request.param, count, engine=engine)
@@ -134,27 +136,27 @@ def site(
         site.destroy()
 
 
-def test_any_second_comes_back_after_flushall(site: Site) -> None:
+def test_any_second_can_be_restored_after_flushall(site: Site) -> None:
     writes = Writes(site)
-    stored(site)
+    upload_writes(site)
     with writes.running():
-        stored(site)
-        for port in site.servers:  # a new base; what was written before it is still to be stored
+        upload_writes(site)
+        for port in site.servers:  # a new AOF base, before the earlier writes are uploaded
             site.admin(port).bgrewriteaof()
         time.sleep(3)
-        stored(site)
+        upload_writes(site)
         if site.mode != "standalone":
             site.run("switchover", *(["1"] if site.mode == "cluster" else []), "--yes").ok()
-            stored(site)
-            stored(site)
-            synchronize_anew(site)
-            stored(site)
-            stored(site)
+            upload_writes(site)
+            upload_writes(site)
+            resync_replicas(site)
+            upload_writes(site)
+            upload_writes(site)
         time.sleep(2)
     time.sleep(1)
     flush(site)
     time.sleep(4)
-    stored(site)
+    upload_writes(site)
     first, last = int(writes.log[50][1]) + 1, int(writes.log[-1][1])
     for second in (last, *random.sample(range(first, last), 2)):
         restored = site.run("restore", "--at", at(second), "--yes", "--json").ok().json

@@ -1,5 +1,7 @@
-"""What users get wrong, on this machine with the bundled server: three clear lines, no damage, and afterwards the same
-command finishes. Every test runs the command line as a user does."""
+"""User mistakes on the command line, with the bundled server on this machine.
+
+Each gives a three-line error and does no damage. After the correction, the same command succeeds.
+"""
 
 from __future__ import annotations
 
@@ -26,12 +28,12 @@ from .servers import available, free_port, running
 
 pytestmark = pytest.mark.live
 
-#: Everything that a configuration file, a shell or a URL could stumble over.
+#: Characters that are special in a configuration file, a shell or a URL.
 AWKWARD = "a b\"c'd#e ü€ %@:/\\x$(id)`id`"
 
 
-class Here(Redkeep):
-    """A standalone deployment on this machine under a name and a port of its own."""
+class Standalone(Redkeep):
+    """A local standalone deployment with a unique name and port."""
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
@@ -45,7 +47,7 @@ class Here(Redkeep):
 
     @property
     def base(self) -> Path:
-        """Where the deployment lies."""
+        """The deployment's folder."""
         if os.geteuid() == 0:
             return Path("/var/lib/redkeep", self.name)
         return Path.home() / ".local/share/redkeep" / self.name
@@ -65,21 +67,21 @@ class Here(Redkeep):
         self("apply", "--yes").ok()
 
     def unchanged(self) -> None:
-        """Nothing is left to do."""
+        """Asserts that there is nothing to change."""
         assert self("apply", "--yes", "--json").ok().json["steps"] == []
 
 
 @pytest.fixture
-def here(tmp_path: Path) -> Iterator[Here]:
-    run = Here(tmp_path)
+def here(tmp_path: Path) -> Iterator[Standalone]:
+    run = Standalone(tmp_path)
     yield run
     run.standalone()
     ended = run("destroy", "--yes", "--delete-data")
     shutil.rmtree(run.base, ignore_errors=True)
-    assert ended.status == 0, ended.everything
+    assert ended.status == 0, ended.transcript
 
 
-# --- the file alone -------------------------------------------------------------------------------------------------
+# --- invalid files --------------------------------------------------------------------------------------------------
 
 LOCAL = "hosts: [local]\n"
 FILES = {
@@ -132,7 +134,7 @@ FILES = {
 
 
 @pytest.mark.parametrize("case", FILES)
-def test_a_wrong_file_is_named_with_its_line(tmp_path: Path, case: str) -> None:
+def test_file_error_names_the_line(tmp_path: Path, case: str) -> None:
     text, *words = FILES[case]
     run = Redkeep(tmp_path)
     run.write(text)
@@ -154,7 +156,7 @@ def test_names_that_would_escape_a_path_or_a_unit(tmp_path: Path, name: str) -> 
     assert [p.name for p in tmp_path.iterdir()] == ["redkeep.yaml"]
 
 
-def test_no_file_not_text_and_a_folder(tmp_path: Path) -> None:
+def test_file_is_missing_binary_or_a_folder(tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
     run("plan").error(2, "no redkeep.yaml here", "redkeep init")
     run.file.write_bytes(b"mode: cluster\nname: \xff\n")
@@ -164,7 +166,7 @@ def test_no_file_not_text_and_a_folder(tmp_path: Path) -> None:
     run("plan").error(2, "Is a directory", "-f FILE")
 
 
-def test_words_that_the_command_line_does_not_know(here: Here) -> None:
+def test_unknown_arguments(here: Standalone) -> None:
     here("aply").error(2, "aply", "--help")
     here("apply", "--frce").error(2, "--frce", "redkeep apply --help")
     here("apply", "--json", "--frce").error(2, "--frce", "redkeep apply --help")
@@ -186,16 +188,16 @@ def test_invalid_archives(tmp_path: Path) -> None:
 # --- before the first apply, and without a yes ----------------------------------------------------------------------
 
 
-def test_another_version_than_the_source_has(here: Here) -> None:
+def test_version_that_the_source_does_not_have(here: Standalone) -> None:
     here.standalone("engine: {source: bundled, version: 7.2}")
     planned = here("plan", "--json")
-    assert planned.status == 1, planned.everything
+    assert planned.status == 1, planned.transcript
     assert "preflight-engine" in [p["rule"] for p in planned.json["problems"]]
     here("apply", "--yes").error(1, "valkey 7.2 (bundled) was asked for", "engine", "version: ")
     assert not here.base.exists()
 
 
-def test_a_server_beside_the_file(here: Here) -> None:
+def test_server_path_relative_to_the_file(here: Standalone) -> None:
     (here.folder / "valkey-server").symlink_to(
         next(b.path for b in available() if b.engine.flavor == "valkey")
     )
@@ -205,8 +207,8 @@ def test_a_server_beside_the_file(here: Here) -> None:
     here("apply", "--yes").error(1, "no server program at", "host local", "correct path:")
 
 
-def test_a_limit_on_clients_that_nothing_would_enforce(here: Here) -> None:
-    """On an address that others reach, ``allow_from`` needs a firewall: one that cannot be had is not passed over."""
+def test_allow_from_without_a_firewall(here: Standalone) -> None:
+    """On an externally reachable address, ``allow_from`` needs a firewall. A missing firewall is an error."""
     told = subprocess.run(["ip", "-o", "-4", "addr", "show"], capture_output=True, text=True, check=True)
     found = [line.split() for line in told.stdout.splitlines()]
     address = next((words[3].split("/")[0] for words in found if words[1] != "lo"), None)
@@ -220,7 +222,7 @@ def test_a_limit_on_clients_that_nothing_would_enforce(here: Here) -> None:
     here("plan").error(4, "allow_from needs a firewall", "host me", "systemd")
 
 
-def test_before_any_apply(here: Here) -> None:
+def test_before_any_apply(here: Standalone) -> None:
     here("plan").ok()
     assert here("status").status == 3
     assert here("status", "--json").json["state"] == "down"
@@ -232,8 +234,8 @@ def test_before_any_apply(here: Here) -> None:
     assert [p.name for p in here.folder.iterdir()] == ["redkeep.yaml"]
 
 
-def test_a_host_that_is_called_otherwise(here: Here) -> None:
-    """It is no other machine, to which nodes could be moved from itself."""
+def test_renamed_host(here: Standalone) -> None:
+    """A renamed host is still the same machine, so nodes cannot move to it."""
     here.standalone(replicas=1)
     here.applied()
     text = here.file.read_text()
@@ -249,8 +251,8 @@ def test_a_host_that_is_called_otherwise(here: Here) -> None:
     assert not here.base.exists()
 
 
-def test_two_primaries_with_data(here: Here) -> None:
-    """Nothing decides between them, and they are shown all the same, and can be taken down."""
+def test_two_primaries_with_data(here: Standalone) -> None:
+    """Redkeep cannot choose between them, but can still show and destroy them."""
     here.standalone(replicas=1)
     here.applied()
     urls = here("url", "--user", "admin", "--reveal", "--json").ok().json["urls"]
@@ -267,7 +269,7 @@ def test_two_primaries_with_data(here: Here) -> None:
     here("destroy", "--yes", "--delete-data").ok()
 
 
-def test_a_server_that_hangs(here: Here) -> None:
+def test_a_server_that_hangs(here: Standalone) -> None:
     here.applied()
     pid = int((here.base / str(here.port) / "data/server.pid").read_text())
     os.kill(pid, signal.SIGSTOP)
@@ -282,15 +284,15 @@ def test_a_server_that_hangs(here: Here) -> None:
     here.unchanged()
 
 
-def test_nobody_to_ask(here: Here) -> None:
+def test_confirmation_without_a_terminal(here: Standalone) -> None:
     here("apply").error(4, "confirmation needed", "--yes")
     assert not here.base.exists()
 
 
-# --- places that are taken ------------------------------------------------------------------------------------------
+# --- ports and folders in use ---------------------------------------------------------------------------------------
 
 
-def test_a_port_taken_by_another_program(here: Here) -> None:
+def test_a_port_taken_by_another_program(here: Standalone) -> None:
     with socket.create_server(("127.0.0.1", here.port)):
         words = f"port {here.port} is taken", f"pid {os.getpid()}", f"local:{here.port}", "another port:"
         here("apply", "--yes").error(4, *words)
@@ -299,7 +301,7 @@ def test_a_port_taken_by_another_program(here: Here) -> None:
     here.applied()
 
 
-def test_a_port_taken_by_another_redis_that_is_never_touched(here: Here) -> None:
+def test_a_port_taken_by_another_redis_that_is_never_touched(here: Standalone) -> None:
     with running(available()[-1], here.folder / "foreign", port=here.port) as other:
         other.client().set("theirs", "value")
         before = other.client().info("commandstats")
@@ -308,7 +310,7 @@ def test_a_port_taken_by_another_redis_that_is_never_touched(here: Here) -> None
         assert here("status").status == 3
         here("destroy", "--yes").ok()
         after = other.client().info("commandstats")
-        assert "cmdstat_auth" not in after  # our passwords were not shown to it
+        assert "cmdstat_auth" not in after  # no password was sent to it
         assert after["cmdstat_set"] == before["cmdstat_set"]
         assert other.client().get("theirs") == "value"
         assert other.process.poll() is None
@@ -317,9 +319,11 @@ def test_a_port_taken_by_another_redis_that_is_never_touched(here: Here) -> None
 
 @pytest.mark.parametrize("silent", [False, True])
 def test_port_in_use_on_a_machine_without_ss(
-    here: Here, tmp_path_factory: pytest.TempPathFactory, silent: bool
+    here: Standalone, tmp_path_factory: pytest.TempPathFactory, silent: bool
 ) -> None:
-    """Without ``ss`` the kernel's table tells; where nothing told, the server does, and nobody waits for it."""
+    """Without ``ss``, the kernel's socket table is used. If the conflict is missed, the server's error is reported at
+    once.
+    """
     if Path("/usr/sbin/ss").exists():
         pytest.skip("its folder is always looked at")
     tools = tmp_path_factory.mktemp("tools")
@@ -335,15 +339,15 @@ def test_port_in_use_on_a_machine_without_ss(
         if silent:
             here("apply", "--yes", env=env, timeout=60).error(1, "does not start", "Failed listening on port")
         else:
-            here("apply", "--yes", env=env).error(4, f"port {here.port} is taken", "could not be told")
+            here("apply", "--yes", env=env).error(4, f"port {here.port} is taken", "an unknown program")
             assert not here.base.exists()
     here.applied()
 
 
-def test_a_second_deployment_on_the_same_port(here: Here, tmp_path: Path) -> None:
+def test_a_second_deployment_on_the_same_port(here: Standalone, tmp_path: Path) -> None:
     here.applied()
     (tmp_path / "second").mkdir()
-    second = Here(tmp_path / "second")
+    second = Standalone(tmp_path / "second")
     second.port = here.port
     second.standalone()
     second("apply", "--yes").error(4, f"port {here.port} is taken", "another port:")
@@ -351,7 +355,7 @@ def test_a_second_deployment_on_the_same_port(here: Here, tmp_path: Path) -> Non
     here.unchanged()
 
 
-def test_a_foreign_data_folder_in_our_place(here: Here) -> None:
+def test_foreign_data_in_the_data_folder(here: Standalone) -> None:
     data = here.base / str(here.port) / "data"
     data.mkdir(parents=True)
     for name in ("dump.rdb", "nodes.conf", "node.conf", "appendonlydir"):
@@ -369,8 +373,8 @@ def test_a_foreign_data_folder_in_our_place(here: Here) -> None:
     here.applied()
 
 
-def test_data_set_aside_is_named(here: Here) -> None:
-    """Kept by destroy, and named by the next one, which deletes only its own."""
+def test_data_set_aside_is_named(here: Standalone) -> None:
+    """``destroy`` keeps the data. The next ``destroy`` mentions that data, and deletes only its own."""
     here.applied()
     here.client().set("k", "v")
     kept = Path(here("destroy", "--yes", "--json").ok().json["kept"]["local"])
@@ -388,8 +392,8 @@ def test_data_set_aside_is_named(here: Here) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts a file system")
-def test_a_disk_that_runs_no_programs(here: Here) -> None:
-    """In a namespace of its own, so that nothing of it stays mounted."""
+def test_noexec_mount(here: Standalone) -> None:
+    """Uses a mount namespace, so that nothing stays mounted."""
     mount = (
         f"mkdir -p {here.base.parent} && mount -t tmpfs -o size=600m,noexec none {here.base.parent} && exec"
     )
@@ -415,35 +419,35 @@ def test_a_disk_that_runs_no_programs(here: Here) -> None:
 # --- settings -------------------------------------------------------------------------------------------------------
 
 
-#: A name that no server knows, and bad values of what can and what cannot be set at run time.
+#: An unknown setting, and invalid values of a mutable and an immutable setting.
 REFUSED = {"nonsense: 1": "Bad directive", "hz: abc": "hz abc", "databases: abc": "databases abc"}
 
 
-def refused(here: Here, setting: str) -> None:
+def assert_refused(here: Standalone, setting: str) -> None:
     name = setting.split(":", 1)[0]
     here.standalone(f"settings: {{{setting}}}")
     words = f"refuses the setting {name}", REFUSED[setting], f"settings: {name}", "correct or remove it"
     here("apply", "--yes", *(["--json"] if name == "hz" else [])).error(1, *words)
 
 
-def test_settings_that_the_server_refuses(here: Here) -> None:
+def test_settings_that_the_server_refuses(here: Standalone) -> None:
     for setting in REFUSED:
-        refused(here, setting)
+        assert_refused(here, setting)
         assert not here.managed.exists()
     here.standalone()
     here.applied()
 
     before, pid = here.managed.read_text(), here.client().info("server")["process_id"]
     for setting in REFUSED:
-        refused(here, setting)
+        assert_refused(here, setting)
         assert here.managed.read_text() == before
     here.standalone()
     here.unchanged()
     assert here.client().info("server")["process_id"] == pid
 
 
-def test_settings_by_their_old_names(here: Here) -> None:
-    """Ours by the new name and the file's by the old one would take turns for ever."""
+def test_settings_by_their_old_names(here: Standalone) -> None:
+    """Otherwise Redkeep's value (new name) and the file's value (old name) would overwrite each other forever."""
     here.standalone("settings: {slave-priority: 7, min-slaves-to-write: 0}")
     here.applied()
     here.unchanged()
@@ -453,18 +457,18 @@ def test_settings_by_their_old_names(here: Here) -> None:
     here.unchanged()
 
 
-def test_more_memory_than_there_is_on_a_running_deployment(here: Here) -> None:
+def test_more_memory_than_there_is_on_a_running_deployment(here: Standalone) -> None:
     here.applied()
     here.standalone(maxmemory="900TiB")
     planned = here("plan", "--json")
-    assert planned.status == 1, planned.everything
+    assert planned.status == 1, planned.transcript
     assert [p["rule"] for p in planned.json["problems"]] == ["preflight-memory"]
     before = here.managed.read_text()
     here("apply", "--yes").error(1, "maxmemory", "and it has", "write maxmemory:")
     assert here.managed.read_text() == before
 
 
-def test_settings_that_the_server_spells_otherwise(here: Here) -> None:
+def test_settings_that_the_server_normalizes(here: Standalone) -> None:
     here.standalone(
         "settings: {client-output-buffer-limit: replica 256mb 64mb 60, notify-keyspace-events: KEA, save: 900 1}"
     )
@@ -479,7 +483,7 @@ def test_settings_that_the_server_spells_otherwise(here: Here) -> None:
 # --- changes that apply does not carry out --------------------------------------------------------------------------
 
 
-def test_changes_that_are_refused_on_a_running_deployment(here: Here) -> None:
+def test_changes_that_are_refused_on_a_running_deployment(here: Standalone) -> None:
     here.applied()
     here.client().set("k", "v")
     for change, words in (
@@ -505,7 +509,7 @@ def test_changes_that_are_refused_on_a_running_deployment(here: Here) -> None:
 
 
 @pytest.mark.parametrize("source", ["env", "command"])
-def test_an_awkward_password_works_from_end_to_end(here: Here, source: str) -> None:
+def test_an_awkward_password_works_from_end_to_end(here: Standalone, source: str) -> None:
     if source == "env":
         here.standalone(
             "passwords: {app: {env: APP}, admin: {env: ADMIN}, replication: {env: REPLICATION}}", replicas=1
@@ -526,13 +530,13 @@ def test_an_awkward_password_works_from_end_to_end(here: Here, source: str) -> N
     revealed = here("url", "--reveal", "--json", env=passwords).ok().json
     assert revealed["password"] == AWKWARD
     shown = (
-        told.everything
-        + here("url", env=passwords).ok().everything
-        + here("log", env=passwords).ok().everything
+        told.transcript
+        + here("url", env=passwords).ok().transcript
+        + here("log", env=passwords).ok().transcript
     )
     assert AWKWARD not in shown
     assert AWKWARD not in (here.folder / ".redkeep" / here.name / "journal.jsonl").read_text()
-    here.standalone(replicas=1)  # no sources any more: what is in use goes on
+    here.standalone(replicas=1)  # without password sources, the current passwords stay
     assert {s["action"] for s in here("apply", "--yes", "--json").ok().json["steps"]} <= {"prepare-host"}
     assert here("url", "--reveal", "--json").ok().json["password"] == AWKWARD
     with here.admin(f"{AWKWARD}2") as admin:
@@ -544,14 +548,14 @@ def test_an_awkward_password_works_from_end_to_end(here: Here, source: str) -> N
 
 @pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-cli")
 @pytest.mark.parametrize("user", ["app", "admin"])
-def test_a_url_is_one_for_the_command_line_tool(here: Here, user: str) -> None:
+def test_url_works_with_redis_cli(here: Standalone, user: str) -> None:
     here.applied()
     for url in here("url", "--reveal", "--user", user, "--json").ok().json["urls"]:
         done = subprocess.run(["redis-cli", "-u", url, "ping"], capture_output=True, text=True, timeout=30)
         assert done.stdout.strip() == "PONG", done.stdout + done.stderr
 
 
-def test_passwords_that_cannot_be_had(here: Here) -> None:
+def test_unavailable_password_sources(here: Standalone) -> None:
     here.standalone("passwords: {app: {env: REDKEEP_TEST_NOT_SET}}")
     here("apply", "--yes").error(
         2, "REDKEEP_TEST_NOT_SET is not set", "redkeep.yaml: passwords.app.env", "export"
@@ -563,7 +567,7 @@ def test_passwords_that_cannot_be_had(here: Here) -> None:
     ):
         told = here("apply", "--yes", env={"REDKEEP_TEST_NOT_SET": value})
         told.error(2, word, "passwords.app.env")
-        assert not value or value not in told.everything
+        assert not value or value not in told.transcript
     for command, word in (
         ("echo hidden; exit 3", "status 3"),
         ("no-such-program-anywhere", "status 127"),
@@ -574,7 +578,7 @@ def test_passwords_that_cannot_be_had(here: Here) -> None:
         here.standalone(f'passwords: {{app: {{command: "{command}"}}}}')
         told = here("apply", "--yes")
         told.error(2, word, "redkeep.yaml: passwords.app.command")
-        assert "hidden" not in told.everything
+        assert "hidden" not in told.transcript
     assert not here.base.exists()
 
 
@@ -582,8 +586,8 @@ def test_passwords_that_cannot_be_had(here: Here) -> None:
 
 
 @contextlib.contextmanager
-def stopped_at(here: Here, word: str) -> Iterator[subprocess.Popen[str]]:
-    """An apply that has just printed this word, held there; ended in any case."""
+def stopped_at(here: Standalone, word: str) -> Iterator[subprocess.Popen[str]]:
+    """Yields an ``apply`` that is paused just after it printed ``word``. Always ends the process."""
     process = subprocess.Popen(
         [*here.argv("apply", "--yes")],
         cwd=here.folder,
@@ -608,7 +612,7 @@ def stopped_at(here: Here, word: str) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
-def test_two_operators_and_the_death_of_the_first(here: Here) -> None:
+def test_second_operator_before_and_after_the_first_is_killed(here: Standalone) -> None:
     with stopped_at(here, "write configuration") as first:
         words = "another operator is at work", " since ", " UTC (apply)", "wait until it ends"
         here("apply", "--yes").error(1, *words)
@@ -621,7 +625,7 @@ def test_two_operators_and_the_death_of_the_first(here: Here) -> None:
 
 
 @pytest.mark.parametrize("stage", ["prepare hosts", "write configuration", "start servers"])
-def test_control_c_and_again(here: Here, stage: str) -> None:
+def test_apply_resumes_after_ctrl_c(here: Standalone, stage: str) -> None:
     with stopped_at(here, stage) as process:
         process.send_signal(signal.SIGINT)
         process.send_signal(signal.SIGCONT)
@@ -633,7 +637,7 @@ def test_control_c_and_again(here: Here, stage: str) -> None:
     here.unchanged()
 
 
-def test_closed_output(here: Here) -> None:
+def test_closed_output(here: Standalone) -> None:
     here.applied()
     command = f"'{sys.executable}' -m redkeep"
     for line in (

@@ -20,7 +20,7 @@ import redkeep.bench
 from tests.cli import Redkeep
 from tests.live.public import in_public_network, needs_network
 from tests.live.servers import Binary, Server, available, running
-from tests.live.test_check_from import beside
+from tests.live.test_check_from import remote_host
 
 pytestmark = pytest.mark.live
 
@@ -47,7 +47,7 @@ def test_server_with_keys_is_refused_by_default(binary: Binary, tmp_path: Path) 
     assert "secret" not in page + json.dumps(found)
 
 
-def test_a_server_that_stands_still_for_a_second_shows_it(binary: Binary, tmp_path: Path) -> None:
+def test_one_second_stall_is_reported(binary: Binary, tmp_path: Path) -> None:
     program = Path(redkeep.bench.__file__).with_name("load.py")
     with running(binary, tmp_path / "server") as server:
         at = {"host": "127.0.0.1", "port": server.port, "user": "default", "password": "", "tls": False}
@@ -71,8 +71,8 @@ def test_a_server_that_stands_still_for_a_second_shows_it(binary: Binary, tmp_pa
 
 
 @contextmanager
-def watched(server: Server) -> Iterator[None]:
-    """By ten MONITOR clients: each gets a line for every command, which costs the server time."""
+def slowed_down(server: Server) -> Iterator[None]:
+    """Slows the server down with ten MONITOR clients."""
     with ExitStack() as stack:
         for _ in range(10):
             client = server.client().connection_pool.get_connection()
@@ -92,7 +92,7 @@ def _drain(socket: Any) -> None:
 
 
 def test_the_slower_one_of_two_servers_is_found(binary: Binary, tmp_path: Path) -> None:
-    with running(binary, tmp_path / "a") as a, running(binary, tmp_path / "b") as b, watched(a):
+    with running(binary, tmp_path / "a") as a, running(binary, tmp_path / "b") as b, slowed_down(a):
         told = Redkeep(tmp_path, timeout=300)(
             "bench", "compare", f"127.0.0.1:{a.port}", f"127.0.0.1:{b.port}", "--json"
         )
@@ -105,11 +105,11 @@ def test_the_slower_one_of_two_servers_is_found(binary: Binary, tmp_path: Path) 
 
 @pytest.mark.long
 @needs_network
-def test_a_host_that_another_one_uses(tmp_path: Path) -> None:
-    """It gets a server for the test, and keeps nothing."""
+def test_host_is_measured_from_another_host(tmp_path: Path) -> None:
+    """A temporary server runs on the host, and nothing is left behind."""
 
     def body() -> None:
-        with beside(tmp_path) as app:
+        with remote_host(tmp_path) as app:
             found = app.run("bench", "app", "--from", "local", "--json", timeout=300).ok().json
             listening = ["nsenter", f"--net={app.network}", "ss", "-Hltn", "sport = :16379"]
             assert not subprocess.run(listening, capture_output=True, text=True, check=True).stdout

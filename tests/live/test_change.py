@@ -1,4 +1,4 @@
-"""A changed file: the smallest change that makes it true, on a Cluster of six on this machine."""
+"""``apply`` makes the smallest change that matches an edited file. Uses a local Cluster of six nodes."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ FILE = "name: changed-{port}\nmode: cluster\nhosts: [local]\nport: {port}\nfailo
 
 
 class Cluster:
-    """The deployment, and its servers as administration sees them."""
+    """The deployment, with admin access to its servers."""
 
     def __init__(self, folder: Path) -> None:
         self.port = free_block(6)
@@ -35,7 +35,7 @@ class Cluster:
         self.run.write(FILE.format(port=self.port) + more)
 
     def apply(self, *options: str) -> list[dict[str, Any]]:
-        """The steps that were done."""
+        """Runs ``apply`` and returns its steps."""
         applied = self.run("apply", "--yes", "--json", *options).ok().json
         assert applied["verified"]["ok"], applied
         return list(applied["steps"])
@@ -80,7 +80,7 @@ def test_apply_resets_settings_and_keeps_users_made_by_hand(cluster: Cluster) ->
     server.config_set("cluster-node-timeout", 60000)
     server.execute_command("ACL", "SETUSER", "default", "+bgsave")
     server.execute_command("ACL", "SETUSER", "exporter", "on", ">of-others", "+info")
-    steps = cluster.apply("--applications-ready")  # an application may use a right that it was given by hand
+    steps = cluster.apply("--applications-ready")  # applications may use a manually added permission
     assert sorted(s["action"] for s in steps) == ["set", "set-users", "write-files"]
     assert server.config_get("cluster-node-timeout")["cluster-node-timeout"] == "2000"
     assert "+bgsave" not in server.execute_command("ACL", "GETUSER", "default")["commands"]
@@ -118,8 +118,8 @@ def test_after_a_failover_there_is_nothing_to_do(cluster: Cluster) -> None:
     assert cluster.apply() == []
 
 
-def test_a_shard_without_its_replica_is_not_called_well(cluster: Cluster) -> None:
-    """A replica follows another shard's primary: every node is up, every slot is served, and one shard is alone."""
+def test_shard_without_its_replica_is_not_healthy(cluster: Cluster) -> None:
+    """A replica moves to another shard. All nodes are up and all slots are served, but one shard has no replica."""
 
     def state() -> str:
         return str(cluster.run("status", "--json").ok().json["state"])
@@ -129,7 +129,7 @@ def test_a_shard_without_its_replica_is_not_called_well(cluster: Cluster) -> Non
     replica = next(n for n in nodes if n["role"] == "replica")
     other = next(n for n in nodes if n["role"] == "primary" and n["name"] != replica["primary"])
     moved = cluster.admin(int(replica["name"].partition(":")[2]))
-    for server in cluster.all():  # else the engine itself puts that right within seconds
+    for server in cluster.all():  # otherwise the engine repairs this within seconds
         server.config_set("cluster-allow-replica-migration", "no")
     try:
         assert state() == "ok"
@@ -162,6 +162,6 @@ def test_a_server_that_died_with_its_supervisor_is_started_again(cluster: Cluste
 def _serves(server: Any, tag: str) -> bool:
     try:
         server.get(f"{{{tag}}}:0")
-    except Exception:  # MOVED: another shard's
+    except Exception:  # MOVED to another shard
         return False
     return bool(server.info("replication")["role"] == "master")

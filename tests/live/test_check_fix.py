@@ -1,4 +1,4 @@
-"""``redkeep check --fix`` on broken deployments of real servers: what is mended stays mended, and failovers work."""
+"""``redkeep check --fix`` on broken deployments of real servers: repairs persist, and failovers work."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 import redis
 
 from redkeep.doctor.check import of_targets, targets_of
-from redkeep.doctor.fix import Fixed, fix
+from redkeep.doctor.fix import FixResult, fix
 from redkeep.doctor.repairs import MachineRepair, Repair
 from redkeep.errors import RefusedError
 from redkeep.hosts.ports import free_block
@@ -22,7 +22,7 @@ from redkeep.model.targets import Access
 from tests.cli import Redkeep
 from tests.live.deployments import clustered, linked, replicated
 from tests.live.doctor import doctor
-from tests.live.fleets import acquainted, cluster_nodes, fleet, my_id, three_sentinels
+from tests.live.fleets import cluster_nodes, fleet, my_id, three_sentinels, wait_for_discovery
 from tests.live.public import PUBLIC, in_public_network, needs_network
 from tests.live.servers import Binary, Server, available, running, until
 
@@ -38,13 +38,13 @@ def binary(request: pytest.FixtureRequest) -> Binary:
 
 
 @pytest.fixture
-def one() -> Binary:
+def any_binary() -> Binary:
     """One engine, for tests that need no other."""
     return available()[0]
 
 
 class Operator:
-    """Answers every question alike, and remembers what was asked, shown and done."""
+    """Gives the same answer to every prompt, and records prompts, output and steps."""
 
     def __init__(self, answer: bool = True) -> None:
         self.answer = answer
@@ -56,7 +56,7 @@ class Operator:
         self.asked.append(approval)
         return self.answer
 
-    def fix(self, *targets: Server | str, **access: Any) -> Fixed:
+    def fix(self, *targets: Server | str, **access: Any) -> FixResult:
         texts = [t if isinstance(t, str) else f"127.0.0.1:{t.port}" for t in targets]
         source = of_targets(targets_of(texts), Access(**access), self.approve)
         return asyncio.run(fix(source, self.approve, self.events.append, self.shown.append))
@@ -69,8 +69,8 @@ class Operator:
         return secret in f"{self.asked}{self.shown}{self.events}"
 
 
-def fixed(*targets: Server | str, **access: Any) -> Fixed:
-    """With approval, all repairs are done. The same command again finds nothing to do, and does not ask."""
+def fix_all(*targets: Server | str, **access: Any) -> FixResult:
+    """Runs all repairs, and asserts that a second run has nothing to do and asks nothing."""
     found = Operator().fix(*targets, **access)
     again = Operator()
     assert not again.fix(*targets, **access).steps
@@ -78,7 +78,7 @@ def fixed(*targets: Server | str, **access: Any) -> Fixed:
     return found
 
 
-def rules(found: Fixed) -> set[str]:
+def rules(found: FixResult) -> set[str]:
     return {f.rule for f in found.checked.report.findings}
 
 
@@ -104,23 +104,23 @@ def test_the_primary_can_rejoin_after_a_failover(binary: Binary, tmp_path: Path)
         until(partial(linked, primary, STRONG), what="the old primary follows")
 
 
-def test_a_replica_that_cannot_log_in(one: Binary, tmp_path: Path) -> None:
+def test_a_replica_that_cannot_log_in(any_binary: Binary, tmp_path: Path) -> None:
     """The password comes from the user: no server has it in its settings."""
     login = {"password": STRONG}
-    with replicated(one, tmp_path) as (primary, replica):
+    with replicated(any_binary, tmp_path) as (primary, replica):
         primary.client().config_set("masterauth", STRONG)
         for server in (primary, replica):
             server.client().config_set("requirepass", STRONG)
         primary.client(**login).execute_command("CLIENT", "KILL", "TYPE", "replica")
         until(lambda: replica.client(**login).info("replication")["master_link_status"] == "down")
         assert doctor(primary, replica, **login).of("replication-auth")
-        found = fixed(primary, replica, **login)
+        found = fix_all(primary, replica, **login)
         assert not rules(found) & {"replication-auth", "replication-broken"}
         assert linked(replica, STRONG)
 
 
-def test_nothing_without_approval(one: Binary, tmp_path: Path) -> None:
-    with running(one, tmp_path, "tcp-keepalive 0\n") as server:
+def test_nothing_without_approval(any_binary: Binary, tmp_path: Path) -> None:
+    with running(any_binary, tmp_path, "tcp-keepalive 0\n") as server:
         unwilling = Operator(answer=False)
         with pytest.raises(RefusedError, match="not approved"):
             unwilling.fix(server)
@@ -131,9 +131,9 @@ def test_nothing_without_approval(one: Binary, tmp_path: Path) -> None:
         assert server.client().config_get("tcp-keepalive") == {"tcp-keepalive": "0"}
 
 
-def test_on_the_command_line(one: Binary, tmp_path: Path) -> None:
+def test_on_the_command_line(any_binary: Binary, tmp_path: Path) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
-    with running(one, tmp_path / "a", "tcp-keepalive 0\n") as server:
+    with running(any_binary, tmp_path / "a", "tcp-keepalive 0\n") as server:
         target = f"127.0.0.1:{server.port}"
         run("check", target, "--fix").error(
             4, "confirmation needed, but this is not an interactive terminal", "--yes"
@@ -142,14 +142,14 @@ def test_on_the_command_line(one: Binary, tmp_path: Path) -> None:
         assert "REPAIRS (1)" in told.stderr
         assert "CONFIG SET tcp-keepalive 60; CONFIG REWRITE" in told.stderr
         assert "1 repair carried out." in told.stdout
-        assert "left to a person" in told.stdout
+        assert "left to fix by hand" in told.stdout
         assert "tcp-keepalive 60" in (tmp_path / "a/server.conf").read_text()
         document = run("check", target, "--fix", "--yes", "--json").json
         assert document["fix"] == {"changed": False, "steps": [], "left": document["fix"]["left"]}
 
 
-def test_fix_without_a_config_file_says_that_it_does_not_last(one: Binary, tmp_path: Path) -> None:
-    with running(one, tmp_path / "a", "tcp-keepalive 0\n") as server:
+def test_fix_without_a_config_file_says_that_it_does_not_last(any_binary: Binary, tmp_path: Path) -> None:
+    with running(any_binary, tmp_path / "a", "tcp-keepalive 0\n") as server:
         (tmp_path / "a/server.conf").unlink()
         (tmp_path / "a/server.conf").mkdir()  # cannot be rewritten
         operator = Operator()
@@ -168,7 +168,7 @@ def shop(binary: Binary, folder: Path, replicas: int = 2) -> Iterator[tuple[list
         yield list(servers), list(sentinels)
 
 
-def test_sentinels_forget_ghosts_one_at_a_time(binary: Binary, tmp_path: Path) -> None:
+def test_sentinels_drop_stale_entries_one_at_a_time(binary: Binary, tmp_path: Path) -> None:
     with shop(binary, tmp_path, replicas=1) as (servers, sentinels):
         lost = sentinels.pop()
         lost.process.kill()
@@ -182,7 +182,7 @@ def test_sentinels_forget_ghosts_one_at_a_time(binary: Binary, tmp_path: Path) -
         found = operator.fix(target)
         assert "sentinel-ghost" not in rules(found)
         assert len(operator.started) == 2
-        acquainted(sentinels)
+        wait_for_discovery(sentinels)
         assert not Operator().fix(target).steps
 
         primary, replica = servers
@@ -191,8 +191,8 @@ def test_sentinels_forget_ghosts_one_at_a_time(binary: Binary, tmp_path: Path) -
         until(lambda: replica.client().role()[0] == "master", seconds=40, what="the failover")
 
 
-def test_no_ghost_is_forgotten_while_the_primary_is_down(one: Binary, tmp_path: Path) -> None:
-    with shop(one, tmp_path, replicas=1) as (servers, sentinels):
+def test_stale_entries_are_kept_while_the_primary_is_down(any_binary: Binary, tmp_path: Path) -> None:
+    with shop(any_binary, tmp_path, replicas=1) as (servers, sentinels):
         for server in servers:
             server.process.kill()
             server.process.wait(5)
@@ -200,18 +200,20 @@ def test_no_ghost_is_forgotten_while_the_primary_is_down(one: Binary, tmp_path: 
         assert not Operator().fix(f"sentinel://127.0.0.1:{sentinels[0].port}/shop").steps
 
 
-def test_quorum(one: Binary, tmp_path: Path) -> None:
-    with shop(one, tmp_path, replicas=1) as (_, sentinels):
+def test_quorum(any_binary: Binary, tmp_path: Path) -> None:
+    with shop(any_binary, tmp_path, replicas=1) as (_, sentinels):
         for sentinel, value in zip(sentinels, (1, 3, 2), strict=True):
             sentinel.client().execute_command("SENTINEL", "SET", "shop", "quorum", value)
-        found = fixed(f"sentinel://127.0.0.1:{sentinels[0].port}/shop")
+        found = fix_all(f"sentinel://127.0.0.1:{sentinels[0].port}/shop")
         assert len(found.steps) == 2
         assert not rules(found) & {"quorum-too-low", "quorum-too-high", "sentinels-disagree"}
 
 
 @needs_network
-def test_a_recipe_followed_by_hand(binary: Binary, tmp_path: Path) -> None:
-    """Set up by loopback addresses, with a password in some places; clients are elsewhere. Then the primary dies."""
+def test_deployment_from_a_tutorial(binary: Binary, tmp_path: Path) -> None:
+    """It uses loopback addresses and has the password only in some places, but clients are remote. Then the primary
+    dies.
+    """
     listen = f"bind {PUBLIC} 127.0.0.1\nprotected-mode no\n"
     secret = f"{listen}requirepass {STRONG}\nrepl-diskless-sync-delay 0\n"
     access = {"password": STRONG, "allow_clear_text": True}
@@ -226,14 +228,14 @@ def test_a_recipe_followed_by_hand(binary: Binary, tmp_path: Path) -> None:
             watch = f"{listen}sentinel monitor shop 127.0.0.1 {primary.port} 2\nsentinel auth-pass shop {STRONG}\n"
             watch += "sentinel down-after-milliseconds shop 1500\nsentinel failover-timeout shop 20000\n"
             sentinels = [enter(running(binary, tmp_path / f"s{i}", watch, sentinel=True)) for i in range(3)]
-            acquainted(sentinels)
+            wait_for_discovery(sentinels)
             nodes = [f"{PUBLIC}:{s.port}" for s in (primary, replica)]
             nodes += [f"sentinel://{PUBLIC}:{s.port}/shop" for s in sentinels]
             before = doctor(*nodes, **access)
             assert before.of("announce-loopback")
             assert before.of("primary-cannot-rejoin")
 
-            found = fixed(*nodes, **access)
+            found = fix_all(*nodes, **access)
             mended = {"announce-loopback", "announce-differs", "sentinel-ghost", "primary-cannot-rejoin"}
             assert not rules(found) & mended, found
             assert STRONG not in str(found.as_json())
@@ -241,26 +243,28 @@ def test_a_recipe_followed_by_hand(binary: Binary, tmp_path: Path) -> None:
                 entry = sentinel.client().sentinel_master("shop")
                 assert (entry["ip"], entry["port"], entry["quorum"]) == (PUBLIC, primary.port, 2)
                 assert (entry["down-after-milliseconds"], entry["failover-timeout"]) == (1500, 20000)
-                assert f'auth-pass shop "{STRONG}"' in kept(sentinel).replace(f" {STRONG}", f' "{STRONG}"')
+                assert f'auth-pass shop "{STRONG}"' in config_text(sentinel).replace(
+                    f" {STRONG}", f' "{STRONG}"'
+                )
 
             primary.process.kill()
             primary.process.wait(5)
             asked = sentinels[0].client()
             now = (PUBLIC, replica.port)
             until(lambda: asked.sentinel_get_master_addr_by_name("shop") == now, seconds=40)
-            # as its own file says by now
+            # restart with the rewritten configuration file
             file = (tmp_path / "p/server.conf").read_text()
             again = enter(running(binary, tmp_path / "again", file, port=primary.port))
-            until(partial(follows, again), seconds=40, what="the old primary follows")
+            until(partial(link_is_up, again), seconds=40, what="the old primary follows")
 
     in_public_network(body)
 
 
-def follows(server: Server) -> bool:
+def link_is_up(server: Server) -> bool:
     return bool(server.client(password=STRONG).info("replication").get("master_link_status") == "up")
 
 
-def kept(sentinel: Server) -> str:
+def config_text(sentinel: Server) -> str:
     return (sentinel.folder / "sentinel.conf").read_text()
 
 
@@ -289,13 +293,13 @@ def test_fix_leaves_settings_of_the_deployment_file_to_apply(tmp_path: Path) -> 
 
 
 @needs_network
-def test_a_cluster_that_clients_elsewhere_cannot_use(binary: Binary, tmp_path: Path) -> None:
+def test_cluster_that_remote_clients_cannot_use(binary: Binary, tmp_path: Path) -> None:
     def body() -> None:
         extra = f"bind {PUBLIC} 127.0.0.1\nprotected-mode no\n"
         with clustered(binary, tmp_path, extra=extra) as nodes:
             targets = [f"{PUBLIC}:{s.port}" for s in nodes]
             assert doctor(*targets).of("announce-loopback")
-            found = fixed(*targets)
+            found = fix_all(*targets)
             assert "announce-loopback" not in rules(found), found
             told = nodes[0].client().execute_command("CLUSTER", "SLOTS")
             assert "127.0.0.1" not in str(told)
@@ -311,15 +315,17 @@ def test_open_slots_without_keys_stay_where_they_are(binary: Binary, tmp_path: P
             b.client().execute_command("CLUSTER", "SETSLOT", slot, "IMPORTING", my_id(a))
             a.client().execute_command("CLUSTER", "SETSLOT", slot, "MIGRATING", my_id(b))
         a.client().execute_command("CLUSTER", "SETSLOT", 1, "STABLE")
-        found = fixed(a)
+        found = fix_all(a)
         assert len(found.steps) == 3
         assert "slots-open" not in rules(found)
 
 
-def test_open_slots_with_keys_on_the_other_side_are_left_to_a_person(one: Binary, tmp_path: Path) -> None:
-    with fleet(one, tmp_path) as cluster:
+def test_open_slots_with_keys_on_the_other_side_need_manual_repair(
+    any_binary: Binary, tmp_path: Path
+) -> None:
+    with fleet(any_binary, tmp_path) as cluster:
         a, b, _ = cluster.primaries
-        slot = int(a.client().execute_command("CLUSTER", "KEYSLOT", "3560"))  # of the first third
+        slot = int(a.client().execute_command("CLUSTER", "KEYSLOT", "3560"))  # in the first shard
         assert slot < 5461
         b.client().execute_command("CLUSTER", "SETSLOT", slot, "IMPORTING", my_id(a))
         a.client().execute_command("CLUSTER", "SETSLOT", slot, "MIGRATING", my_id(b))
@@ -333,8 +339,8 @@ def test_open_slots_with_keys_on_the_other_side_are_left_to_a_person(one: Binary
         assert "slots-open" in rules(found)
 
 
-def test_a_forgotten_node_is_forgotten_by_all(one: Binary, tmp_path: Path) -> None:
-    with fleet(one, tmp_path) as cluster:
+def test_a_forgotten_node_is_forgotten_by_all(any_binary: Binary, tmp_path: Path) -> None:
+    with fleet(any_binary, tmp_path) as cluster:
         a, b, _ = cluster.primaries
         gone = my_id(cluster.replica)
         a.client().set("3560", "x")  # its primary has the data

@@ -1,6 +1,6 @@
-"""``check --from`` and ``check --ssh``: another machine beside this one, with a network of its own and an sshd.
+"""``check --from`` and ``check --ssh``, with a network namespace and an sshd as the remote host.
 
-It is reached at ``FAR`` and reaches this one at ``NEAR``; the public addresses lead nowhere from there.
+The remote host is at ``FAR``. It reaches this machine at ``NEAR``, but cannot reach the public addresses.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from tests.cli import Redkeep, Told
+from tests.cli import CliResult, Redkeep
 from tests.lab.namespaces import call_in_network
 from tests.live.public import FAR, NEAR, PUBLIC, in_public_network, needs_network, neighbour
 from tests.live.servers import Binary, Server, available, running, until
@@ -41,18 +41,18 @@ def binary() -> Binary:
 
 @dataclass
 class Neighbour:
-    """The other machine, and a user here that may log in there."""
+    """The remote host, and a local user that may log in to it."""
 
     run: Redkeep
     sshd: Sshd
     network: Path
 
-    def check(self, *words: str, env: dict[str, str] | None = None) -> Told:
+    def check(self, *words: str, env: dict[str, str] | None = None) -> CliResult:
         return self.run("check", *words, env=env)
 
     def findings(self, rule: str, *words: str, env: dict[str, str] | None = None) -> list[Any]:
         told = self.check(*words, "--json", env=env)
-        assert told.status in (0, 3), told.everything
+        assert told.status in (0, 3), told.transcript
         return [f for f in told.json["findings"] if f["rule"] == rule]
 
     @property
@@ -61,8 +61,8 @@ class Neighbour:
 
 
 @contextmanager
-def beside(folder: Path, *addresses: str, settings: tuple[str, ...] = ()) -> Iterator[Neighbour]:
-    """``addresses``: further ones on the neighbour's loopback interface. ``app`` is an alias of its login."""
+def remote_host(folder: Path, *addresses: str, settings: tuple[str, ...] = ()) -> Iterator[Neighbour]:
+    """Starts the remote host, with the SSH alias ``app``. ``addresses`` are added to its loopback interface."""
     home = folder / "home"
     (home / ".ssh").mkdir(parents=True)
     key = keygen(home / ".ssh/id_ed25519")
@@ -86,7 +86,7 @@ def beside(folder: Path, *addresses: str, settings: tuple[str, ...] = ()) -> Ite
 
 @contextmanager
 def one_node(binary: Binary, folder: Path, announced: str) -> Iterator[Server]:
-    """A Cluster of one node that hands out this address."""
+    """A one-node Cluster that announces this address."""
     text = f"cluster-enabled yes\ncluster-announce-ip {announced}\n{OPEN}"
     with running(binary, folder / "node", text) as server:
         server.client().execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
@@ -94,16 +94,16 @@ def one_node(binary: Binary, folder: Path, announced: str) -> Iterator[Server]:
         yield server
 
 
-def test_an_address_that_leads_nowhere_from_there(binary: Binary, tmp_path: Path) -> None:
+def test_address_is_unreachable_from_the_remote_host(binary: Binary, tmp_path: Path) -> None:
     def body() -> None:
-        with beside(tmp_path) as app, one_node(binary, tmp_path, PUBLIC) as server:
+        with remote_host(tmp_path) as app, one_node(binary, tmp_path, PUBLIC) as server:
             target = f"{NEAR}:{server.port}"
             assert not app.findings("announce-unroutable", target)
             (found,) = app.findings("announce-unroutable", target, "--from", f"root@{FAR}")
             assert found["severity"] == "error"
             assert f"{PUBLIC}:{server.port} (CLUSTER SLOTS" in found["evidence"]
             assert f"from {FAR}: " in found["evidence"]
-            assert "no way there" in found["evidence"]
+            assert "no access" in found["evidence"]
             (found,) = app.findings("announce-unroutable", target, "--from", "app", "--from", "here")
             assert "from app: " in found["evidence"]
             told = app.check(target, "--from", "app")
@@ -115,10 +115,10 @@ def test_an_address_that_leads_nowhere_from_there(binary: Binary, tmp_path: Path
     in_public_network(body)
 
 
-def test_an_address_that_leads_to_another_server_there(binary: Binary, tmp_path: Path) -> None:
+def test_address_reaches_another_server_from_the_remote_host(binary: Binary, tmp_path: Path) -> None:
     def body() -> None:
         with (
-            beside(tmp_path, PUBLIC) as app,
+            remote_host(tmp_path, PUBLIC) as app,
             one_node(binary, tmp_path, PUBLIC) as server,
             running(
                 binary,
@@ -139,13 +139,15 @@ def test_an_address_that_leads_to_another_server_there(binary: Binary, tmp_path:
 
 
 def test_servers_that_only_the_other_machine_reaches(binary: Binary, tmp_path: Path) -> None:
-    """They are asked from there, as strangers where consent is missing; their machine is looked at by SSH."""
+    """They are queried from the remote host, without the password unless the user agrees. Their host is examined over
+    SSH.
+    """
     secret = f"requirepass {PASSWORD}\n"
     password = {"REDKEEP_PASSWORD": PASSWORD}
 
     def body() -> None:
         with (
-            beside(tmp_path, PUBLIC) as app,
+            remote_host(tmp_path, PUBLIC) as app,
             running(
                 binary, tmp_path / "x", f"bind 127.0.0.1 {PUBLIC}\n{secret}", network=app.network
             ) as server,
@@ -168,12 +170,12 @@ def test_servers_that_only_the_other_machine_reaches(binary: Binary, tmp_path: P
     in_public_network(body)
 
 
-def test_the_loopback_of_another_machine_is_not_shown_the_password(binary: Binary, tmp_path: Path) -> None:
+def test_password_is_not_sent_to_the_remote_loopback(binary: Binary, tmp_path: Path) -> None:
     """Another server listens at that port there. It is not the one that the user named."""
 
     def body() -> None:
         secret = f"requirepass {PASSWORD}\n"
-        with beside(tmp_path) as app, ExitStack() as stack:
+        with remote_host(tmp_path) as app, ExitStack() as stack:
             server = stack.enter_context(running(binary, tmp_path / "here", secret))
             other = stack.enter_context(
                 running(binary, tmp_path / "there", secret, port=server.port, network=app.network)
@@ -190,10 +192,13 @@ def test_the_loopback_of_another_machine_is_not_shown_the_password(binary: Binar
     in_public_network(body)
 
 
-def test_the_machine_behind_a_login_is_looked_at(binary: Binary, tmp_path: Path) -> None:
+def test_ssh_host_is_examined(binary: Binary, tmp_path: Path) -> None:
     def body() -> None:
         text = f"bind 127.0.0.1 {FAR}\nprotected-mode no\n"
-        with beside(tmp_path) as app, running(binary, tmp_path / "x", text, network=app.network) as server:
+        with (
+            remote_host(tmp_path) as app,
+            running(binary, tmp_path / "x", text, network=app.network) as server,
+        ):
             target = f"{FAR}:{server.port}"
             assert not app.findings("not-supervised", target)
             unseen = app.findings("not-checked", target)
@@ -206,12 +211,12 @@ def test_the_machine_behind_a_login_is_looked_at(binary: Binary, tmp_path: Path)
 
 
 @pytest.mark.parametrize("option", ["--from", "--ssh"])
-def test_a_host_that_is_of_no_use(option: str, binary: Binary, tmp_path: Path) -> None:
-    """Three lines about it, and the rest of the check all the same."""
+def test_unusable_remote_host(option: str, binary: Binary, tmp_path: Path) -> None:
+    """Prints a three-line error, and runs the rest of the check."""
 
     def body() -> None:
         with (
-            beside(tmp_path, settings=("AllowTcpForwarding no",)) as app,
+            remote_host(tmp_path, settings=("AllowTcpForwarding no",)) as app,
             running(binary, tmp_path / "x", f"{OPEN}tcp-keepalive 0\n") as server,
         ):
             target = f"{NEAR}:{server.port}"
@@ -221,30 +226,30 @@ def test_a_host_that_is_of_no_use(option: str, binary: Binary, tmp_path: Path) -
                 (f"root@{FAR}:1", "nothing listens on that port"),
             ):
                 told = app.check(target, option, login)
-                assert told.status == 3, told.everything
+                assert told.status == 3, told.transcript
                 assert "keepalive-off" in told.stdout
                 assert words in " ".join(told.stdout.split())  # as not-checked
                 lines = told.stderr.splitlines()
-                assert len(lines) == 3, told.everything
+                assert len(lines) == 3, told.transcript
                 assert words in lines[0]
             app.check(target, option, "not a login").error(2, "not an SSH login")
             app.sshd.new_host_key()
             told = app.check(target, option, "app")
-            assert "has changed" in told.stderr, told.everything
+            assert "has changed" in told.stderr, told.transcript
             app.known_hosts.unlink()
             told = app.check(target, option, "app", "--yes")
             assert "confirmation needed, but this is not an interactive terminal" in told.stderr, (
-                told.everything
+                told.transcript
             )
             assert not app.known_hosts.exists()
 
     in_public_network(body)
 
 
-def test_an_sshd_that_forwards_nothing(binary: Binary, tmp_path: Path) -> None:
+def test_sshd_without_port_forwarding(binary: Binary, tmp_path: Path) -> None:
     def body() -> None:
         with (
-            beside(tmp_path, settings=("AllowTcpForwarding no",)) as app,
+            remote_host(tmp_path, settings=("AllowTcpForwarding no",)) as app,
             one_node(binary, tmp_path, PUBLIC) as server,
         ):
             target = f"{NEAR}:{server.port}"

@@ -1,4 +1,4 @@
-"""Servers that lie, break off, flood or stay silent: a finding or an error of three lines, never a traceback or a hang."""
+"""Wrong, truncated, endless or missing replies give a finding or a three-line error, never a traceback or a hang."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 
 from redkeep.errors import RedkeepError
 from tests.live.doctor import Diagnosis, doctor
-from tests.live.pretenders import Answer, commands_in, each, pretending
+from tests.live.pretenders import Answer, count_commands, fake_server, fixed_reply
 from tests.live.servers import available, running
 
 pytestmark = pytest.mark.live
@@ -27,8 +27,8 @@ def bulk(text: str) -> bytes:
     return b"$%d\r\n%s\r\n" % (len(data), data)
 
 
-def lying(more: str, *, role: str = "master", other: bytes = b"-ERR unknown command\r\n") -> Answer:
-    """PONG, this INFO, and the same answer to everything else."""
+def fake_info(more: str, *, role: str = "master", other: bytes = b"-ERR unknown command\r\n") -> Answer:
+    """Replies to PING and INFO, and with ``other`` to all other commands."""
     info = bulk(INFO.format(run_id="f" * 40, role=role, more=more))
 
     def answer(data: bytes) -> bytes:
@@ -43,8 +43,8 @@ def lying(more: str, *, role: str = "master", other: bytes = b"-ERR unknown comm
     return answer
 
 
-def made_up(count: int, hosts: str) -> str:
-    """So many replicas, none of which is there."""
+def fake_replicas(count: int, hosts: str) -> str:
+    """Returns INFO lines for ``count`` replicas that do not exist."""
     lines = (
         f"slave{i}:ip={hosts.format(i // 250 % 250, i % 250 + 1)},port={1 + i % 60_000},state=online,offset=1,lag=1"
         for i in range(count)
@@ -53,9 +53,9 @@ def made_up(count: int, hosts: str) -> str:
 
 
 def diagnose(answer: Answer) -> Diagnosis | RedkeepError:
-    """Within a few seconds, whatever is answered."""
+    """Runs the doctor against a fake server. It must finish within a few seconds."""
     started = time.monotonic()
-    with pretending(answer) as server:
+    with fake_server(answer) as server:
         try:
             return doctor(f"127.0.0.1:{server.port}")
         except RedkeepError as error:
@@ -67,50 +67,50 @@ def diagnose(answer: Answer) -> Diagnosis | RedkeepError:
 @pytest.mark.parametrize(
     "answer",
     [
-        each(b"+OK\r\n"),
-        each(b":1\r\n"),
-        each(b"*-1\r\n"),
-        each(b"$-1\r\n"),
-        each(b"*0\r\n"),
-        each(b"*3\r\n$1\r\na\r\n*2\r\n:1\r\n:2\r\n$-1\r\n"),
-        each(b"-\r\n"),
-        each(b"$5\r\nab"),
-        each(b"$999999999999\r\nab"),
-        each(b"*2147483647\r\n"),
-        each(b"HTTP/1.1 400 Bad Request\r\n\r\n"),
-        each(b"\x15\x03\x01\x00\x02\x02\x28"),
-        each(b"*1\r\n" * 5000),
+        fixed_reply(b"+OK\r\n"),
+        fixed_reply(b":1\r\n"),
+        fixed_reply(b"*-1\r\n"),
+        fixed_reply(b"$-1\r\n"),
+        fixed_reply(b"*0\r\n"),
+        fixed_reply(b"*3\r\n$1\r\na\r\n*2\r\n:1\r\n:2\r\n$-1\r\n"),
+        fixed_reply(b"-\r\n"),
+        fixed_reply(b"$5\r\nab"),
+        fixed_reply(b"$999999999999\r\nab"),
+        fixed_reply(b"*2147483647\r\n"),
+        fixed_reply(b"HTTP/1.1 400 Bad Request\r\n\r\n"),
+        fixed_reply(b"\x15\x03\x01\x00\x02\x02\x28"),
+        fixed_reply(b"*1\r\n" * 5000),
         lambda data: None,
-        lying("slave0:ip=,port=x,state=\r\n"),
-        lying("slave0:ip=::::,port=-5,state=online,offset=1,lag=1\r\n"),
-        lying("master_host:\r\nmaster_port:99999999\r\n", role="slave"),
-        lying("master_host:no such host\r\nmaster_port:1\r\n", role="slave"),
-        lying(
+        fake_info("slave0:ip=,port=x,state=\r\n"),
+        fake_info("slave0:ip=::::,port=-5,state=online,offset=1,lag=1\r\n"),
+        fake_info("master_host:\r\nmaster_port:99999999\r\n", role="slave"),
+        fake_info("master_host:no such host\r\nmaster_port:1\r\n", role="slave"),
+        fake_info(
             "\r\n".join(f"slave{i}:ip=127.0.0.1,port={i},state=online,offset=1,lag=1" for i in range(1, 40))
         ),
-        lying("", other=b"*2\r\n$1\r\na\r\n:1\r\n"),
-        lying("", other=bulk("x y z\n" * 100)),
-        lying("", other=b"*1\r\n*3\r\n:0\r\n:1\r\n*3\r\n*0\r\n:7\r\n:8\r\n"),
-        lying(made_up(1500, "127.0.{}.{}")),
-        lying(made_up(50_000, "127.0.{}.{}")),
-        lying(
+        fake_info("", other=b"*2\r\n$1\r\na\r\n:1\r\n"),
+        fake_info("", other=bulk("x y z\n" * 100)),
+        fake_info("", other=b"*1\r\n*3\r\n:0\r\n:1\r\n*3\r\n*0\r\n:7\r\n:8\r\n"),
+        fake_info(fake_replicas(1500, "127.0.{}.{}")),
+        fake_info(fake_replicas(50_000, "127.0.{}.{}")),
+        fake_info(
             "cluster_enabled:1",
             other=bulk("\n".join(f"{i:040} 127.0.0.9:{i}@1 master - 0 0 1 connected" for i in range(9999))),
         ),
-        lying("used_memory:none\r\n"),
-        lying(
+        fake_info("used_memory:none\r\n"),
+        fake_info(
             f"used_memory:{'9' * 5000}\r\nrepl_backlog_size:-1\r\nslave0:ip=a,port=1,state=online,offset={'9' * 5000}"
         ),
-        lying(
+        fake_info(
             "cluster_enabled:1\r\nuptime_in_seconds:\u00b2\r\n",
             other=b"*2\r\n$9\r\nmaxmemory\r\n$2\r\n\xc2\xb2\r\n",
         ),
-        lying("", other=b"*2\r\n$11\r\ntcp-backlog\r\n$2\r\n\xc2\xb2\r\n"),
-        lying("", role="sentinel"),
-        lying("redis_mode:sentinel", other=b"*1\r\n*2\r\n$4\r\nname\r\n$1\r\nx\r\n"),
+        fake_info("", other=b"*2\r\n$11\r\ntcp-backlog\r\n$2\r\n\xc2\xb2\r\n"),
+        fake_info("", role="sentinel"),
+        fake_info("redis_mode:sentinel", other=b"*1\r\n*2\r\n$4\r\nname\r\n$1\r\nx\r\n"),
     ],
 )
-def test_answers_that_make_no_sense(answer: Answer) -> None:
+def test_invalid_replies(answer: Answer) -> None:
     found = diagnose(answer)
     if isinstance(found, RedkeepError):
         assert found.what
@@ -136,13 +136,12 @@ def test_noise(seed: int) -> None:
             b"\x00\xff",
             bulk("a:b"),
         ]
-        return b"".join(noise.choice(pieces) for _ in range(noise.randrange(40) * commands_in(data)))
+        return b"".join(noise.choice(pieces) for _ in range(noise.randrange(40) * count_commands(data)))
 
     diagnose(answer)
 
 
-def test_a_real_server_cut_short_and_mangled(tmp_path: Path) -> None:
-    """Real answers with bytes missing or changed."""
+def test_truncated_and_corrupted_real_replies(tmp_path: Path) -> None:
     import socket
 
     with running(available()[0], tmp_path) as server:
@@ -167,8 +166,8 @@ def test_a_real_server_cut_short_and_mangled(tmp_path: Path) -> None:
 
 
 def test_timeout_of_a_silent_node_is_waited_for_once(tmp_path: Path) -> None:
-    with pretending(lambda data: None) as silent, running(available()[0], tmp_path) as server:
+    with fake_server(lambda data: None) as silent, running(available()[0], tmp_path) as server:
         started = time.monotonic()
         found = doctor(server, f"127.0.0.1:{silent.port}")
         assert time.monotonic() - started < 5
-        assert any("says nothing" in f.evidence for f in found.of("not-checked")), found.told
+        assert any("says nothing" in f.evidence for f in found.of("not-checked")), found.summary

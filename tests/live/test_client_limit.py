@@ -1,4 +1,4 @@
-"""An application leaks connections until a server accepts no new client: neither Redkeep nor another client gets in."""
+"""An application leaks connections until a server refuses all new clients, including Redkeep."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.live.servers import available
-from tests.live.site import Encrypted, Site
+from tests.live.site import Site, TlsSite
 
 pytestmark = [pytest.mark.live, pytest.mark.skipif(os.geteuid() != 0, reason="closes others' connections")]
 
@@ -21,7 +21,7 @@ LIMIT = 40
 
 @contextmanager
 def leaked(port: int, host: str = "127.0.0.1") -> Iterator[list[socket.socket]]:
-    """Connections, as many as the server accepts."""
+    """Opens as many connections as the server accepts."""
     with ExitStack() as stack:
         found: list[socket.socket] = []
         while len(found) <= LIMIT:
@@ -34,8 +34,8 @@ def leaked(port: int, host: str = "127.0.0.1") -> Iterator[list[socket.socket]]:
         yield found
 
 
-def of_servers(site: Site) -> list[Any]:
-    """Of every server: its process and role, and the connections of its replicas and Sentinels."""
+def server_states(site: Site) -> list[Any]:
+    """Returns each server's process, role, and connections from replicas and Sentinels."""
     named = [
         {c["id"] for c in site.admin(port).client_list() if c["name"].startswith("sentinel-")}
         for port in site.servers
@@ -47,14 +47,14 @@ def of_servers(site: Site) -> list[Any]:
 @pytest.mark.report("https://github.com/redis/node-redis/issues/1278")
 def test_apply_makes_room_and_cuts_off_no_server(tmp_path: Path, mode: str, tls: bool) -> None:
     binary = next(b for b in available() if b.engine.tls or not tls)
-    kind = Encrypted if tls else Site
+    kind = TlsSite if tls else Site
     site = kind(tmp_path, mode, 6 if mode == "cluster" else 2, engine=binary)
     site.write(
         f"tls: {str(tls).lower()}\naccept_risk: true\nreplicas: 1\nsettings: {{maxclients: {LIMIT}}}\n"
     )
     site.apply()
     try:
-        before = of_servers(site)
+        before = server_states(site)
         (first, *_) = (p for p in site.servers if site.admin(p).info("replication")["role"] == "master")
         with leaked(first) as connections:
             status = site.run("status", "--json").json
@@ -65,11 +65,11 @@ def test_apply_makes_room_and_cuts_off_no_server(tmp_path: Path, mode: str, tls:
 
             (step,) = site.apply()
             assert step["id"].startswith(f"close-connections:local:{first}")
-            assert of_servers(site) == before
+            assert server_states(site) == before
             for connection in connections:
                 with pytest.raises(ConnectionResetError):
                     connection.recv(1)
-        client = site.application() if isinstance(site, Encrypted) else site.client()
+        client = site.application() if isinstance(site, TlsSite) else site.client()
         assert client.set("k", "v")
         assert site.apply() == []
     finally:

@@ -1,4 +1,4 @@
-"""Why a server's container does not start, from a Docker daemon of the test's own."""
+"""The doctor explains why a server's container does not start. Uses a private Docker daemon."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ import redis
 from redkeep.model.finding import Finding
 from tests.live.doctor import doctor
 from tests.live.servers import available, free_port, running, until
-from tests.live.typed import typed
+from tests.live.typed import run_fix
 
 pytestmark = [
     pytest.mark.live,
@@ -38,7 +38,7 @@ def sh(command: str) -> str:
 
 @pytest.fixture
 def image(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """A daemon that touches no network and no firewall, and the image's name."""
+    """Starts a daemon that changes no network or firewall settings, and yields the image's name."""
     socket = f"unix://{tmp_path}/socket"
     monkeypatch.setenv("DOCKER_HOST", socket)
     options = f"--data-root {tmp_path}/data --exec-root {tmp_path}/run -p {tmp_path}/pid -H {socket} --storage-driver vfs"
@@ -47,7 +47,7 @@ def image(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
         daemon = subprocess.Popen(["dockerd", *options.split(), *apart.split()], stdout=log, stderr=log)
 
     def answers() -> bool:
-        if daemon.poll() is not None:  # a container itself, without the rights for this
+        if daemon.poll() is not None:  # the tests run in an unprivileged container
             pytest.skip(f"dockerd does not run here: {(tmp_path / 'log').read_text()[-300:]}")
         return not subprocess.run(["docker", "info"], capture_output=True, check=False).returncode
 
@@ -61,13 +61,13 @@ def image(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
         daemon.wait(30)
         sh(
             f"umount {tmp_path}/run/netns/* {tmp_path}/data 2>/dev/null || true"
-        )  # the daemon leaves this to the host's restart
+        )  # the daemon does not unmount these
         for group in Path("/sys/fs/cgroup").glob(f"**/{GROUP}"):
             group.rmdir()
 
 
 def _image(root: Path) -> str:
-    """This machine's server and its libraries."""
+    """Builds an image from this machine's server and its libraries."""
     server = shutil.which("redis-server")
     libraries = re.findall(r"/\S+", sh(f"ldd {server} | grep -o '/[^ ]*'"))
     for path in (server, shutil.which("redis-check-aof"), *libraries):
@@ -93,7 +93,7 @@ def test_a_container_that_does_not_start(image: str, tmp_path: Path) -> None:
             return found
 
         sh("docker stop shop")
-        typed(first("container shop is inactive"))
+        run_fix(first("container shop is inactive"))
         until(client.ping)
 
         sh("docker stop shop")
@@ -101,7 +101,7 @@ def test_a_container_that_does_not_start(image: str, tmp_path: Path) -> None:
         with file.open("a") as damaged:
             damaged.write("broken\nbroken\n")
         sh("docker start shop")
-        typed(first("Bad file format"))
+        run_fix(first("Bad file format"))
         until(client.ping)
         assert client.get("k") == "v"
         assert not look().of("start-failed")

@@ -1,5 +1,4 @@
-"""The demo as a user runs it: what it prints, and that it always removes everything. Its folder has a
-blank and a quote in its name, as folders of temporary files may."""
+"""The demo's output and cleanup. Its folder has a space and a quote in its name, as temporary folders may."""
 
 from __future__ import annotations
 
@@ -27,8 +26,8 @@ def folder(run: Redkeep) -> Path:
     return Path(run.environment["TMPDIR"])
 
 
-def left(run: Redkeep) -> list[str]:
-    """Files of the demo, and processes that know its folder."""
+def leftovers(run: Redkeep) -> list[str]:
+    """Returns the demo's remaining files, and processes that refer to its folder."""
     found = [str(p) for p in folder(run).iterdir()]
     for process in Path("/proc").glob("[0-9]*"):
         try:
@@ -40,14 +39,14 @@ def left(run: Redkeep) -> list[str]:
     return found
 
 
-def nothing_stays(run: Redkeep) -> None:
+def assert_clean(run: Redkeep) -> None:
     deadline = time.monotonic() + 60
-    while what := left(run):
+    while what := leftovers(run):
         assert time.monotonic() < deadline, what
         time.sleep(0.1)
 
 
-def staying(run: Redkeep, *arguments: str) -> subprocess.Popen[str]:
+def start_demo(run: Redkeep, *arguments: str) -> subprocess.Popen[str]:
     return subprocess.Popen(
         run.argv("demo", "--mode", "standalone", *arguments),
         cwd=run.folder,
@@ -81,32 +80,32 @@ def test_once(here: Redkeep, mode: str) -> None:
     assert set(drill["runs"][0]) >= {"window_ms", "acknowledged", "lost", "stale_reads", "errors"}
     assert drill["runs"][0]["acknowledged"] > 0
     assert drill["runs"][0]["window_ms"] > 0
-    nothing_stays(here)
+    assert_clean(here)
 
 
-def test_it_stays_until_control_c(here: Redkeep) -> None:
-    process = staying(here)
+def test_demo_runs_until_ctrl_c(here: Redkeep) -> None:
+    process = start_demo(here)
     said = read_until(process, "  redis://default:")
     assert "until Ctrl-C" in said
     process.send_signal(signal.SIGINT)
     _, rest = process.communicate(timeout=120)
     assert process.returncode == 0, rest
     assert "Traceback" not in rest
-    nothing_stays(here)
+    assert_clean(here)
 
 
 def test_json_is_printed_before_the_demo_waits(here: Redkeep) -> None:
-    process = staying(here, "--json")
+    process = start_demo(here, "--json")
     read_until(process, '"median_window_ms"')
     process.send_signal(signal.SIGINT)
     process.communicate(timeout=120)
     assert process.returncode == 0
-    nothing_stays(here)
+    assert_clean(here)
 
 
 @pytest.mark.parametrize("end", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
-def test_ended_while_it_is_made(here: Redkeep, end: signal.Signals) -> None:
-    process = staying(here)
+def test_signal_during_setup(here: Redkeep, end: signal.Signals) -> None:
+    process = start_demo(here)
     deadline = time.monotonic() + 60
     while not list(folder(here).glob("redkeep-demo-*/servers/*")):
         assert time.monotonic() < deadline
@@ -114,18 +113,18 @@ def test_ended_while_it_is_made(here: Redkeep, end: signal.Signals) -> None:
     process.send_signal(end)
     process.communicate(timeout=120)
     assert process.returncode == (130 if end == signal.SIGINT else -end)
-    nothing_stays(here)
+    assert_clean(here)
 
 
-def test_killed_while_it_stays(here: Redkeep) -> None:
-    process = staying(here)
+def test_killed_while_waiting(here: Redkeep) -> None:
+    process = start_demo(here)
     read_until(process, "until Ctrl-C")
     process.kill()
     process.communicate(timeout=120)
-    nothing_stays(here)
+    assert_clean(here)
 
 
-def test_a_client_that_cannot_write_is_no_outage(here: Redkeep) -> None:
+def test_broken_client_is_not_reported_as_an_outage(here: Redkeep) -> None:
     """Its library lacks a module, as after an installation for another Python."""
     package = here.folder / "site/redis"
     package.mkdir(parents=True)
@@ -133,4 +132,4 @@ def test_a_client_that_cannot_write_is_no_outage(here: Redkeep) -> None:
     path = f"{package.parent}:{os.environ.get('PYTHONPATH', '')}"
     told = here("demo", "--once", "--mode", "standalone", env={"PYTHONPATH": path})
     told.error(1, "writes to shard 1 are not acknowledged from here", "ModuleNotFoundError: no such part")
-    nothing_stays(here)
+    assert_clean(here)

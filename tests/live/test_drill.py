@@ -23,7 +23,7 @@ pytestmark = pytest.mark.live
 TEXT = "name: drilled-{port}\nmode: {mode}\nhosts: [local]\nport: {port}\nsentinel_port: {sentinel}\nfailover: {failover}\n"
 
 
-class Here:
+class DrillSite:
     """A deployment on this machine."""
 
     def __init__(self, folder: Path, mode: str, *, failover: str, more: str = "") -> None:
@@ -44,8 +44,8 @@ class Here:
         return Redis(port=port, username="redkeep", password=password, decode_responses=True)
 
 
-def made(folder: Path, mode: str, **more: Any) -> Iterator[Here]:
-    found = Here(folder, mode, **more)
+def drill_site(folder: Path, mode: str, **more: Any) -> Iterator[DrillSite]:
+    found = DrillSite(folder, mode, **more)
     try:
         found.run("apply", "--yes").ok()
         yield found
@@ -54,17 +54,17 @@ def made(folder: Path, mode: str, **more: Any) -> Iterator[Here]:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Here]:
-    """With the engine's timeout (15 s): a shorter outage was not ended by that timeout."""
-    yield from made(tmp_path_factory.mktemp("cluster"), "cluster", failover="patient")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrillSite]:
+    """Uses the engine's default timeout (15 s), so a shorter outage cannot have been ended by the timeout."""
+    yield from drill_site(tmp_path_factory.mktemp("cluster"), "cluster", failover="patient")
 
 
 @pytest.fixture(scope="module")
-def sentinel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Here]:
-    yield from made(tmp_path_factory.mktemp("sentinel"), "sentinel", failover="fast")
+def sentinel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrillSite]:
+    yield from drill_site(tmp_path_factory.mktemp("sentinel"), "sentinel", failover="fast")
 
 
-def test_killed_primary_is_replaced_before_the_node_timeout(cluster: Here) -> None:
+def test_killed_primary_is_replaced_before_the_node_timeout(cluster: DrillSite) -> None:
     found = cluster.drill("primary-kill", "--target", "shard 2")
     (run,) = found["runs"]
     assert run["voted_ms"] is not None, run
@@ -80,18 +80,18 @@ def test_killed_primary_is_replaced_before_the_node_timeout(cluster: Here) -> No
     assert not list(cluster.admin(cluster.port).scan_iter("redkeep:drill:*")), "nothing of it stays"
 
 
-def test_second_crash_within_ten_minutes_causes_no_failover(cluster: Here) -> None:
-    """Without a drill's permission: the second crash of a shard within ten minutes."""
+def test_second_crash_within_ten_minutes_causes_no_failover(cluster: DrillSite) -> None:
+    """The limit applies to each shard, outside of drills."""
     promoted = _kill_primary(cluster, shard_of="first")
     log = _log(promoted["folder"])
     until(lambda: "is the primary now" in _log(promoted["folder"]), seconds=10, what=log)
-    until(lambda: _well(cluster), seconds=40)
+    until(lambda: _healthy(cluster), seconds=40)
     again = _kill_primary(cluster, shard_of=promoted["replica"])
     until(lambda: "less than ten minutes ago" in _log(again["folder"]), seconds=10)
-    until(lambda: _well(cluster), seconds=60)
+    until(lambda: _healthy(cluster), seconds=60)
 
 
-def _kill_primary(here: Here, *, shard_of: str) -> dict[str, Any]:
+def _kill_primary(here: DrillSite, *, shard_of: str) -> dict[str, Any]:
     """Kills the first primary, or the named node. Returns its folder and its replica."""
     nodes = here.status()
     primary = next(n for n in nodes if n["role"] == "primary" and shard_of in ("first", n["name"]))
@@ -106,12 +106,12 @@ def _log(folder: Path) -> str:
     return (folder / "supervisor.log").read_text()
 
 
-def _well(here: Here) -> bool:
+def _healthy(here: DrillSite) -> bool:
     told = here.run("status", "--json")
     return told.status == 0 and told.json["state"] == "ok"
 
 
-def test_a_hang_and_then_a_replica(sentinel: Here) -> None:
+def test_hang_drill_then_replica_drill(sentinel: DrillSite) -> None:
     found = sentinel.drill("primary-hang", "sentinel-kill", "--hold", "4")
     hung, killed = found["runs"]
     assert found["fault"] == "sequence"
@@ -124,27 +124,27 @@ def test_a_hang_and_then_a_replica(sentinel: Here) -> None:
     assert "sequence" in sentinel.run("drill", "--history").ok().stdout
 
 
-def test_the_timer_undoes_a_hang_when_the_tool_was_killed(sentinel: Here) -> None:
+def test_the_timer_undoes_a_hang_when_the_tool_was_killed(sentinel: DrillSite) -> None:
     with _hanging(sentinel) as (process, pid):
         process.kill()
     assert _state(pid) == "T"
     until(lambda: _state(pid) != "T", seconds=40)
-    until(lambda: _well(sentinel), seconds=60)
+    until(lambda: _healthy(sentinel), seconds=60)
 
 
-def test_control_c_undoes_a_hang_and_removes_the_keys(sentinel: Here) -> None:
-    before = _drill_keys(sentinel)  # a tool that was killed left them
+def test_control_c_undoes_a_hang_and_removes_the_keys(sentinel: DrillSite) -> None:
+    before = _drill_keys(sentinel)  # left by a killed drill
     with _hanging(sentinel) as (process, pid):
         process.send_signal(signal.SIGINT)
         assert process.wait(60) == 130
     assert _state(pid) != "T"
-    until(lambda: _well(sentinel), seconds=60)
+    until(lambda: _healthy(sentinel), seconds=60)
     assert _drill_keys(sentinel) <= before
 
 
-def test_interrupted_drill_keeps_its_results(sentinel: Here) -> None:
+def test_interrupted_drill_keeps_its_results(sentinel: DrillSite) -> None:
     before = len(_history(sentinel))
-    process = _begun(sentinel, "replica-kill", "--runs", "2")
+    process = _start_drill(sentinel, "replica-kill", "--runs", "2")
     with process:
         told = ""
         for line in process.stderr or ():
@@ -152,21 +152,21 @@ def test_interrupted_drill_keeps_its_results(sentinel: Here) -> None:
             if line.startswith("run 2 of 2"):
                 process.send_signal(signal.SIGINT)
         assert process.wait(60) == 130, told
-    assert "what 1 of the runs measured is in" in told
+    assert "the results of 1 of the runs are in" in told
     assert len(_history(sentinel)) == before + 1
-    until(lambda: _well(sentinel), seconds=60)
+    until(lambda: _healthy(sentinel), seconds=60)
 
 
-def _history(here: Here) -> list[dict[str, Any]]:
+def _history(here: DrillSite) -> list[dict[str, Any]]:
     return list(here.run("drill", "--history", "--json").ok().json["drills"])
 
 
-def _drill_keys(here: Here) -> set[str]:
+def _drill_keys(here: DrillSite) -> set[str]:
     primary = next(n["name"] for n in here.status() if n["role"] == "primary")
     return set(here.admin(int(primary.rpartition(":")[2])).scan_iter("redkeep:drill:*", count=1000))
 
 
-def _begun(here: Here, *words: str) -> subprocess.Popen[str]:
+def _start_drill(here: DrillSite, *words: str) -> subprocess.Popen[str]:
     return subprocess.Popen(
         here.run.argv("drill", *words, "--yes"),
         cwd=here.folder,
@@ -179,9 +179,9 @@ def _begun(here: Here, *words: str) -> subprocess.Popen[str]:
 
 
 @contextlib.contextmanager
-def _hanging(here: Here) -> Iterator[tuple[subprocess.Popen[str], int]]:
-    """A drill that has just stopped a primary: the command, and that server's process."""
-    process = _begun(here, "primary-hang", "--hold", "5")
+def _hanging(here: DrillSite) -> Iterator[tuple[subprocess.Popen[str], int]]:
+    """Yields a drill that has just stopped a primary, and the primary's PID."""
+    process = _start_drill(here, "primary-hang", "--hold", "5")
     with process:
         line = ""
         for line in process.stderr or ():
@@ -192,12 +192,12 @@ def _hanging(here: Here) -> Iterator[tuple[subprocess.Popen[str], int]]:
         yield process, pid
 
 
-def _server_pid(here: Here, port: str) -> str:
+def _server_pid(here: DrillSite, port: str) -> str:
     pid = next(Path("/").glob(f"{_base(here).lstrip('/')}/{port}/data/server.pid"))
     return pid.read_text()
 
 
-def _base(here: Here) -> str:
+def _base(here: DrillSite) -> str:
     root = "/var/lib/redkeep" if os.geteuid() == 0 else f"{here.folder}/.local/share/redkeep"
     return f"{root}/drilled-{here.port}"
 
@@ -206,7 +206,7 @@ def _state(pid: int) -> str:
     return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
 
 
-def test_drills_that_are_always_refused(sentinel: Here, cluster: Here) -> None:
+def test_drills_that_are_always_refused(sentinel: DrillSite, cluster: DrillSite) -> None:
     sentinel.run.write(sentinel.text)
     try:
         sentinel.run("drill", "primary-kill", "--yes").error(4, "drills are refused", "drills: allowed")
@@ -232,7 +232,7 @@ def test_drills_that_are_always_refused(sentinel: Here, cluster: Here) -> None:
     )
 
 
-def test_a_nearly_full_or_broken_deployment_is_not_drilled(sentinel: Here) -> None:
+def test_a_nearly_full_or_broken_deployment_is_not_drilled(sentinel: DrillSite) -> None:
     port = int(next(n for n in sentinel.status() if n["role"] == "primary")["name"].rpartition(":")[2])
     admin = sentinel.admin(port)
     admin.config_set("maxmemory", admin.info("memory")["used_memory"] + 1000)
@@ -247,16 +247,16 @@ def test_a_nearly_full_or_broken_deployment_is_not_drilled(sentinel: Here) -> No
         sentinel.run("drill", "replica-kill", "--yes").error(4, "has problems already", f"local:{replica}")
     finally:
         os.kill(pid, signal.SIGCONT)
-    until(lambda: _well(sentinel), seconds=30)
+    until(lambda: _healthy(sentinel), seconds=30)
 
 
 @pytest.mark.skipif(
     os.geteuid() != 0 or not Path("/sys/fs/cgroup/blkio").is_dir(),
     reason="no blkio controller here, or not root",
 )
-def test_slow_disk_and_its_end(tmp_path: Path) -> None:
-    """Each write waits for the disk; and the timer makes it fast again when the tool was killed."""
-    here = Here(tmp_path, "standalone", failover="fast", more="persistence: aof\nappendfsync: always\n")
+def test_slow_disk_drill_is_undone(tmp_path: Path) -> None:
+    """Each write waits for the disk. If Redkeep is killed, the timer undoes the fault."""
+    here = DrillSite(tmp_path, "standalone", failover="fast", more="persistence: aof\nappendfsync: always\n")
     try:
         here.run("apply", "--yes").ok()
         (run,) = here.drill("slow-disk", "--hold", "4")["runs"]
@@ -282,8 +282,8 @@ def test_slow_disk_and_its_end(tmp_path: Path) -> None:
         here.run("destroy", "--yes", "--delete-data")
 
 
-def test_a_lone_server_whose_snapshot_is_older_is_not_killed(tmp_path: Path) -> None:
-    here = Here(tmp_path, "standalone", failover="fast", more="persistence: rdb\n")
+def test_single_server_with_an_outdated_snapshot_is_not_killed(tmp_path: Path) -> None:
+    here = DrillSite(tmp_path, "standalone", failover="fast", more="persistence: rdb\n")
     try:
         here.run("apply", "--yes").ok()
         here.run("drill", "primary-kill", "--yes").error(4, "loses acknowledged writes", "persistence: rdb")
@@ -296,9 +296,9 @@ def test_a_lone_server_whose_snapshot_is_older_is_not_killed(tmp_path: Path) -> 
         here.run("destroy", "--yes", "--delete-data")
 
 
-def test_a_client_library_is_measured_too(sentinel: Here) -> None:
+def test_a_client_library_is_measured_too(sentinel: DrillSite) -> None:
     """redis-py is always here; the others need their runtimes."""
-    before = drilled(sentinel)  # of a tool that was killed: those expire
+    before = drill_keys_on_primary(sentinel)  # left by a killed drill; they expire
     found = sentinel.drill("replica-kill", "--client", "redis-py")
     (run,) = found["runs"]
     client = run["client"]
@@ -308,18 +308,18 @@ def test_a_client_library_is_measured_too(sentinel: Here) -> None:
     page = Path(found["report"]).read_text()
     assert "<h2>Clients</h2>" in page
     assert client["library"] in page
-    assert drilled(sentinel) <= before, "what the library wrote is gone too"
+    assert drill_keys_on_primary(sentinel) <= before, "what the library wrote is gone too"
 
 
-def drilled(here: Here) -> set[str]:
+def drill_keys_on_primary(here: DrillSite) -> set[str]:
     """Keys of drills on the primary."""
     primary = next(n for n in here.status() if n["role"] == "primary")
     return set(here.admin(int(primary["name"].rpartition(":")[2])).scan_iter("redkeep:drill:*"))
 
 
-def test_a_library_that_cannot_run_here_breaks_nothing(sentinel: Here) -> None:
+def test_a_library_that_cannot_run_here_breaks_nothing(sentinel: DrillSite) -> None:
     sentinel.run("drill", "replica-kill", "--client", "letuce", "--yes").error(2, "did you mean lettuce?")
     empty = {"PATH": str(sentinel.folder)}
     sentinel.run("drill", "replica-kill", "--client", "lettuce", "--yes", env=empty).error(
-        4, "cannot run on this machine: not here: java, mvn, javac", "nothing was broken"
+        4, "cannot run on this machine: not installed: java, mvn, javac", "nothing was broken"
     )

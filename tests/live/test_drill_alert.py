@@ -1,4 +1,4 @@
-"""``redkeep drill alert``: a real interruption, and each message about it once."""
+"""``redkeep drill alert`` causes a real interruption, and each message about it arrives once."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def test_each_message_arrives_once(tmp_path: Path) -> None:
         assert found["messages"] == {"SHOP_ALERTS": 2}
         first, second = receiver.titles
         assert first == f"{site.name}: shard 1 takes no writes"
-        assert second.startswith(f"{site.name}: well again. Shard 1 took no writes for ")
+        assert second.startswith(f"{site.name}: recovered. Shard 1 took no writes for ")
         assert "took over" not in second
     finally:
         process.send_signal(signal.SIGINT)

@@ -1,4 +1,4 @@
-"""A server at a path: the bundled one serves as example, and scripts that only look like servers."""
+"""``source: binary``, tested with the bundled server and with scripts that imitate servers."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from redkeep.errors import EngineError
 from redkeep.hosts.local import LocalHost
-from redkeep.model.engine import EngineWant
+from redkeep.model.engine import EngineRequest
 from redkeep.run import engines
 from tests.live.engine_help import facts_of
 
@@ -29,11 +29,11 @@ def script(path: Path, text: str) -> Path:
 async def test_a_server_and_its_cli_beside_it(host: LocalHost, tmp_path: Path) -> None:
     facts = await facts_of(host)
     bundled = await engines.install(
-        host, await facts_of(host, root=False), EngineWant("valkey", "bundled"), print
+        host, await facts_of(host, root=False), EngineRequest("valkey", "bundled"), print
     )
     server = tmp_path / "valkey-server"
     server.symlink_to(bundled.server)
-    want = EngineWant("valkey", "binary", path=str(server))
+    want = EngineRequest("valkey", "binary", path=str(server))
     alone = await engines.install(host, facts, want, print)
     assert (alone.server, alone.cli, alone.engine) == (str(server), None, bundled.engine)
     cli = script(tmp_path / "valkey-cli", ":")
@@ -41,23 +41,23 @@ async def test_a_server_and_its_cli_beside_it(host: LocalHost, tmp_path: Path) -
     found = await engines.find(host, facts, want)
     assert found is not None
     assert found.cli == str(cli)
-    wrong = EngineWant("redis", "binary", path=str(server))
+    wrong = EngineRequest("redis", "binary", path=str(server))
     assert await engines.find(host, facts, wrong) is None
     with pytest.raises(EngineError, match="redis was asked for, and this is valkey"):
         await engines.install(host, facts, wrong, print)
 
 
-async def test_the_pinned_version_must_be_it(host: LocalHost) -> None:
+async def test_version_must_match_the_pinned_one(host: LocalHost) -> None:
     facts = await facts_of(host)
     bundled = await engines.install(
-        host, await facts_of(host, root=False), EngineWant("valkey", "bundled"), print
+        host, await facts_of(host, root=False), EngineRequest("valkey", "bundled"), print
     )
     major = bundled.engine.version.major
-    fitting = EngineWant(
+    fitting = EngineRequest(
         "valkey", "binary", version=f"{major}.{bundled.engine.version.minor}", path=bundled.server
     )
     assert await engines.find(host, facts, fitting) is not None
-    other = EngineWant("valkey", "binary", version="8.0", path=bundled.server)
+    other = EngineRequest("valkey", "binary", version="8.0", path=bundled.server)
     assert await engines.find(host, facts, other) is None
     with pytest.raises(EngineError, match=r"version 8\.0 was asked for"):
         await engines.install(host, facts, other, print)
@@ -76,15 +76,15 @@ async def test_invalid_server_programs(host: LocalHost, tmp_path: Path, text: st
     facts = await facts_of(host)
     server = script(tmp_path / "redis-server", text)
     with pytest.raises(EngineError, match=complaint) as refusal:
-        await engines.install(host, facts, EngineWant("redis", "binary", path=str(server)), print)
+        await engines.install(host, facts, EngineRequest("redis", "binary", path=str(server)), print)
     assert len(str(refusal.value).splitlines()) == 3
 
 
 async def test_no_server_and_no_path(host: LocalHost, tmp_path: Path) -> None:
     facts = await facts_of(host)
-    missing = EngineWant("redis", "binary", path=f"{tmp_path}/redis-server")
+    missing = EngineRequest("redis", "binary", path=f"{tmp_path}/redis-server")
     assert await engines.find(host, facts, missing) is None
     with pytest.raises(EngineError, match="no server program at"):
         await engines.install(host, facts, missing, print)
     with pytest.raises(EngineError, match="absolute path"):
-        await engines.find(host, facts, EngineWant("redis", "binary", path="redis-server"))
+        await engines.find(host, facts, EngineRequest("redis", "binary", path="redis-server"))

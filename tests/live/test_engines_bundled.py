@@ -12,7 +12,7 @@ import pytest
 
 from redkeep.errors import EngineError
 from redkeep.hosts.local import LocalHost
-from redkeep.model.engine import EngineWant, Flavor
+from redkeep.model.engine import EngineRequest, Flavor
 from redkeep.run import engines, prebuilt
 from redkeep.run.engines.common import identify
 from tests.live.engine_help import facts_of
@@ -20,7 +20,7 @@ from tests.live.servers import downloaded
 
 pytestmark = pytest.mark.live
 
-WANT = EngineWant("valkey", "bundled")
+WANT = EngineRequest("valkey", "bundled")
 
 
 @pytest.fixture
@@ -28,14 +28,14 @@ def host() -> LocalHost:
     return LocalHost()
 
 
-async def test_a_demo_uses_it_where_it_was_downloaded(host: LocalHost) -> None:
+async def test_demo_uses_the_download_in_place(host: LocalHost) -> None:
     facts = await facts_of(host)
     want = replace(WANT, in_place=True)
     installed = await engines.install(host, facts, want, print)
     assert installed.server == downloaded("valkey")
     assert installed == await engines.find(host, facts, want)
     assert installed.engine == await engines.expected(want)
-    assert installed == await identify(host, installed.server)  # what the programs say, TLS included
+    assert installed == await identify(host, installed.server)  # as the programs report it, including TLS
 
 
 async def test_download_from_a_mirror_is_verified(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -48,7 +48,7 @@ async def test_download_from_a_mirror_is_verified(tmp_path: Path, monkeypatch: p
         def log_message(self, *words: object) -> None:
             pass
 
-    monkeypatch.setattr("redkeep.run.prebuilt.kept", lambda program: tmp_path / program.folder)
+    monkeypatch.setattr("redkeep.run.prebuilt.cache_path", lambda program: tmp_path / program.folder)
     with ThreadingHTTPServer(("127.0.0.1", 0), Mirror) as mirror:
         Thread(target=mirror.serve_forever, daemon=True).start()
         monkeypatch.setenv("REDKEEP_MIRROR", f"http://127.0.0.1:{mirror.server_port}/conda-forge/")
@@ -56,10 +56,10 @@ async def test_download_from_a_mirror_is_verified(tmp_path: Path, monkeypatch: p
             await prebuilt.fetch(prebuilt.pinned("x86_64")[0], print)
         mirror.shutdown()
     assert "/conda-forge/linux-64/valkey-server-" in refusal.value.what
-    assert not prebuilt.kept(prebuilt.pinned("x86_64")[0]).exists()
+    assert not prebuilt.cache_path(prebuilt.pinned("x86_64")[0]).exists()
 
 
-async def test_it_is_copied_once_with_its_other_names(
+async def test_server_is_copied_once_with_its_aliases(
     host: LocalHost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("redkeep.run.engines.bundled.prefix", lambda host, facts: f"{tmp_path}/engines")
@@ -94,14 +94,14 @@ async def test_another_processor_is_refused(host: LocalHost) -> None:
 
 @pytest.mark.parametrize(("flavor", "version"), [("valkey", "9.0"), ("redis", "7.2"), ("redis", None)])
 async def test_a_version_is_chosen(host: LocalHost, flavor: Flavor, version: str | None) -> None:
-    want = EngineWant(flavor, "bundled", version=version)
+    want = EngineRequest(flavor, "bundled", version=version)
     engine = await engines.expected(want)
     assert engine
     assert str(engine).startswith(f"{flavor} {version or ''}")
 
 
-async def test_a_version_that_there_is_not(host: LocalHost) -> None:
-    want = EngineWant("valkey", "bundled", version="7.2")
+async def test_unknown_version(host: LocalHost) -> None:
+    want = EngineRequest("valkey", "bundled", version="7.2")
     assert await engines.find(host, await facts_of(host), want) is None
     with pytest.raises(EngineError, match=r"valkey 7\.2 .* only valkey 9"):
         await engines.install(host, await facts_of(host), want, print)

@@ -1,4 +1,4 @@
-"""The distribution's package on one's own machine. The lab has it on hosts."""
+"""The distribution's package on the local machine. tests/lab covers remote hosts."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from redkeep.errors import EngineError
 from redkeep.hosts.local import LocalHost
-from redkeep.model.engine import EngineWant
+from redkeep.model.engine import EngineRequest
 from redkeep.run import engines
 from tests.live.engine_help import facts_of
 
@@ -20,6 +20,6 @@ async def test_missing_package_is_named_without_root() -> None:
     host = LocalHost()
     facts = await facts_of(host, root=False)
     with pytest.raises(EngineError) as refused:
-        await engines.install(host, facts, EngineWant("redis", "package", version="1.2"), print)
-    assert "is not worked on as root" in refused.value.what
+        await engines.install(host, facts, EngineRequest("redis", "package", version="1.2"), print)
+    assert "gives Redkeep no root access" in refused.value.what
     assert "apt-get install -y redis-server redis-tools, then apply again" in refused.value.next

@@ -1,4 +1,4 @@
-"""Servers built from real sources, and sources and machines on which that must not be tried."""
+"""Building servers from real sources, and refusing unsuitable sources and machines."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ import pytest
 
 from redkeep.errors import EngineError
 from redkeep.hosts.local import LocalHost
-from redkeep.model.engine import EngineWant, Version
+from redkeep.model.engine import EngineRequest, Version
 from redkeep.model.topology import HostFacts
 from redkeep.run import engines
 from redkeep.run.engines.common import prefix
 from redkeep.run.engines.sources import read
-from tests.live.engine_help import facts_of, only
+from tests.live.engine_help import facts_of, replace_tools
 from tests.live.server_sources import cache_folder, debian_redis, redislite
 
 pytestmark = pytest.mark.live
@@ -38,14 +38,14 @@ def host() -> LocalHost:
 
 @pytest.fixture
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Engines go below an empty home folder."""
+    """An empty home folder to install engines in."""
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
     (tmp_path / "home").mkdir()
     return tmp_path / "home"
 
 
 def tree(path: Path, version: str, makefile: str, *, flavor: str = "REDIS") -> Path:
-    """A source archive that says it is this version, and whose makefile does what is given."""
+    """Creates a source archive with this version and makefile."""
     files = {
         "src/version.h": f'#define {flavor}_VERSION "{version}"\n',
         "src/server.c": "int main(void) { return 0; }\n",
@@ -68,12 +68,12 @@ def names(folder: Path) -> list[str]:
 
 
 def leftovers(folder: Path) -> list[Path]:
-    """What an installation may have left half done."""
+    """Returns the files left by an incomplete installation."""
     return list(folder.glob(".*"))
 
 
 async def serves(host: LocalHost, server: str, cli: str, folder: Path) -> None:
-    """Starts it on a Unix socket and asks it something."""
+    """Starts the server on a Unix socket and checks that it replies."""
     script = (
         f"cd {shlex.quote(str(folder))}\n{shlex.quote(server)} --port 0 --unixsocket s --save '' >log 2>&1 &\n"
         f"for i in 1 2 3 4 5 6 7 8 9; do {shlex.quote(cli)} -s s ping && break; sleep 0.2; done\n"
@@ -94,9 +94,9 @@ async def test_real_sources_are_built(
     """The build stays in the tests' cache: a second run finds it, as a second deployment would."""
     archive = redislite("6.2.912183") if "6.2" in kind else debian_redis()
     monkeypatch.setenv("HOME", str(cache_folder() / "home"))
-    monkeypatch.setenv("CFLAGS", "-O0 -g0")  # what is proved is that it builds
+    monkeypatch.setenv("CFLAGS", "-O0 -g0")  # only the build is tested, not the speed
     facts = await facts_of(host, root=False)
-    want = EngineWant("redis", "tarball", path=str(archive))
+    want = EngineRequest("redis", "tarball", path=str(archive))
     sources = read(archive)
     assert sources.jemalloc
     notes: list[str] = []
@@ -121,7 +121,7 @@ async def test_real_old_sources_are_refused(host: LocalHost, version: str) -> No
     archive = redislite(version)
     assert read(archive).engine.version < Version(6, 0)
     with pytest.raises(EngineError, match=r"older than 6\.0\.0") as refusal:
-        await engines.install(host, facts, EngineWant("redis", "tarball", path=str(archive)), print)
+        await engines.install(host, facts, EngineRequest("redis", "tarball", path=str(archive)), print)
     assert "newer release" in refusal.value.next
 
 
@@ -140,7 +140,7 @@ async def test_invalid_source_archives(host: LocalHost, tmp_path: Path, content:
             archive.add(__file__, "src/version.h")
     with pytest.raises(EngineError, match=r"not a source archive|no source tree"):
         await engines.install(
-            host, await facts_of(host), EngineWant("redis", "tarball", path=str(path)), print
+            host, await facts_of(host), EngineRequest("redis", "tarball", path=str(path)), print
         )
 
 
@@ -148,7 +148,7 @@ async def test_no_archive_at_all(host: LocalHost, tmp_path: Path) -> None:
     facts = await facts_of(host)
     for path in (None, f"{tmp_path}/nothing.tar.gz"):
         with pytest.raises(EngineError, match="sources"):
-            await engines.find(host, facts, EngineWant("redis", "tarball", path=path))
+            await engines.find(host, facts, EngineRequest("redis", "tarball", path=path))
 
 
 @pytest.fixture
@@ -160,8 +160,8 @@ async def facts(host: LocalHost, home: Path) -> HostFacts:
 async def test_a_compiler_that_is_too_old(
     host: LocalHost, facts: HostFacts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    want = EngineWant("redis", "tarball", path=str(tree(tmp_path / "r.tar.gz", "7.2.5", "")))
-    only({"cc": OLD_CC, "gcc": OLD_CC}, tmp_path / "bin", monkeypatch)
+    want = EngineRequest("redis", "tarball", path=str(tree(tmp_path / "r.tar.gz", "7.2.5", "")))
+    replace_tools({"cc": OLD_CC, "gcc": OLD_CC}, tmp_path / "bin", monkeypatch)
     with pytest.raises(EngineError, match=r"too old for redis 7\.2\.5: gcc \(GCC\) 4\.8\.5") as refusal:
         await engines.install(host, facts, want, print)
     assert "gcc 5" in refusal.value.next
@@ -170,8 +170,8 @@ async def test_a_compiler_that_is_too_old(
 async def test_a_missing_compiler_is_named_and_offered(
     host: LocalHost, facts: HostFacts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    want = EngineWant("redis", "tarball", path=str(tree(tmp_path / "r.tar.gz", "7.2.5", "")))
-    only(dict.fromkeys(("cc", "gcc", "clang", "make")), tmp_path / "bin", monkeypatch)
+    want = EngineRequest("redis", "tarball", path=str(tree(tmp_path / "r.tar.gz", "7.2.5", "")))
+    replace_tools(dict.fromkeys(("cc", "gcc", "clang", "make")), tmp_path / "bin", monkeypatch)
     asked: list[str] = []
 
     async def no(text: str) -> bool:
@@ -200,7 +200,7 @@ async def test_a_missing_compiler_is_named_and_offered(
 async def test_a_build_that_fails(
     host: LocalHost, facts: HostFacts, home: Path, tmp_path: Path, makefile: str, complaint: str
 ) -> None:
-    want = EngineWant("redis", "tarball", path=str(tree(tmp_path / "r.tar.gz", "7.2.5", makefile)))
+    want = EngineRequest("redis", "tarball", path=str(tree(tmp_path / "r.tar.gz", "7.2.5", makefile)))
     with pytest.raises(EngineError, match=complaint) as failure:
         await engines.install(host, facts, want, print)
     assert len(str(failure.value).splitlines()) == 3
@@ -217,7 +217,7 @@ async def test_it_is_built_by_a_user_without_other_processes(
     host: LocalHost, facts: HostFacts, tmp_path: Path
 ) -> None:
     makefile = 'all:\n\t@echo "error: built by `id -u`, home $$HOME" >&2; exit 2\n'
-    want = EngineWant("redis", "tarball", path=str(tree(tmp_path / "r.tar.gz", "7.2.5", makefile)))
+    want = EngineRequest("redis", "tarball", path=str(tree(tmp_path / "r.tar.gz", "7.2.5", makefile)))
     with pytest.raises(EngineError, match="built by 65530") as failure:
         await engines.install(host, facts, want, print)
     home = failure.value.what.rpartition(" home ")[2]
@@ -228,7 +228,7 @@ async def test_it_is_built_by_a_user_without_other_processes(
 @compiles
 async def test_redis_6_0_is_built_with_a_warning(host: LocalHost, facts: HostFacts, tmp_path: Path) -> None:
     makefile = "all:\n\t@echo 'error: enough' >&2; exit 2\n"
-    want = EngineWant("redis", "tarball", path=str(tree(tmp_path / "r.tar.gz", "6.0.16", makefile)))
+    want = EngineRequest("redis", "tarball", path=str(tree(tmp_path / "r.tar.gz", "6.0.16", makefile)))
     notes: list[str] = []
     with pytest.raises(EngineError, match="enough"):
         await engines.install(host, facts, want, notes.append)

@@ -1,4 +1,4 @@
-"""Every certificate of a deployment has ended, its authority's too, and each connection has to be made anew."""
+"""All certificates of a deployment have expired, including the CA, and all connections must be reopened."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
 from tests.live.servers import available, until
-from tests.live.site import Encrypted
+from tests.live.site import TlsSite
 
 BINARIES = [binary for binary in available() if binary.engine.tls][:1]
 
@@ -34,15 +34,17 @@ pytestmark = [
 KEYS = 500
 
 
-class Ending(Encrypted):
-    def end_certificates(self) -> None:
-        """All of them ended yesterday: on the operator's computer, on the host, and in every server's memory."""
+class ExpiringSite(TlsSite):
+    def expire_certificates(self) -> None:
+        """Makes all certificates expire yesterday: on the operator's computer, on the host, and in the running
+        servers.
+        """
         settings = self.admin(self.port).config_get("tls-*-file")
         for kept, used in (
             (self.pki / "ca.crt", settings["tls-ca-cert-file"]),
             (self.pki / "hosts/local.crt", settings["tls-cert-file"]),
         ):
-            kept.write_bytes(ended(kept.read_bytes(), (self.pki / "ca.key").read_bytes()))
+            kept.write_bytes(expired_copy(kept.read_bytes(), (self.pki / "ca.key").read_bytes()))
             Path(used).write_bytes(kept.read_bytes())
         record = Path(settings["tls-ca-cert-file"]).parent.parent / "secrets.json"
         stored = json.loads(record.read_text())
@@ -51,7 +53,7 @@ class Ending(Encrypted):
         for port in self.servers:
             assert self.admin(port).config_set("tls-cert-file", settings["tls-cert-file"])
         if self.mode == "sentinel":
-            for port in self.sentinels:  # they read certificates at their start only
+            for port in self.sentinels:  # Sentinels read certificates only at startup
                 crash(self.admin(port))
                 until(self.admin(port).ping, what="the Sentinel")
 
@@ -60,8 +62,8 @@ def crash(server: Any) -> None:
     os.kill(server.info("server")["process_id"], signal.SIGKILL)
 
 
-def ended(certificate: bytes, authority_key: bytes) -> bytes:
-    """The same certificate, with the same key, that ended yesterday."""
+def expired_copy(certificate: bytes, authority_key: bytes) -> bytes:
+    """Returns a copy of the certificate, with the same key, that expired yesterday."""
     found = x509.load_pem_x509_certificate(certificate)
     yesterday = datetime.now(UTC) - timedelta(days=1)
     builder = (
@@ -80,9 +82,9 @@ def ended(certificate: bytes, authority_key: bytes) -> bytes:
 
 
 @pytest.fixture(params=["standalone", "sentinel", "cluster"])
-def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Ending]:
+def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[ExpiringSite]:
     mode = request.param
-    found = Ending(tmp_path, mode, 6 if mode == "cluster" else 3, BINARIES[0])
+    found = ExpiringSite(tmp_path, mode, 6 if mode == "cluster" else 3, BINARIES[0])
     found.write("tls: true\n" + ("shards: 3\nreplicas: 1\n" if mode == "cluster" else "replicas: 2\n"))
     try:
         found.run("apply", "--yes").ok()
@@ -91,7 +93,7 @@ def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Ending]:
         found.destroy()
 
 
-def fill(site: Ending) -> None:
+def fill(site: ExpiringSite) -> None:
     application = site.application()
     for number in range(KEYS):
         application.set(f"key:{number}", number)
@@ -99,15 +101,15 @@ def fill(site: Ending) -> None:
         assert role != "master" or until(partial(site.admin(port).wait, 1, 1000), what="the replicas")
 
 
-def is_whole(site: Ending) -> bool:
+def is_healthy(site: ExpiringSite) -> bool:
     application = site.application()
     found = [application.get(f"key:{number}") for number in range(KEYS)]
     return site.linked() and found == [str(number).encode() for number in range(KEYS)]
 
 
-def test_apply_renews_expired_certificates(site: Ending) -> None:
+def test_apply_renews_expired_certificates(site: ExpiringSite) -> None:
     fill(site)
-    site.end_certificates()
+    site.expire_certificates()
     site.cut_links()
     with pytest.raises((redis.RedisError, redis.exceptions.RedisClusterException)):
         site.application().get("key:0")
@@ -115,38 +117,38 @@ def test_apply_renews_expired_certificates(site: Ending) -> None:
     if site.mode != "standalone":
         node = Path(site.admin(site.port).config_get("dir")["dir"]).parent
         told = subprocess.run([node.parent / "bin/leave", node], capture_output=True, text=True, check=True)
-        assert "certificates are not accepted" in told.stderr  # a primary that is stopped cannot hand over
+        assert "certificates are not accepted" in told.stderr  # no switchover before the primary stops
 
     site.apply()
-    assert is_whole(site)
+    assert is_healthy(site)
     assert site.apply() == []
 
 
-def decided(site: Ending, port: int, log: Path) -> bool:
-    """The start gate holds the server back, or has let it start."""
+def gate_decided(site: ExpiringSite, port: int, log: Path) -> bool:
+    """Returns whether the start gate has either blocked the server or let it start."""
     return "waiting: the certificate" in log.read_text() or bool(site.admin(port).ping())
 
 
 @pytest.mark.long
-def test_crashed_primaries_do_not_return_with_old_snapshots(site: Ending) -> None:
+def test_crashed_primaries_do_not_return_with_old_snapshots(site: ExpiringSite) -> None:
     """Their replicas hold writes that the snapshots lack, and cannot be asked until certificates are renewed."""
     primaries = [port for port, role in site.roles().items() if role == "master"]
     for port in primaries:
         site.admin(port).save()
     fill(site)
-    site.end_certificates()
+    site.expire_certificates()
     logs = [Path(site.admin(port).config_get("dir")["dir"], "supervisor.log") for port in primaries]
     for port in primaries:
         crash(site.admin(port))
     for port, log in zip(primaries, logs, strict=True):
-        until(partial(decided, site, port, log), what="the gate")
+        until(partial(gate_decided, site, port, log), what="the gate")
 
     if site.mode != "cluster":
-        # The operator promotes a replica, as the gate says. Sentinels that were started after the links were lost never do:
-        # they take no replica that was without a link for much longer than they have seen its primary down.
+        # The operator promotes a replica, as the gate advises. Sentinels that started after the links broke never do:
+        # they skip a replica whose link has been down much longer than they have seen the primary down.
         site.run("apply", "--yes")
         until(lambda: "promote it" in logs[0].read_text(), what="the gate")
         site.admin(site.servers[1]).replicaof("NO", "ONE")
         site.admin(site.servers[1]).config_rewrite()
     site.apply()
-    assert is_whole(site)
+    assert is_healthy(site)

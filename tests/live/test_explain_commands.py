@@ -1,4 +1,4 @@
-"""The commands on the pages of ``redkeep explain``, typed as printed into a shell, against real servers."""
+"""Runs the commands from the pages of ``redkeep explain`` in a shell, against real servers."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ import pytest
 import redis
 
 from redkeep.doctor.explain import page, pages
-from tests.live.deployments import clustered, watched
+from tests.live.deployments import clustered, one_sentinel
 from tests.live.fleets import my_id
 from tests.live.servers import Binary, Server, available, running, until
 from tests.live.test_rules_access import tls_files
-from tests.live.test_typed_fixes import fails_over, shop
-from tests.live.typed import typed_lines
+from tests.live.test_typed_fixes import assert_failover, shop
+from tests.live.typed import run_lines
 
 pytestmark = pytest.mark.live
 
@@ -36,27 +36,29 @@ def blocks(topic: str, heading: str) -> Iterator[list[str]]:
         yield block.splitlines()
 
 
-def on(server: Server, lines: list[str], *, auth: str = "", refused: bool = False, **variables: str) -> str:
-    """Types the lines with the server's address for HOST and PORT."""
+def run_on(
+    server: Server, lines: list[str], *, auth: str = "", refused: bool = False, **variables: str
+) -> str:
+    """Runs the lines, with the server's address for HOST and PORT."""
     typed = [
         re.sub(r"\bPORT\b|\b26379\b", str(server.port), re.sub(r"\b[A-Z]*HOST\b", "127.0.0.1", line))
         for line in lines
     ]
-    return typed_lines([*(f"{k}='{v}'" for k, v in variables.items()), *typed], auth=auth, refused=refused)
+    return run_lines([*(f"{k}='{v}'" for k, v in variables.items()), *typed], auth=auth, refused=refused)
 
 
-def saved(folder: Path) -> str:
+def saved_config(folder: Path) -> str:
     """What a server wrote into its configuration file, without what ``running`` writes itself."""
     own = ("port", "bind", "dir", "logfile")
     lines = (folder / "server.conf").read_text().splitlines()
     return "\n".join(line for line in lines if line.split(" ")[0] not in own)
 
 
-def test_servers_accept_the_commands_that_only_look(binary: Binary, tmp_path: Path) -> None:
+def test_servers_accept_the_read_only_commands(binary: Binary, tmp_path: Path) -> None:
     with (
         clustered(binary, tmp_path / "cluster") as (node, _),
         running(binary, tmp_path / "server") as server,
-        watched(binary, tmp_path / "sentinel", server) as sentinel,
+        one_sentinel(binary, tmp_path / "sentinel", server) as sentinel,
     ):
         every = {
             ln for found in pages() for block in blocks(found.topic, "Check it yourself") for ln in block
@@ -69,7 +71,7 @@ def test_servers_accept_the_commands_that_only_look(binary: Binary, tmp_path: Pa
         for line in sorted(asked):
             words = re.sub(r"\b(REPLICA|PRIMARY|ANNOUNCED)\b", "HOST", line)
             words = re.sub(r" (NAME|NODE_ID|SLOT)\b", lambda word: f" {meant[word[1]]}", words)
-            on(sentinel if "26379" in line else node, [words])
+            run_on(sentinel if "26379" in line else node, [words])
 
 
 def test_the_first_password_keeps_connections_and_failovers(binary: Binary, tmp_path: Path) -> None:
@@ -79,37 +81,35 @@ def test_the_first_password_keeps_connections_and_failovers(binary: Binary, tmp_
         application.ping()
         for lines, those in ((masterauth, servers), (requirepass, servers), (auth_pass, sentinels)):
             for server in those:
-                on(server, [line.replace("NAME", "shop") for line in lines], NEW=NEW)
+                run_on(server, [line.replace("NAME", "shop") for line in lines], NEW=NEW)
         assert application.set("connected before", "1")
         with pytest.raises(redis.AuthenticationError):
             servers[0].client().ping()
-        fails_over(servers, NEW)
+        assert_failover(servers, NEW)
 
 
-def test_another_password_works_before_the_old_one_ends_and_after_a_restart(
-    binary: Binary, tmp_path: Path
-) -> None:
+def test_new_password_works_alongside_the_old_one_and_after_a_restart(binary: Binary, tmp_path: Path) -> None:
     make, add, remove = blocks("weak-password", "Fix it")
-    new = typed_lines(make).strip()
+    new = run_lines(make).strip()
     with running(binary, tmp_path / "first", f"requirepass {OLD}\n") as server:
-        on(server, add, auth=OLD, NEW=new)
+        run_on(server, add, auth=OLD, NEW=new)
         assert server.client(password=new).ping()
         assert server.client(password=OLD).ping()
-        on(server, remove, auth=new, OLD=OLD)
+        run_on(server, remove, auth=new, OLD=OLD)
         server.client(password=new).config_rewrite()
-    with running(binary, tmp_path / "second", saved(tmp_path / "first")) as server:
+    with running(binary, tmp_path / "second", saved_config(tmp_path / "first")) as server:
         assert server.client(password=new).ping()
         with pytest.raises(redis.AuthenticationError):
             server.client(password=OLD).ping()
 
 
-def test_a_script_that_has_written_ends_with_its_server_only(binary: Binary, tmp_path: Path) -> None:
+def test_script_that_has_written_is_only_stopped_by_shutdown(binary: Binary, tmp_path: Path) -> None:
     kill, shutdown = blocks("server-refuses", "Fix it")
     with running(binary, tmp_path, "lua-time-limit 50\n") as server:
         with suppress(redis.TimeoutError):
             server.client(socket_timeout=0.5).eval("redis.call('set', 'a', 1) while true do end", 0)
-        assert "UNKILLABLE" in on(server, kill, refused=True)
-        on(server, shutdown)
+        assert "UNKILLABLE" in run_on(server, kill, refused=True)
+        run_on(server, shutdown)
         assert server.process.wait(20) == 0
 
 
@@ -123,7 +123,7 @@ def test_a_cluster_with_the_tls_settings_of_the_page(binary: Binary, tmp_path: P
             server.client().config_rewrite()
     with ExitStack() as stack:
         for server in before:
-            text = f"{saved(server.folder)}\n{lines.replace('tls-port 6379', '')}"
+            text = f"{saved_config(server.folder)}\n{lines.replace('tls-port 6379', '')}"
             after = stack.enter_context(running(binary, server.folder, text, port=server.port, tls=True))
         client = after.client(ssl=True, ssl_ca_certs=f"{tmp_path}/ca.crt")
         until(lambda: [n["connected"] for n in client.cluster("NODES").values()] == [True] * 2, seconds=30)

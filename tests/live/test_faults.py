@@ -1,4 +1,4 @@
-"""Scripts of faults on a real kernel: what a lost host still answers at, and who undoes what."""
+"""Fault scripts on a real kernel: which ports stay open during a host loss, and how faults are undone."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.drill.faults import Process, armed, cut_off, hang, undone
+from redkeep.drill.faults import Process, cause_script, hang, host_loss, undo_script
 
 from .servers import until
 
@@ -38,11 +38,11 @@ def process() -> Iterator[subprocess.Popen[bytes]]:
     ids=["forwarded", "not by SSH"],
 )
 def test_host_loss_drill_keeps_the_ssh_connection(tmp_path: Path, connection: str, ports: set[str]) -> None:
-    """In a network namespace of its own. The inner shell has a clear environment, as below sudo."""
+    """Runs in a separate network namespace. The inner shell has an empty environment, as under sudo."""
     script = tmp_path / "fault.sh"
     variables = {k: v for k, v in os.environ.items() if k != "SSH_CONNECTION"}
     with process() as child:
-        script.write_text("set -e\n" + cut_off([Process(child.pid, "/")], name=NAME, ssh_port=2201).cause)
+        script.write_text("set -e\n" + host_loss([Process(child.pid, "/")], name=NAME, ssh_port=2201).cause)
         command = 'env -i PATH="$PATH" sh "$0" && nft list ruleset; exit $?'
         done = subprocess.run(
             ["unshare", "-n", "sh", "-c", command, str(script)],
@@ -63,14 +63,14 @@ def test_host_loss_drill_keeps_the_ssh_connection(tmp_path: Path, connection: st
 
 
 def test_timer_undoes_a_fault_that_is_caused_late(tmp_path: Path) -> None:
-    """A connection that is lost, or Ctrl-C, in the middle of the script: it may go on after the fault was undone."""
+    """After a lost connection or Ctrl-C, the script may continue even though the fault was already undone."""
     with process() as child:
         fault = hang(Process(child.pid, "/"))
         folder = str(tmp_path)
-        script = armed(fault, name=NAME, seconds=-5, systemd=False, folder=folder)  # in ten seconds
+        script = cause_script(fault, name=NAME, seconds=-5, systemd=False, folder=folder)  # in ten seconds
         timer, _, cause = script.partition(fault.cause)
         _shell(timer)
-        _shell(undone(fault, name=NAME, systemd=False, folder=folder, over=False))
+        _shell(undo_script(fault, name=NAME, systemd=False, folder=folder, finished=False))
         _shell(f"set -e\n{fault.cause}{cause}")
         until(lambda: _state(child.pid) == "T", seconds=8)
         until(lambda: _state(child.pid) != "T", seconds=30)

@@ -1,4 +1,4 @@
-"""Pages with the figures of a running deployment: what they foretell comes true."""
+"""Pages of ``redkeep explain`` with values from a running deployment make correct predictions."""
 
 from __future__ import annotations
 
@@ -9,23 +9,23 @@ from typing import Any
 import pytest
 
 from .servers import until
-from .test_drill import Here, made
+from .test_drill import DrillSite, drill_site
 
 pytestmark = pytest.mark.live
 
 
 @pytest.fixture(scope="module")
-def sentinel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Here]:
-    yield from made(tmp_path_factory.mktemp("sentinel"), "sentinel", failover="fast")
+def sentinel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrillSite]:
+    yield from drill_site(tmp_path_factory.mktemp("sentinel"), "sentinel", failover="fast")
 
 
-def computed(here: Here, *words: str) -> dict[str, dict[str, Any]]:
+def computed(here: DrillSite, *words: str) -> dict[str, dict[str, Any]]:
     document = here.run("explain", *words, "--json").ok().json
     assert document["computed"]["source"] == "seen"
     return {f["figure"]: f["values"] for f in document["computed"]["figures"]}
 
 
-def test_predicted_replica_is_promoted(sentinel: Here) -> None:
+def test_predicted_replica_is_promoted(sentinel: DrillSite) -> None:
     nodes = sentinel.status()
     primary = next(n["name"] for n in nodes if n["role"] == "primary")
     chosen = max(n["name"] for n in nodes if n["role"] == "replica")
@@ -50,7 +50,7 @@ def test_predicted_replica_is_promoted(sentinel: Here) -> None:
     )
 
 
-def test_by_address_and_in_chinese(sentinel: Here) -> None:
+def test_by_address_and_in_chinese(sentinel: DrillSite) -> None:
     reader = {
         "REDKEEP_PASSWORD": sentinel.run("url", "--user", "admin", "--reveal", "--json").ok().json["password"]
     }
@@ -67,7 +67,7 @@ def test_by_address_and_in_chinese(sentinel: Here) -> None:
     assert "共 3 个哨兵：2 个判定主节点下线" in found.stdout, found.stdout
 
 
-def test_what_cannot_be_computed_is_refused(sentinel: Here, tmp_path: Path) -> None:
+def test_what_cannot_be_computed_is_refused(sentinel: DrillSite, tmp_path: Path) -> None:
     run = sentinel.run
     run("explain", "bind", "redkeep.yaml").error(2, "nothing is computed on the page 'bind'", "election")
     run("explain", "slots", "missing.yaml").error(2, "no missing.yaml here")

@@ -1,7 +1,7 @@
 """The start gate and the simple supervisor, on real servers of this machine.
 
-Every scenario is what an operator meets: kill -9 and an immediate restart, a power cut, a host that returns after
-an election. Writes are confirmed by WAIT before the fault, and read back from whoever is primary afterwards.
+Scenarios include kill -9 with an immediate restart, a power cut, and a host that returns after a failover. Writes are
+confirmed by WAIT before the fault, and read back from the current primary afterwards.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from tests.live.servers import available
 
 HOST = "127.0.0.1"
 APP_PASSWORD, LINK_PASSWORD = "app", "link"
-#: As awkward as passwords get; the gate's own.
+#: The gate's password, full of special characters.
 GATE_PASSWORD = 'it\'s "a" #päss $HOME\\n'
 WRITES = 200
 
@@ -47,7 +47,7 @@ pytestmark = pytest.mark.live
 
 @dataclass(frozen=True)
 class Installed:
-    """An engine on this machine; ``cli`` where the gate is to use it."""
+    """An engine on this machine. If ``cli`` is set, the gate uses it."""
 
     engine: Engine
     server: str
@@ -69,7 +69,7 @@ def _installed() -> dict[str, Installed]:
 
 @dataclass(frozen=True)
 class Scenario:
-    """A test body on one engine, with a machine of its own."""
+    """A test body for one engine, with its own ``Lab``."""
 
     body: Callable[..., None]
     words: tuple[Any, ...]
@@ -83,7 +83,7 @@ class Scenario:
 
 
 class Outcomes:
-    """The scenarios of all selected tests, a few at a time: they mostly wait."""
+    """Runs the scenarios of all selected tests, a few in parallel, because they mostly wait."""
 
     def __init__(self, scenarios: dict[str, Scenario], base: Path) -> None:
         self.pool = ThreadPoolExecutor(4)
@@ -107,7 +107,7 @@ def outcomes(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
 
 
 def on_engines(*variants: tuple[Any, ...], engines: dict[str, Installed] | None = None) -> Callable[..., Any]:
-    """A test on every engine, and for each of the variants (further arguments)."""
+    """Runs a test on every engine, once for each variant (extra arguments)."""
 
     def decorate(body: Callable[..., None]) -> Callable[..., None]:
         parameters = [
@@ -129,7 +129,7 @@ ENGINES = _installed()
 BUNDLED = {"bundled": ENGINES["bundled"]}
 
 
-# ---------------------------------------------------------------- a server, as it lies on a host
+# ---------------------------------------------------------------- a server and its files
 
 
 class Refused(Exception):
@@ -137,7 +137,7 @@ class Refused(Exception):
 
 
 def ask(port: int, *words: object, user: str = "default", password: str = APP_PASSWORD) -> Any:
-    """One command on a connection of its own."""
+    """Sends one command on a new connection."""
     return ask_all(port, words, user=user, password=password)[-1]
 
 
@@ -168,7 +168,7 @@ def ask_all(
 
 
 def until(true: Callable[[], object], seconds: float = 90.0) -> float:
-    """Waits until it is true; an error counts as not yet. How long it took."""
+    """Waits for the condition, ignoring errors. Returns the elapsed seconds."""
     begin = time.monotonic()
     while True:
         with suppress(OSError, Refused, KeyError, StopIteration):
@@ -249,7 +249,7 @@ class Node:
         self.processes.append(subprocess.Popen(self.command, cwd=self.data, stdout=subprocess.DEVNULL))
 
     def start(self) -> None:
-        """Returns at once; the server follows its gate."""
+        """Starts the gate and then the server, without waiting."""
         after = '{ "$0" --after "$1" & } && ' if self.settings.mode == "standalone" else ""
         script = f'"$0" "$1" && {after}shift && cd "$1" && shift && exec "$@"'
         with (self.folder / "journal").open("ab") as journal:
@@ -270,11 +270,11 @@ class Node:
         return until(lambda: info(self.port)["loading"] == "0", seconds)
 
     def kill(self, number: signal.Signals = signal.SIGKILL) -> None:
-        """Ends what runs here (the server has taken the place of its gate), and waits for it."""
+        """Kills the node's processes and waits for them. The server has replaced its gate's process."""
         for process in self.processes:
             if process.poll() is None:
                 process.send_signal(number)
-            with suppress(ProcessLookupError):  # the gate, before the server and beside it
+            with suppress(ProcessLookupError):  # the gate runs both before and alongside the server
                 os.killpg(process.pid, signal.SIGKILL if number == signal.SIGKILL else 0)
         for process in self.processes:
             process.wait(60)
@@ -297,7 +297,7 @@ NODE_TIMEOUT = 1000
 
 
 class Lab:
-    """Ports, folders, and the end of everything."""
+    """Allocates ports and folders, and cleans up all processes."""
 
     def __init__(self, base: Path) -> None:
         self.base = base
@@ -311,7 +311,7 @@ class Lab:
     _given: ClassVar[set[int]] = set()
 
     def ports(self, count: int) -> list[int]:
-        """Free ones below the range of outgoing connections, whose bus ports are free too; none is given twice."""
+        """Returns unused ports below the ephemeral range, whose bus ports are free too. Never returns a port twice."""
         found: list[int] = []
         while len(found) < count:
             port = random.randrange(12000, 21000)
@@ -358,12 +358,12 @@ class Lab:
 
 
 def save(node: Node) -> None:
-    """A snapshot of now, after one that may be under way for a replica."""
+    """Takes a new snapshot, after any running snapshot for a replica."""
     until(lambda: ask(node.port, "SAVE") == "OK")
 
 
 def write_confirmed(port: int, name: str = "k", slot_tag: str = "") -> list[str]:
-    """Writes that the replica has confirmed before this returns."""
+    """Writes keys, waits until the replica confirms them, and returns them."""
     keys = [f"{name}{i}{slot_tag}" for i in range(WRITES)]
     replies = ask_all(port, *(("SET", key, key) for key in keys), ("WAIT", 1, 5000))
     assert replies[-1] >= 1
@@ -405,11 +405,11 @@ class Cluster:
             identity = ask(primary.port, "CLUSTER", "MYID")
             until(lambda p=replica.port, i=identity: ask(p, "CLUSTER", "REPLICATE", i))  # type: ignore[misc]
         cluster = cls(nodes)
-        cluster.wait_whole()
+        cluster.wait_healthy()
         return cluster
 
     def patient(self) -> Cluster:
-        """Nobody takes over while this machine is too busy to restart a server at once."""
+        """Prevents a failover when this machine is too busy to restart a server quickly."""
         for node in self.nodes:
             ask(node.port, "CONFIG", "SET", "cluster-node-timeout", 30_000)
         return self
@@ -417,21 +417,21 @@ class Cluster:
     def ok(self, node: Node) -> bool:
         return "cluster_state:ok" in ask(node.port, "CLUSTER", "INFO")
 
-    def wait_whole(self, seconds: float = 120.0) -> float:
-        """Three primaries with a linked replica each, and everybody is content."""
+    def wait_healthy(self, seconds: float = 120.0) -> float:
+        """Waits until all nodes report ok, and each of the three primaries has a connected replica."""
 
-        def whole() -> bool:
+        def healthy() -> bool:
             replicas = [i for i in (info(n.port) for n in self.nodes) if i["role"] == "slave"]
             return (
                 len(replicas) == 3
                 and all(r["master_link_status"] == "up" for r in replicas)
                 and all(self.ok(n) for n in self.nodes)
                 and all(ask(n.port, "CLUSTER", "NODES").count("slave") == 3 for n in self.nodes)
-                # A primary remembers its replicas in nodes.conf a moment later.
+                # A primary writes its replicas to nodes.conf a moment later.
                 and all((n.data / "nodes.conf").read_text().count("slave") == 3 for n in self.nodes)
             )
 
-        return until(whole, seconds)
+        return until(healthy, seconds)
 
     def primary_of(self, shard: int) -> Node:
         pair = (self.nodes[shard], self.nodes[shard + 3])
@@ -440,13 +440,13 @@ class Cluster:
 
 @on_engines(engines=BUNDLED)
 def test_without_the_gate_confirmed_writes_are_erased(lab: Lab, installed: Installed) -> None:
-    """What the gate is for; also the proof that the tests below could fail."""
+    """Shows why the gate is needed, and that the tests below can fail."""
     cluster = Cluster.create(lab, installed, "rdb")
     keys = write_confirmed(cluster.nodes[0].port, slot_tag=cluster.tags[0])
     cluster.nodes[0].kill()
     cluster.nodes[0].serve()
     cluster.nodes[0].wait_up()
-    cluster.wait_whole()
+    cluster.wait_healthy()
     assert missing(cluster.primary_of(0).port, keys) == WRITES
 
 
@@ -461,7 +461,7 @@ def test_cluster_snapshot_only_killed_and_restarted_at_once(lab: Lab, installed:
         cluster.nodes[old].kill()
         cluster.nodes[old].start()
         cluster.nodes[old].wait_up()
-        cluster.wait_whole()
+        cluster.wait_healthy()
         assert cluster.primary_of(0) is cluster.nodes[new], cluster.nodes[old].journal
         assert missing(cluster.nodes[new].port, keys) == 0
         assert "another primary has these slots" in cluster.nodes[old].journal
@@ -469,7 +469,7 @@ def test_cluster_snapshot_only_killed_and_restarted_at_once(lab: Lab, installed:
 
 @on_engines()
 def test_cluster_two_of_three_primaries_at_once(lab: Lab, installed: Installed) -> None:
-    """The remaining primary is no majority: the held ones must give their votes, or they wait for ever."""
+    """The remaining primary is not a majority. The blocked primaries must vote, or they would wait forever."""
     cluster = Cluster.create(lab, installed, "rdb")
     keys = [write_confirmed(cluster.nodes[shard].port, slot_tag=cluster.tags[shard]) for shard in (0, 1)]
     kill_at_once(*cluster.nodes[:2])
@@ -477,14 +477,14 @@ def test_cluster_two_of_three_primaries_at_once(lab: Lab, installed: Installed) 
         node.start()
     for node in cluster.nodes[:2]:
         node.wait_up(120)
-    cluster.wait_whole()
+    cluster.wait_healthy()
     for shard in (0, 1):
         assert cluster.primary_of(shard) is cluster.nodes[shard + 3], cluster.nodes[shard].journal
         assert missing(cluster.nodes[shard + 3].port, keys[shard]) == 0
 
 
 @on_engines()
-def test_cluster_vote_not_to_be_had_and_then_had(lab: Lab, installed: Installed) -> None:
+def test_cluster_gate_waits_until_a_majority_can_vote(lab: Lab, installed: Installed) -> None:
     cluster = Cluster.create(lab, installed, "rdb")
     first, second, third = cluster.nodes[:3]
     keys = [write_confirmed(cluster.nodes[shard].port, slot_tag=cluster.tags[shard]) for shard in range(3)]
@@ -495,12 +495,12 @@ def test_cluster_vote_not_to_be_had_and_then_had(lab: Lab, installed: Installed)
     assert gate.poll() is None, first.journal
     assert first.journal.count("waiting") == 1, first.journal
     assert info(cluster.nodes[3].port)["role"] == "slave"
-    # What a stop of the service does.
+    # Simulate stopping the service.
     begin = time.monotonic()
     gate.terminate()
     stopped = gate.wait(30)
     assert time.monotonic() - begin < 30
-    # Bash 5.2 ends with 1 and a syntax error where a signal comes in the moment in which it reads a $(...) again.
+    # Bash 5.2 exits with 1 and a syntax error if a signal arrives while it re-parses a $(...).
     assert stopped == 143 or "unexpected EOF while looking for matching" in first.journal, first.journal
     assert stopped != 143 or not (first.data / "voter.pid").exists()
     # A gate that was killed leaves its voter on the port; the next one removes it.
@@ -512,7 +512,7 @@ def test_cluster_vote_not_to_be_had_and_then_had(lab: Lab, installed: Installed)
         node.start()
     for node in (first, second, third):
         node.wait_up(180)
-    cluster.wait_whole()
+    cluster.wait_healthy()
     for shard in range(3):
         assert missing(cluster.primary_of(shard).port, keys[shard]) == 0, cluster.nodes[shard].journal
 
@@ -523,14 +523,16 @@ def test_cluster_without_persistence_never_comes_back_empty(lab: Lab, installed:
     keys = write_confirmed(cluster.nodes[1].port, slot_tag=cluster.tags[1])
     cluster.nodes[1].kill()
     cluster.nodes[1].start_and_wait()
-    cluster.wait_whole()
+    cluster.wait_healthy()
     assert missing(cluster.primary_of(1).port, keys) == 0
     assert cluster.primary_of(1) is cluster.nodes[4]
 
 
 @on_engines()
 def test_cluster_replica_that_crashes_right_after_its_promotion(lab: Lab, installed: Installed) -> None:
-    """Its nodes.conf does not name its old primary as its replica yet: it started empty, and the replica copied that."""
+    """Its nodes.conf does not list the old primary as a replica yet. Regression: it started empty and erased that
+    replica.
+    """
     cluster = Cluster.create(lab, installed, "rdb")
     old, new = cluster.nodes[0], cluster.nodes[3]
     keys = write_confirmed(old.port, slot_tag=cluster.tags[0])
@@ -539,7 +541,7 @@ def test_cluster_replica_that_crashes_right_after_its_promotion(lab: Lab, instal
         pass
     new.kill()
     new.start_and_wait()
-    cluster.wait_whole()
+    cluster.wait_healthy()
     assert missing(cluster.primary_of(0).port, keys) == 0, new.journal
 
 
@@ -559,13 +561,13 @@ def test_cluster_replica_that_must_not_be_promoted(lab: Lab, installed: Installe
     assert gate.wait(60) == 0
     primary.serve()
     primary.wait_up()
-    cluster.wait_whole()
+    cluster.wait_healthy()
     assert missing(cluster.primary_of(0).port, keys) == 0
 
 
 @on_engines()
 def test_cluster_that_lost_nothing_restarts_at_once(lab: Lab, installed: Installed) -> None:
-    """An append-only file after kill -9; and an orderly shutdown, whose snapshot is as new as the replica."""
+    """Nothing is lost with an append-only file after kill -9, or with the snapshot of a clean shutdown."""
     cluster = Cluster.create(lab, installed, "aof").patient()
     keys = write_confirmed(cluster.nodes[0].port, slot_tag=cluster.tags[0])
     cluster.nodes[0].kill()
@@ -575,7 +577,7 @@ def test_cluster_that_lost_nothing_restarts_at_once(lab: Lab, installed: Install
     assert time.monotonic() - begin < 30
     cluster.nodes[0].serve()
     cluster.nodes[0].wait_up()
-    cluster.wait_whole()
+    cluster.wait_healthy()
     assert cluster.primary_of(0) is cluster.nodes[0]
     assert missing(cluster.nodes[0].port, keys) == 0
 
@@ -591,13 +593,13 @@ def test_cluster_orderly_shutdown_restarts_at_once(lab: Lab, installed: Installe
     assert "asked" not in cluster.nodes[0].journal
     cluster.nodes[0].serve()
     cluster.nodes[0].wait_up()
-    cluster.wait_whole()
+    cluster.wait_healthy()
     assert missing(cluster.primary_of(0).port, keys) == 0
 
 
 @on_engines(("rdb",), ("none",))
 def test_cluster_total_power_cut(lab: Lab, installed: Installed, persistence: Persistence) -> None:
-    """Nobody waits for anybody for ever; what was saved is there."""
+    """The nodes do not deadlock, and saved data survives."""
     cluster = Cluster.create(lab, installed, persistence)
     keys = write_confirmed(cluster.nodes[2].port, slot_tag=cluster.tags[2])
     if persistence == "rdb":
@@ -608,7 +610,7 @@ def test_cluster_total_power_cut(lab: Lab, installed: Installed, persistence: Pe
         node.start()
     for node in cluster.nodes:
         node.wait_up()
-    cluster.wait_whole()
+    cluster.wait_healthy()
     assert missing(cluster.primary_of(2).port, keys) == (0 if persistence == "rdb" else WRITES)
 
 
@@ -619,7 +621,7 @@ def test_cluster_primary_that_was_replaced_meanwhile(lab: Lab, installed: Instal
     cluster.nodes[0].kill()
     until(lambda: info(cluster.nodes[3].port)["role"] == "master")
     cluster.nodes[0].start_and_wait()
-    cluster.wait_whole()
+    cluster.wait_healthy()
     assert "another primary has these slots" in cluster.nodes[0].journal
     assert missing(cluster.nodes[3].port, keys) == 0
 
@@ -628,7 +630,9 @@ def test_cluster_primary_that_was_replaced_meanwhile(lab: Lab, installed: Instal
 def test_cluster_primary_replaced_while_slots_move(
     lab: Lab, installed: Installed, persistence: Persistence
 ) -> None:
-    """Valkey ends an import under a new config epoch when the giver has let go, and would win its shard back by that."""
+    """Valkey finishes an import with a new config epoch once the source releases the slot. The old primary would then
+    win its shard back.
+    """
     cluster = Cluster.create(lab, installed, persistence)
     old, giver, slot = cluster.nodes[0], cluster.nodes[1], 8000
     ids = [ask(n.port, "CLUSTER", "MYID") for n in (old, giver)]
@@ -667,7 +671,7 @@ def replication(
 
 @dataclass
 class Sentinels:
-    """One primary (``nodes[0]``), two replicas and three Sentinels, which to the gate are on three hosts."""
+    """One primary (``nodes[0]``), two replicas and three Sentinels. The gate sees them as three hosts."""
 
     nodes: list[Node]
     ports: list[int]
@@ -722,8 +726,8 @@ class Sentinels:
     def primary(self) -> Node:
         return next(n for n in self.nodes if n.processes and info(n.port)["role"] == "master")
 
-    def wait_whole(self, seconds: float = 120.0) -> None:
-        def whole() -> bool:
+    def wait_healthy(self, seconds: float = 120.0) -> None:
+        def healthy() -> bool:
             primary = self.primary()
             replicas = [info(n.port) for n in self.nodes if n is not primary]
             return all(r["role"] == "slave" and r["master_link_status"] == "up" for r in replicas) and all(
@@ -731,7 +735,7 @@ class Sentinels:
                 for p in self.ports
             )
 
-        until(whole, seconds)
+        until(healthy, seconds)
 
 
 @on_engines(("rdb",), ("none",))
@@ -744,17 +748,17 @@ def test_sentinel_primary_waits_for_the_election(
     old.kill()
     old.start()
     old.wait_up()
-    # From its very first moment it is a replica: nobody can write to it.
+    # It starts as a replica, so it never accepts a write.
     assert info(old.port)["role"] == "slave", old.journal
-    made.wait_whole()
+    made.wait_healthy()
     assert made.primary() is not old
     assert missing(made.primary().port, keys) == 0
     assert (old.data / "node.conf").read_text().count("replicaof") == 1
 
 
 @on_engines()
-def test_sentinel_primary_that_returns_later_follows(lab: Lab, installed: Installed) -> None:
-    """A returning primary that stayed writable for 10 s lost what it acknowledged."""
+def test_sentinel_primary_that_returns_later_becomes_a_replica(lab: Lab, installed: Installed) -> None:
+    """Regression: a returning primary stayed writable for 10 s, and lost the writes it acknowledged."""
     made = Sentinels.create(lab, installed, "aof")
     old = made.nodes[0]
     old.kill()
@@ -763,7 +767,7 @@ def test_sentinel_primary_that_returns_later_follows(lab: Lab, installed: Instal
     old.start_and_wait()
     with pytest.raises(Refused, match="READONLY"):
         ask(old.port, "SET", "zombie", 1)
-    made.wait_whole()
+    made.wait_healthy()
     assert missing(made.primary().port, keys) == 0
 
 
@@ -786,8 +790,9 @@ def test_sentinel_replica_that_died_in_a_switchover(lab: Lab, installed: Install
 def test_sentinel_candidate_that_died_in_a_switchover(
     lab: Lab, installed: Installed, persistence: Persistence, promoted: bool
 ) -> None:
-    """The old primary follows it already (step 3 of run/steps/sentinelswitchover.py), and it comes back with an old copy:
-    before its promotion, or just after, when no Sentinel has heard of that."""
+    """The old primary already replicates from the candidate (step 3 of run/steps/sentinelswitchover.py). The
+    candidate restarts with old data, before its promotion or before any Sentinel has noticed the promotion.
+    """
     made = Sentinels.create(lab, installed, persistence)
     old, new, other = made.nodes
     ask(other.port, "CONFIG", "SET", "replica-priority", 200)
@@ -806,7 +811,7 @@ def test_sentinel_candidate_that_died_in_a_switchover(
     new.start()
     until(lambda: any(_role(n) == "master" for n in made.nodes))
     new.wait_up()
-    made.wait_whole()
+    made.wait_healthy()
     assert missing(made.primary().port, keys) == 0, new.journal
 
 
@@ -828,8 +833,10 @@ def _replica(sentinel: int, node: Node) -> dict[str, str]:
 
 @on_engines()
 def test_sentinel_replica_that_the_operator_promoted(lab: Lab, installed: Installed) -> None:
-    """Its link had been broken for too long, so the start script asked for that. The former primary then started with its
-    old data, and the Sentinels made the new one copy that."""
+    """The gate asked for the promotion, because the link had been down too long.
+
+    Regression: the old primary then started with old data, and the Sentinels made the new primary replicate from it.
+    """
     made = Sentinels.create(lab, installed, "rdb")
     old, new, other = made.nodes
     save(old)
@@ -838,14 +845,14 @@ def test_sentinel_replica_that_the_operator_promoted(lab: Lab, installed: Instal
     ask(new.port, "CONFIG", "SET", "masterauth", "wrong")
     ask(new.port, "CLIENT", "KILL", "TYPE", "master")
     for port in made.ports:
-        ask(port, "SENTINEL", "SET", "main", "failover-timeout", 15_000)  # they try it every 30 s
-    time.sleep(20)  # Sentinels forgive ten times down-after-milliseconds
+        ask(port, "SENTINEL", "SET", "main", "failover-timeout", 15_000)  # Sentinels retry every 30 s
+    time.sleep(20)  # Sentinels tolerate a link that is down for 10 x down-after-milliseconds
     old.kill()
     old.start()
     until(lambda: "promote it (REPLICAOF NO ONE" in old.journal)
     ask_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
     made.nodes.remove(other)
-    made.wait_whole()
+    made.wait_healthy()
     assert made.primary() is new, old.journal
     assert missing(new.port, keys) == 0
 
@@ -856,7 +863,7 @@ def test_sentinel_primary_that_lost_nothing_restarts_at_once(lab: Lab, installed
     keys = write_confirmed(made.nodes[0].port)
     made.nodes[0].kill()
     made.nodes[0].start_and_wait()
-    made.wait_whole()
+    made.wait_healthy()
     assert made.primary() is made.nodes[0]
     assert missing(made.nodes[0].port, keys) == 0
 
@@ -874,7 +881,7 @@ def test_sentinel_total_power_cut(lab: Lab, installed: Installed) -> None:
     made.start(installed.server)
     for node in made.nodes:
         node.wait_up()
-    made.wait_whole()
+    made.wait_healthy()
     assert missing(made.primary().port, keys) == 0
 
 
@@ -892,7 +899,7 @@ def test_sentinel_majority_gone_then_back(lab: Lab, installed: Installed) -> Non
     assert gate.wait(60) == 0
     old.serve()
     old.wait_up()
-    made.wait_whole()
+    made.wait_healthy()
     assert made.primary() is not old
     assert missing(made.primary().port, keys) == 0
 
@@ -901,7 +908,9 @@ def test_sentinel_majority_gone_then_back(lab: Lab, installed: Installed) -> Non
 def test_sentinel_primary_that_returns_alone(
     lab: Lab, installed: Installed, persistence: Persistence
 ) -> None:
-    """The other hosts may have a newer primary. It served after a few seconds, and what it took was lost later."""
+    """The other hosts may have a newer primary. Regression: it accepted writes after a few seconds, and lost them
+    later.
+    """
     made = Sentinels.create(lab, installed, persistence, down_after=600_000)
     old = made.nodes[0]
     write_confirmed(old.port)
@@ -913,7 +922,7 @@ def test_sentinel_primary_that_returns_alone(
     gate = old.gate()
     until(lambda: "--lost" in old.journal)
     assert gate.poll() is None, old.journal
-    # all are back: nobody has to do anything
+    # all hosts are back, and recovery needs no operator
     made.kill()
     made.start(installed.server)
     assert gate.wait(60) == 0, old.journal
@@ -921,8 +930,9 @@ def test_sentinel_primary_that_returns_alone(
 
 @on_engines()
 def test_sentinel_primary_with_a_former_password(lab: Lab, installed: Installed) -> None:
-    """Its host was restored from an older copy, so that its own Sentinel accepts the password. It served beside the new
-    primary."""
+    """Its host was restored from an older copy, so the local Sentinel accepts the password. Regression: there were
+    two primaries.
+    """
     made = Sentinels.create(lab, installed, "aof", down_after=600_000)
     old, *others = made.nodes
     old.kill()
@@ -934,7 +944,7 @@ def test_sentinel_primary_with_a_former_password(lab: Lab, installed: Installed)
 
 @on_engines()
 def test_sentinel_primary_that_crashed_while_it_was_alone(lab: Lab, installed: Installed) -> None:
-    """It had served until then, and has every write."""
+    """It was the primary until the crash, and has every write."""
     made = Sentinels.create(lab, installed, "aof", down_after=600_000)
     old = made.nodes[0]
     keys = write_confirmed(old.port)
@@ -950,7 +960,7 @@ def test_sentinel_primary_that_crashed_while_it_was_alone(lab: Lab, installed: I
 def test_plain_primary_gets_newer_writes_back(
     lab: Lab, installed: Installed, persistence: Persistence
 ) -> None:
-    """Applications know its address. It waited for an operator, who could only move the address."""
+    """Applications use its address. Regression: it waited for an operator, who could only promote another server."""
     primary, second = replication(lab, installed, persistence, wait_peers_seconds=60, ask_seconds=20)
     keys = write_confirmed(primary.port)
     primary.kill()
@@ -973,7 +983,7 @@ def test_plain_primary_that_crashes_repeatedly_while_it_copies_newer_writes(
         primary.kill()
         primary.start()
         time.sleep(random.uniform(0, 2))
-        with suppress(OSError, Refused):  # only what the replica has confirmed as well counts
+        with suppress(OSError, Refused):  # only writes that the replica confirmed count
             if ask_all(primary.port, ("SET", f"x{i}", i), ("WAIT", 1, 500))[-1] == 1:
                 keys.append(f"x{i}")
     until(lambda: ask(primary.port, "SET", "late", "1") == "OK")
@@ -995,8 +1005,8 @@ def test_plain_primary_follows_a_replica_that_the_operator_promoted(lab: Lab, in
 
 
 @on_engines()
-def test_plain_primary_that_was_cut_off_accepts_no_writes_again(lab: Lab, installed: Installed) -> None:
-    """The operator had promoted its replica, and it accepted writes beside that one until the next apply."""
+def test_plain_primary_that_was_cut_off_is_fenced(lab: Lab, installed: Installed) -> None:
+    """The operator promoted its replica. Regression: both accepted writes until the next apply."""
     old, new = replication(lab, installed, "rdb", ask_seconds=20)
     keys = write_confirmed(old.port)
     old.processes[0].send_signal(signal.SIGSTOP)
@@ -1017,7 +1027,7 @@ def test_plain_primary_that_was_cut_off_accepts_no_writes_again(lab: Lab, instal
 def test_plain_primary_that_was_promoted_restarts_beside_the_former_one(
     lab: Lab, installed: Installed
 ) -> None:
-    """It followed the former primary, which had come back, and lost what it had accepted since its promotion."""
+    """Regression: it replicated from the returning old primary, and lost all writes since its promotion."""
     old, new = replication(lab, installed, "aof", ask_seconds=20)
     write_confirmed(old.port)
     old.processes[0].send_signal(signal.SIGSTOP)
@@ -1037,8 +1047,9 @@ def test_plain_primary_that_was_promoted_restarts_beside_the_former_one(
 
 @on_engines()
 def test_plain_primary_whose_host_was_restored_from_an_older_copy(lab: Lab, installed: Installed) -> None:
-    """The host was shut down for that copy, so all was on its disk. It started with the old data, and its replica copied
-    that."""
+    """The copy was taken after a clean shutdown. Regression: the primary started with old data and overwrote its
+    replica.
+    """
     primary, second = replication(lab, installed, "aof", wait_peers_seconds=60, ask_seconds=20)
     primary.kill(signal.SIGTERM)
     copy = lab.base / "copy"
@@ -1062,13 +1073,14 @@ def test_plain_primary_whose_host_was_restored_from_an_older_copy(lab: Lab, inst
 def test_plain_primary_keeps_a_newer_snapshot_than_that_of_its_replica(
     lab: Lab, installed: Installed
 ) -> None:
-    """The replica with the newer writes crashed while they were copied, and came back with an older snapshot than the
-    primary has. The primary copied that."""
+    """The replica crashes while its newer writes are copied, and restarts with an older snapshot than the primary's.
+    Regression: the primary copied that snapshot.
+    """
     primary, second = replication(lab, installed, "rdb", wait_peers_seconds=60, ask_seconds=20)
     save(second)
     keys = write_confirmed(primary.port)
     save(primary)
-    ask(primary.port, "SET", "large", "x" * 12_000_000)  # more than the backlog: the copy is a whole one
+    ask(primary.port, "SET", "large", "x" * 12_000_000)  # exceeds the backlog, which forces a full sync
     write_confirmed(primary.port, "newer")
     primary.kill()
     ask(second.port, "CONFIG", "SET", "rdb-key-save-delay", 50000)  # microseconds: the copy takes 20 s
@@ -1087,8 +1099,9 @@ def test_plain_primary_keeps_a_newer_snapshot_than_that_of_its_replica(
 def test_plain_primary_waits_for_the_replica_that_crashed_with_newer_writes(
     lab: Lab, installed: Installed
 ) -> None:
-    """That one came back with all of them, but without its place in the history of writes. The primary copied another
-    replica, whose link had been broken for long."""
+    """That replica restarts with all writes, but without its replication offset. Regression: the primary copied
+    another replica, whose link had long been down.
+    """
     primary, second, third = replication(lab, installed, "aof", 2, wait_peers_seconds=60, ask_seconds=20)
     write_confirmed(primary.port, "first")
     until(lambda: all(info(n.port)["aof_rewrite_in_progress"] == "0" for n in (second, third)))
@@ -1113,7 +1126,7 @@ def test_plain_primary_waits_for_the_replica_that_crashed_with_newer_writes(
 
 @on_engines()
 def test_plain_primary_that_died_before_its_replica_followed_it_again(lab: Lab, installed: Installed) -> None:
-    """In the last step of getting its writes back. The replica stayed without a primary until the next apply."""
+    """It dies in the last step of recovering its writes. Regression: the replica had no primary until the next apply."""
     primary, second = replication(lab, installed, "aof", ask_seconds=20)
     ask_all(second.port, ("REPLICAOF", HOST, 1), ("CONFIG", "REWRITE"))
     primary.kill()
@@ -1124,7 +1137,7 @@ def test_plain_primary_that_died_before_its_replica_followed_it_again(lab: Lab, 
 
 @on_engines()
 def test_plain_primary_that_cannot_reach_the_new_one(lab: Lab, installed: Installed) -> None:
-    """It took the new one's replica away, and became a second primary."""
+    """Regression: it took over the new primary's replica, and became a second primary."""
     old, new, third = replication(lab, installed, "rdb", 2)
     write_confirmed(old.port)
     old.kill()
@@ -1143,7 +1156,7 @@ def test_plain_primary_that_cannot_reach_the_new_one(lab: Lab, installed: Instal
 
 @on_engines()
 def test_plain_primary_that_returns_after_another_one_took_over(lab: Lab, installed: Installed) -> None:
-    """It made that one refuse writes, and went on with its own old data."""
+    """Regression: it made the new primary refuse writes, and continued with its own old data."""
     former, promoted, third = replication(lab, installed, "aof", 2)
     promoted.kill()
     own = promoted.data / "node.conf"
@@ -1163,7 +1176,7 @@ def test_plain_primary_that_returns_after_another_one_took_over(lab: Lab, instal
 
 @on_engines(engines=BUNDLED)
 def test_plain_primary_whose_disk_is_full(lab: Lab, installed: Installed) -> None:
-    """Its file was replaced by an empty one: it served its old data, and its replica copied that."""
+    """Regression: its node.conf was replaced by an empty file, so it served old data and overwrote its replica."""
     primary, _second = replication(lab, installed, "rdb", wait_peers_seconds=60, ask_seconds=20)
     write_confirmed(primary.port)
     primary.kill()
@@ -1175,8 +1188,8 @@ def test_plain_primary_whose_disk_is_full(lab: Lab, installed: Installed) -> Non
 
 
 @on_engines()
-def test_plain_primary_whose_password_was_changed_while_it_was_away(lab: Lab, installed: Installed) -> None:
-    """It started as a primary, and clients with old addresses wrote to it."""
+def test_plain_primary_whose_password_was_changed_while_it_was_down(lab: Lab, installed: Installed) -> None:
+    """Regression: it started as a primary, and clients with old addresses wrote to it."""
     old, new = replication(lab, installed, "rdb")
     old.kill()
     ask(new.port, "REPLICAOF", "NO", "ONE")
@@ -1191,10 +1204,10 @@ def test_plain_primary_whose_password_was_changed_while_it_was_away(lab: Lab, in
 
 @on_engines()
 def test_plain_replica_that_was_promoted_starts_as_the_primary(lab: Lab, installed: Installed) -> None:
-    """Its file still says that it is a replica: the change was interrupted before that was written."""
+    """Its file still configures a replica, because the switchover was interrupted before the file was rewritten."""
     old, new = replication(lab, installed, "aof")
     until(lambda: "state=online" in info(old.port).get("slave0", ""))
-    # a replica begins its append-only file anew after its first copy, and a crash before that ends leaves it empty
+    # A replica rewrites its append-only file after its first sync. A crash during the rewrite leaves the file empty.
     until(lambda: info(new.port)["aof_rewrite_in_progress"] == info(new.port)["aof_rewrite_scheduled"] == "0")
     ask(old.port, "FAILOVER", "TO", HOST, new.port, "TIMEOUT", 5000)
     until(lambda: info(new.port)["role"] == "master" and info(old.port)["master_link_status"] == "up")
@@ -1208,9 +1221,10 @@ def test_plain_replica_that_was_promoted_starts_as_the_primary(lab: Lab, install
 
 
 @on_engines()
-def test_plain_primary_that_died_before_its_first_file_was_whole(lab: Lab, installed: Installed) -> None:
-    """A replica writes its append-only file after its first copy. Promoted and killed before that ended, it started empty,
-    and the former primary copied that."""
+def test_plain_primary_that_died_before_its_first_aof_was_complete(lab: Lab, installed: Installed) -> None:
+    """A replica writes its append-only file after its first sync, and is promoted and killed meanwhile. Regression:
+    it started empty and erased the old primary.
+    """
     old, new = lab.servers(installed, "standalone", 2, "aof")
     old.prepare()
     old.start_and_wait()
@@ -1232,7 +1246,7 @@ def test_plain_primary_that_died_before_its_first_file_was_whole(lab: Lab, insta
 
 @on_engines()
 def test_a_snapshot_is_kept_when_the_append_only_file_is_turned_on(lab: Lab, installed: Installed) -> None:
-    """The server went down before it had written that file, and started empty."""
+    """Regression: the server stopped before it had written that file, and started empty."""
     (node,) = lab.servers(installed, "standalone", 1, "rdb")
     node.prepare()
     node.start_and_wait()
@@ -1252,7 +1266,8 @@ def test_plain_replica_that_died_before_its_promotion_stays_one(lab: Lab, instal
     old, new = replication(lab, installed, "aof")
     keys = write_confirmed(old.port)
     new.processes[0].send_signal(signal.SIGSTOP)
-    # FORCE goes on without the replica's acknowledgement: the old primary follows it, and asks it to take over.
+    # FORCE does not wait for the replica's acknowledgement. The old primary replicates from it and asks it to take
+    # over.
     ask(old.port, "FAILOVER", "TO", HOST, new.port, "FORCE", "TIMEOUT", 100)
     until(lambda: info(old.port)["master_failover_state"] == "failover-in-progress")
     new.kill()
@@ -1263,8 +1278,8 @@ def test_plain_replica_that_died_before_its_promotion_stays_one(lab: Lab, instal
 
 
 @on_engines()
-def test_plain_primary_whose_successor_died_for_good(lab: Lab, installed: Installed) -> None:
-    """The engine would ask that one to take over for ever, and accept no write."""
+def test_plain_primary_whose_candidate_never_returns(lab: Lab, installed: Installed) -> None:
+    """The engine would retry the failover forever, and accept no writes."""
     old, new = replication(lab, installed, "rdb")
     write_confirmed(old.port)  # the replica is online
     new.processes[0].send_signal(signal.SIGSTOP)
@@ -1276,8 +1291,8 @@ def test_plain_primary_whose_successor_died_for_good(lab: Lab, installed: Instal
 
 
 @on_engines()
-def test_plain_primary_that_is_slow_while_its_successor_died(lab: Lab, installed: Installed) -> None:
-    """The failover was not ended, since the primary did not answer when it was asked."""
+def test_plain_primary_that_is_slow_when_its_candidate_dies(lab: Lab, installed: Installed) -> None:
+    """Regression: the failover was not aborted, because the primary did not answer in time."""
     old, new = replication(lab, installed, "rdb")
     write_confirmed(old.port)
     new.processes[0].send_signal(signal.SIGSTOP)
@@ -1294,8 +1309,11 @@ def test_plain_primary_that_is_slow_while_its_successor_died(lab: Lab, installed
 
 @on_engines()
 def test_plain_replica_with_an_old_snapshot_is_not_promoted(lab: Lab, installed: Installed) -> None:
-    """It dies after the old primary has followed it, and before it is promoted. Its snapshot has the right replication ID
-    and an old offset; the engine compares the ID only, promotes it, and the old primary copies it."""
+    """The replica dies after the old primary starts replicating from it, but before its promotion.
+
+    Its snapshot has the right replication ID and an old offset. The engine compares only the ID, so it would promote
+    the replica and overwrite the old primary.
+    """
     old, new = replication(lab, installed, "rdb")
     save(new)
     keys = write_confirmed(old.port)
@@ -1311,7 +1329,7 @@ def test_plain_replica_with_an_old_snapshot_is_not_promoted(lab: Lab, installed:
 
 @on_engines()
 def test_plain_primary_does_not_wait_for_an_outdated_replica(lab: Lab, installed: Installed) -> None:
-    """Its link broke before the primary's last snapshot: promoting it would be the loss."""
+    """The replica's link broke before the primary's last snapshot, so promoting the replica would lose data."""
     primary, second = replication(lab, installed, "rdb")
     ask(second.port, "CONFIG", "SET", "masterauth", "wrong")
     ask(second.port, "CLIENT", "KILL", "TYPE", "master")
@@ -1326,7 +1344,7 @@ def test_plain_primary_does_not_wait_for_an_outdated_replica(lab: Lab, installed
 @on_engines()
 def test_append_only_file_may_lack_writes_after_a_power_failure(lab: Lab, installed: Installed) -> None:
     primary, _second = replication(lab, installed, "aof", wait_peers_seconds=60, ask_seconds=20)
-    assert ask_all(primary.port, ("SET", "k", "v"), ("WAIT", 1, 8_000))[-1] == 1  # of its own connection
+    assert ask_all(primary.port, ("SET", "k", "v"), ("WAIT", 1, 8_000))[-1] == 1  # WAIT is per connection
     state = primary.data / "gate.boot"
     primary.kill()
     _, *rest = state.read_text().split()
@@ -1355,7 +1373,7 @@ def test_append_only_file_counts_after_a_clean_shutdown_and_a_reboot(lab: Lab, i
 
 
 @on_engines(engines=BUNDLED)
-def test_first_starts_and_replicas_pass_at_no_cost(lab: Lab, installed: Installed) -> None:
+def test_first_starts_and_replicas_are_not_delayed(lab: Lab, installed: Installed) -> None:
     nodes = lab.servers(installed, "standalone", 2, "rdb")
     nodes[0].prepare()
     nodes[1].prepare(replica_of=nodes[0].port)
@@ -1367,7 +1385,7 @@ def test_first_starts_and_replicas_pass_at_no_cost(lab: Lab, installed: Installe
             begin = time.monotonic()
             assert node.gate().wait(60) == 0
             times.append(time.monotonic() - begin)
-        assert min(times) < 0.2, times  # 10 ms where the machine is quiet
+        assert min(times) < 0.2, times  # 10 ms on an idle machine
     assert "the first start" in nodes[0].journal
     assert "a replica" in nodes[1].journal
 
@@ -1402,14 +1420,14 @@ def test_supervisor_restarts_a_crashed_server(supervised: Node) -> None:
     supervised.wait_up()
     assert (supervised.data / "server.log").stat().st_mode & 0o777 == 0o600
     crashed = process_id(supervised, "server.pid")
-    # A second one is refused, and harms nothing.
+    # A second supervisor is refused, and does no harm.
     second = supervise(supervised)
     assert second.returncode == 1
     assert "already has a supervisor" in second.stderr
     os.kill(crashed, signal.SIGKILL)
     until(lambda: process_id(supervised, "server.pid") != crashed)
     assert supervised.wait_up() < 5
-    # TERM ends both.
+    # SIGTERM stops the supervisor and the server.
     supervisor, server = process_id(supervised, "supervisor.pid"), process_id(supervised, "server.pid")
     os.kill(supervisor, signal.SIGTERM)
     until(lambda: not Path(f"/proc/{supervisor}").exists() and not Path(f"/proc/{server}").exists(), 5)
@@ -1417,7 +1435,7 @@ def test_supervisor_restarts_a_crashed_server(supervised: Node) -> None:
 
 
 def test_supervisor_that_was_killed_is_replaced_without_a_restart(supervised: Node) -> None:
-    (supervised.data / "supervisor.pid").write_text("1\n")  # stale, and another's
+    (supervised.data / "supervisor.pid").write_text("1\n")  # stale: the PID of another process
     (supervised.data / "server.pid").write_text("1\n")
     assert supervise(supervised).returncode == 0
     supervised.wait_up()

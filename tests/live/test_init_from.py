@@ -1,4 +1,4 @@
-"""``redkeep init --from``: the file of what runs, and what works with it on a deployment that Redkeep did not make."""
+"""``redkeep init --from`` writes a file for a deployment that Redkeep did not create, and other commands can use it."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import pytest
 from redkeep.model.deploymentfile import load
 from redkeep.model.spec import Spec
 from tests.cli import Redkeep
-from tests.live.deployments import linked, replicated, watched
-from tests.live.fleets import acquainted, fleet
+from tests.live.deployments import linked, one_sentinel, replicated
+from tests.live.fleets import fleet, wait_for_discovery
 from tests.live.public import ALSO_PUBLIC, PUBLIC, in_public_network, needs_network
 from tests.live.servers import Binary, available, running, until
 
@@ -78,11 +78,11 @@ def test_a_primary_with_a_replica_and_a_password(binary: Binary, run: Redkeep, t
 def test_with_sentinels(binary: Binary, run: Redkeep, tmp_path: Path) -> None:
     with (
         replicated(binary, tmp_path) as (primary, replica),
-        watched(binary, tmp_path / "s1", primary) as first,
-        watched(binary, tmp_path / "s2", primary) as second,
+        one_sentinel(binary, tmp_path / "s1", primary) as first,
+        one_sentinel(binary, tmp_path / "s2", primary) as second,
     ):
         until(lambda: first.client().sentinel_slaves("shop"), seconds=30, what="the replica is known")
-        acquainted((first, second))
+        wait_for_discovery((first, second))
         run("init", "--from", f"sentinel://127.0.0.1:{first.port}/shop").ok()
         found = spec(tmp_path)
         assert (found.name, found.mode, found.replicas, found.sentinels) == ("shop", "sentinel", 1, 2)
@@ -113,7 +113,7 @@ def test_a_cluster(binary: Binary, run: Redkeep, tmp_path: Path) -> None:
 
 @needs_network
 def test_hosts_are_listed_by_address(binary: Binary, tmp_path: Path) -> None:
-    """A primary and its replica on two hosts; the file leads to both."""
+    """The primary and its replica are on two hosts, and the file lists both."""
 
     def body() -> None:
         run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
@@ -138,7 +138,7 @@ def test_hosts_are_listed_by_address(binary: Binary, tmp_path: Path) -> None:
 
 
 @needs_network
-def test_what_is_wrong_or_unknown_is_named(binary: Binary, tmp_path: Path) -> None:
+def test_wrong_and_unknown_values_are_reported(binary: Binary, tmp_path: Path) -> None:
     """A replica that announces a wrong address; and settings that could not be read."""
 
     def body() -> None:

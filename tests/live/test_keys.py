@@ -12,15 +12,15 @@ from typing import Any
 import pytest
 
 from redkeep.errors import RefusedError, ReplyError
-from redkeep.keys.comparing import Compared, compare
-from redkeep.keys.copying import Copied, copy
-from redkeep.keys.engine import Load, binary_at, loaded
-from redkeep.keys.primaries import at_url
+from redkeep.keys.comparing import CompareResult, compare
+from redkeep.keys.copying import CopyResult, copy
+from redkeep.keys.engine import LoadOptions, binary_at, run_engine
+from redkeep.keys.primaries import primaries_at_url
 from redkeep.model.events import ignore
 from redkeep.model.targets import Access
 from tests.live.fleets import Fleet, fleet
 from tests.live.servers import Server, running
-from tests.rescue.redisfill import contents, fill, saved
+from tests.rescue.redisfill import contents, fill, saved_rdb
 from tests.rescue.redisruns import redis_7_0, url, valkey
 
 pytestmark = pytest.mark.live
@@ -30,7 +30,7 @@ PASSWORD = "9d2f4c8a61e04b7f"
 
 @pytest.fixture(scope="module")
 def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Server]]:
-    """A Valkey and a Redis 7.0, both with everything, and an empty one of each."""
+    """A Valkey and a Redis 7.0 with keys of all types, and an empty server of each engine."""
     folder = tmp_path_factory.mktemp("servers")
     with ExitStack() as stack:
         found = {}
@@ -47,13 +47,14 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
         yield found
 
 
-def both(source: str, target: str, *, copying: bool = True, **more: Any) -> tuple[Copied | None, Compared]:
-    """Copies and compares."""
+def copy_and_compare(
+    source: str, target: str, *, copying: bool = True, **more: Any
+) -> tuple[CopyResult | None, CompareResult]:
 
-    async def run() -> tuple[Copied | None, Compared]:
+    async def run() -> tuple[CopyResult | None, CompareResult]:
         async with AsyncExitStack() as stack:
-            one = await stack.enter_async_context(at_url(source, Access()))
-            other = await stack.enter_async_context(at_url(target, Access(), write=True))
+            one = await stack.enter_async_context(primaries_at_url(source, Access()))
+            other = await stack.enter_async_context(primaries_at_url(target, Access(), write=True))
             copied = await copy(one, other, **more) if copying else None
             return copied, await compare(one, other, databases=more.get("databases"))
 
@@ -65,18 +66,18 @@ def both(source: str, target: str, *, copying: bool = True, **more: Any) -> tupl
 def test_everything_arrives_in_any_version(servers: dict[str, Server], source: str, target: str) -> None:
     servers[target].client().flushall()
     want = contents(servers[source])
-    copied, compared = both(url(servers[source]), url(servers[target]))
-    assert copied == Copied(written=len(want))
-    assert compared == Compared(equal=len(want))
+    copied, compared = copy_and_compare(url(servers[source]), url(servers[target]))
+    assert copied == CopyResult(written=len(want))
+    assert compared == CompareResult(equal=len(want))
     assert contents(servers[target]) == want
-    again, _ = both(url(servers[source]), url(servers[target]))
-    assert again == Copied(same=len(want))
+    again, _ = copy_and_compare(url(servers[source]), url(servers[target]))
+    assert again == CopyResult(same=len(want))
 
 
 def test_every_difference_is_named(servers: dict[str, Server]) -> None:
     one, other = servers["valkey"], servers["empty redis"]
     other.client().flushall()
-    both(url(one), url(other))
+    copy_and_compare(url(one), url(other))
     client = other.client()
     client.delete("user:1")
     client.hset("hash", "f3", "changed")
@@ -86,7 +87,7 @@ def test_every_difference_is_named(servers: dict[str, Server]) -> None:
     client.set("more", "1")
     client.srem("{big}set", "member-7")
     client.xack("events", "mail", "3-0")
-    _, compared = both(url(one), url(other), copying=False)
+    _, compared = copy_and_compare(url(one), url(other), copying=False)
     assert {d.key: d.what for d in compared.differences} == {
         b"user:1": "missing",
         b"hash": "another value",
@@ -97,10 +98,10 @@ def test_every_difference_is_named(servers: dict[str, Server]) -> None:
         b"events": "another value",
     }
     assert (compared.different, compared.equal) == (7, len(contents(one)) - 6)
-    kept, _ = both(url(one), url(other))
-    assert kept == Copied(written=1, kept=5, same=len(contents(one)) - 6)
-    replaced, compared = both(url(one), url(other), replace=True)
-    assert replaced == Copied(replaced=5, same=len(contents(one)) - 5)
+    kept, _ = copy_and_compare(url(one), url(other))
+    assert kept == CopyResult(written=1, kept=5, same=len(contents(one)) - 6)
+    replaced, compared = copy_and_compare(url(one), url(other), replace=True)
+    assert replaced == CopyResult(replaced=5, same=len(contents(one)) - 5)
     assert [d.key for d in compared.differences] == [b"more"]
 
 
@@ -112,21 +113,21 @@ def test_keys_that_the_source_refuses(servers: dict[str, Server]) -> None:
         "ACL", "SETUSER", "partly", "on", f">{PASSWORD}", "~*", "&*", "+@all", "-dump"
     )
     address = f"redis://partly:{PASSWORD}@127.0.0.1:{source.port}"
-    copied, compared = both(address, url(target))
-    assert copied == Copied(written=len(contents(source)))
+    copied, compared = copy_and_compare(address, url(target))
+    assert copied == CopyResult(written=len(contents(source)))
     assert compared.different == 0
     source.client().execute_command("ACL", "SETUSER", "partly", "-get")
     with pytest.raises(ReplyError, match="NOPERM"):
-        both(address, url(target))
+        copy_and_compare(address, url(target))
 
 
 def test_into_a_cluster_and_back(servers: dict[str, Server], cluster: Fleet) -> None:
     want = contents(servers["redis"])
-    copied, compared = both(url(servers["redis"]), url(cluster.replica))
-    assert (copied, compared) == (Copied(written=len(want)), Compared(equal=len(want)))
+    copied, compared = copy_and_compare(url(servers["redis"]), url(cluster.replica))
+    assert (copied, compared) == (CopyResult(written=len(want)), CompareResult(equal=len(want)))
     servers["empty valkey"].client().flushall()
-    copied, compared = both(url(cluster.primaries[2]), url(servers["empty valkey"]))
-    assert (copied, compared) == (Copied(written=len(want)), Compared(equal=len(want)))
+    copied, compared = copy_and_compare(url(cluster.primaries[2]), url(servers["empty valkey"]))
+    assert (copied, compared) == (CopyResult(written=len(want)), CompareResult(equal=len(want)))
     assert contents(servers["empty valkey"]) == want
 
 
@@ -139,31 +140,31 @@ def test_files_are_loaded_with_the_digest_of_their_server(tmp_path: Path) -> Non
         client.execute_command("DEBUG", "SET-ACTIVE-EXPIRE", 0)
         client.psetex("expired", 1, "x")
         digest = client.execute_command("DEBUG", "DIGEST")
-        saved(server)
+        saved_rdb(server)
         (tmp_path / "rdb").mkdir()
         shutil.copy(server.folder / "dump.rdb", tmp_path / "rdb")
         shutil.copytree(server.folder / "appendonlydir", tmp_path / "aof/appendonlydir")
         want = contents(server)  # reading an expired key removes it
 
-        async def load(folder: Path, how: Load) -> None:
-            async with loaded(folder, await binary_at(None, ignore), how, ignore) as engine:
+        async def load(folder: Path, how: LoadOptions) -> None:
+            async with run_engine(folder, await binary_at(None, ignore), how, ignore) as engine:
                 source = await engine.primaries()
                 assert (await source.nodes[0].client.call("DEBUG", "DIGEST")).decode() == digest
-                async with at_url(url(server), Access()) as other:
-                    assert await compare(source, other) == Compared(equal=len(want))
+                async with primaries_at_url(url(server), Access()) as other:
+                    assert await compare(source, other) == CompareResult(equal=len(want))
 
-        asyncio.run(load(tmp_path / "rdb", Load(proof=True)))
-        asyncio.run(load(tmp_path / "aof", Load(aof=True, proof=True)))
+        asyncio.run(load(tmp_path / "rdb", LoadOptions(proof=True)))
+        asyncio.run(load(tmp_path / "aof", LoadOptions(aof=True, proof=True)))
 
 
-def test_a_cluster_takes_one_database(servers: dict[str, Server], cluster: Fleet) -> None:
+def test_cluster_accepts_only_one_database(servers: dict[str, Server], cluster: Fleet) -> None:
     other = servers["empty redis"].client(db=3)
     other.flushall()
     other.set("elsewhere", "3")
     with pytest.raises(RefusedError, match="only database 0"):
-        both(url(servers["empty redis"]), url(cluster.primaries[0]))
-    copied, _ = both(url(servers["empty redis"]), url(cluster.primaries[0]), databases={3: 0})
-    assert copied == Copied(written=1)
+        copy_and_compare(url(servers["empty redis"]), url(cluster.primaries[0]))
+    copied, _ = copy_and_compare(url(servers["empty redis"]), url(cluster.primaries[0]), databases={3: 0})
+    assert copied == CopyResult(written=1)
 
 
 def test_a_sentinel_names_the_primary(servers: dict[str, Server], tmp_path: Path) -> None:
@@ -171,6 +172,6 @@ def test_a_sentinel_names_the_primary(servers: dict[str, Server], tmp_path: Path
     target.client(db=3).flushall()
     config = f"sentinel monitor shop 127.0.0.1 {source.port} 1\n"
     with running(redis_7_0(), tmp_path, config, sentinel=True) as sentinel:
-        copied, compared = both(f"sentinel://127.0.0.1:{sentinel.port}/shop", url(target))
+        copied, compared = copy_and_compare(f"sentinel://127.0.0.1:{sentinel.port}/shop", url(target))
     count = len(contents(source))
-    assert (copied, compared) == (Copied(written=count), Compared(equal=count))
+    assert (copied, compared) == (CopyResult(written=count), CompareResult(equal=count))

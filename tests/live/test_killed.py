@@ -17,7 +17,7 @@ pytestmark = pytest.mark.live
 @pytest.mark.parametrize("every", [5, pytest.param(1, marks=pytest.mark.long)])
 def test_killed_after_a_step_the_next_apply_finishes(tmp_path: Path, every: int) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
-    port = free_block(6)  # also in the name: a run that was cut short must not be in the way of the next
+    port = free_block(6)  # also in the name, because an aborted run may leave its deployment behind
     run.write(f"name: killed-{port}\nmode: cluster\nhosts: [local]\nport: {port}\n")
     steps = 1
     try:
@@ -26,6 +26,6 @@ def test_killed_after_a_step_the_next_apply_finishes(tmp_path: Path, every: int)
             assert applied["verified"]["ok"], (steps, applied["verified"])
             run("destroy", "--yes", "--delete-data").ok()
             steps += every
-        assert steps > 20  # the host, six files, six starts, slots, introductions, replicas, settings
+        assert steps > 20  # the host, six files, six starts, slots, CLUSTER MEET, replicas, settings
     finally:
         run("destroy", "--yes", "--delete-data")

@@ -36,14 +36,14 @@ def running(text: str) -> bool:
     return any(text in line and not line.startswith("Z") for line in listed.splitlines())
 
 
-async def test_a_command_and_its_three_streams(host: LocalHost) -> None:
+async def test_stdin_stdout_and_stderr(host: LocalHost) -> None:
     result = await host.run("cat; echo out; echo err >&2; exit 3", stdin=b"in\n", check=False)
     assert (result.status, result.stdout, result.stderr) == (3, "in\nout\n", "err\n")
     assert not result.ok
     assert host.is_local
 
 
-async def test_a_failed_command_is_three_lines(host: LocalHost) -> None:
+async def test_failed_command_gives_a_three_line_error(host: LocalHost) -> None:
     with pytest.raises(CommandFailed) as failure:
         await host.run("echo 'Permission denied' >&2; exit 5")
     assert failure.value.status == 5
@@ -55,7 +55,7 @@ async def test_broken_bytes_are_replaced(host: LocalHost) -> None:
     assert (await host.run(r"printf 'a\377b'")).stdout == "a�b"
 
 
-async def test_the_time_limit_ends_the_children_too(host: LocalHost) -> None:
+async def test_timeout_kills_child_processes(host: LocalHost) -> None:
     started = time.monotonic()
     with pytest.raises(CommandFailed, match="took longer than"):
         await host.run("sleep 5711 & sleep 5712", timeout=0.3)
@@ -79,8 +79,8 @@ async def test_cancelling_ends_the_command(host: LocalHost) -> None:
 
 
 @pytest.mark.parametrize("turns", range(12))
-async def test_cancelling_while_the_process_is_being_made(host: LocalHost, turns: int) -> None:
-    """At each turn of the event loop, with output that nobody will read."""
+async def test_cancelling_during_process_creation(host: LocalHost, turns: int) -> None:
+    """Cancels at each iteration of the event loop, with unread output."""
     task = asyncio.create_task(host.run("yes | head -c 300000; sleep 5716"))
     for _ in range(turns):
         await asyncio.sleep(0)
@@ -134,7 +134,7 @@ async def test_writing_a_file_where_a_folder_is(host: LocalHost, tmp_path: Path)
     assert names(tmp_path / "taken") == []
 
 
-async def test_a_path_that_is_not_absolute_is_a_mistake(host: LocalHost) -> None:
+async def test_relative_path_is_refused(host: LocalHost) -> None:
     for path in ("relative", "/etc/", "/etc/.."):
         with pytest.raises(ValueError, match="absolute path"):
             await host.write([RemoteFile(path, b"")])
@@ -175,7 +175,7 @@ async def test_connecting(host: LocalHost) -> None:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="becomes another user")
 def test_local_deployment_does_not_use_sudo(tmp_path: Path) -> None:
-    """A user who may sudo without a password: files of root's would be none that his servers can read."""
+    """Even if the user has passwordless sudo: the user's servers could not read files owned by root."""
     tools = tmp_path / "tools"
     tools.mkdir()
     (tools / "sudo").write_text(

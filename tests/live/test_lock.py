@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import LockedError
-from redkeep.hosts.facts import OPERATOR_LOCK, Look, look
+from redkeep.hosts.facts import OPERATOR_LOCK, FactsQuery, gather_facts
 from redkeep.hosts.local import LocalHost
 from redkeep.run import lock
 from redkeep.run.lock import locked
@@ -28,30 +28,30 @@ async def test_lock_error_names_the_operator_and_the_time(tmp_path: Path) -> Non
                 pass
         assert "(apply)" in refused.value.where
         assert "since 20" in refused.value.where
-    async with locked(hosts, purpose="apply"):  # it ended with its holder
+    async with locked(hosts, purpose="apply"):  # the first lock was released
         pass
 
 
-async def test_look_names_the_operator_that_holds_the_lock(tmp_path: Path) -> None:
+async def test_observation_names_the_lock_holder(tmp_path: Path) -> None:
     users = tmp_path / "6379/conf/users.acl"
     users.parent.mkdir(parents=True)
     users.write_text("user exporter on nopass ~* +info\n")
-    wanted = Look(str(tmp_path), owners=False)
-    free = await look(LocalHost(), wanted, root=False)
+    wanted = FactsQuery(str(tmp_path), owners=False)
+    free = await gather_facts(LocalHost(), wanted, root=False)
     async with locked([(LocalHost(), str(tmp_path))], purpose="apply"):
-        held = await look(LocalHost(), wanted, root=False)
+        held = await gather_facts(LocalHost(), wanted, root=False)
     assert (free.operator, "(apply)" in held.operator) == ("", True)
     assert free.users == held.users == (f"{users}:user exporter on nopass ~* +info",)
 
 
 async def test_work_ends_when_the_lock_is_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lock, "_BEAT", 0.1)
+    monkeypatch.setattr(lock, "_HEARTBEAT_SECONDS", 0.1)
     with pytest.raises(LockedError) as lost:
-        await _work_whose_lock_dies(tmp_path)
+        await _work_and_lose_lock(tmp_path)
     assert "lock was lost" in lost.value.what
 
 
-async def _work_whose_lock_dies(folder: Path) -> None:
+async def _work_and_lose_lock(folder: Path) -> None:
     async with locked([(LocalHost(), str(folder))], purpose="apply"):
         os.kill(_holder(folder / OPERATOR_LOCK), signal.SIGKILL)
         await asyncio.sleep(20)
@@ -71,7 +71,7 @@ def _holder(path: Path) -> int:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="becomes another user")
 def test_a_user_without_a_name() -> None:
-    """As in a container that runs as some number."""
+    """As in a container that runs with an arbitrary UID."""
     done = subprocess.run(
         [
             sys.executable,

@@ -20,7 +20,7 @@ from redis.exceptions import ResponseError
 from redkeep.model.engine import Engine, Version
 from tests.live.server_sources import redis_5
 from tests.live.servers import Binary, Server, available, downloaded, running, until
-from tests.live.site import Site, Stored
+from tests.live.site import Site, StoredRequests
 from tests.live.writer import Writer
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
@@ -36,7 +36,7 @@ FUNCTION = (
     scope="module", params=["standalone", "cluster", pytest.param("sentinel", marks=pytest.mark.long)]
 )
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    """Its engine is the newest here, the old server is the oldest."""
+    """The deployment has the newest available engine; the old server has the oldest."""
     mode = request.param
     site = Site(tmp_path_factory.mktemp(mode), mode, 1 if mode == "standalone" else 3, engine=available()[-1])
     site.write("replicas: 0\n" if mode == "cluster" else "")
@@ -65,7 +65,7 @@ def old(site: Site, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server
 
 
 def primary(site: Site, old: Server) -> Any:
-    """As an application that is told both addresses, and takes the one that accepts writes."""
+    """Returns a client of whichever side accepts writes, like an application that has both addresses."""
     addresses = [(old.port, OLD_PASSWORD), *((port, site.password()) for port in followers(site))]
     for port, password in addresses:
         client: Any = Redis(port=port, password=password, socket_timeout=20, decode_responses=True)
@@ -76,11 +76,13 @@ def primary(site: Site, old: Server) -> Any:
 
 
 def followers(site: Site) -> list[int]:
-    """The ports of those that can follow the old server. The others of a Cluster stand alone meanwhile."""
+    """Returns the ports of the servers that can replicate from the old server. Other Cluster nodes stay isolated
+    meanwhile.
+    """
     return [site.port] if site.mode == "cluster" else list(site.servers)
 
 
-def leads(site: Site) -> bool:
+def is_primary(site: Site) -> bool:
     return any(site.roles()[port] == "master" for port in followers(site))
 
 
@@ -92,21 +94,21 @@ def migrate(site: Site, *arguments: str) -> Any:
     return site.run("migrate", *arguments, "--yes", "--applications-ready", "--json").ok().json
 
 
-def test_an_application_moves_over_and_back_without_losing_a_write(site: Site, old: Server) -> None:
+def test_cut_over_and_back_lose_no_write(site: Site, old: Server) -> None:
     with Writer(lambda: primary(site, old), interval=0.002) as writer:
         copied = migrate(site, f"redis://:{OLD_PASSWORD}@127.0.0.1:{old.port}")
         assert copied["phase"] == "following"
         assert copied["compared"] == copied["keys"] >= KEYS + 4
         site.run("apply", "--yes").error(4, "redkeep migrate --cut-over")
-        writer.moves_on(50)
+        writer.wait_for_writes(50)
 
         assert migrate(site, "--cut-over")["phase"] == "cut-over"
-        writer.moves_on(50)
+        writer.wait_for_writes(50)
         assert role(old) == "slave"
-        assert leads(site)
+        assert is_primary(site)
 
         assert migrate(site, "--back")["phase"] == "back"
-        writer.moves_on(50)
+        writer.wait_for_writes(50)
         assert role(old) == "master"
     assert writer.lost() == []
 
@@ -114,8 +116,8 @@ def test_an_application_moves_over_and_back_without_losing_a_write(site: Site, o
 @pytest.mark.long
 @pytest.mark.parametrize("host_died", [False, True])
 def test_a_cut_over_that_was_killed_is_finished_or_undone(site: Site, old: Server, host_died: bool) -> None:
-    """Also where the script on the host ended with it."""
-    stored = Stored(site.admin(site.port))
+    """With ``host_died``, the script on the host is killed too."""
+    stored = StoredRequests(site.admin(site.port))
     with Writer(lambda: primary(site, old), interval=0.002) as writer:
         for wanted in ("--cut-over", "--back"):
             command = site.run.argv("migrate", "--cut-over", "--yes", "--applications-ready")
@@ -129,14 +131,16 @@ def test_a_cut_over_that_was_killed_is_finished_or_undone(site: Site, old: Serve
                             os.kill(int(found.parent.name), signal.SIGKILL)
             migrate(site, wanted)
             assert role(old) == ("slave" if wanted == "--cut-over" else "master")
-            writer.moves_on(50)
+            writer.wait_for_writes(50)
             migrate(site, "--back")
     assert writer.lost() == []
 
 
 @pytest.mark.long
 def test_the_old_server_is_gone_only_if_it_does_not_answer(tmp_path: Path) -> None:
-    """Then ``--finish`` keeps the copy, also after an interrupted cut-over. With another password it is not gone."""
+    """Then ``--finish`` keeps the copy, even after an interrupted cut-over. A changed password does not count as
+    gone.
+    """
     site = Site(tmp_path, "standalone", 1, engine=available()[-1])
     site.write()
     try:
@@ -152,11 +156,11 @@ def test_the_old_server_is_gone_only_if_it_does_not_answer(tmp_path: Path) -> No
 
             migrate(site, f"127.0.0.1:{old.port}")
             old.client().config_set("requirepass", OLD_PASSWORD)
-            site.run("migrate", "--finish", "--yes").error(1, "not let in")
-            site.run("migrate", "--cancel", "--yes").error(1, "not let in")
-            assert not leads(site)
+            site.run("migrate", "--finish", "--yes").error(1, "authentication failed")
+            site.run("migrate", "--cancel", "--yes").error(1, "authentication failed")
+            assert not is_primary(site)
             migrate(site, f"redis://:{OLD_PASSWORD}@127.0.0.1:{old.port}")
-            stored = Stored(site.admin(site.port))
+            stored = StoredRequests(site.admin(site.port))
             request = stored.requests["migrate"] | {"phase": "cut-over"}
             stored.put(migrate=request)
         site.run("migrate", "--cut-over", "--yes", "--applications-ready").error(1)
@@ -172,8 +176,8 @@ def test_the_old_server_is_gone_only_if_it_does_not_answer(tmp_path: Path) -> No
 
 
 @pytest.mark.long
-def test_an_older_version_that_missed_too_much_asks_for_no_copies(tmp_path: Path) -> None:
-    """It cannot read a full copy by the new primary, and would ask for about ten a second."""
+def test_outdated_old_server_does_not_loop_on_full_syncs(tmp_path: Path) -> None:
+    """It cannot load the new primary's snapshot, and would request about ten full syncs a second."""
     site = Site(tmp_path, "standalone", 1, engine=available()[-1])
     site.write()
     try:
@@ -202,9 +206,10 @@ def test_an_older_version_that_missed_too_much_asks_for_no_copies(tmp_path: Path
 @pytest.mark.long
 @pytest.mark.parametrize("version", [Version(5, 0, 6), Version(6, 2, 6)], ids=str)
 @pytest.mark.parametrize("mode", ["standalone", "cluster"])
-def test_an_old_redis_hands_over_under_load(mode: str, version: Version, tmp_path: Path) -> None:
-    """It disconnects its replicas when it becomes one itself, with the last writes on their way. Redis 5 cannot hold writes,
-    and cannot go back."""
+def test_cut_over_from_an_old_redis_under_load(mode: str, version: Version, tmp_path: Path) -> None:
+    """An old Redis disconnects its replicas when it is demoted, with the last writes in flight. Redis 5 cannot pause
+    writes, and does not support ``--back``.
+    """
     path = redis_5() if version.major == 5 else downloaded("redis-6.2")
     site = Site(tmp_path, mode, 1 if mode == "standalone" else 3, engine=available()[-1])
     site.write("replicas: 0\n" if mode == "cluster" else "")
@@ -235,12 +240,12 @@ def test_an_old_redis_hands_over_under_load(mode: str, version: Version, tmp_pat
         site.destroy()
 
 
-def test_finished_it_is_an_ordinary_deployment(site: Site, old: Server) -> None:
+def test_finished_migration_leaves_an_ordinary_deployment(site: Site, old: Server) -> None:
     migrate(site, "--cut-over")
     assert migrate(site, "--finish")["phase"] == "finished"
     steps = site.apply()
     assert steps == [] or site.mode == "cluster"
-    assert Stored(site.admin(site.port)).requests == {}
+    assert StoredRequests(site.admin(site.port)).requests == {}
     assert old.client(password=OLD_PASSWORD).info("replication")["master_port"] == 1
     assert old.client(password=OLD_PASSWORD).config_get("masterauth") == {"masterauth": OLD_PASSWORD}
 
@@ -253,7 +258,7 @@ def test_a_deployment_with_keys_is_refused(site: Site, old: Server) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("new", available(), ids=str)
 def test_one_server_becomes_a_cluster(new: Binary, tmp_path: Path) -> None:
-    """No documentation promises that an engine in cluster mode can follow a server outside of it."""
+    """It is not documented that a Cluster node can replicate from a server outside the Cluster."""
     site = Site(tmp_path, "cluster", 6, engine=new)
     site.write("replicas: 1\n")
     source = next(binary for binary in available() if new.engine.loads_from(binary.engine))

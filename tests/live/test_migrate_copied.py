@@ -1,4 +1,4 @@
-"""``redkeep migrate`` where the new deployment cannot follow the old server: its keys are copied instead."""
+"""``redkeep migrate`` copies keys if the new deployment cannot replicate from the old server."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from redkeep.model.engine import Engine, Version
 from tests.live.servers import Binary, available, downloaded, running
 from tests.live.site import Site
 from tests.live.test_migrate import FUNCTION, migrate
-from tests.live.writer import Target, Writer, connect
+from tests.live.writer import Writer, WriteTarget, connect
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 NEWEST = available()[-1]
-#: As managed services have it.
+#: The restrictions of managed services.
 MANAGED = "".join(
     f'rename-command {name} ""\n' for name in ("PSYNC", "SYNC", "REPLICAOF", "SLAVEOF", "CONFIG")
 )
@@ -35,19 +35,19 @@ def fill(client: Any) -> None:
 
 
 class Application:
-    """Its owner restarts it with the new settings when the command has ended: ``moved``."""
+    """An application that is restarted with the new settings (``moved``) after the command ends."""
 
     def __init__(self, old: Callable[[], Any], site: Site) -> None:
         self.old, self.site = old, site
         self.moved = False
 
     def __call__(self) -> Any:
-        new = Target(self.site.mode, tuple(self.site.servers), self.site.password())
+        new = WriteTarget(self.site.mode, tuple(self.site.servers), self.site.password())
         return connect(new) if self.moved else self.old()
 
 
-def test_a_cluster_becomes_another_one(tmp_path: Path) -> None:
-    """Neither can follow the other. The application writes all the time."""
+def test_cluster_to_cluster(tmp_path: Path) -> None:
+    """Neither can replicate from the other. The application writes continuously."""
     for name in ("old", "new"):
         (tmp_path / name).mkdir()
     theirs, site = [Site(tmp_path / name, "cluster", 3, engine=NEWEST) for name in ("old", "new")]
@@ -58,7 +58,7 @@ def test_a_cluster_becomes_another_one(tmp_path: Path) -> None:
             one.apply()
         fill(theirs.client())
         theirs.client().function_load(FUNCTION)
-        target = Target("cluster", tuple(theirs.servers), theirs.password(), tags=("a", "b", "c"))
+        target = WriteTarget("cluster", tuple(theirs.servers), theirs.password(), tags=("a", "b", "c"))
         application = Application(lambda: connect(target), site)
         with Writer(application, target.tags, interval=0.002) as writer:
             url = f"redis://redkeep:{theirs.password('admin')}@127.0.0.1:{theirs.port}"
@@ -66,10 +66,10 @@ def test_a_cluster_becomes_another_one(tmp_path: Path) -> None:
             assert (found["phase"], found["copied"]) == ("following", True)
             site.run("apply", "--yes").error(4, "redkeep migrate --cut-over")
             site.run("migrate", "--finish", "--yes").error(4, "redkeep migrate --cancel")
-            writer.moves_on(50)
+            writer.wait_for_writes(50)
             assert migrate(site, "--cut-over")["keys"] > 300
             application.moved = True
-            writer.moves_on(50)
+            writer.wait_for_writes(50)
         assert writer.lost() == []
         site.run("migrate", "--back", "--yes", "--applications-ready").error(4, "no way back")
         migrate(site, "--finish")
@@ -79,7 +79,7 @@ def test_a_cluster_becomes_another_one(tmp_path: Path) -> None:
 
 
 def test_a_managed_service_needs_stopped_applications(tmp_path: Path) -> None:
-    """It allows neither replication nor settings."""
+    """The service allows neither replication nor configuration changes."""
     site = Site(tmp_path, "standalone", 1, engine=NEWEST)
     site.write()
     try:
@@ -91,7 +91,7 @@ def test_a_managed_service_needs_stopped_applications(tmp_path: Path) -> None:
                 site.run("migrate", "--cut-over", "--yes", "--applications-ready").error(
                     4, "stop your applications"
                 )
-                writer.moves_on(50)
+                writer.wait_for_writes(50)
             found = migrate(site, "--cut-over")
             assert (found["phase"], found["way_back"]) == ("cut-over", False)
             assert site.admin(site.port).dbsize() == old.client().dbsize()
@@ -103,7 +103,9 @@ def test_a_managed_service_needs_stopped_applications(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_a_newer_redis_becomes_valkey(tmp_path: Path) -> None:
-    """Valkey cannot read its snapshots. Given up, the deployment is empty again, and the old server as it was."""
+    """Valkey cannot read its snapshots. Abandoning the migration empties the deployment and leaves the old server
+    unchanged.
+    """
     engine = Engine("redis", Version(8, 6, 2))
     site = Site(tmp_path, "standalone", 1, engine=next(b for b in available() if b.engine.flavor == "valkey"))
     site.write()
@@ -121,7 +123,7 @@ def test_a_newer_redis_becomes_valkey(tmp_path: Path) -> None:
                 migrate(site, f"127.0.0.1:{old.port}")
                 migrate(site, "--cut-over")
                 application.moved = True
-                writer.moves_on(50)
+                writer.wait_for_writes(50)
             assert writer.lost() == []
             new: Redis = site.admin(site.port)
             assert new.httl("hash", "field 7")[0] > 0

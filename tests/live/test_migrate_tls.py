@@ -9,7 +9,7 @@ import pytest
 from redkeep.run.pki import Pki
 from redkeep.run.vault import Vault
 from tests.live.servers import available, running, until
-from tests.live.site import Encrypted, Site
+from tests.live.site import Site, TlsSite
 from tests.live.test_tls_live import settings, trusting
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
@@ -22,9 +22,9 @@ READY = ("--yes", "--applications-ready", "--json")
 @pytest.mark.parametrize(
     ("old_tls", "new_tls"), [(False, True), (True, False), (True, True)], ids=["new", "old", "both"]
 )
-def test_it_moves_over_and_back(mode: str, old_tls: bool, new_tls: bool, tmp_path: Path) -> None:
+def test_cut_over_and_back(mode: str, old_tls: bool, new_tls: bool, tmp_path: Path) -> None:
     """The old server asks clients for certificates, as servers with TLS do by default."""
-    kind = Encrypted if new_tls else Site
+    kind = TlsSite if new_tls else Site
     site = kind(tmp_path, mode, 1 if mode == "standalone" else 3, engine=BINARIES[-1])
     site.write(f"tls: {str(new_tls).lower()}\n" + ("replicas: 0\n" if mode == "cluster" else ""))
     folder = tmp_path / "old"
@@ -52,7 +52,7 @@ def test_it_moves_over_and_back(mode: str, old_tls: bool, new_tls: bool, tmp_pat
 
             if old_tls and new_tls:  # it does not trust the deployment's CA
                 refused = site.run("migrate", "--cut-over")
-                assert "cannot return to the old server" in refused.stderr, refused.everything
+                assert "cannot return to the old server" in refused.stderr, refused.transcript
                 with Path(files["ca.crt"]).open("ab") as trusted:
                     trusted.write((site.run.folder / ".redkeep" / site.name / "pki/ca.crt").read_bytes())
                 application.config_set("tls-ca-cert-file", files["ca.crt"])

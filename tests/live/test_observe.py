@@ -1,4 +1,4 @@
-"""What a look finds on real servers: alone, as a Cluster's node, as a Sentinel, with few rights, and while loading."""
+"""Observing real servers: standalone, in a Cluster, as a Sentinel, with few permissions, and while loading."""
 
 from __future__ import annotations
 
@@ -31,16 +31,16 @@ def server(binary: Binary, tmp_path_factory: pytest.TempPathFactory) -> Iterator
         yield found
 
 
-async def look(server: Server, login: Login | None = None) -> NodeView:
+async def view_of(server: Server, login: Login | None = None) -> NodeView:
     async with await Client.open(direct("127.0.0.1", server.port), where="here", login=login) as client:
         return await observe(client)
 
 
-async def test_alone(server: Server) -> None:
+async def test_standalone(server: Server) -> None:
     with server.client() as client:
         client.set("a", "1")
         client.set("b", "1")
-    view = await look(server)
+    view = await view_of(server)
     assert (view.role, view.engine.flavor, view.engine.version) == (
         "primary",
         server.binary.engine.flavor,
@@ -55,18 +55,18 @@ async def test_alone(server: Server) -> None:
 
 
 async def test_an_account_with_few_rights(server: Server) -> None:
-    """What it may not read stays empty; without INFO there is no view at all."""
+    """Fields that the user may not read stay empty. Without INFO, there is no view at all."""
     with server.client() as client:
         client.execute_command("ACL", "SETUSER", "watcher", "on", ">pw", "+info", "+ping")
         client.execute_command("ACL", "SETUSER", "nobody", "on", ">pw", "+ping")
-    view = await look(server, Login("watcher", "pw"))
+    view = await view_of(server, Login("watcher", "pw"))
     assert (view.role, view.engine.version) == ("primary", server.binary.engine.version)
     assert (view.config, view.acl, view.cluster, view.monitored) == ({}, (), None, ())
     with pytest.raises(ReplyError) as raised:
-        await look(server, Login("nobody", "pw"))
+        await view_of(server, Login("nobody", "pw"))
     assert raised.value.code == "NOPERM"
     with pytest.raises(ReplyError) as raised:
-        await look(server, Login("watcher", "wrong"))
+        await view_of(server, Login("watcher", "wrong"))
     assert raised.value.code in ("WRONGPASS", "ERR")
 
 
@@ -83,7 +83,7 @@ async def test_a_primary_with_its_replica(binary: Binary, tmp_path: Path) -> Non
             await asyncio.to_thread(
                 until, lambda: client.info("replication").get("slave0", {}).get("state") == "online"
             )
-        primary, replica = await look(one), await look(two)
+        primary, replica = await view_of(one), await view_of(two)
         assert (replica.role, str(replica.primary), replica.link_up) == (
             "replica",
             f"127.0.0.1:{one.port}",
@@ -100,14 +100,14 @@ async def test_a_node_of_a_cluster(binary: Binary, tmp_path: Path) -> None:
             first.execute_command("CLUSTER", "ADDSLOTS", *range(8000))
             second.execute_command("CLUSTER", "ADDSLOTS", *range(8000, SLOTS))
             second.execute_command("CLUSTER", "SET-CONFIG-EPOCH", 7)
-            lonely = await look(one)
+            lonely = await view_of(one)
             assert lonely.cluster is not None
             assert (lonely.cluster.slots_assigned, len(lonely.cluster.nodes)) == (8000, 1)
             first.execute_command("CLUSTER", "MEET", "127.0.0.1", two.port)
             await asyncio.to_thread(until, lambda: _serves_all(first))
             target = second.execute_command("CLUSTER", "MYID")
             first.execute_command("CLUSTER", "SETSLOT", 7, "MIGRATING", target)
-        view = (await look(one)).cluster
+        view = (await view_of(one)).cluster
         assert view is not None
         assert (view.state_ok, view.slots_assigned, view.current_epoch) == (True, SLOTS, 7)
         assert [str(r) for r in view.me.slots] == ["0-7999"]
@@ -131,7 +131,7 @@ async def test_a_sentinel(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path / "one") as one:
         config = f"sentinel monitor shop 127.0.0.1 {one.port} 2\nsentinel down-after-milliseconds shop 1234\n"
         with running(binary, tmp_path / "watcher", config, sentinel=True) as watcher:
-            view = await look(watcher)
+            view = await view_of(watcher)
     assert view.role == "sentinel"
     assert view.engine.version == binary.engine.version
     assert view.cluster is None
@@ -142,8 +142,8 @@ async def test_a_sentinel(binary: Binary, tmp_path: Path) -> None:
     assert (entry.replicas, entry.sentinels) == ((), ())
 
 
-async def test_a_server_that_loads_its_data_is_not_half_seen(binary: Binary, tmp_path: Path) -> None:
-    """Where it answers INFO and refuses the rest, its place in a Cluster would look like none."""
+async def test_loading_server_gives_no_partial_view(binary: Binary, tmp_path: Path) -> None:
+    """If it answers only INFO, it would seem not to belong to a Cluster."""
     cluster = "cluster-enabled yes\n"
     with running(binary, tmp_path, cluster) as first, first.client() as client:
         client.execute_command("CLUSTER", "ADDSLOTS", *range(SLOTS))
@@ -153,21 +153,21 @@ async def test_a_server_that_loads_its_data_is_not_half_seen(binary: Binary, tmp
             pipeline.set(f"key:{number}", "x" * 2000)
         pipeline.execute()
         client.save()
-    # Microseconds for each key; the server looks up from its work every few hundred bytes.
+    # The delay is in microseconds per key. The server handles clients every few hundred bytes.
     slowly = f"{cluster}key-load-delay 1000\nloading-process-events-interval-bytes 1024\n"
     with running(binary, tmp_path, slowly, port=first.port) as again:
         try:
-            view = await look(again)
+            view = await view_of(again)
         except ReplyError as error:
             assert error.code == "LOADING"
             return
-        # Valkey 9 answers everything that a look asks.
+        # Valkey 9 answers all commands of an observation while loading.
         assert view.info["loading"] == "1"
         assert view.cluster is not None
         assert view.cluster.me.slot_count == SLOTS
 
 
-async def test_nobody_there(server: Server) -> None:
+async def test_unreachable_server(server: Server) -> None:
     with pytest.raises(NodeUnreachable) as raised:
         await Client.open(direct("127.0.0.1", 1), where="here")
     assert raised.value.refused

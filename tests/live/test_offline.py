@@ -1,4 +1,4 @@
-"""The operator's own computer has no network: that is the cause, and not three hosts that are down."""
+"""If the operator's computer has no network, Redkeep reports that, instead of three hosts that are down."""
 
 from __future__ import annotations
 

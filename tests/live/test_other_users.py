@@ -1,4 +1,4 @@
-"""What another user of a host can do while Redkeep works there as root: a server that was taken over, or any account."""
+"""Attacks by another user of a host, such as a compromised server, while Redkeep works there as root."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import CommandFailed
-from redkeep.hosts.facts import Look, look
+from redkeep.hosts.facts import FactsQuery, gather_facts
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.processes import ServerProcess, processes
 from redkeep.model.files import RemoteFile
@@ -28,7 +28,7 @@ from tests.live.servers import available, free_port
 pytestmark = [pytest.mark.live, pytest.mark.skipif(os.geteuid() != 0, reason="becomes another user")]
 
 USER = "nobody"
-#: Puts a link to the second folder in the place of every temporary folder in the first.
+#: Replaces every temporary folder in the first folder with a link to the second folder.
 LINKS = """
 chdir $ARGV[0] or die;
 $| = 1; print "ready\\n";
@@ -47,7 +47,7 @@ listening = socket.create_server(("127.0.0.1", 0))
 print("ready", flush=True)
 time.sleep(600)
 """
-#: Takes a port as soon as it is free, answers everything, and writes to a file what it hears.
+#: Binds a port as soon as it is free, answers every request, and logs the requests to a file.
 LISTENS = """
 use IO::Socket::INET; $| = 1;
 my ($port, $path) = @ARGV;
@@ -66,7 +66,7 @@ while (my $client = $socket->accept) {
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    """Unlike ``tmp_path``, one that other users can look into."""
+    """A folder that other users can read, unlike ``tmp_path``."""
     path = Path(tempfile.mkdtemp(prefix="redkeep-users-"))
     path.chmod(0o755)
     yield path
@@ -74,8 +74,8 @@ def folder() -> Iterator[Path]:
 
 
 @contextmanager
-def at_work(*command: str) -> Iterator[int]:
-    """A process of the user that has printed ``ready``; its ID."""
+def attacker(*command: str) -> Iterator[int]:
+    """Runs the command as the other user, waits until it prints ``ready``, and yields its PID."""
     with subprocess.Popen(
         command, user=USER, group="nogroup", extra_groups=[], stdout=subprocess.PIPE, text=True
     ) as process:
@@ -95,12 +95,12 @@ async def test_links_of_other_users_reveal_no_files_of_root(folder: Path) -> Non
     (secret / "node.conf").write_text("for root only")
     (secret / "node.conf").chmod(0o600)
     file = RemoteFile(f"{own}/node.conf", b"new", 0o600, USER)
-    with at_work("perl", "-e", LINKS, str(own), str(secret)):
+    with attacker("perl", "-e", LINKS, str(own), str(secret)):
         for _ in range(20):
             with suppress(CommandFailed):
                 await LocalHost().write([file])
             assert [p.owner() for p in secret.iterdir()] == ["root"]
-        with suppress(CommandFailed):  # that user may be in its own way
+        with suppress(CommandFailed):  # the attack may make the command fail
             await LocalHost().write([file], user=USER)
     assert (secret / "node.conf").read_text() == "for root only"
     with pytest.raises(CommandFailed) as refused:
@@ -129,7 +129,7 @@ async def test_doctor_reads_only_files_that_the_server_can_read(folder: Path) ->
     secret.write_text("maxmemory 7mb\n")
     secret.chmod(0o600)
     start = 'echo ready; exec "$@" >/dev/null'
-    with at_work("sh", "-c", start, "start", str(program), str(config)) as pid:
+    with attacker("sh", "-c", start, "start", str(program), str(config)) as pid:
         server = ServerProcess(pid, str(config))
 
         async def maximum(asked: ServerProcess) -> object:
@@ -143,17 +143,17 @@ async def test_doctor_reads_only_files_that_the_server_can_read(folder: Path) ->
         config.unlink()
         config.write_text(f"include {secret}\nmaxmemory 6mb\n")
         assert await maximum(server) == ("6mb",)
-        # a server says itself which process it is, and where its file lies
+        # the PID and the file's path come from the server itself
         assert await maximum(ServerProcess(os.getpid(), str(secret))) is None
 
 
 async def test_no_other_user_can_hold_the_operators_lock(folder: Path) -> None:
     base = folder / "shop"
     base.mkdir()
-    with at_work("bash", "-c", LOCKS, "locks", str(base)):
+    with attacker("bash", "-c", LOCKS, "locks", str(base)):
         async with locked([(LocalHost(), str(base))], purpose="apply"):
             pass
-    with at_work("bash", "-c", LOCKS, "locks", str(base)):
+    with attacker("bash", "-c", LOCKS, "locks", str(base)):
         async with locked([(LocalHost(), str(base))], purpose="apply"):
             pass
     assert [(p.name, p.stat().st_mode & 0o777) for p in base.iterdir()] == [("operator.lock", 0o600)]
@@ -172,7 +172,7 @@ def test_no_password_is_sent_to_another_user_who_listens_on_a_servers_port(
     try:
         supervisor = int(Path(f"/var/lib/redkeep/{name}/{port}/data/supervisor.pid").read_text())
         os.kill(supervisor, signal.SIGTERM)
-        with at_work("perl", "-e", LISTENS, str(port), str(heard)):
+        with attacker("perl", "-e", LISTENS, str(port), str(heard)):
             (node,) = run("status", "--json").json["nodes"]
             assert "another user of this machine" in str(node)
             run("apply", "--yes")
@@ -184,12 +184,12 @@ def test_no_password_is_sent_to_another_user_who_listens_on_a_servers_port(
 
 
 def test_process_name_cannot_forge_facts_of_the_host() -> None:
-    """It had passed for the record of another deployment, and every apply was refused."""
+    """Regression: the name was parsed as the record of another deployment, and every apply was refused."""
     with subprocess.Popen([sys.executable, "-c", NAMED], stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout
             assert process.stdout.readline() == "ready\n"
-            facts = asyncio.run(look(LocalHost(), Look("/nowhere")))
+            facts = asyncio.run(gather_facts(LocalHost(), FactsQuery("/nowhere")))
         finally:
             process.kill()
     assert facts.identity == ""

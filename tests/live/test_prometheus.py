@@ -86,7 +86,7 @@ def test_the_dashboard_has_data_and_only_real_faults_raise_alerts(tmp_path: Path
             for panel in json.loads((folder / "dashboard.json").read_text())["panels"]:
                 query = panel["targets"][0]["expr"].replace("$deployment", site.name)
                 wanted = 3 if "redkeep_" in query else 6
-                if "max_bytes" in query:  # no limit was asked for
+                if "max_bytes" in query:  # no limit is configured
                     wanted = 0
                 until(partial(found.has, query, wanted), seconds=60, what=query)
             assert found.alerts() == set()

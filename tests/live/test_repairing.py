@@ -1,4 +1,4 @@
-"""How a repair is carried out: guards, refusals, effects that do not come, and secrets in what servers say."""
+"""Running repairs: guards, refused commands, commands without effect, and secrets in error replies."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ import pytest
 from redkeep.doctor.check import examine, targets_of
 from redkeep.doctor.fix import RepairContext, repair
 from redkeep.doctor.repairs import Case, Repair, Secret, steps
-from redkeep.doctor.repairs.base import Listed
-from redkeep.doctor.rules.logins import Login
+from redkeep.doctor.repairs.base import AddressListed
+from redkeep.doctor.rules.logins import ReplicaLogin
 from redkeep.errors import EngineError, RefusedError, WireError
 from redkeep.model.events import Event
 from redkeep.model.targets import Access
@@ -29,16 +29,16 @@ UNTOUCHED = "tcp-keepalive 77\n"
 UNSET = (("CONFIG", "SET", "tcp-keepalive", "1"),)
 
 
-def carry_out(
+def run_repair(
     server: Server, commands: Any, before: Callable[[], object] = lambda: None, **more: Any
 ) -> list[Event]:
-    """Looks at the server, and does this to it."""
+    """Observes the server and runs the repair on it."""
 
     async def body() -> list[Event]:
         events: list[Event] = []
         checkup, visitor = await examine(targets_of([f"127.0.0.1:{server.port}"]), Access())
         named = more.pop("named", visitor.named)
-        case = Case(checkup, (), Login("", STRONG), visitor.policy, named)
+        case = Case(checkup, (), ReplicaLogin("", STRONG), visitor.policy, named)
         wanted = Repair("keepalive-off", checkup.nodes[0].name, "test", commands, "test", **more)
         plan, by_id = steps(case, [wanted])
         before()
@@ -53,35 +53,35 @@ def keepalive(server: Server) -> str:
     return str(server.client().config_get("tcp-keepalive")["tcp-keepalive"])
 
 
-def test_an_effect_that_does_not_come_is_taken_back(tmp_path: Path) -> None:
+def test_repair_without_effect_is_undone(tmp_path: Path) -> None:
     with running(available()[0], tmp_path) as server:
-        never = Listed(Address("203.0.113.1", 1), (f"127.0.0.1:{server.port}",))
-        with pytest.raises(EngineError, match=r"no effect within 0 s .* it was set back"):
-            carry_out(server, SET, settled=never, undo=UNSET)
+        never = AddressListed(Address("203.0.113.1", 1), (f"127.0.0.1:{server.port}",))
+        with pytest.raises(EngineError, match=r"no effect within 0 s .* the change was reverted"):
+            run_repair(server, SET, settled=never, undo=UNSET)
         assert keepalive(server) == "1"
 
 
 def test_no_repair_if_the_server_changed_since_the_check(tmp_path: Path) -> None:
     with running(available()[0], tmp_path) as server:
         was = keepalive(server)
-        with pytest.raises(EngineError, match="somebody is at work"):
-            carry_out(server, SET, guards=((("DBSIZE",), "7"),))
+        with pytest.raises(EngineError, match="another client is changing"):
+            run_repair(server, SET, guards=((("DBSIZE",), "7"),))
         assert keepalive(server) == was
 
 
 def test_a_refusal_does_not_repeat_the_password(tmp_path: Path) -> None:
-    """A server that has no such command says all of its arguments."""
+    """The error for an unknown command includes all its arguments."""
     with running(available()[0], tmp_path) as server:
         with pytest.raises(EngineError) as caught:
-            carry_out(server, (("KONFIG", "SET", "masterauth", Secret("given")),))
+            run_repair(server, (("KONFIG", "SET", "masterauth", Secret("given")),))
         assert "the server refuses KONFIG SET masterauth PASSWORD" in str(caught.value)
         assert STRONG not in str(caught.value)
 
 
 def test_password_is_not_sent_to_a_server_that_is_not_trusted(tmp_path: Path) -> None:
     with running(available()[0], tmp_path) as server:
-        with pytest.raises(RefusedError, match="may not be shown a password"):
-            carry_out(server, (("CONFIG", "SET", "masterauth", Secret("given")),), named=frozenset())
+        with pytest.raises(RefusedError, match="not trusted with a password"):
+            run_repair(server, (("CONFIG", "SET", "masterauth", Secret("given")),), named=frozenset())
         assert server.client().config_get("masterauth")["masterauth"] == ""
 
 
@@ -95,5 +95,5 @@ def test_another_server_at_the_same_address_is_left_alone(tmp_path: Path) -> Non
             stack.enter_context(running(available()[0], tmp_path / "b", UNTOUCHED, port=server.port))
 
         with pytest.raises(WireError, match="another server answers there now"):
-            carry_out(server, SET, before=replaced)
+            run_repair(server, SET, before=replaced)
         assert keepalive(server) == "77"

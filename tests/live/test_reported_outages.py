@@ -1,4 +1,4 @@
-"""Outages from public reports, rebuilt with real servers: the cause is named first, and what is typed cures it.
+"""Outages from public reports, reproduced with real servers. The first finding names the cause, and its fix works.
 
 Other tests are marked with a report too: grep -rh 'mark.report' tests
 """
@@ -23,12 +23,12 @@ import pytest
 import redis
 
 from redkeep.model.finding import Finding
-from tests.live.deployments import linked, replicated, whole
+from tests.live.deployments import cluster_ok, linked, replicated
 from tests.live.doctor import Diagnosis, doctor
 from tests.live.fleets import Fleet, fleet, three_sentinels
 from tests.live.public import in_public_network, needs_network
 from tests.live.servers import Binary, Server, available, free_port, running, until
-from tests.live.typed import typed, with_yes
+from tests.live.typed import run_fix, with_yes
 
 pytestmark = pytest.mark.live
 
@@ -47,17 +47,17 @@ def newest() -> Binary:
     return available()[-1]
 
 
-def first(told: Diagnosis, rule: str) -> Finding:
-    """It is the first finding, and the only one of its rule."""
-    assert told.findings[0].rule == rule, told.told
+def first_finding(told: Diagnosis, rule: str) -> Finding:
+    """Returns the rule's only finding, and asserts that it is listed first."""
+    assert told.findings[0].rule == rule, told.summary
     return told.only(rule)
 
 
 @contextmanager
-def at(
+def server_at(
     binary: Binary, folder: Path, address: str, text: str, port: int, password: str = ""
 ) -> Iterator[Server]:
-    """A server that others reach at this address of the test's own network."""
+    """Runs a server at this address in the test's network namespace."""
     door = f"bind 127.0.0.1 {address}\nbind-source-addr {address}\nprotected-mode no\n"
     secret = f"requirepass {password}\nmasterauth {password}\n" if password else ""
     with running(binary, folder, f"{door}{secret}{text}", port=port) as server:
@@ -77,21 +77,21 @@ def test_all_nodes_of_a_cluster_got_new_addresses(newest: Binary, tmp_path: Path
             for server, slots in ((a, (0, 8191)), (b, (8192, 16383))):
                 server.client().execute_command("CLUSTER", "ADDSLOTSRANGE", *slots)
             a.client().execute_command("CLUSTER", "MEET", before[1], ports[1])
-            until(lambda: whole(a) and whole(b), seconds=30)
+            until(lambda: cluster_ok(a) and cluster_ok(b), seconds=30)
         with ExitStack() as stack:
             a, b = _started(stack, after)
             names = [f"{address}:{port}" for address, port in zip(after, ports, strict=True)]
-            until(lambda: not whole(a) and not whole(b))
-            assert "name all nodes" in first(doctor(names[0]), "address-changed").fix
-            found = first(doctor(*names), "address-changed")
+            until(lambda: not cluster_ok(a) and not cluster_ok(b))
+            assert "name all nodes" in first_finding(doctor(names[0]), "address-changed").fix
+            found = first_finding(doctor(*names), "address-changed")
             assert f"looks for this node at {before[0]}" in found.evidence
-            typed(found)
-            until(lambda: whole(a) and whole(b), seconds=30)
+            run_fix(found)
+            until(lambda: cluster_ok(a) and cluster_ok(b), seconds=30)
             until(lambda: not doctor(*names).of("address-changed"))
 
     def _started(stack: ExitStack, addresses: tuple[str, ...]) -> list[Server]:
         return [
-            stack.enter_context(at(newest, tmp_path / str(port), address, NODE, port))
+            stack.enter_context(server_at(newest, tmp_path / str(port), address, NODE, port))
             for address, port in zip(addresses, ports, strict=True)
         ]
 
@@ -101,24 +101,24 @@ def test_all_nodes_of_a_cluster_got_new_addresses(newest: Binary, tmp_path: Path
 @needs_network
 @pytest.mark.report("https://github.com/bitnami/containers/issues/2967")
 def test_a_primary_that_got_a_new_address(binary: Binary, tmp_path: Path) -> None:
-    """Its replica and its Sentinel go on looking at the old one."""
+    """Its replica and its Sentinel still use the old address."""
     port, other = free_port(), free_port()
 
     def body() -> None:
         with ExitStack() as stack:
             text = "save 3600 1\nrepl-diskless-sync-delay 0\n"
-            with at(binary, tmp_path / "a", "10.1.0.1", text, port) as primary:
+            with server_at(binary, tmp_path / "a", "10.1.0.1", text, port) as primary:
                 follow = f"replicaof 10.1.0.1 {port}\n"
-                replica = stack.enter_context(at(binary, tmp_path / "b", "10.1.0.2", follow, other))
+                replica = stack.enter_context(server_at(binary, tmp_path / "b", "10.1.0.2", follow, other))
                 watch = f"sentinel monitor shop 10.1.0.1 {port} 1\n"
                 sentinel = stack.enter_context(running(binary, tmp_path / "s", watch, sentinel=True))
                 until(lambda: sentinel.client().sentinel_slaves("shop"), seconds=30)
                 primary.client().set("k", "v")
                 until(lambda: replica.client().get("k"))
-            stack.enter_context(at(binary, tmp_path / "a", "10.1.0.11", text, port))
+            stack.enter_context(server_at(binary, tmp_path / "a", "10.1.0.11", text, port))
             until(lambda: not linked(replica))
             targets = (sentinel, f"10.1.0.2:{other}", f"10.1.0.11:{port}")
-            typed(first(doctor(*targets), "address-changed"))
+            run_fix(first_finding(doctor(*targets), "address-changed"))
             until(lambda: linked(replica))
             until(lambda: sentinel.client().sentinel_master("shop")["ip"] == "10.1.0.11")
             assert not doctor(*targets).of("address-changed")
@@ -129,17 +129,17 @@ def test_a_primary_that_got_a_new_address(binary: Binary, tmp_path: Path) -> Non
 @needs_network
 @pytest.mark.report("https://github.com/redis/redis/issues/6858")
 def test_a_primary_that_listens_on_loopback_alone(binary: Binary, tmp_path: Path) -> None:
-    """As distributions install it."""
+    """This is the default of distribution packages."""
 
     def body() -> None:
         with running(binary, tmp_path / "a", f"requirepass {STRONG}\n") as primary:
             text = f"replicaof 10.1.0.1 {primary.port}\n"
             port = free_port()
-            with at(binary, tmp_path / "b", "10.1.0.2", text, port, STRONG) as replica:
+            with server_at(binary, tmp_path / "b", "10.1.0.2", text, port, STRONG) as replica:
                 look = partial(doctor, f"10.1.0.2:{port}", password=STRONG)
-                found = first(look(), "host-down")
+                found = first_finding(look(), "host-down")
                 assert "listens on 127.0.0.1 alone" in found.evidence
-                typed(found, auth=STRONG)
+                run_fix(found, auth=STRONG)
                 until(lambda: linked(replica, STRONG), seconds=30)
                 assert not look().of("host-down")
 
@@ -149,14 +149,14 @@ def test_a_primary_that_listens_on_loopback_alone(binary: Binary, tmp_path: Path
 @needs_network
 @pytest.mark.report("https://github.com/redis/redis/issues/12455")
 def test_a_primary_in_protected_mode(binary: Binary, tmp_path: Path) -> None:
-    """It has no password, and its replica is elsewhere."""
+    """It has no password, and its replica is on another host."""
 
     def body() -> None:
         with running(binary, tmp_path / "a", "bind 127.0.0.1 10.1.0.1\n") as primary:
             text, port = f"replicaof 10.1.0.1 {primary.port}\n", free_port()
-            with at(binary, tmp_path / "b", "10.1.0.2", text, port) as replica:
+            with server_at(binary, tmp_path / "b", "10.1.0.2", text, port) as replica:
                 until(lambda: "DENIED" in replica.log or "protected" in replica.log)
-                typed(first(doctor(f"10.1.0.2:{port}"), "server-refuses"))
+                run_fix(first_finding(doctor(f"10.1.0.2:{port}"), "server-refuses"))
                 until(lambda: linked(replica), seconds=30)
 
     in_public_network(body, "10.1.0.1", "10.1.0.2")
@@ -178,7 +178,7 @@ def test_sentinels_with_an_old_password(binary: Binary, tmp_path: Path) -> None:
         look = partial(doctor, f"sentinel://127.0.0.1:{sentinels[0].port}/shop", password=STRONG)
         until(lambda: look().findings[0].rule == "replication-auth")
         until(lambda: all(s.client().sentinel_master("shop")["is_sdown"] for s in sentinels))
-        typed(first(look(), "replication-auth"), auth=STRONG)
+        run_fix(first_finding(look(), "replication-auth"), auth=STRONG)
         until(lambda: not look().of("replication-auth"))
         until(lambda: not any(s.client().sentinel_master("shop")["is_sdown"] for s in sentinels))
 
@@ -202,7 +202,7 @@ def test_sentinels_in_tilt_mode(binary: Binary, tmp_path: Path) -> None:
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/8786")
-def test_sentinels_that_were_created_anew(binary: Binary, tmp_path: Path) -> None:
+def test_recreated_sentinels(binary: Binary, tmp_path: Path) -> None:
     """Former Sentinels count as voters until the others forget them."""
     with (
         replicated(binary, tmp_path) as (primary, _),
@@ -219,21 +219,21 @@ def test_sentinels_that_were_created_anew(binary: Binary, tmp_path: Path) -> Non
         until(lambda: len(others("shop")) == 4, seconds=30)
         look = partial(doctor, f"sentinel://127.0.0.1:{kept.port}/shop")
         until(lambda: look().findings[0].rule == "host-down")
-        found = first(look(), "host-down")
+        found = first_finding(look(), "host-down")
         assert "Writes: going on." in found.evidence
-        typed(found)
+        run_fix(found)
         until(lambda: len(others("shop")) == 2, seconds=30)
         until(lambda: not look().of("host-down"), seconds=30)
 
 
 @pytest.mark.report("https://github.com/aprice-/redisclustercompose/issues/9")
 def test_a_cluster_that_was_never_created(binary: Binary, tmp_path: Path) -> None:
-    """Or the containers had no volume, and each node is new."""
+    """The same happens if containers without volumes are recreated."""
     with ExitStack() as stack:
         nodes = [stack.enter_context(running(binary, tmp_path / name, NODE)) for name in "abc"]
-        assert "name all nodes" in first(doctor(nodes[0]), "slots-uncovered").fix
-        typed(with_yes(first(doctor(*nodes), "slots-uncovered")))
-        until(lambda: all(map(whole, nodes)), seconds=30)
+        assert "name all nodes" in first_finding(doctor(nodes[0]), "slots-uncovered").fix
+        run_fix(with_yes(first_finding(doctor(*nodes), "slots-uncovered")))
+        until(lambda: all(map(cluster_ok, nodes)), seconds=30)
         assert not doctor(*nodes).of("slots-uncovered")
 
 
@@ -254,10 +254,10 @@ def test_a_server_that_the_kernel_killed(binary: Binary, tmp_path: Path) -> None
                 server.client().set(key, os.urandom(1_000_000))
         assert server.process.wait(10) == -signal.SIGKILL
         with running(binary, tmp_path, port=server.port) as again:
-            (group / "cgroup.procs").write_text(str(again.process.pid))  # as a unit that is started again
-            found = first(doctor(again), "oom-killed")
+            (group / "cgroup.procs").write_text(str(again.process.pid))  # simulates a restarted unit
+            found = first_finding(doctor(again), "oom-killed")
             assert "the host had no memory left" in found.evidence
-            typed(found)
+            run_fix(found)
             assert again.client().config_get("maxmemory")["maxmemory"] != "0"
             assert doctor(again).only("oom-killed").severity == "info"
     finally:
@@ -268,7 +268,7 @@ def test_a_server_that_the_kernel_killed(binary: Binary, tmp_path: Path) -> None
 @pytest.mark.skipif(shutil.which("strace") is None, reason="strace makes fsync slow")
 @pytest.mark.report("https://github.com/redis/redis/issues/641")
 @pytest.mark.report("https://github.com/redis/redis/issues/10287")
-def test_a_disk_that_takes_long(binary: Binary, tmp_path: Path) -> None:
+def test_slow_disk(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path, "appendonly yes\n") as server:
         client = server.client(socket_timeout=60)
         slow = ["strace", "-f", "-qq", "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]
@@ -285,7 +285,7 @@ def test_a_disk_that_takes_long(binary: Binary, tmp_path: Path) -> None:
         found = told.only("disk-slow")
         assert not [f for f in told.findings if f.severity == "error"]
         assert "more than 2 s for an fsync" in found.evidence
-        typed(found)
+        run_fix(found)
         assert not doctor(server).of("disk-slow")
 
 
@@ -297,9 +297,9 @@ def test_all_keys_were_deleted(binary: Binary, tmp_path: Path) -> None:
         culprit.set("k", "v")
         assert not doctor(server).of("data-flushed")
         culprit.flushall()
-        found = first(doctor(server), "data-flushed")
+        found = first_finding(doctor(server), "data-flushed")
         assert re.search(r"FLUSHALL [\d.]+ s ago from 127\.0\.0\.1", found.evidence)
-        typed(found)
+        run_fix(found)
         server.client().set("k", "v")
         with pytest.raises(redis.exceptions.NoPermissionError):
             culprit.flushall()
@@ -308,7 +308,7 @@ def test_all_keys_were_deleted(binary: Binary, tmp_path: Path) -> None:
 
 @pytest.mark.report("https://github.com/redis/redis/issues/1886")
 def test_a_snapshot_whose_process_is_killed(binary: Binary, tmp_path: Path) -> None:
-    """As the kernel does it when memory is full; then writes are refused."""
+    """The kernel does this when memory is full. The server then refuses writes."""
     with running(binary, tmp_path, "save 60 1000\nrdb-key-save-delay 10000000\n") as server:
         client = server.client()
         client.set("k", "v")
@@ -320,9 +320,9 @@ def test_a_snapshot_whose_process_is_killed(binary: Binary, tmp_path: Path) -> N
         with pytest.raises(redis.ResponseError, match="MISCONF"):
             client.set("k", "v")
         client.config_set("rdb-key-save-delay", 0)
-        found = first(doctor(server), "persistence-failing")
+        found = first_finding(doctor(server), "persistence-failing")
         assert "terminated by signal 9" in found.evidence
-        typed(found)
+        run_fix(found)
         until(lambda: not doctor(server).of("persistence-failing"))
         assert client.set("k", "v")
 
@@ -330,7 +330,7 @@ def test_a_snapshot_whose_process_is_killed(binary: Binary, tmp_path: Path) -> N
 def test_writes_that_stayed_paused(newest: Binary, tmp_path: Path) -> None:
     with running(newest, tmp_path) as server:
         server.client().execute_command("CLIENT", "PAUSE", 600_000, "WRITE")
-        typed(first(doctor(server), "server-refuses"))
+        run_fix(first_finding(doctor(server), "server-refuses"))
         assert server.client().set("k", "v")
         assert not doctor(server).of("server-refuses")
 
@@ -342,7 +342,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
 
 
 class TestApplications:
-    """The servers are well."""
+    """Application errors while the servers are healthy."""
 
     def errors(self, *targets: Server, **access: Any) -> list[str]:
         return [f.evidence for f in doctor(*targets, **access).of("application-errors")]
@@ -389,7 +389,7 @@ class TestApplications:
                 until(publish)
                 until(lambda: not publish())
             found = doctor(server).only("application-errors")
-            typed(found)
+            run_fix(found)
             limits = server.client().config_get("client-output-buffer-limit")["client-output-buffer-limit"]
             assert "pubsub 134217728" in limits
 
@@ -405,7 +405,7 @@ class TestApplications:
             thread.start()
             try:
                 until(lambda: doctor(server).of("slow-commands"), seconds=30)
-                typed(doctor(server).only("slow-commands"))
+                run_fix(doctor(server).only("slow-commands"))
                 thread.join(60)  # its next KEYS was refused
                 assert not thread.is_alive()
             finally:

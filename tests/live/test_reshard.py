@@ -13,9 +13,9 @@ import pytest
 
 from redkeep.model.slots import SLOTS
 from tests.cli import Redkeep
-from tests.live.resharding import ENGINES, Cluster, Writer, cluster, key_in
+from tests.live.resharding import ENGINES, Cluster, ModelWriter, cluster, key_in
 from tests.live.servers import until
-from tests.live.site import Stored
+from tests.live.site import StoredRequests
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
@@ -33,7 +33,7 @@ def is_valkey(made: Cluster) -> bool:
 @pytest.mark.parametrize("options", [(), ("--max-pause", "15ms")], ids=["fastest", "short pause"])
 def test_slots_move_while_a_client_writes(made: Cluster, options: tuple[str, ...]) -> None:
     before = made.owners()
-    with Writer(made) as writer:
+    with ModelWriter(made) as writer:
         moved = made.reshard(
             "--from", f"{made.name(0)},{made.name(1)}", "--to", made.name(2), "--slots", "900", *options
         )
@@ -99,10 +99,10 @@ def test_probe_measures_the_longest_pause(made: Cluster) -> None:
 
 def test_interrupted_reshard_continues_on_another_computer(made: Cluster, tmp_path: Path) -> None:
     before = made.owners()
-    process = _started(
+    process = _start_reshard(
         made, "--from", made.name(0), "--to", made.name(2), "--slots", "3000", "--max-pause", "15ms"
     )
-    until(lambda: len(_mine(made, 2)) > len(before[2]), seconds=60, what="the first slots")
+    until(lambda: len(_slots_of(made, 2)) > len(before[2]), seconds=60, what="the first slots")
     process.send_signal(signal.SIGINT)
     _, said = process.communicate(timeout=120)
     assert process.returncode == 130, said
@@ -110,7 +110,7 @@ def test_interrupted_reshard_continues_on_another_computer(made: Cluster, tmp_pa
     until(lambda: _agreed(made), seconds=60, what="the views")
     half = made.owners()
     assert len(before[2]) < len(half[2]) < len(before[2]) + 3000
-    # another computer knows of it as well, and finishes it
+    # another computer sees the unfinished reshard and completes it
     another = Redkeep(tmp_path, environment=made.run.environment, timeout=300)
     another.write((made.run.folder / "redkeep.yaml").read_text())
     for command in ("plan", "status"):
@@ -124,11 +124,11 @@ def test_interrupted_reshard_continues_on_another_computer(made: Cluster, tmp_pa
 
 
 def test_abandon_an_unfinished_reshard(made: Cluster) -> None:
-    process = _started(
+    process = _start_reshard(
         made, "--from", made.name(1), "--to", made.name(2), "--slots", "3000", "--max-pause", "15ms"
     )
     before = len(made.owners()[2])
-    until(lambda: len(_mine(made, 2)) > before, seconds=60, what="the first slots")
+    until(lambda: len(_slots_of(made, 2)) > before, seconds=60, what="the first slots")
     process.kill()
     process.communicate()
     made.reshard("--abandon")
@@ -139,8 +139,8 @@ def test_abandon_an_unfinished_reshard(made: Cluster) -> None:
 
 
 def test_unfinished_reshard_to_a_shard_that_was_removed(made: Cluster) -> None:
-    """As where the file took the shard away meanwhile."""
-    stored = Stored(made.admin(0))
+    """Simulates a shard that was removed from the deployment file meanwhile."""
+    stored = StoredRequests(made.admin(0))
     stored.put(
         reshard={"at": "2026-01-01T00:00:00+00:00", "request": "--rebalance", "slots": {"local:1": "5-9"}}
     )
@@ -153,16 +153,16 @@ def test_unfinished_reshard_to_a_shard_that_was_removed(made: Cluster) -> None:
 
 def test_target_hangs_for_a_second(made: Cluster) -> None:
     before = made.owners()
-    process = _started(
+    process = _start_reshard(
         made, "--from", made.name(0), "--to", made.name(1), "--slots", "2500", "--max-pause", "15ms"
     )
-    until(lambda: len(_mine(made, 1)) > len(before[1]), seconds=60, what="the first slots")
+    until(lambda: len(_slots_of(made, 1)) > len(before[1]), seconds=60, what="the first slots")
     pid = int(made.admin(1).info("server")["process_id"])
     os.kill(pid, signal.SIGSTOP)
     time.sleep(1.2)
     os.kill(pid, signal.SIGCONT)
     _, said = process.communicate(timeout=180)
-    if process.returncode:  # it gave up at the wrong moment: then the next run finishes
+    if process.returncode:  # if the command gave up, the next run finishes
         made.reshard()
     assert len(made.owners()[1] - before[1]) == 2500, said
     made.reshard("--rebalance")
@@ -179,7 +179,7 @@ def test_confirmation_before_a_large_key_moves(made: Cluster) -> None:
     try:
         arguments = ("--from", made.name(0), "--to", made.name(1), "--slots", "5", "--max-pause", "15ms")
         refused = made.run("reshard", *arguments)
-        assert refused.status == 4, refused.everything  # nobody to ask
+        assert refused.status == 4, refused.transcript  # no terminal for the confirmation
         moved = made.reshard(*arguments)
         assert moved["moved_slots"] == 5
         assert client.hlen(key) == fields
@@ -192,7 +192,7 @@ def test_confirmation_before_a_large_key_moves(made: Cluster) -> None:
 
 
 def test_large_key_moves_together_with_small_ones(made: Cluster) -> None:
-    """The engine imports the one as a whole; until it has, it marks no other slot as importing at that node."""
+    """The engine imports the large key's slot atomically. Meanwhile, the node cannot mark other slots as importing."""
     key = key_in(max(made.owners()[0]), "h:huge")
     with made.client() as client:
         for start in range(0, 300_000, 10_000):
@@ -214,13 +214,13 @@ def test_invalid_options_are_refused(made: Cluster) -> None:
     run = made.run
     run("reshard", "--to", made.name(0)).error(2, "--from, --to and --slots belong together")
     run("reshard", "--by", "keys").error(2, "--by and --weight are for --rebalance", "add --rebalance")
-    run("reshard", "--rebalance", "--empty", made.name(0)).error(2, "one at a time")
+    run("reshard", "--rebalance", "--empty", made.name(0)).error(2, "cannot be combined")
     run("reshard", "--rebalance", "--by", "luck").error(2, "luck")
     run("reshard", "--rebalance", "--weight", "x").error(2, "not a weight: x")
     run("reshard", "--rebalance", "--max-pause", "soon").error(2, "not a time: soon")
     run("reshard", "--empty", "nowhere:1", "--yes").error(2, "no such node: nowhere:1", made.name(0))
     run("reshard", "--from", made.name(0), "--to", made.name(1), "--slots", "16000", "--yes").error(
-        2, "slots there"
+        2, "the sources have only"
     )
     run("reshard", "--from", made.name(0), "--to", made.name(0), "--slots", "1", "--yes").error(
         2, "are the same shard"
@@ -231,7 +231,7 @@ def test_invalid_options_are_refused(made: Cluster) -> None:
 
 
 def test_shard_without_slots_stays_a_shard(made: Cluster) -> None:
-    """With the engine's default an emptied primary would become a replica of whoever took its last slot, for good."""
+    """By default, an emptied primary would permanently become a replica of the node that got its last slot."""
     for index in range(made.shards):
         made.admin(index).config_set("cluster-allow-replica-migration", "yes")
     made.reshard("--empty", made.name(2))
@@ -245,7 +245,7 @@ def test_shard_without_slots_stays_a_shard(made: Cluster) -> None:
     made.check()
 
 
-def _started(made: Cluster, *arguments: str) -> subprocess.Popen[str]:
+def _start_reshard(made: Cluster, *arguments: str) -> subprocess.Popen[str]:
     return subprocess.Popen(
         list(made.run.argv("reshard", *arguments, "--yes")),
         cwd=made.run.folder,
@@ -257,8 +257,8 @@ def _started(made: Cluster, *arguments: str) -> subprocess.Popen[str]:
     )
 
 
-def _mine(made: Cluster, index: int) -> set[int]:
-    return made.owners_loosely()[index]
+def _slots_of(made: Cluster, index: int) -> set[int]:
+    return made.claimed_slots()[index]
 
 
 def _agreed(made: Cluster) -> bool:

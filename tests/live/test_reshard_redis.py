@@ -1,4 +1,4 @@
-"""``redkeep reshard`` where Redis itself moves slots: CLUSTER MIGRATION IMPORT, which 8.4 brought."""
+"""``redkeep reshard`` with CLUSTER MIGRATION IMPORT, the atomic slot migration of Redis 8.4."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.live.resharding import Cluster, Writer, cluster
+from tests.live.resharding import Cluster, ModelWriter, cluster
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
@@ -20,9 +20,9 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield found
 
 
-def test_slots_move_as_a_whole_while_a_client_writes(made: Cluster) -> None:
+def test_slots_move_atomically_while_a_client_writes(made: Cluster) -> None:
     before = made.owners()
-    with Writer(made) as writer:
+    with ModelWriter(made) as writer:
         sources = f"{made.name(0)},{made.name(1)}"
         moved = made.reshard("--from", sources, "--to", made.name(2), "--slots", "900")
     assert (moved["moved_slots"], moved["method"]) == (900, "atomic")
@@ -33,13 +33,13 @@ def test_slots_move_as_a_whole_while_a_client_writes(made: Cluster) -> None:
     made.check()
 
 
-def test_a_short_pause_is_kept_key_by_key(made: Cluster) -> None:
+def test_short_max_pause_moves_key_by_key(made: Cluster) -> None:
     arguments = ("--from", made.name(2), "--to", made.name(0), "--slots", "200", "--max-pause", "15ms")
     assert made.reshard(*arguments)["method"] == "migrate"
     made.check()
 
 
-def test_a_tool_that_was_killed_leaves_it_to_the_engine(made: Cluster) -> None:
+def test_engine_continues_after_redkeep_is_killed(made: Cluster) -> None:
     arguments = ("reshard", "--from", made.name(2), "--to", made.name(1), "--slots", "600")
     tool = subprocess.Popen(
         list(made.run.argv(*arguments, "--yes")), cwd=made.run.folder, env=made.run.variables(),
@@ -56,10 +56,10 @@ def test_a_tool_that_was_killed_leaves_it_to_the_engine(made: Cluster) -> None:
 
 
 def test_a_source_that_hangs_is_waited_for(made: Cluster) -> None:
-    """The engine tries again by itself, and nothing is lost by it."""
+    """The engine retries by itself, without losing keys."""
     process = int(made.admin(0).info("server")["process_id"])
     arguments = ("--from", made.name(0), "--to", made.name(2), "--slots", "300")
-    with Writer(made):
+    with ModelWriter(made):
         subprocess.run(
             ["sh", "-c", f"(sleep 1.4; kill -STOP {process}; sleep 3; kill -CONT {process}) &"], check=True
         )

@@ -1,4 +1,4 @@
-"""Restarts one server after the other, under writes: who leads hands over first, and nothing acknowledged is lost."""
+"""Rolling restarts under writes. Primaries are switched over first, and no acknowledged write is lost."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import redis
 from redkeep.model.engine import DEFAULTS
 from tests.killed import killed_after
 from tests.live.servers import Binary, available, running, until
-from tests.live.site import Site, Stored
-from tests.live.test_upgrade import in_turn
+from tests.live.site import Site, StoredRequests
+from tests.live.test_upgrade import assert_order
 from tests.live.traffic import Traffic
 
 pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(900)]
@@ -23,7 +23,7 @@ def run_ids(site: Site) -> dict[int, str]:
 
 
 @pytest.mark.parametrize("mode", ["cluster", "sentinel"])
-def test_a_setting_that_needs_a_start_costs_no_write(mode: str, tmp_path: Path) -> None:
+def test_setting_that_needs_a_restart_loses_no_write(mode: str, tmp_path: Path) -> None:
     count, more = (6, "") if mode == "cluster" else (3, "replicas: 2\n")
     site = Site(tmp_path, mode, count)
     site.write(more)
@@ -34,7 +34,7 @@ def test_a_setting_that_needs_a_start_costs_no_write(mode: str, tmp_path: Path) 
             site.write(f"{more}settings: {{tcp-backlog: 256}}\n")
             planned = site.run("plan", "--json").ok().json["steps"]
             steps = site.apply()
-        in_turn(steps, roles)
+        assert_order(steps, roles)
         assert {s["id"] for s in planned} == {s["id"] for s in steps}
         assert not set(before.values()) & set(run_ids(site).values())
         assert traffic.lost(site.client()) == []
@@ -56,7 +56,7 @@ def lone(tmp_path_factory: pytest.TempPathFactory) -> Any:
         site.destroy()
 
 
-def test_in_place_the_data_survive_even_without_persistence(lone: Site) -> None:
+def test_restart_in_place_keeps_data_without_persistence(lone: Site) -> None:
     with redis.Redis(port=lone.port, password=lone.password()) as client:
         client.set("kept", "yes")
         lone.write("persistence: none\nsettings: {tcp-backlog: 300}\n")
@@ -82,14 +82,14 @@ def test_a_setting_taken_out_of_the_file_goes_back_to_the_default(lone: Site) ->
 
 
 @pytest.mark.parametrize("binary", available(), ids=str)
-def test_the_defaults_that_we_write_down_are_the_engines(binary: Binary, tmp_path: Path) -> None:
+def test_recorded_defaults_match_the_engine(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path) as server:
         found = server.client().config_get("*")
         assert {k: found.get(k) for k in DEFAULTS} == DEFAULTS
 
 
 def test_restart_on_request(tmp_path: Path) -> None:
-    """Of a host, of a node; killed in the middle it goes on with who is left; again it is a new request."""
+    """Restarts a host or a node. A killed restart resumes with the remaining nodes; a finished one starts over."""
     site = Site(tmp_path, "sentinel", 2)
     site.write("replicas: 1\n")
     try:
@@ -110,9 +110,10 @@ def test_restart_on_request(tmp_path: Path) -> None:
         assert [(s["action"], s["node"]) for s in steps] == [("restart", f"local:{replica}")]
         changed = {port for port, run_id in run_ids(site).items() if run_id != before[port]}
         assert changed == {replica}
-        # cut off before it, and another one is named then: both, and nobody whom the first one was through with
+        # After an interruption, restart the remaining node and the newly named one, but none that was already
+        # restarted.
         first, second = (f"local:{port}" for port in site.sentinels[:2])
-        stored = Stored(site.admin(site.port))
+        stored = StoredRequests(site.admin(site.port))
         run_id = site.admin(site.sentinels[0]).info("server")["run_id"]
         stored.put(restart={first: run_id, f"local:{replica}": "gone already"})
         steps = site.run("restart", second, f"local:{replica}", "--yes", "--json").ok().json["steps"]

@@ -14,7 +14,7 @@ import redis
 from tests.cli import Redkeep
 from tests.killed import killed_after
 from tests.live.servers import available
-from tests.live.site import CLIENTS, ONCE, Encrypted
+from tests.live.site import CLIENTS, NO_RETRY, TlsSite
 from tests.live.traffic import Traffic
 
 BINARIES = [binary for binary in available() if binary.engine.tls][:1]
@@ -29,10 +29,10 @@ pytestmark = [
 
 
 @pytest.fixture(params=["standalone", "sentinel", "cluster"])
-def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Encrypted]:
+def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[TlsSite]:
     mode = request.param
     (tmp_path / "first").mkdir()
-    found = Encrypted(tmp_path / "first", mode, 6 if mode == "cluster" else 2, BINARIES[-1])
+    found = TlsSite(tmp_path / "first", mode, 6 if mode == "cluster" else 2, BINARIES[-1])
     found.write("tls: true\nreplicas: 1\n" + ("shards: 3\n" if mode == "cluster" else "accept_risk: true\n"))
     try:
         found.apply()
@@ -42,11 +42,11 @@ def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Encrypted]:
 
 
 def copied(path: Path, name: str) -> Path:
-    """As an application keeps it."""
+    """Returns a copy of the file, as an application would keep one."""
     return Path(shutil.copy(path, path.parents[4] / name))
 
 
-def test_rotate_all_keeps_connections_of_applications(site: Encrypted) -> None:
+def test_rotate_all_keeps_connections_of_applications(site: TlsSite) -> None:
     old_ca, old_password, links = copied(site.pki / "ca.crt", "old.crt"), site.password(), site.links()
     key, host = copied(site.pki / "ca.key", "ca.key"), copied(site.pki / "hosts/local.crt", "local.crt")
     host_key = copied(site.pki / "hosts/local.key", "local.key")
@@ -79,8 +79,8 @@ def test_rotate_all_keeps_connections_of_applications(site: Encrypted) -> None:
     assert site.apply() == []
 
 
-def accepts_certificate(site: Encrypted, port: int, certificate: Path, key: Path) -> bool:
-    """Whether a server accepts it from others: asked while it demands one of everybody."""
+def accepts_certificate(site: TlsSite, port: int, certificate: Path, key: Path) -> bool:
+    """Returns whether the server accepts this client certificate while it requires one."""
     server = site.admin(port)
     server.config_set("tls-auth-clients", "yes")
     try:
@@ -94,7 +94,7 @@ def accepts_certificate(site: Encrypted, port: int, certificate: Path, key: Path
                 ssl_check_hostname=False,
                 ssl_certfile=str(certificate),
                 ssl_keyfile=str(key),
-                retry=ONCE,
+                retry=NO_RETRY,
             ).ping()
         )
     except redis.ConnectionError:
@@ -103,8 +103,8 @@ def accepts_certificate(site: Encrypted, port: int, certificate: Path, key: Path
         server.config_set("tls-auth-clients", "no")
 
 
-def second_computer(site: Encrypted, name: str) -> Redkeep:
-    """It has the deployment file, and nothing else."""
+def second_computer(site: TlsSite, name: str) -> Redkeep:
+    """Returns a computer that has only the deployment file."""
     folder = site.run.folder.parent / name
     folder.mkdir()
     shutil.copy(site.run.folder / "redkeep.yaml", folder)
@@ -113,7 +113,7 @@ def second_computer(site: Encrypted, name: str) -> Redkeep:
 
 @pytest.mark.long
 @pytest.mark.parametrize("site", ["standalone"], indirect=True)
-def test_killed_rotation_continues_on_another_computer(site: Encrypted) -> None:
+def test_killed_rotation_continues_on_another_computer(site: TlsSite) -> None:
     """The application is given the CA file before ``--finish``, as the command says."""
     file = copied(site.pki / "ca.crt", "application.crt")
     finish = ("rotate", "ca", "--finish", "--applications-ready", "--yes")
@@ -121,8 +121,8 @@ def test_killed_rotation_continues_on_another_computer(site: Encrypted) -> None:
         for steps in itertools.count(0, 2):
             begun = killed_after(site.run, ("rotate", "ca", "--yes"), steps)
             second = second_computer(site, f"second-{steps}")
-            again = second("rotate", "ca", "--yes")  # refused where the first had come as far as that
-            assert again.status == 0 or "redkeep rotate --finish" in again.stderr, again.everything
+            again = second("rotate", "ca", "--yes")  # refused if the first computer completed this phase
+            assert again.status == 0 or "redkeep rotate --finish" in again.stderr, again.transcript
             second("url").ok()
             shutil.copy(second.folder / ".redkeep" / site.name / "pki/ca.crt", file.with_suffix(".new"))
             file.with_suffix(".new").replace(file)
@@ -139,8 +139,8 @@ def test_killed_rotation_continues_on_another_computer(site: Encrypted) -> None:
 
 
 @pytest.mark.parametrize("site", ["standalone"], indirect=True)
-def test_server_that_still_has_the_old_ca_is_repaired(site: Encrypted) -> None:
-    """Its host was restored from an older copy; then apply was interrupted when it had written the files of today."""
+def test_server_that_still_has_the_old_ca_is_repaired(site: TlsSite) -> None:
+    """Its host was restored from an older copy. Then apply was interrupted after writing the current files."""
     replica = site.admin(site.servers[1])
     settings = replica.config_get("tls-*-file")
     files = [Path(settings[f"tls-{name}-file"]) for name in ("ca-cert", "cert", "key")]

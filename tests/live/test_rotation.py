@@ -1,4 +1,4 @@
-"""Passwords change while applications write, with connections that are held and with new ones all the time."""
+"""Password rotation while applications write, over both long-lived and new connections."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_all_passwords_change_and_no_connection_is_refused_or_cut(watched: Site)
     assert watched.run("apply", "--yes", "--json").ok().json["changed"] is False
     with Traffic({"held": lambda: watched.app(old)}, {"fresh": lambda: watched.app(new)}) as traffic:
         assert watched.rotate("app", "--finish")["finished"] is True
-    assert traffic.errors == []  # also of the connection that was opened with the former password
+    assert traffic.errors == []  # including the connection that was opened with the old password
     assert watched.refuses(old)
     assert watched.refuses(old, port=sentinel)
     assert watched.rotate("app", "--finish")["roles"] == []
@@ -65,7 +65,7 @@ def test_all_passwords_change_and_no_connection_is_refused_or_cut(watched: Site)
 
 
 def test_replicas_and_sentinels_come_back_with_the_new_passwords(watched: Site) -> None:
-    """Connections that last prove nothing: these are cut, by somebody who may."""
+    """Existing connections stay authenticated, so the test closes them."""
     watched.rotate("replication", "sentinel")
     for port in watched.servers:
         watched.admin(port).execute_command("CLIENT", "KILL", "TYPE", "replica", "SKIPME", "yes")
@@ -77,7 +77,7 @@ def test_replicas_and_sentinels_come_back_with_the_new_passwords(watched: Site) 
         assert sentinel.execute_command("SENTINEL", "CKQUORUM", watched.name)
 
 
-def test_a_password_that_still_works_is_ended_before_the_next(watched: Site) -> None:
+def test_rotation_must_finish_before_the_next_one(watched: Site) -> None:
     watched.rotate("app")
     assert "the old password of app still works" in watched.run("status").ok().text
     before = watched.vault
@@ -90,9 +90,9 @@ def test_a_password_that_still_works_is_ended_before_the_next(watched: Site) -> 
 
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    """A primary and a replica, with passwords from outside for application and administration."""
+    """A primary and a replica, with user-supplied app and admin passwords."""
     site = Site(tmp_path_factory.mktemp("pair"), "standalone", 2, engine=available()[-1])
-    given(site, "app-1", "admin-1")
+    set_passwords(site, "app-1", "admin-1")
     site.write("replicas: 1\npasswords: {app: {env: APP_PW}, admin: {env: ADMIN_PW}}\n")
     try:
         site.run("apply", "--yes").ok()
@@ -101,14 +101,14 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         site.run("destroy", "--yes", "--delete-data").ok()
 
 
-def given(site: Site, app: str, admin: str) -> None:
+def set_passwords(site: Site, app: str, admin: str) -> None:
     site.run.environment = {**site.run.environment, "APP_PW": app, "ADMIN_PW": admin}
 
 
-def test_another_value_of_the_files_own_source_is_rotated_in_by_apply(pair: Site) -> None:
+def test_apply_rotates_a_password_whose_source_changed(pair: Site) -> None:
     links = pair.links()
     with Traffic({"held": lambda: pair.app("app-1")}, {"fresh": lambda: pair.app("app-1")}) as traffic:
-        given(pair, "app-2", "admin-2")
+        set_passwords(pair, "app-2", "admin-2")
         planned = pair.run("plan", "--json").ok().json
         notes = "\n".join(planned["notes"])
         assert (
@@ -130,8 +130,8 @@ def test_another_value_of_the_files_own_source_is_rotated_in_by_apply(pair: Site
     assert pair.links() == links
 
 
-def test_killed_anywhere_the_next_run_goes_on(pair: Site) -> None:
-    """At each moment somebody with the password that counts is let in; after all it is the new one alone."""
+def test_killed_rotation_resumes(pair: Site) -> None:
+    """The current password authenticates at all times. In the end, only the new password remains."""
     with Traffic({}, {"fresh": lambda: pair.app("app-2")}) as traffic:
         for steps in range(1, 40, 4):
             before = pair.password("replication")

@@ -1,4 +1,4 @@
-"""Who can get in? Each open deployment is built with real servers, found, mended as the finding says."""
+"""Access rules. Each test builds an insecure deployment of real servers, checks the finding, and applies its fix."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ import redis
 from redkeep.model.finding import Finding
 from redkeep.run.pki import VALID, Pki, certificate_names
 from redkeep.run.vault import Vault
-from tests.live.deployments import FOR_OTHERS, replicated
+from tests.live.deployments import REMOTE_ACCESS, replicated
 from tests.live.doctor import doctor
-from tests.live.pretenders import pretending
+from tests.live.pretenders import fake_server
 from tests.live.public import PUBLIC, in_public_network, needs_network
 from tests.live.servers import Binary, available, free_port, running, until
-from tests.live.typed import typed
+from tests.live.typed import run_fix
 
 pytestmark = pytest.mark.live
 
@@ -40,7 +40,7 @@ def binary(request: pytest.FixtureRequest) -> Binary:
 
 
 def test_no_password(binary: Binary, tmp_path: Path) -> None:
-    with running(binary, tmp_path, FOR_OTHERS) as server:
+    with running(binary, tmp_path, REMOTE_ACCESS) as server:
         found = doctor(server).only("no-password")
         assert found.severity == "error"
         assert "protected-mode no (CONFIG GET)" in found.evidence
@@ -49,8 +49,10 @@ def test_no_password(binary: Binary, tmp_path: Path) -> None:
         assert not doctor(server, password=STRONG).of("no-password")
 
 
-@pytest.mark.parametrize("config", ["", f"{FOR_OTHERS}protected-mode yes\n"], ids=["loopback", "protected"])
-def test_no_password_is_fine_for_this_machine_alone(binary: Binary, tmp_path: Path, config: str) -> None:
+@pytest.mark.parametrize(
+    "config", ["", f"{REMOTE_ACCESS}protected-mode yes\n"], ids=["loopback", "protected"]
+)
+def test_no_password_is_fine_for_local_only_access(binary: Binary, tmp_path: Path, config: str) -> None:
     with running(binary, tmp_path, config) as server:
         assert not doctor(server).of("no-password")
 
@@ -61,7 +63,7 @@ def test_no_password_is_fine_for_this_machine_alone(binary: Binary, tmp_path: Pa
     ids=["renamed", "forbidden"],
 )
 def test_no_password_if_only_ping_is_refused(binary: Binary, tmp_path: Path, config: str) -> None:
-    with running(binary, tmp_path, FOR_OTHERS + config) as server:
+    with running(binary, tmp_path, REMOTE_ACCESS + config) as server:
         found = doctor(server).only("no-password")
         assert "INFO without a password was answered" in found.evidence
         assert "no password is set" in doctor(server).only("protected-mode-off").evidence
@@ -74,15 +76,15 @@ def test_health_checks_without_a_password_are_fine(binary: Binary, tmp_path: Pat
     """Protected mode would refuse all clients of other hosts, because the user default needs no password."""
     rights = "+@all -@dangerous +info +config|get +acl|list"
     users = f"user default on nopass -@all +ping\nuser shop on >{STRONG} ~* &* {rights}\n"
-    with running(binary, tmp_path, FOR_OTHERS + users) as server:
+    with running(binary, tmp_path, REMOTE_ACCESS + users) as server:
         told = doctor(server, user="shop", password=STRONG)
         assert not told.of("no-password") + told.of("protected-mode-off") + told.of("dangerous-commands"), (
-            told.told
+            told.summary
         )
         shop = server.client(user="default")
         assert shop.ping()
     users = f"user default on nopass -@all +ping +get ~*\nuser admin on >{STRONG} ~* &* +@all\n"
-    with running(binary, tmp_path / "open", FOR_OTHERS + users) as server:
+    with running(binary, tmp_path / "open", REMOTE_ACCESS + users) as server:
         assert (
             "PING without a password was"
             in doctor(server, user="admin", password=STRONG).only("no-password").evidence
@@ -93,7 +95,7 @@ def test_health_checks_without_a_password_are_fine(binary: Binary, tmp_path: Pat
     "text", ["bind 127.0.0.1 -203.0.113.99\n", "bind 127.0.0.1 -203.0.113.99\nprotected-mode no\n"]
 )
 def test_no_password_of_a_sentinel(binary: Binary, tmp_path: Path, text: str) -> None:
-    """Its protected mode is off unless its file says otherwise, and it has no CONFIG GET for that."""
+    """A Sentinel has protected mode off by default, and has no CONFIG GET to check that."""
     text += f"sentinel monitor shop 127.0.0.1 {free_port()} 2\n"
     with running(binary, tmp_path, text, sentinel=True) as sentinel:
         found = doctor(sentinel).only("no-password")
@@ -119,7 +121,7 @@ def test_no_password_as_seen_from_elsewhere(binary: Binary, tmp_path: Path) -> N
             server.client().config_set("requirepass", STRONG)
             told = doctor(target, password=STRONG, allow_clear_text=True)
             assert not told.of("no-password")
-            assert not told.of("not-checked") or "allow-clear-text" not in told.told
+            assert not told.of("not-checked") or "allow-clear-text" not in told.summary
 
     in_public_network(body)
 
@@ -131,7 +133,7 @@ def test_weak_password(binary: Binary, tmp_path: Path, password: str, words: str
     with running(binary, tmp_path, f"requirepass {password}\n") as server:
         found = doctor(server, password=password).only("weak-password")
         assert words in found.evidence
-        assert password not in doctor(server, password=password).told
+        assert password not in doctor(server, password=password).summary
         server.client(password=password).config_set("requirepass", STRONG)
         assert not doctor(server, password=STRONG).of("weak-password")
 
@@ -192,8 +194,8 @@ def test_bus_with_tls_is_not_exposed(binary: Binary, tmp_path: Path) -> None:
         config += f"bind 127.0.0.1 {PUBLIC}\nprotected-mode no\n"
         with running(binary, tmp_path, config, tls=True) as server:
             told = doctor(f"rediss://{PUBLIC}:{server.port}", ca=tmp_path / "ca.crt")
-            assert not told.of("bus-exposed"), told.told
-            assert not told.of("public-exposure"), told.told
+            assert not told.of("bus-exposed"), told.summary
+            assert not told.of("public-exposure"), told.summary
 
     in_public_network(body)
 
@@ -222,7 +224,7 @@ def test_dangerous_commands(binary: Binary, tmp_path: Path) -> None:
         found = doctor(server).only("dangerous-commands")
         assert "CONFIG, MODULE, DEBUG, REPLICAOF, SHUTDOWN (ACL LIST)" in found.evidence
         server.client().execute_command("ACL", "SETUSER", "boss", "on", f">{STRONG}", "~*", "&*", "+@all")
-        typed(found)
+        run_fix(found)
         assert not doctor(server, user="boss", password=STRONG).of("dangerous-commands")
 
 
@@ -248,7 +250,7 @@ def test_a_refused_command_and_what_would_allow_it(binary: Binary, tmp_path: Pat
 
 
 def tls_files(folder: Path, *names: str, now: datetime | None = None) -> str:
-    """Certificate files for these names, in the folder; and the settings that name them."""
+    """Writes certificates for these names to the folder, and returns the settings that use them."""
     folder.mkdir(parents=True, exist_ok=True)
     issued = Pki(Vault(folder / "redkeep.yaml", "shop")).certificate(
         "host", certificate_names(*names), now or datetime.now(UTC)
@@ -266,7 +268,7 @@ def tls_files(folder: Path, *names: str, now: datetime | None = None) -> str:
 
 
 def test_dangerous_commands_that_are_renamed(binary: Binary, tmp_path: Path) -> None:
-    """All of them, as recipes have it: then the server shows none of these names, which is not the same as not telling."""
+    """Tutorials rename all of them. The server then lists none, which must not be mistaken for a missing reply."""
     names = ("CONFIG", "MODULE", "DEBUG", "REPLICAOF", "SLAVEOF", "SHUTDOWN")
     renamed = "".join(f"rename-command {name} {name}-4f09\n" for name in names)
     with running(binary, tmp_path / "a", renamed) as server:
@@ -275,7 +277,7 @@ def test_dangerous_commands_that_are_renamed(binary: Binary, tmp_path: Path) -> 
         assert "may run DEBUG (ACL LIST)" in doctor(server).only("dangerous-commands").evidence
 
 
-def test_dangerous_commands_of_an_application_with_a_name(binary: Binary, tmp_path: Path) -> None:
+def test_dangerous_commands_of_a_named_application_user(binary: Binary, tmp_path: Path) -> None:
     users = f"user default off\nuser shop on >{STRONG} ~* &* +@all\nuser copier on >{STRONG}1 +psync +replconf +ping\n"
     with running(binary, tmp_path, users) as server:
         found = doctor(server, user="shop", password=STRONG).only("dangerous-commands")
@@ -325,7 +327,7 @@ def test_tls_mismatch_of_a_name(binary: Binary, tmp_path: Path) -> None:
 @needs_network
 @with_tls
 def test_tls_of_an_address_that_only_the_doctor_was_given(binary: Binary, tmp_path: Path) -> None:
-    """Clients are given the name in the certificate, whatever this look was given."""
+    """Clients get the name in the certificate, regardless of the address that the doctor used."""
 
     def body() -> None:
         files = tls_files(tmp_path, "a.example")
@@ -345,7 +347,7 @@ def test_tls_of_an_address_that_only_the_doctor_was_given(binary: Binary, tmp_pa
     ("left", "severity", "words"), [(15, "warning", "ends on"), (-10, "error", "ended on")]
 )
 def test_certificate_expiring(binary: Binary, tmp_path: Path, left: int, severity: str, words: str) -> None:
-    """``left``: days until it ends."""
+    """``left`` is the number of days until expiry."""
     issued = datetime.now(UTC) - VALID + timedelta(days=left)
     files = tls_files(tmp_path / "old", "a.example", now=issued)
     with running(binary, tmp_path / "old", files, tls=True) as server:
@@ -423,7 +425,7 @@ def test_intrusion_by_a_module(binary: Binary, tmp_path: Path) -> None:
 
 
 def test_intrusion_by_a_rogue_primary_that_answers_ping(binary: Binary, tmp_path: Path) -> None:
-    """As the tools of the known attacks do, which know PING, REPLCONF and PSYNC."""
+    """Known attack tools implement PING, REPLCONF and PSYNC."""
 
     def answer(data: bytes) -> bytes | None:
         known = {
@@ -433,7 +435,7 @@ def test_intrusion_by_a_rogue_primary_that_answers_ping(binary: Binary, tmp_path
         }
         return next((reply for word, reply in known.items() if word in data), None)
 
-    with running(binary, tmp_path) as server, pretending(answer) as rogue:
+    with running(binary, tmp_path) as server, fake_server(answer) as rogue:
         server.client().replicaof("127.0.0.1", rogue.port)
         found = doctor(server).only("signs-of-intrusion")
         assert f"it replicates from 127.0.0.1:{rogue.port}" in found.evidence
@@ -450,10 +452,10 @@ def test_a_primary_that_hangs_is_no_intruder(binary: Binary, tmp_path: Path) -> 
             primary.process.send_signal(signal.SIGCONT)
 
 
-def test_a_primary_without_room_for_one_more_is_no_intruder(binary: Binary, tmp_path: Path) -> None:
+def test_primary_at_maxclients_is_no_intruder(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path) as (primary, replica):
         client = primary.client()
-        client.config_set("maxclients", 2)  # the replica, and this one
+        client.config_set("maxclients", 2)  # the replica and this client
         with pytest.raises(redis.RedisError):
             primary.client().ping()
         for _ in range(5):
@@ -516,7 +518,7 @@ def test_the_data_of_ordinary_applications_raises_no_alarm(binary: Binary, tmp_p
         assert not doctor(server).of("signs-of-intrusion")
 
 
-def test_looking_writes_nothing(binary: Binary, tmp_path: Path) -> None:
+def test_doctor_writes_nothing(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path) as server:
         server.client().mset(ORDINARY)
         before = server.client().info("persistence")["rdb_changes_since_last_save"]

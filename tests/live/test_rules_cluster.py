@@ -1,4 +1,4 @@
-"""Is the cluster whole? Each broken Cluster is built with real servers, found, mended as the finding says, and fine."""
+"""Cluster rules. Each test breaks a Cluster of real servers, checks the finding, and applies its fix."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ import pytest
 
 from tests.live.deployments import clustered
 from tests.live.doctor import doctor
-from tests.live.fleets import Fleet, cluster_nodes, fleet, my_id, of_a_file
+from tests.live.fleets import Fleet, cluster_nodes, findings_with_file, fleet, my_id
 from tests.live.servers import Binary, Server, available, free_port, running, until
-from tests.live.typed import typed, with_yes
+from tests.live.typed import run_fix, with_yes
 
 pytestmark = pytest.mark.live
 
-#: Where the engine makes no difference.
+#: For tests that do not depend on the engine.
 one_cluster = pytest.mark.parametrize("cluster", available()[:1], indirect=True, ids=str)
 
 FAMILY = ("slots", "epoch", "node-", "foreign")
@@ -32,7 +32,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 
 
 @pytest.fixture
-def one() -> Binary:
+def any_binary() -> Binary:
     """One engine, for tests that need no other."""
     return available()[0]
 
@@ -42,7 +42,7 @@ def whole(*servers: Server) -> bool:
 
 
 def test_healthy(cluster: Fleet) -> None:
-    assert whole(cluster.replica), doctor(cluster.replica).told
+    assert whole(cluster.replica), doctor(cluster.replica).summary
 
 
 def test_slots_uncovered(cluster: Fleet) -> None:
@@ -51,7 +51,7 @@ def test_slots_uncovered(cluster: Fleet) -> None:
     assert found.severity == "error"
     assert found.subject == "slots 7-8, 100"
     assert "3 of 16384 slots have no owner (CLUSTER NODES of all 4 nodes)" in found.evidence
-    typed(with_yes(found))
+    run_fix(with_yes(found))
     until(lambda: whole(cluster.replica), seconds=30)
 
 
@@ -65,7 +65,7 @@ def test_slots_open(cluster: Fleet) -> None:
     assert found.subject == "slots 20-21"
     assert f"slots 20-21 migrating at 127.0.0.1:{a.port}" in found.evidence
     assert f"slot 20 importing at 127.0.0.1:{b.port} (CLUSTER NODES)" in found.evidence
-    typed(with_yes(found))
+    run_fix(with_yes(found))
     until(lambda: whole(cluster.replica), seconds=30)
 
 
@@ -82,7 +82,7 @@ def test_slots_disputed(cluster: Fleet) -> None:
     assert set(told) == {f"127.0.0.1:{s.port}" for s in (a, b)}
     assert (
         f"127.0.0.1:{a.port}" in told[f"127.0.0.1:{b.port}"]
-    )  # where it was said; Valkey tells its replica as well
+    )  # the node that got the command; Valkey also propagates it to the replica
     assert "CLUSTER COUNTKEYSINSLOT 30" in found.commands[0]
     for server in (a, b, c):
         server.client().execute_command("CLUSTER", "SETSLOT", 30, "NODE", my_id(a))
@@ -105,7 +105,7 @@ def test_slots_unbalanced(cluster: Fleet) -> None:
 
 
 def move(cluster: Fleet, source: Server, target: Server, slots: range) -> None:
-    """Slots without keys, as any tool moves them; all slots in one step after the other."""
+    """Moves empty slots with the standard commands. Each step is done for all slots before the next step."""
     old, new = my_id(source), my_id(target)
     steps = (
         (target, "IMPORTING", old),
@@ -127,7 +127,7 @@ def test_node_failing(cluster: Fleet) -> None:
     _, b, _ = cluster.primaries
     b.process.kill()
     b.process.wait(5)
-    until(lambda: "fail" in marks(cluster, b), seconds=30)
+    until(lambda: "fail" in node_flags(cluster, b), seconds=30)
     until(lambda: len(doctor(cluster.replica).of("node-failing")) == 1, seconds=30)
     told = doctor(cluster.replica)
     found = told.only("node-failing")
@@ -144,14 +144,14 @@ def test_node_failing(cluster: Fleet) -> None:
     until(lambda: doctor(cluster.replica).of("node-failing"), seconds=30)
 
 
-def marks(cluster: Fleet, server: Server) -> set[str]:
-    """The flags that the replica shows of that node."""
+def node_flags(cluster: Fleet, server: Server) -> set[str]:
+    """Returns the node's flags as seen by the replica."""
     lines = cluster_nodes(cluster.replica)
     return {mark for words in lines if f":{server.port}@" in words[1] for mark in words[2].split(",")}
 
 
-def test_node_stale_where_one_was_forgotten_by_some(one: Binary, tmp_path: Path) -> None:
-    with fleet(one, tmp_path) as cluster:
+def test_node_stale_where_one_was_forgotten_by_some(any_binary: Binary, tmp_path: Path) -> None:
+    with fleet(any_binary, tmp_path) as cluster:
         a, b, c = cluster.primaries
         c.client().execute_command("CLUSTER", "FLUSHSLOTS")
         a.client().execute_command("CLUSTER", "FORGET", my_id(c))
@@ -160,7 +160,7 @@ def test_node_stale_where_one_was_forgotten_by_some(one: Binary, tmp_path: Path)
         assert found.subject == f"127.0.0.1:{c.port}"
         assert f"not known to 127.0.0.1:{a.port}, known to others of 4 (CLUSTER NODES)" in found.evidence
         assert f"-p {a.port} CLUSTER MEET" in found.fix
-        typed(found)
+        run_fix(found)
         until(lambda: not doctor(b).of("node-stale"), seconds=30)
 
         nowhere = free_port()
@@ -168,7 +168,7 @@ def test_node_stale_where_one_was_forgotten_by_some(one: Binary, tmp_path: Path)
         found = doctor(b).only("node-stale")
         assert found.subject == f"127.0.0.1:{nowhere}"
         assert f"in handshake for 127.0.0.1:{a.port} (CLUSTER NODES)" in found.evidence
-        with running(one, tmp_path / "late", "cluster-enabled yes\n", port=nowhere):
+        with running(any_binary, tmp_path / "late", "cluster-enabled yes\n", port=nowhere):
             until(
                 lambda: not [f for f in doctor(b).of("node-stale") if "handshake" in f.evidence], seconds=30
             )
@@ -196,66 +196,66 @@ def colliding(binary: Binary, folder: Path) -> Iterator[tuple[Server, Server]]:
         yield servers[0], servers[1]
 
 
-def test_epoch_collision(one: Binary, tmp_path: Path) -> None:
-    with colliding(one, tmp_path) as (a, b):
+def test_epoch_collision(any_binary: Binary, tmp_path: Path) -> None:
+    with colliding(any_binary, tmp_path) as (a, b):
         found = doctor(a).only("epoch-collision")
         assert found.severity == "error"
         assert f"127.0.0.1:{a.port}, 127.0.0.1:{b.port}" == found.subject
         assert "config epoch 5 at each of 2 primaries" in found.evidence
-        typed(found)
+        run_fix(found)
         until(lambda: not doctor(a).of("epoch-collision"), seconds=30)
 
 
-def test_foreign_node_with_a_copied_file(one: Binary, tmp_path: Path) -> None:
-    with clustered(one, tmp_path) as (a, b):
+def test_foreign_node_with_a_copied_file(any_binary: Binary, tmp_path: Path) -> None:
+    with clustered(any_binary, tmp_path) as (a, b):
         copy = tmp_path / "copy"
         copy.mkdir()
         shutil.copy(a.folder / "nodes.conf", copy)
         text = "cluster-enabled yes\n"
-        with running(one, copy, text) as twin:
+        with running(any_binary, copy, text) as twin:
             found = doctor(a, b, twin).only("foreign-node")
             assert found.severity == "error"
             assert found.subject == f"127.0.0.1:{a.port}, 127.0.0.1:{twin.port}"
             assert (
                 f"the same node ID {my_id(a)[:12]} (CLUSTER NODES) with different run IDs" in found.evidence
             )
-            typed(found)
+            run_fix(found)
             until(lambda: len(cluster_nodes(twin)) == 3)
             until(lambda: not doctor(a, b, twin).of("foreign-node"), seconds=30)
 
 
-def test_foreign_node_that_lost_its_file(one: Binary, tmp_path: Path) -> None:
-    """It comes back without its nodes.conf, and with another bus: an unknown node, at the address of a known one."""
-    with clustered(one, tmp_path) as (a, b):
+def test_foreign_node_that_lost_its_file(any_binary: Binary, tmp_path: Path) -> None:
+    """It restarts without its nodes.conf and with another bus port, as an unknown node at a known address."""
+    with clustered(any_binary, tmp_path) as (a, b):
         expected = my_id(b)
         b.process.kill()
         b.process.wait(5)
         (b.folder / "nodes.conf").unlink()
         text = f"cluster-enabled yes\ncluster-port {free_port()}\n"
-        with running(one, b.folder, text, port=b.port) as fresh:
+        with running(any_binary, b.folder, text, port=b.port) as fresh:
             found = doctor(a).only("foreign-node")
             assert found.severity == "error"
             assert found.subject == f"127.0.0.1:{b.port}"
             assert f"its node ID is {my_id(fresh)[:12]} (CLUSTER NODES)" in found.evidence
             assert f"expect {expected[:12]}; it knows no other node" in found.evidence
             assert f"-p {b.port} CLUSTER MEET 127.0.0.1 {a.port}" in found.fix
-            typed(found)
+            run_fix(found)
             until(lambda: not doctor(a).of("foreign-node"), seconds=30)
 
 
-def test_foreign_node_that_the_file_does_not_name(one: Binary, tmp_path: Path) -> None:
+def test_foreign_node_that_the_file_does_not_name(any_binary: Binary, tmp_path: Path) -> None:
     with (
-        clustered(one, tmp_path) as (a, b),
-        running(one, tmp_path / "c", "cluster-enabled yes\n") as stranger,
+        clustered(any_binary, tmp_path) as (a, b),
+        running(any_binary, tmp_path / "c", "cluster-enabled yes\n") as stranger,
     ):
         own = (a, b)
         stranger.client().execute_command("CLUSTER", "MEET", "127.0.0.1", a.port)
         until(lambda: all(len(cluster_nodes(s)) == 3 for s in own))
         until(lambda: all("handshake" not in str(cluster_nodes(s)) for s in own))
-        (found,) = (f for f in of_a_file(own) if f.rule == "foreign-node")
+        (found,) = (f for f in findings_with_file(own) if f.rule == "foreign-node")
         assert found.severity == "error"
         assert found.subject == f"127.0.0.1:{stranger.port} ({my_id(stranger)[:8]})"
         assert "and not in the deployment file" in found.evidence
         assert f"CLUSTER FORGET {my_id(stranger)}" in found.fix
-        typed(found)
-        assert "foreign-node" not in {f.rule for f in of_a_file(own)}
+        run_fix(found)
+        assert "foreign-node" not in {f.rule for f in findings_with_file(own)}

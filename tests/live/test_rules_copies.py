@@ -1,4 +1,4 @@
-"""Replicas that never finish their full copy: each cause is made, must be the first finding, and is repaired."""
+"""Replicas that never finish their full sync. Each cause must be the first finding, and its fix must work."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import pytest
 from tests.live.deployments import linked
 from tests.live.doctor import doctor
 from tests.live.servers import Binary, Server, available, running, until
-from tests.live.typed import typed
+from tests.live.typed import run_fix
 
 pytestmark = pytest.mark.live
 
@@ -28,8 +28,8 @@ def binary() -> Binary:
 
 
 @contextmanager
-def written(server: Server) -> Iterator[None]:
-    """An application that goes on writing large values."""
+def writing(server: Server) -> Iterator[None]:
+    """Writes large values until the block ends."""
     ended = threading.Event()
 
     def write() -> None:
@@ -47,7 +47,7 @@ def written(server: Server) -> Iterator[None]:
         thread.join()
 
 
-def filled(server: Server, keys: int) -> None:
+def fill(server: Server, keys: int) -> None:
     pipeline = server.client().pipeline(transaction=False)
     for i in range(keys):
         pipeline.set(i, "x" * 100)
@@ -58,27 +58,27 @@ def filled(server: Server, keys: int) -> None:
 def test_resync_loop_of_a_small_buffer(binary: Binary, tmp_path: Path) -> None:
     text = f"{AT_ONCE}client-output-buffer-limit replica 1mb 1mb 1\nrepl-backlog-size 16kb\nrdb-key-save-delay 1000\n"
     with running(binary, tmp_path / "a", text) as primary:
-        filled(primary, 1000)
+        fill(primary, 1000)
         follow = f"replicaof 127.0.0.1 {primary.port}\nrepl-timeout 5\n"
-        with written(primary), running(binary, tmp_path / "b", follow) as replica:
+        with writing(primary), running(binary, tmp_path / "b", follow) as replica:
             until(lambda: doctor(replica).findings[0].rule == "resync-loop")
             told = doctor(replica)
             assert told.only("replication-broken").cause.startswith("resync-loop")
-            typed(told.only("resync-loop"))
+            run_fix(told.only("resync-loop"))
             until(lambda: linked(replica), seconds=30)
             assert not doctor(replica).of("resync-loop")
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/957")
 def test_resync_loop_of_a_short_timeout(binary: Binary, tmp_path: Path) -> None:
-    """Data that comes slowly: with pauses longer than repl-timeout."""
+    """The transfer has pauses longer than repl-timeout."""
     text = f"{AT_ONCE}repl-diskless-sync yes\nrdb-key-save-delay 100000\nrepl-timeout 2\n"
     with running(binary, tmp_path / "a", text) as primary:
-        filled(primary, 60)
+        fill(primary, 60)
         follow = f"replicaof 127.0.0.1 {primary.port}\nrepl-timeout 2\n"
         with running(binary, tmp_path / "b", follow) as replica:
             until(lambda: "full copies end unfinished" in str(doctor(replica).of("resync-loop")))
-            typed(doctor(replica).only("resync-loop"))
+            run_fix(doctor(replica).only("resync-loop"))
             until(lambda: linked(replica), seconds=40)
             assert not doctor(replica).of("resync-loop")
 
@@ -91,11 +91,11 @@ def test_resync_loop_of_a_full_disk(binary: Binary, tmp_path: Path) -> None:
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=200k", "tmpfs", folder], check=True)
     try:
         with running(binary, tmp_path / "a", AT_ONCE) as primary:
-            filled(primary, 30_000)
+            fill(primary, 30_000)
             follow = f"replicaof 127.0.0.1 {primary.port}\ndir {folder}\n"
             with running(binary, tmp_path / "b", follow) as replica:
                 until(lambda: "cannot write the copy to its disk" in str(doctor(replica).of("resync-loop")))
-                typed(doctor(replica).only("resync-loop"))
+                run_fix(doctor(replica).only("resync-loop"))
                 until(lambda: linked(replica))
                 assert not doctor(replica).of("resync-loop")
     finally:

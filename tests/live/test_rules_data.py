@@ -1,4 +1,4 @@
-"""Will the data be there tomorrow? Each broken deployment is built with real servers, found, mended, and well again."""
+"""Data safety rules. Each test breaks a deployment of real servers, checks the finding, and applies its fix."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.live.deployments import replicated, watched
+from tests.live.deployments import one_sentinel, replicated
 from tests.live.doctor import doctor
 from tests.live.servers import Binary, Server, available, running, until
 from tests.live.supervised import supervised
-from tests.live.typed import typed
+from tests.live.typed import run_fix
 
 pytestmark = pytest.mark.live
 
@@ -29,20 +29,20 @@ def binary(request: pytest.FixtureRequest) -> Binary:
     return request.param
 
 
-def killed(server: Server) -> None:
-    """kill -9, and its supervisor has started it again."""
+def crash(server: Server) -> None:
+    """Kills the server with kill -9, and waits until its supervisor has restarted it."""
     pid = server.client().info("server")["process_id"]
     os.kill(pid, signal.SIGKILL)
     until(lambda: server.client().info("server")["process_id"] != pid)
 
 
-def followed(binary: Binary, folder: Path, text: str) -> tuple[Binary, str]:
+def supervised_primary(binary: Binary, folder: Path, text: str) -> tuple[Binary, str]:
     """A supervised primary's binary, and its configuration."""
     return supervised(binary, folder), f"{text}repl-diskless-sync-delay 0\n"
 
 
 def test_restart_rollback(binary: Binary, tmp_path: Path) -> None:
-    quick, text = followed(binary, tmp_path, _SNAPSHOTS)
+    quick, text = supervised_primary(binary, tmp_path, _SNAPSHOTS)
     with (
         running(quick, tmp_path / "a", text) as primary,
         running(binary, tmp_path / "b", f"replicaof 127.0.0.1 {primary.port}\n") as replica,
@@ -52,17 +52,17 @@ def test_restart_rollback(binary: Binary, tmp_path: Path) -> None:
         assert found.severity == "warning"
         assert "appendonly no, save 3600 1 (CONFIG GET); runsv restarts it" in found.evidence
         assert f"-p {primary.port} CONFIG SET appendonly yes" in found.fix
-        # it is as bad as the finding says
+        # the predicted data loss really happens
         primary.client().set("k", "v")
         assert primary.client().wait(1, 2000) == 1
-        killed(primary)
+        crash(primary)
         until(lambda: replica.client().info("replication")["master_link_status"] == "up")
         until(lambda: replica.client().get("k") is None)
         primary.client().config_set("appendonly", "yes")
         assert not doctor(primary).of("restart-rollback")
         until(lambda: primary.client().info("persistence")["aof_rewrite_in_progress"] == 0)
         primary.client().set("k", "v")
-        killed(primary)
+        crash(primary)
         assert not doctor(primary).of("restart-rollback")
 
 
@@ -74,11 +74,11 @@ def test_restart_rollback_needs_a_replica_and_a_restart(binary: Binary, tmp_path
 
 
 def test_empty_restart_wipe(binary: Binary, tmp_path: Path) -> None:
-    quick, text = followed(binary, tmp_path, "")
+    quick, text = supervised_primary(binary, tmp_path, "")
     with (
         running(quick, tmp_path / "a", text) as primary,
         running(binary, tmp_path / "b", f"replicaof 127.0.0.1 {primary.port}\n") as replica,
-        watched(binary, tmp_path / "s", primary) as sentinel,
+        one_sentinel(binary, tmp_path / "s", primary) as sentinel,
     ):
         until(lambda: replica.client().info("replication")["master_link_status"] == "up")
         until(lambda: sentinel.client().sentinel_slaves("shop"))
@@ -91,7 +91,7 @@ def test_empty_restart_wipe(binary: Binary, tmp_path: Path) -> None:
 
 
 def test_persistence_failing(binary: Binary, tmp_path: Path) -> None:
-    """A folder stands where the snapshot should go."""
+    """A folder occupies the path of the snapshot."""
     with running(binary, tmp_path) as server:
         commands = server.client()
         assert not doctor(server).of("persistence-failing")
@@ -102,7 +102,7 @@ def test_persistence_failing(binary: Binary, tmp_path: Path) -> None:
         found = doctor(server).only("persistence-failing")
         assert found.severity == "error"
         assert "rdb_last_bgsave_status:err (INFO persistence), the last good snapshot is" in found.evidence
-        typed(found)
+        run_fix(found)
         until(lambda: commands.info("persistence")["rdb_last_bgsave_status"] == "ok")
         assert not doctor(server).of("persistence-failing")
 
@@ -147,7 +147,7 @@ def test_config_drift_at_run_time(binary: Binary, tmp_path: Path) -> None:
         commands.config_set("requirepass", "secret-two")
         found = doctor(server, password="secret-two").only("config-drift")
         assert f"maxmemory is 209715200 (CONFIG GET), 100mb in {tmp_path}/server.conf" in found.evidence
-        assert "requirepass is another one than in its file" in found.evidence
+        assert "requirepass differs from the value in its file" in found.evidence
         assert "secret" not in found.evidence
         assert "set at run time (CONFIG SET)" in found.evidence
         commands = server.client(password="secret-two")
@@ -176,8 +176,8 @@ def test_config_drift_of_an_edited_file(binary: Binary, tmp_path: Path) -> None:
         assert not doctor(server).of("config-drift")
 
 
-def test_config_drift_is_not_another_way_to_the_same_folder(binary: Binary, tmp_path: Path) -> None:
-    """Data folders are often links to another disk; the server shows where it is."""
+def test_symlink_to_the_same_folder_is_not_config_drift(binary: Binary, tmp_path: Path) -> None:
+    """Data folders are often links to another disk, and the server reports the resolved path."""
     (tmp_path / "disk").mkdir()
     (tmp_path / "data").symlink_to(tmp_path / "disk")
     for way in ("data", "data/", "disk/"):
@@ -188,8 +188,8 @@ def test_config_drift_is_not_another_way_to_the_same_folder(binary: Binary, tmp_
         assert "dir is" in doctor(server).only("config-drift").evidence
 
 
-def test_config_drift_of_several_servers_is_told_once(binary: Binary, tmp_path: Path) -> None:
-    """Their files have different names, and that is no difference worth telling."""
+def test_config_drift_of_several_servers_is_reported_once(binary: Binary, tmp_path: Path) -> None:
+    """Different file names must not split the finding."""
     with replicated(binary, tmp_path, primary="timeout 3\n", replicas=("timeout 3\n",)) as (primary, replica):
         for server in (primary, replica):
             server.client().config_set("timeout", 60)
@@ -200,8 +200,8 @@ def test_config_drift_of_several_servers_is_told_once(binary: Binary, tmp_path: 
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts a small disk")
-def test_persistence_failing_without_room(tmp_path: Path) -> None:
-    """The log names the reason. What fills the disk is a leftover of an interrupted save."""
+def test_persistence_failing_on_a_full_disk(tmp_path: Path) -> None:
+    """A leftover of an interrupted save fills the disk. The log names the reason."""
     folder = tmp_path / "small"
     folder.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=3m", "tmpfs", folder], check=True)
@@ -216,7 +216,7 @@ def test_persistence_failing_without_room(tmp_path: Path) -> None:
             until(lambda: "make room below" in str(doctor(server).of("persistence-failing")))
             with pytest.raises(redis.ResponseError, match="MISCONF"):
                 server.client().set("k", "v")
-            typed(doctor(server).only("persistence-failing"))
+            run_fix(doctor(server).only("persistence-failing"))
             until(lambda: server.client().set("k", "v"))
             assert not doctor(server).of("persistence-failing")
     finally:

@@ -1,4 +1,4 @@
-"""Will it fail over, and will everyone follow? Each broken deployment is built with real servers, found, and mended."""
+"""Failover rules. Each test breaks a deployment of real servers, checks the finding, and applies its fix."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ import redis
 
 from redkeep.model.finding import Finding
 from redkeep.planning.hostfiles.acl import HELLO
-from tests.live.deployments import replicated, watched
+from tests.live.deployments import one_sentinel, replicated
 from tests.live.doctor import doctor
-from tests.live.fleets import Fleet, acquainted, fleet, my_id, placed, three_sentinels
+from tests.live.fleets import Fleet, findings_on_hosts, fleet, my_id, three_sentinels, wait_for_discovery
 from tests.live.servers import Binary, Server, available, running, until
-from tests.live.typed import typed
+from tests.live.typed import run_fix
 
 pytestmark = pytest.mark.live
 
@@ -26,10 +26,10 @@ STRONG = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
 OTHER = "0d7f61e5a8b94c2f9e33c7d1b6a2f480"
 
 
-#: A new replica is sent its copy without waiting for others.
+#: Start a full sync without waiting for more replicas.
 AT_ONCE = "repl-diskless-sync-delay 0\n"
 
-#: Where the engine makes no difference.
+#: For tests that do not depend on the engine.
 one_shop = pytest.mark.parametrize("shop", available()[:1], indirect=True, ids=str)
 one_cluster = pytest.mark.parametrize("cluster", available()[:1], indirect=True, ids=str)
 
@@ -41,12 +41,12 @@ def binary(request: pytest.FixtureRequest) -> Binary:
 
 
 @pytest.fixture
-def one() -> Binary:
+def any_binary() -> Binary:
     """One engine, for tests that need no other."""
     return available()[0]
 
 
-def linked(replica: Server, **login: str) -> None:
+def wait_for_link(replica: Server, **login: str) -> None:
     def up() -> bool:
         return bool(replica.client(**login).info("replication").get("master_link_status") == "up")
 
@@ -54,7 +54,7 @@ def linked(replica: Server, **login: str) -> None:
 
 
 def test_logins(binary: Binary, tmp_path: Path) -> None:
-    """A password set by hand, and forgotten in one place after the other."""
+    """A manually set password is missing from each setting in turn."""
     with replicated(binary, tmp_path) as (primary, replica):
         replica.client().config_set("masterauth", STRONG)
         for server in (primary, replica):
@@ -85,13 +85,13 @@ def test_logins(binary: Binary, tmp_path: Path) -> None:
         assert OTHER not in str(told.findings)
         assert STRONG not in str(told.findings)
         replica.client(**login).config_set("masterauth", STRONG)
-        linked(replica, **login)
+        wait_for_link(replica, **login)
         told = doctor(primary, replica, **login)
         assert not told.of("replication-auth")
         assert not told.of("replication-broken")
 
 
-def test_replication_auth_of_a_user_that_may_not_copy(binary: Binary, tmp_path: Path) -> None:
+def test_replication_auth_of_a_user_that_may_not_sync(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path) as (primary, replica):
         rules = ["ACL", "SETUSER", "copy", "on", f">{STRONG}", "+ping", "+replconf"]
         primary.client().execute_command(*rules)
@@ -104,8 +104,8 @@ def test_replication_auth_of_a_user_that_may_not_copy(binary: Binary, tmp_path: 
         assert not doctor(primary).of("replication-auth")
 
 
-def test_broken_link_and_lost_replica(one: Binary, tmp_path: Path) -> None:
-    with replicated(one, tmp_path) as (primary, replica):
+def test_broken_link_and_lost_replica(any_binary: Binary, tmp_path: Path) -> None:
+    with replicated(any_binary, tmp_path) as (primary, replica):
         assert not doctor(primary).of("no-replica")
         replica.process.kill()
         until(lambda: not primary.client().info("replication")["connected_slaves"])
@@ -115,9 +115,9 @@ def test_broken_link_and_lost_replica(one: Binary, tmp_path: Path) -> None:
         assert f"REPLICAOF 127.0.0.1 {primary.port}" in found.fix
         primary.client().config_set("maxmemory-policy", "allkeys-lru")
         assert doctor(primary).only("no-replica").severity == "info", "a cache needs none"
-        with running(one, tmp_path / "new") as new:
+        with running(any_binary, tmp_path / "new") as new:
             new.client().execute_command("REPLICAOF", "127.0.0.1", primary.port)
-            linked(new)
+            wait_for_link(new)
             told = doctor(primary)
             assert not told.of("no-replica")
             assert not told.of("replication-broken")
@@ -136,18 +136,18 @@ def test_broken_link_and_lost_replica(one: Binary, tmp_path: Path) -> None:
             assert "master_link_status down" in found.evidence
             assert f"its primary 127.0.0.1:{primary.port}: no server listens there" in found.evidence
             assert f"start the server at 127.0.0.1:{primary.port}" in found.fix
-            with running(one, tmp_path / "again", AT_ONCE, port=primary.port):
-                linked(new)
+            with running(any_binary, tmp_path / "again", AT_ONCE, port=primary.port):
+                wait_for_link(new)
                 assert not doctor(new).of("replication-broken")
 
 
-def test_replication_not_persisted_where_the_file_names_another(one: Binary, tmp_path: Path) -> None:
+def test_replication_not_persisted_where_the_file_names_another(any_binary: Binary, tmp_path: Path) -> None:
     with (
-        replicated(one, tmp_path) as (primary, replica),
-        running(one, tmp_path / "other", AT_ONCE) as other,
+        replicated(any_binary, tmp_path) as (primary, replica),
+        running(any_binary, tmp_path / "other", AT_ONCE) as other,
     ):
         replica.client().execute_command("REPLICAOF", "127.0.0.1", other.port)
-        linked(replica)
+        wait_for_link(replica)
         found = doctor(replica).only("replication-not-persisted")
         assert f"its file says replicaof 127.0.0.1 {primary.port}, and it follows" in found.evidence
         replica.client().config_rewrite()
@@ -179,12 +179,12 @@ def test_backlog_too_small(binary: Binary, tmp_path: Path) -> None:
         assert not doctor(primary).of("backlog-too-small")
         with writing(primary, 2000):
             until(lambda: doctor(primary).of("backlog-too-small"), what="the server's own average")
-            time.sleep(2)  # it is one of the last 1.6 s, and still rising
+            time.sleep(2)  # the average covers the last 1.6 s, and is still rising
             found = doctor(primary).only("backlog-too-small")
             assert found.severity == "warning"
             assert "repl-backlog-size 64.0 KiB holds" in found.evidence
             assert "are written each second (INFO replication twice" in found.evidence
-            typed(found)
+            run_fix(found)
             size = {
                 s.client().config_get("repl-backlog-size")["repl-backlog-size"] for s in (primary, replica)
             }
@@ -192,8 +192,8 @@ def test_backlog_too_small(binary: Binary, tmp_path: Path) -> None:
             assert not doctor(primary).of("backlog-too-small")
 
 
-def test_replication_lag(one: Binary, tmp_path: Path) -> None:
-    with replicated(one, tmp_path) as (primary, replica):
+def test_replication_lag(any_binary: Binary, tmp_path: Path) -> None:
+    with replicated(any_binary, tmp_path) as (primary, replica):
         assert not doctor(primary).of("replication-lag")
         replica.process.send_signal(signal.SIGSTOP)
         try:
@@ -253,7 +253,7 @@ def test_healthy_sentinels(shop: Shop) -> None:
     until(lambda: sentinels[0].client().sentinel_slaves("shop"), seconds=30)
     told = doctor(sentinels[0], primary)
     found = {f.rule for f in told.findings if f.rule.startswith(family) and f.severity != "info"}
-    assert found == {"sentinels-too-few", "colocated-replica"}, told.told
+    assert found == {"sentinels-too-few", "colocated-replica"}, told.summary
 
 
 @one_shop
@@ -266,7 +266,7 @@ def test_quorum_too_low_and_too_high(shop: Shop) -> None:
         assert found.subject == "shop"
         assert f"quorum {quorum} at" in found.evidence
         assert "there are 3 Sentinels, and 2 are their majority" in found.evidence
-        typed(found)
+        run_fix(found)
         assert not doctor(sentinels[0]).of(rule)
 
 
@@ -275,28 +275,28 @@ def test_sentinels_too_few(shop: Shop) -> None:
     (primary, replica), sentinels = shop
     where = {s.port: (f"host-{i}", "") for i, s in enumerate(sentinels)}
     where |= {primary.port: ("host-0", ""), replica.port: ("host-1", "")}
-    assert "sentinels-too-few" not in {f.rule for f in placed(sentinels, where)}
+    assert "sentinels-too-few" not in {f.rule for f in findings_on_hosts(sentinels, where)}
     where[sentinels[1].port] = ("host-0", "")
-    (found,) = (f for f in placed(sentinels, where) if f.rule == "sentinels-too-few")
+    (found,) = (f for f in findings_on_hosts(sentinels, where) if f.rule == "sentinels-too-few")
     assert found.severity == "error"
     assert "2 of 3 Sentinels are on host host-0, and 2 must agree" in found.evidence
     assert f"sentinel monitor shop 127.0.0.1 {primary.port} 2" in found.fix
 
 
-def test_two_sentinels_are_too_few(one: Binary, tmp_path: Path) -> None:
+def test_two_sentinels_are_too_few(any_binary: Binary, tmp_path: Path) -> None:
     with (
-        running(one, tmp_path / "p") as primary,
-        three_sentinels(one, tmp_path, primary, count=2) as sentinels,
+        running(any_binary, tmp_path / "p") as primary,
+        three_sentinels(any_binary, tmp_path, primary, count=2) as sentinels,
     ):
         found = doctor(sentinels[0]).only("sentinels-too-few")
         assert found.evidence.startswith("2 Sentinels: ")
         text = f"{found.fix.split('each with: ')[1]}\n"
-        with running(one, tmp_path / "third", text, sentinel=True) as third:
+        with running(any_binary, tmp_path / "third", text, sentinel=True) as third:
             every = (*sentinels, third)
-            acquainted(every)
+            wait_for_discovery(every)
             where = {s.port: (f"host-{i}", "") for i, s in enumerate(every)}
             where[primary.port] = ("host-0", "")
-            assert "sentinels-too-few" not in {f.rule for f in placed(every, where)}
+            assert "sentinels-too-few" not in {f.rule for f in findings_on_hosts(every, where)}
 
 
 def test_sentinels_disagree(shop: Shop, tmp_path: Path) -> None:
@@ -309,7 +309,7 @@ def test_sentinels_disagree(shop: Shop, tmp_path: Path) -> None:
     assert found.severity == "error"
     assert f"3 by 127.0.0.1:{sentinels[2].port} (SENTINEL MASTER)" in found.evidence
     assert f"for 127.0.0.1:{sentinels[1].port}" in found.evidence.split("auth-pass differs")[1]
-    assert STRONG not in told.told
+    assert STRONG not in told.summary
     assert f"-p {sentinels[2].port} SENTINEL SET shop quorum 2" in found.fix
     sentinel_set(sentinels, "quorum", 2)
     assert "quorum" not in doctor(sentinels[0]).only("sentinels-disagree").evidence
@@ -318,11 +318,11 @@ def test_sentinels_disagree(shop: Shop, tmp_path: Path) -> None:
     sentinel_set(sentinels, "auth-pass", "")
 
 
-def test_sentinels_disagree_on_the_primary(one: Binary, tmp_path: Path) -> None:
+def test_sentinels_disagree_on_the_primary(any_binary: Binary, tmp_path: Path) -> None:
     with (
-        running(one, tmp_path / "p") as primary,
-        running(one, tmp_path / "other") as other,
-        three_sentinels(one, tmp_path, primary, count=2) as (first, second),
+        running(any_binary, tmp_path / "p") as primary,
+        running(any_binary, tmp_path / "other") as other,
+        three_sentinels(any_binary, tmp_path, primary, count=2) as (first, second),
     ):
         commands = second.client()
         commands.execute_command("SENTINEL", "REMOVE", "shop")
@@ -337,10 +337,10 @@ def test_sentinels_disagree_on_the_primary(one: Binary, tmp_path: Path) -> None:
         assert not doctor(first, second).of("sentinels-disagree")
 
 
-def test_quorum_unreachable(one: Binary, tmp_path: Path) -> None:
+def test_quorum_unreachable(any_binary: Binary, tmp_path: Path) -> None:
     with (
-        running(one, tmp_path / "p") as primary,
-        three_sentinels(one, tmp_path, primary, down_after=500) as (first, *others),
+        running(any_binary, tmp_path / "p") as primary,
+        three_sentinels(any_binary, tmp_path, primary, down_after=500) as (first, *others),
     ):
         assert not doctor(first).of("quorum-unreachable")
         for server in others:
@@ -360,12 +360,12 @@ def test_quorum_unreachable(one: Binary, tmp_path: Path) -> None:
 def test_sentinel_epoch(binary: Binary, tmp_path: Path) -> None:
     epoch = 2**64 - 1
     with running(binary, tmp_path / "p") as primary:
-        with watched(binary, tmp_path, primary) as sentinel:
+        with one_sentinel(binary, tmp_path, primary) as sentinel:
             message = f"127.0.0.1,1,{1:040x},{epoch},shop,127.0.0.1,{primary.port},{epoch}"
             until(lambda: primary.client().publish(HELLO, message), what="a Sentinel that listens")
             found = until(lambda: doctor(sentinel).of("sentinel-epoch"))
             assert f"config-epoch {epoch} " in found[0].evidence
-        with watched(binary, tmp_path, primary) as sentinel:  # its file is written anew
+        with one_sentinel(binary, tmp_path, primary) as sentinel:  # with a new configuration file
             assert not doctor(sentinel).of("sentinel-epoch")
 
 
@@ -420,7 +420,7 @@ def test_failover_sooner_than_a_stall(shop: Shop) -> None:
 
 
 def stall(server: Server, milliseconds: int) -> None:
-    """A script that runs for so long at least, which the server notes."""
+    """Blocks the server with a script for at least ``milliseconds``. The server records the stall."""
     client = server.client()
     client.config_set("latency-monitor-threshold", 100)
     turns, took = 5_000_000, 0.0
@@ -454,10 +454,10 @@ def test_cluster_without_replicas(cluster: Fleet) -> None:
     assert "--cluster-slave --cluster-master-id" in found.fix
     mended = next(i for i in (my_id(b), my_id(c)) if i in found.fix)
     cluster.replica.client().execute_command("CLUSTER", "REPLICATE", mended)
-    linked(cluster.replica)
+    wait_for_link(cluster.replica)
     until(lambda: mended not in str(doctor(b).of("no-replica")))
     cluster.replica.client().execute_command("CLUSTER", "REPLICATE", my_id(cluster.primaries[0]))
-    linked(cluster.replica)
+    wait_for_link(cluster.replica)
 
 
 def test_no_eligible_replica_in_a_cluster(cluster: Fleet) -> None:
@@ -472,7 +472,7 @@ def test_no_eligible_replica_in_a_cluster(cluster: Fleet) -> None:
 
 
 @one_cluster
-def test_cluster_gives_up_too_soon_and_too_late(cluster: Fleet) -> None:
+def test_cluster_timeout_too_short_and_too_long(cluster: Fleet) -> None:
     before = 1000
     for value, rule in ((15_000, "failover-slow"), (499, "failover-hair-trigger")):
         config(cluster.all, "cluster-node-timeout", value)
@@ -503,30 +503,30 @@ def test_full_coverage(cluster: Fleet) -> None:
 
 @one_cluster
 def test_colocated_replica(cluster: Fleet) -> None:
-    """The replica is on its primary's host, then in its zone, and follows another one in the end."""
+    """The replica is on its primary's host, then in its zone, and finally replicates from another primary."""
     (a, b, c), replica = cluster.primaries, cluster.replica
     where = {a.port: ("h1", "z1"), b.port: ("h2", "z2"), c.port: ("h3", "z3"), replica.port: ("h1", "z1")}
-    (found,) = (f for f in placed((a,), where) if f.rule == "colocated-replica")
+    (found,) = (f for f in findings_on_hosts((a,), where) if f.rule == "colocated-replica")
     assert found.severity == "error"
     assert found.evidence == f"on host h1: 127.0.0.1:{a.port} and its replica 127.0.0.1:{replica.port}"
     assert found.fix.startswith("add a new replica in another host")
     where[replica.port] = ("h4", "z1")
-    (found,) = (f for f in placed((a,), where) if f.rule == "colocated-replica")
+    (found,) = (f for f in findings_on_hosts((a,), where) if f.rule == "colocated-replica")
     assert found.severity == "warning"
     assert found.evidence.startswith("on zone z1: ")
     replica.client().execute_command("CLUSTER", "REPLICATE", my_id(b))
-    linked(replica)
-    assert "colocated-replica" not in {f.rule for f in placed((a,), where)}
+    wait_for_link(replica)
+    assert "colocated-replica" not in {f.rule for f in findings_on_hosts((a,), where)}
     replica.client().execute_command("CLUSTER", "REPLICATE", my_id(a))
-    linked(replica)
+    wait_for_link(replica)
 
 
 @one_cluster
 def test_host_and_zone_majority(cluster: Fleet) -> None:
-    """Two of three primaries are together, until the replica elsewhere is promoted."""
+    """Two of three primaries share a host or zone, until the remote replica is promoted."""
     (a, b, c), replica = cluster.primaries, cluster.replica
     where = {a.port: ("h1", "z1"), b.port: ("h1", "z1"), c.port: ("h2", "z2"), replica.port: ("h3", "z3")}
-    told = {f.rule: f for f in placed((a,), where)}
+    told = {f.rule: f for f in findings_on_hosts((a,), where)}
     for rule, place in (("host-majority", "host h1"), ("zone-majority", "zone z1")):
         assert told[rule].severity == "warning"
         assert told[rule].subject == place
@@ -534,11 +534,11 @@ def test_host_and_zone_majority(cluster: Fleet) -> None:
         assert "without them 1 are left, and 2 must agree" in told[rule].evidence
         assert f"-p {replica.port} CLUSTER FAILOVER" in told[rule].fix
     promote(replica)
-    rules = {f.rule for f in placed((a,), where)}
+    rules = {f.rule for f in findings_on_hosts((a,), where)}
     assert not rules & {"host-majority", "zone-majority"}
-    linked(a)
+    wait_for_link(a)
     promote(a)
-    linked(replica)
+    wait_for_link(replica)
 
 
 def promote(server: Server) -> None:
@@ -571,23 +571,23 @@ def test_cannot_load(tmp_path: Path) -> None:
             found = told.findings[0]
             assert found.rule == "cannot-load"
             assert told.only("replication-broken").cause == f"cannot-load {found.subject}"
-            typed(found)
+            run_fix(found)
             assert replica.client().config_get("replica-priority") == {"replica-priority": "0"}
         with running(new, tmp_path / "b", follow) as replica:
-            linked(replica)
+            wait_for_link(replica)
             assert not doctor(replica).of("cannot-load")
 
 
 @pytest.mark.report("https://github.com/bitnami/bitnami-docker-redis-sentinel/issues/24")
-def test_a_password_on_the_primary_alone(one: Binary, tmp_path: Path) -> None:
-    """Asked through the replica, with the password of neither."""
-    with replicated(one, tmp_path) as (primary, replica):
+def test_a_password_on_the_primary_alone(any_binary: Binary, tmp_path: Path) -> None:
+    """The check starts at the replica, without any password."""
+    with replicated(any_binary, tmp_path) as (primary, replica):
         primary.client().config_set("requirepass", STRONG)
         primary.client(password=STRONG).execute_command("CLIENT", "KILL", "TYPE", "replica")
         until(lambda: replica.client().info("replication")["master_link_status"] == "down")
         told = doctor(replica)
         assert told.findings[0].rule == "replication-auth"
         assert "it asks for a password (NOAUTH); the link is down" in told.findings[0].evidence
-        typed(told.findings[0], auth=STRONG)
-        linked(replica)
+        run_fix(told.findings[0], auth=STRONG)
+        wait_for_link(replica)
         assert not doctor(replica).of("replication-auth")

@@ -1,4 +1,4 @@
-"""Is the host fit? What this machine can show; kernel settings, clocks and disks are the lab's."""
+"""Host rules that can be tested on this machine. tests/lab covers kernel settings, clocks and disks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 from tests.live.deployments import replicated
 from tests.live.doctor import doctor
 from tests.live.servers import Binary, Server, available, free_port, running, until
-from tests.live.supervised import limited, supervised
+from tests.live.supervised import supervised, with_file_limit
 
 pytestmark = pytest.mark.live
 
@@ -38,7 +38,7 @@ def test_listen_backlog(binary: Binary, tmp_path: Path) -> None:
 
 @needs_root
 def test_file_limit(binary: Binary, tmp_path: Path) -> None:
-    with running(limited(binary, tmp_path, 1024), tmp_path / "a", "maxclients 4000\n") as server:
+    with running(with_file_limit(binary, tmp_path, 1024), tmp_path / "a", "maxclients 4000\n") as server:
         found = doctor(server).only("file-limit")
         lowered = server.client().config_get("maxclients")["maxclients"]
         assert f"1024 open files allowed (/proc/PID/limits), so maxclients is {lowered}" in found.evidence
@@ -116,7 +116,7 @@ def test_checks_that_were_not_possible_are_listed(binary: Binary, tmp_path: Path
 
 
 MONITOR = "user monitor on >a4f09c1be77d4c55b12f8e02d9c3a6e1 -@all +ping +info +config|get"
-#: What rules ask for beside that.
+#: The additional permissions that rules need.
 MORE = (
     "+acl|list +module|list +latency|latest +scan +strlen +getrange ~* "
     "+cluster|nodes +cluster|info +cluster|slots +readonly"
@@ -124,7 +124,7 @@ MORE = (
 
 
 def test_checks_that_need_more_rights_are_listed(binary: Binary, tmp_path: Path) -> None:
-    """The server holds a sign of an intrusion, and is of a Cluster without replicas: neither may pass silently."""
+    """The server has a sign of an intrusion and its Cluster has no replicas. Neither check may be skipped silently."""
     access = {"user": "monitor", "password": MONITOR.split(">")[1].split()[0]}
     with running(binary, tmp_path, f"cluster-enabled yes\n{MONITOR}\n") as server:
         client = server.client()
@@ -140,12 +140,12 @@ def test_checks_that_need_more_rights_are_listed(binary: Binary, tmp_path: Path)
         assert "failover-hair-trigger" in named["LATENCY LATEST"]
         client.execute_command("ACL", "SETUSER", "monitor", *MORE.split())
         told = doctor(server, **access)
-        assert not told.of("not-checked"), told.told
+        assert not told.of("not-checked"), told.summary
         assert "a cron line" in told.only("signs-of-intrusion").evidence
         assert "no replica" in told.only("no-replica").evidence
 
 
-def test_a_sentinel_that_may_not_be_asked_is_named(binary: Binary, tmp_path: Path) -> None:
+def test_sentinel_that_denies_queries_is_reported(binary: Binary, tmp_path: Path) -> None:
     access = {"user": "monitor", "password": MONITOR.split(">")[1].split()[0]}
     text = f"sentinel monitor shop 127.0.0.1 {free_port()} 1\n{MONITOR.replace(' +config|get', '')}\n"
     with running(binary, tmp_path, text, sentinel=True) as sentinel:

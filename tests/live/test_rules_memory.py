@@ -1,4 +1,4 @@
-"""Memory: a full server that refuses writes, and one that evicts the keys of a queue. Each is mended as it is told."""
+"""Memory rules and their fixes: a full server that refuses writes, and one that evicts the keys of a queue."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import redis
 
 from tests.live.doctor import doctor
 from tests.live.servers import Binary, Server, available, running
-from tests.live.typed import typed
+from tests.live.typed import run_fix
 
 pytestmark = pytest.mark.live
 
@@ -37,7 +37,7 @@ def test_memory_full(binary: Binary, tmp_path: Path) -> None:
         assert told.findings[0] == found
         assert found.severity == "error"
         assert "of maxmemory 20.0 MiB" in found.evidence
-        typed(found)
+        run_fix(found)
         fill(server, 20)
         assert not doctor(server).of("memory-full")
         server.client().config_set("maxmemory", int(server.client().info("memory")["used_memory"] / 0.92))
@@ -53,6 +53,6 @@ def test_evicting_jobs(binary: Binary, tmp_path: Path, key: str) -> None:
         server.client().sadd(key, "job")
         found = doctor(server).only("evicting-jobs")
         assert "maxmemory-policy allkeys-lru" in found.evidence
-        typed(found)
+        run_fix(found)
         assert server.client().config_get("maxmemory-policy") == {"maxmemory-policy": "noeviction"}
         assert not doctor(server).of("evicting-jobs")

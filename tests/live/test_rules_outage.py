@@ -1,4 +1,4 @@
-"""What hurts now? Servers are killed, hung or refuse to work; the cause is named first, and its fix is typed."""
+"""Outage rules. Servers are killed, hang or refuse commands. The first finding names the cause, and its fix works."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from redkeep.cli.findings import checked_text
 from tests.live.deployments import replicated
 from tests.live.doctor import doctor
 from tests.live.servers import Binary, Server, available, running, until
-from tests.live.typed import typed
+from tests.live.typed import run_fix
 
 pytestmark = pytest.mark.live
 
@@ -50,14 +50,14 @@ def test_host_down_without_sentinels(binary: Binary, tmp_path: Path) -> None:
         text = checked_text(told.checked)
         assert "master_link_status" not in text
         assert "1 error" in text, text
-        typed(found)
+        run_fix(found)
         assert {role(first), role(second)} == {"master", "slave"}
         until(lambda: not doctor(first, second).of("host-down"))
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/11379")
 def test_host_down_without_quorum(binary: Binary, tmp_path: Path) -> None:
-    """In the first minute, the Sentinels have not noticed it yet. Then two of three fail, too."""
+    """At first, the Sentinels have not noticed the failure. Then two of the three Sentinels fail too."""
     with replicated(binary, tmp_path) as (primary, replica), ExitStack() as stack:
         text = (
             f"sentinel monitor shop 127.0.0.1 {primary.port} 2\nsentinel down-after-milliseconds shop 60000\n"
@@ -77,10 +77,10 @@ def test_host_down_without_quorum(binary: Binary, tmp_path: Path) -> None:
         sentinels[0].client().execute_command("SENTINEL", "SET", "shop", "down-after-milliseconds", 2000)
         target = f"sentinel://127.0.0.1:{sentinels[0].port}/shop"
         until(lambda: "1 of 3 Sentinels answer" in doctor(target).of("host-down")[0].why)
-        # NOGOODSLAVE until it has heard from the replica that the primary is gone: it asks every ten seconds
+        # NOGOODSLAVE until the Sentinel's next poll of the replica (every ten seconds) shows that the primary is down
         state = sentinels[0].client().sentinel_slaves
         until(lambda: all(s["master-link-down-time"] for s in state("shop")))
-        typed(doctor(target).only("host-down"))
+        run_fix(doctor(target).only("host-down"))
         until(lambda: role(replica) == "master", seconds=30)
         until(lambda: all("Writes: going on" in f.evidence for f in doctor(target).of("host-down")))
 
@@ -111,7 +111,7 @@ def test_server_refuses_during_a_script(binary: Binary, tmp_path: Path) -> None:
             until(lambda: doctor(server).of("server-refuses"))
             found = doctor(server).only("server-refuses")
             assert found.evidence.startswith("BUSY ")
-            typed(found)
+            run_fix(found)
         finally:
             with suppress(redis.RedisError):
                 server.client().execute_command("SCRIPT", "KILL")
@@ -128,7 +128,7 @@ def test_server_refuses_without_its_replicas(binary: Binary, tmp_path: Path) -> 
         until(lambda: doctor(primary).of("server-refuses"))
         with pytest.raises(redis.ResponseError, match="NOREPLICAS"):
             primary.client().set("k", "v")
-        typed(doctor(primary).only("server-refuses"))
+        run_fix(doctor(primary).only("server-refuses"))
         assert primary.client().set("k", "v")
         assert not doctor(primary).of("server-refuses")
 

@@ -1,4 +1,6 @@
-"""What keeps a Sentinel from promoting a replica: the primary is lost, the cause is named, and the typed fix promotes it."""
+"""Replicas that are not promoted after the primary fails. The finding names the cause, and its fix promotes the
+replica.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.live.deployments import replicated, watched
+from tests.live.deployments import one_sentinel, replicated
 from tests.live.doctor import doctor
 from tests.live.fleets import fleet
 from tests.live.servers import Binary, Server, available, running, until
-from tests.live.typed import typed
+from tests.live.typed import run_fix
 
 pytestmark = pytest.mark.live
 
@@ -21,7 +23,7 @@ NO_CONFIG = "user default on nopass ~* &* +@all -config\n"
 
 @pytest.fixture
 def binary() -> Binary:
-    """Debian's Redis, or what is there."""
+    """Debian's Redis if installed, otherwise another server."""
     return available()[0]
 
 
@@ -51,7 +53,7 @@ def test_a_replica_that_sentinels_cannot_promote(
 ) -> None:
     with (
         replicated(binary, tmp_path, replicas=(text,)) as (primary, replica),
-        watched(binary, tmp_path / "s", primary) as sentinel,
+        one_sentinel(binary, tmp_path / "s", primary) as sentinel,
     ):
         until(lambda: sentinel.client().sentinel_slaves("shop"))
         target = f"sentinel://127.0.0.1:{sentinel.port}/shop"
@@ -61,7 +63,7 @@ def test_a_replica_that_sentinels_cannot_promote(
         kill(primary)
         until(lambda: doctor(target).findings[0].rule == "host-down")
         until(lambda: cause in doctor(target).only("host-down").why)
-        typed(doctor(target).only("host-down"), refused=True)
+        run_fix(doctor(target).only("host-down"), refused=True)
         until(lambda: role(replica) == "master")
         until(lambda: sentinel.client().sentinel_master("shop")["port"] == replica.port)
 
@@ -72,25 +74,25 @@ def test_sentinels_that_started_after_the_primary_was_lost(binary: Binary, tmp_p
         kill(primary)
         time.sleep(2.1)  # the replica's link must be down for longer than ten times down-after-milliseconds
         extra = f"sentinel down-after-milliseconds shop 100\nsentinel known-replica shop 127.0.0.1 {replica.port}\n"
-        with watched(binary, tmp_path / "s", primary, extra=extra) as sentinel:
+        with one_sentinel(binary, tmp_path / "s", primary, extra=extra) as sentinel:
             target = f"sentinel://127.0.0.1:{sentinel.port}/shop"
             until(lambda: "lost its link too long ago" in doctor(target).only("host-down").why)
-            typed(doctor(target).only("host-down"), refused=True)
+            run_fix(doctor(target).only("host-down"), refused=True)
             until(lambda: role(replica) == "master")
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/10328")
-def test_a_renamed_command_that_the_sentinels_are_told(binary: Binary, tmp_path: Path) -> None:
+def test_renamed_command_that_is_configured_in_the_sentinels(binary: Binary, tmp_path: Path) -> None:
     text = "rename-command CONFIG secret-config\n"
     with (
         replicated(binary, tmp_path, primary=text, replicas=(text,)) as (primary, replica),
-        watched(binary, tmp_path / "s", primary) as sentinel,
+        one_sentinel(binary, tmp_path / "s", primary) as sentinel,
     ):
         until(lambda: sentinel.client().sentinel_slaves("shop"))
         target = f"sentinel://127.0.0.1:{sentinel.port}/shop"
         found = doctor(target).only("failover-blocked")
         assert found.commands, found.fix
-        typed(found)
+        run_fix(found)
         assert not doctor(target).of("failover-blocked")
         kill(primary)
         until(lambda: role(replica) == "master")
@@ -98,7 +100,7 @@ def test_a_renamed_command_that_the_sentinels_are_told(binary: Binary, tmp_path:
 
 @pytest.mark.report("https://github.com/redis/redis/issues/5742")
 def test_sentinels_with_a_copied_file(binary: Binary, tmp_path: Path) -> None:
-    """They have the same ID, take each other for themselves, and never find each other."""
+    """They have the same ID, so they never discover each other."""
     with replicated(binary, tmp_path) as (primary, _), ExitStack() as stack:
         text = f"sentinel monitor shop 127.0.0.1 {primary.port} 2\n"
         copied = f"{text}sentinel myid {'a' * 40}\n"
@@ -107,7 +109,7 @@ def test_sentinels_with_a_copied_file(binary: Binary, tmp_path: Path) -> None:
         )
         found = doctor(first, second).only("quorum-unreachable")
         assert "they have the same ID" in found.evidence
-        typed(found)
+        run_fix(found)
         second.process.wait(20)
         assert "myid" not in (second.folder / "sentinel.conf").read_text()
         stack.enter_context(running(binary, second.folder, text, sentinel=True, port=second.port))
@@ -120,5 +122,5 @@ def test_a_replica_that_its_cluster_does_not_promote(binary: Binary, tmp_path: P
         cluster.replica.client().config_set("cluster-replica-no-failover", "yes")
         kill(cluster.primaries[0])
         until(lambda: "does not promote" in str(doctor(cluster.primaries[1]).of("host-down")))
-        typed(doctor(cluster.primaries[1]).only("host-down"))
+        run_fix(doctor(cluster.primaries[1]).only("host-down"))
         until(lambda: role(cluster.replica) == "master")

@@ -1,4 +1,4 @@
-"""Can clients get there? Each broken deployment is built with real servers, found, mended as the finding says."""
+"""Reachability rules. Each test breaks a deployment of real servers, checks the finding, and applies its fix."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from tests.live.deployments import FOR_OTHERS, clustered, linked, replicated, watched
+from tests.live.deployments import REMOTE_ACCESS, clustered, linked, one_sentinel, replicated
 from tests.live.doctor import doctor
 from tests.live.public import PUBLIC, in_public_network, needs_network
 from tests.live.servers import Binary, Server, available, free_port, running, until
-from tests.live.typed import typed
+from tests.live.typed import run_fix
 
 pytestmark = pytest.mark.live
 
@@ -27,7 +27,7 @@ def binary(request: pytest.FixtureRequest) -> Binary:
 
 def test_announce_loopback(binary: Binary, tmp_path: Path) -> None:
     replica = "replica-announce-ip 127.0.0.1\n"
-    with replicated(binary, tmp_path, primary=FOR_OTHERS, replicas=(replica,)) as (primary, other):
+    with replicated(binary, tmp_path, primary=REMOTE_ACCESS, replicas=(replica,)) as (primary, other):
         found = doctor(primary).only("announce-loopback")
         assert found.severity == "error"
         assert f"127.0.0.1:{other.port}" in found.evidence
@@ -39,15 +39,15 @@ def test_announce_loopback(binary: Binary, tmp_path: Path) -> None:
         assert not doctor(primary).of("announce-loopback")
 
 
-def test_announce_loopback_is_right_for_this_machine_alone(binary: Binary, tmp_path: Path) -> None:
+def test_announce_loopback_is_fine_for_local_only_access(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path) as (primary, _):
         assert not doctor(primary).of("announce-loopback")
 
 
 def test_announce_loopback_of_a_sentinel(binary: Binary, tmp_path: Path) -> None:
     with (
-        running(binary, tmp_path / "p", FOR_OTHERS) as primary,
-        watched(binary, tmp_path / "s", primary) as sentinel,
+        running(binary, tmp_path / "p", REMOTE_ACCESS) as primary,
+        one_sentinel(binary, tmp_path / "s", primary) as sentinel,
     ):
         found = doctor(f"sentinel://127.0.0.1:{sentinel.port}/shop").only("announce-loopback")
         assert f"SENTINEL GET-MASTER-ADDR-BY-NAME shop of 127.0.0.1:{sentinel.port}" in found.evidence
@@ -58,12 +58,12 @@ def test_announce_loopback_of_a_sentinel(binary: Binary, tmp_path: Path) -> None
         assert not doctor(f"sentinel://127.0.0.1:{sentinel.port}/shop", primary).of("announce-loopback")
 
 
-def test_no_address_is_handed_out_on_purpose(binary: Binary, tmp_path: Path) -> None:
-    """Clients behind a load balancer go on using the one that they came by; where a name is missing, they cannot."""
+def test_announcing_no_address_on_purpose(binary: Binary, tmp_path: Path) -> None:
+    """Clients behind a load balancer keep using the address they connected to. With a missing hostname, they cannot."""
     kind = "cluster-preferred-endpoint-type"
-    with clustered(binary, tmp_path, extra=f"{FOR_OTHERS}{kind} unknown-endpoint\n") as (a, b):
+    with clustered(binary, tmp_path, extra=f"{REMOTE_ACCESS}{kind} unknown-endpoint\n") as (a, b):
         told = doctor(a)
-        assert not told.of("announce-loopback") + told.of("announce-unroutable"), told.told
+        assert not told.of("announce-loopback") + told.of("announce-unroutable"), told.summary
         for server in (a, b):
             server.client().config_set(kind, "hostname")
         assert doctor(a).of("announce-loopback")
@@ -104,7 +104,7 @@ def test_announce_differs(binary: Binary, tmp_path: Path) -> None:
         assert found.severity == "warning"
         assert "replica-announce-ip is 127.0.0.2" in found.evidence
         assert f"127.0.0.1:{replica.port}" in found.evidence
-        typed(found)
+        run_fix(found)
         until(lambda: primary.client().info("replication").get("slave0", {}).get("ip") == "127.0.0.2")
         assert not doctor(primary).of("announce-differs")
 
@@ -124,7 +124,7 @@ def test_bus_unreachable(binary: Binary, tmp_path: Path) -> None:
 def test_sentinel_ghost(binary: Binary, tmp_path: Path) -> None:
     with (
         replicated(binary, tmp_path) as (primary, replica),
-        watched(binary, tmp_path / "s", primary) as sentinel,
+        one_sentinel(binary, tmp_path / "s", primary) as sentinel,
     ):
         target = f"sentinel://127.0.0.1:{sentinel.port}/shop"
         until(lambda: sentinel.client().sentinel_slaves("shop"), seconds=30, what="the replica is known")
@@ -177,7 +177,7 @@ def test_wrong_primary_in_a_chain(binary: Binary, tmp_path: Path) -> None:
         names = " -> ".join(f"127.0.0.1:{s.port}" for s in (second, first, primary))
         assert f"follows a replica: {names}" in found.evidence
         assert f"REPLICAOF 127.0.0.1 {primary.port}" in found.fix
-        typed(found)
+        run_fix(found)
         until(partial(linked, second))
         assert not doctor(primary, second).of("wrong-primary")
 
@@ -188,7 +188,7 @@ def test_wrong_primary_in_a_loop(binary: Binary, tmp_path: Path) -> None:
         found = doctor(primary).of("wrong-primary")
         assert len(found) == 2
         assert all("in a loop" in f.evidence for f in found)
-        typed(found[0])
+        run_fix(found[0])
         until(lambda: not doctor(primary, replica).of("wrong-primary"), seconds=30)
         follower = next(s for s in (primary, replica) if s.client().role()[0] == "slave")
         until(partial(linked, follower), seconds=30)
@@ -198,7 +198,7 @@ def test_wrong_primary_by_what_sentinels_watch(binary: Binary, tmp_path: Path) -
     with (
         running(binary, tmp_path / "right") as right,
         replicated(binary, tmp_path / "wrong") as (wrong, replica),
-        watched(binary, tmp_path / "s", right) as sentinel,
+        one_sentinel(binary, tmp_path / "s", right) as sentinel,
     ):
         targets = (f"sentinel://127.0.0.1:{sentinel.port}/shop", f"127.0.0.1:{replica.port}")
         found = doctor(*targets).only("wrong-primary")
@@ -210,10 +210,10 @@ def test_wrong_primary_by_what_sentinels_watch(binary: Binary, tmp_path: Path) -
 
 
 def test_wrong_primary_that_should_be_a_replica(binary: Binary, tmp_path: Path) -> None:
-    """Sentinels take some seconds until they make it follow again, and longer where they are refused there."""
+    """Sentinels need some seconds to make it a replica again, and longer if it refuses them."""
     with (
         replicated(binary, tmp_path) as (primary, replica),
-        watched(binary, tmp_path / "s", primary) as sentinel,
+        one_sentinel(binary, tmp_path / "s", primary) as sentinel,
     ):
         commands = sentinel.client()
         until(lambda: commands.execute_command("SENTINEL", "REPLICAS", "shop"), what="the replica")
@@ -229,14 +229,16 @@ def test_wrong_primary_that_should_be_a_replica(binary: Binary, tmp_path: Path) 
         assert not doctor(target).of("wrong-primary")
 
 
-def test_a_name_for_loopback_is_this_machine_alone(binary: Binary, tmp_path: Path) -> None:
-    """Debian has 127.0.1.1 for the machine's own name. The number is another name, which is known everywhere."""
+def test_name_that_resolves_to_loopback_counts_as_local(binary: Binary, tmp_path: Path) -> None:
+    """Debian resolves the machine's name to 127.0.1.1. The test uses 127.0.0.1 as an integer, which resolves
+    everywhere.
+    """
     name = str(int.from_bytes(socket.inet_aton("127.0.0.1")))
     with replicated(binary, tmp_path) as (primary, _):
         told = doctor(f"{name}:{primary.port}")
         assert told.checked.servers == 2
         assert not told.of("no-password") + told.of("announce-loopback") + told.of("public-exposure"), (
-            told.told
+            told.summary
         )
 
 
@@ -251,7 +253,7 @@ def test_a_name_for_a_public_address(binary: Binary, tmp_path: Path) -> None:
 
 
 def test_a_node_that_hangs(binary: Binary, tmp_path: Path) -> None:
-    """Its port takes connections, and clients that are sent there wait. That is no sign of an intrusion."""
+    """Its port accepts connections, so redirected clients wait. This is not a sign of an intrusion."""
     with clustered(binary, tmp_path, extra="cluster-node-timeout 60000\n") as (one, other):
         other.process.send_signal(signal.SIGSTOP)
         try:
@@ -267,8 +269,8 @@ def test_a_node_that_hangs(binary: Binary, tmp_path: Path) -> None:
 
 
 @needs_network
-def test_loopback_handed_out_to_the_internet(binary: Binary, tmp_path: Path) -> None:
-    """Seen from another machine: loopback there is not ours, and is not visited."""
+def test_loopback_announced_to_the_internet(binary: Binary, tmp_path: Path) -> None:
+    """The doctor runs on another machine, so it must not connect to the announced loopback address."""
 
     def body() -> None:
         text = f"bind 127.0.0.1 {PUBLIC}\nprotected-mode no\n"

@@ -1,4 +1,4 @@
-"""The file says another number, and ``apply`` makes it so while an application writes: nothing acknowledged is lost."""
+"""``apply`` changes the number of shards or replicas while an application writes, and loses no acknowledged write."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ import pytest
 from redis import Redis
 
 from redkeep.hosts.ports import free_block
-from tests.cli import Redkeep, remove_aside
+from tests.cli import Redkeep, delete_removed_data
 from tests.writing import access_of, writing
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
 
-class Deployed:
-    """A deployment on this machine whose file is written anew."""
+class ScalingSite:
+    """A local deployment whose file the tests rewrite."""
 
     def __init__(self, folder: Path, mode: str) -> None:
         self.port = free_block(12)
@@ -32,7 +32,7 @@ class Deployed:
         self.run.write("\n".join(lines) + "\n")
 
     def apply(self, **keys: Any) -> list[dict[str, Any]]:
-        """The steps that were done; applied again, there is none."""
+        """Runs ``apply`` and returns its steps. Asserts that a second run has none."""
         self.write(**keys)
         applied = self.run("apply", "--yes", "--json").ok().json
         assert applied["verified"]["ok"], applied["verified"]
@@ -50,7 +50,7 @@ class Deployed:
         )
 
     def members(self) -> set[str]:
-        """Addresses that anybody in the Cluster knows."""
+        """Returns all addresses that any Cluster node lists."""
         lines = [
             line
             for name in self.nodes()
@@ -59,27 +59,27 @@ class Deployed:
         return {line.split()[1].partition("@")[0] for line in lines}
 
 
-def deployed(folder: Path, mode: str) -> Iterator[Deployed]:
-    found = Deployed(folder, mode)
+def deployed(folder: Path, mode: str) -> Iterator[ScalingSite]:
+    found = ScalingSite(folder, mode)
     try:
         found.apply()
         yield found
     finally:
         found.run("destroy", "--yes", "--delete-data").ok()
-        remove_aside(found.name)
+        delete_removed_data(found.name)
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployed]:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ScalingSite]:
     yield from deployed(tmp_path_factory.mktemp("cluster"), "cluster")
 
 
 @pytest.fixture
-def sentinel(tmp_path: Path) -> Iterator[Deployed]:
+def sentinel(tmp_path: Path) -> Iterator[ScalingSite]:
     yield from deployed(tmp_path, "sentinel")
 
 
-def test_from_three_shards_to_four_and_back(cluster: Deployed) -> None:
+def test_from_three_shards_to_four_and_back(cluster: ScalingSite) -> None:
     with writing(access_of(cluster.run)) as load:
         cluster.write(shards=4)
         plan = cluster.run("plan", "--json").ok().json
@@ -99,7 +99,7 @@ def test_from_three_shards_to_four_and_back(cluster: Deployed) -> None:
     assert sorted(n["slots"] for n in cluster.nodes("primary").values()) == [5461, 5461, 5462]
 
 
-def test_a_replica_more_and_a_replica_less(cluster: Deployed) -> None:
+def test_add_and_remove_a_replica(cluster: ScalingSite) -> None:
     with writing(access_of(cluster.run)) as load:
         steps = cluster.apply(replicas=2)
         assert not any(s["destructive"] for s in steps)
@@ -114,7 +114,7 @@ def test_a_replica_more_and_a_replica_less(cluster: Deployed) -> None:
     assert len(cluster.members()) == 6
 
 
-def test_sentinels_and_replicas_come_and_go(sentinel: Deployed) -> None:
+def test_add_and_remove_sentinels_and_replicas(sentinel: ScalingSite) -> None:
     with writing(access_of(sentinel.run), lanes=1) as load:
         sentinel.apply(sentinels=5, replicas=3)
         assert {e["quorum"] for e in _entries(sentinel)} == {3}
@@ -125,7 +125,7 @@ def test_sentinels_and_replicas_come_and_go(sentinel: Deployed) -> None:
     assert {(e["quorum"], e["num-other-sentinels"], e["num-slaves"]) for e in entries} == {(2, 2, 1)}
 
 
-def _entries(sentinel: Deployed) -> list[dict[str, Any]]:
+def _entries(sentinel: ScalingSite) -> list[dict[str, Any]]:
     return [sentinel.admin(n).sentinel_master(sentinel.name) for n in sentinel.nodes("sentinel")]
 
 

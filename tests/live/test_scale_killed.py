@@ -1,4 +1,4 @@
-"""kill -9 of ``apply`` right after each step of a change of size: the next one does the rest, and no key is missing."""
+"""Kills ``apply`` after each step of scaling. The next run finishes the change, and no key is lost."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from redkeep.hosts.ports import free_block
-from tests.cli import Redkeep, remove_aside
+from tests.cli import Redkeep, delete_removed_data
 from tests.killed import apply_killed_after
 from tests.writing import access_of, reader
 
@@ -40,12 +40,12 @@ def test_killed_after_each_step_of_growing_and_of_shrinking(tmp_path: Path) -> N
             owners = [n["slots"] for n in run("status", "--json").ok().json["nodes"]]
             assert len(owners) == shards
             assert sum(owners) == 16384
-            assert_there(client, values)
+            assert_values(client, values)
     finally:
         run("destroy", "--yes", "--delete-data").ok()
-        remove_aside(f"resized-{port}")
+        delete_removed_data(f"resized-{port}")
 
 
-def assert_there(client: Any, values: dict[str, str]) -> None:
+def assert_values(client: Any, values: dict[str, str]) -> None:
     wrong = [key for key, value in values.items() if client.get(key) != value.encode()]
     assert not wrong

@@ -37,7 +37,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
     found.destroy()
 
 
-def another(site: Site, name: str) -> Computer:
+def new_computer(site: Site, name: str) -> Computer:
     folder = site.run.folder.parent / name
     folder.mkdir()
     shutil.copy(site.run.folder / "redkeep.yaml", folder)
@@ -46,7 +46,7 @@ def another(site: Site, name: str) -> Computer:
 
 def test_a_second_computer_needs_the_deployment_file_only(site: Site) -> None:
     first = Computer(site.run.folder, environment=site.run.environment, timeout=300)
-    second = another(site, "second")
+    second = new_computer(site, "second")
     ca = site.run.folder.parent / "application-ca.crt"
     shutil.copy(site.run.folder / ".redkeep" / site.name / "pki/ca.crt", ca)
     application = CLIENTS.Redis(port=site.port, password=site.password(), ssl=True, ssl_ca_certs=str(ca))
@@ -74,9 +74,9 @@ def test_a_second_computer_needs_the_deployment_file_only(site: Site) -> None:
 
 
 def test_old_computer_does_not_restore_old_passwords(site: Site) -> None:
-    """It had written its CA and passwords back, and broken replication."""
+    """Regression: it wrote back its old CA and passwords, and broke replication."""
     first = Computer(site.run.folder, environment=site.run.environment, timeout=300)
-    second = another(site, "second")
+    second = new_computer(site, "second")
     old = site.password()
     second.steps("rotate", "app")
     second.steps("rotate", "app", "--finish", "--applications-ready")
@@ -87,8 +87,8 @@ def test_old_computer_does_not_restore_old_passwords(site: Site) -> None:
 
 
 def test_older_deployment_file_removes_nothing_without_being_asked(site: Site) -> None:
-    """It had removed a newer shard and its host, after one yes."""
-    old = another(site, "old")
+    """Regression: it removed a newer shard and its host after a single confirmation."""
+    old = new_computer(site, "old")
     site.write("replicas: 2\ntls: true\naccept_risk: true\n")
     added = site.port + 2
     assert site.apply()
@@ -99,8 +99,8 @@ def test_older_deployment_file_removes_nothing_without_being_asked(site: Site) -
     assert old.steps("apply") == []
 
 
-def test_users_that_others_made_stay(tmp_path: Path) -> None:
-    """Without them, every exporter reported its server as down."""
+def test_users_created_by_others_are_kept(tmp_path: Path) -> None:
+    """Regression: they were deleted, and every exporter reported its server as down."""
     site = Site(tmp_path, "standalone", 2)
     site.write("replicas: 0\naccept_risk: true\n")
     site.apply()

@@ -1,4 +1,4 @@
-"""``redkeep size``: the memory that it foretells is what a server then needs."""
+"""``redkeep size`` predicts the memory that a server really uses."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_the_examples_of_the_documentation(example: tuple[str, ...], tmp_path: P
 
 @pytest.mark.long
 def test_a_running_deployment_with_few_large_keys(tmp_path: Path) -> None:
-    """Most of its memory is in few keys, which a sample by chance would miss."""
+    """A few keys hold most of the memory, and a random sample would miss them."""
     run, chance = Redkeep(tmp_path), random.Random(3)
     bundled = next(b for b in available() if b.engine.flavor == "valkey")
     with running(bundled, tmp_path / "server") as server, server.client() as client:

@@ -17,10 +17,10 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import CommandFailed, HostError, HostUnreachable
-from redkeep.hosts.facts import Look, look
+from redkeep.hosts.facts import FactsQuery, gather_facts
 from redkeep.hosts.hostkeys import HostKeys
 from redkeep.hosts.ssh import SshHost
-from redkeep.model.engine import EngineWant
+from redkeep.model.engine import EngineRequest
 from redkeep.model.files import RemoteFile
 from redkeep.run import engines
 from tests.live.sshd import Sshd, fingerprint, free_port, keygen
@@ -34,7 +34,7 @@ pytestmark = [
 
 
 class Operator:
-    """Somebody with a key, an ssh configuration and an answer to questions about host keys."""
+    """A user with a key, an SSH configuration, and a fixed answer to host key prompts."""
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir(parents=True, exist_ok=True)
@@ -113,7 +113,7 @@ def agent(operator: Operator) -> Iterator[Path]:
     shutil.rmtree(folder)
 
 
-async def test_a_command_and_its_three_streams(operator: Operator, login: str) -> None:
+async def test_stdin_stdout_and_stderr(operator: Operator, login: str) -> None:
     async with operator.host(login) as host:
         result = await host.run("cat; echo out; echo err >&2; exit 3", stdin=b"in\n", check=False)
         assert (result.status, result.stdout, result.stderr) == (3, "in\nout\n", "err\n")
@@ -121,7 +121,7 @@ async def test_a_command_and_its_three_streams(operator: Operator, login: str) -
         assert not host.is_local
 
 
-async def test_a_failed_command_is_three_lines(operator: Operator, login: str) -> None:
+async def test_failed_command_gives_a_three_line_error(operator: Operator, login: str) -> None:
     async with operator.host(login) as host:
         with pytest.raises(CommandFailed) as failure:
             await host.run("echo 'No space left on device' >&2; exit 5")
@@ -147,7 +147,7 @@ async def test_a_hanging_command_is_ended_on_the_host_too(operator: Operator, lo
 
 
 async def test_a_host_cannot_fill_our_memory(operator: Operator, login: str) -> None:
-    """Root there had linked a file that we read to /dev/zero."""
+    """Root on the host could link a file that Redkeep reads to /dev/zero."""
     async with operator.host(login) as host:
         with pytest.raises(HostError, match="printed more than 64 MB"):
             await host.read("/dev/zero")
@@ -160,7 +160,9 @@ async def test_lost_session_is_an_error_and_the_next_call_reconnects(operator: O
         assert (await host.run("echo again")).stdout == "again\n"
 
 
-async def test_odd_files_arrive_exactly(operator: Operator, login: str, tmp_path: Path) -> None:
+async def test_unusual_files_are_transferred_unchanged(
+    operator: Operator, login: str, tmp_path: Path
+) -> None:
     target = tmp_path / "on the host" / "it's $HOME `x` ü"
     odd = {
         "plain": b"text\n",
@@ -284,7 +286,7 @@ async def test_a_fingerprint_from_the_file_needs_no_question(
     assert operator.asked == []
 
 
-async def test_another_key_than_in_the_file(operator: Operator, sshd: Sshd, login: str) -> None:
+async def test_host_key_differs_from_the_fingerprint(operator: Operator, sshd: Sshd, login: str) -> None:
     expected = "SHA256:" + "A" * 43
     async with operator.host(login, fingerprint=expected) as host:
         with pytest.raises(HostUnreachable, match="has changed") as failure:
@@ -292,7 +294,7 @@ async def test_another_key_than_in_the_file(operator: Operator, sshd: Sshd, logi
     assert f"expected {expected}, offered {fingerprint(sshd.host_key)}" in failure.value.where
 
 
-async def test_a_key_that_the_host_does_not_know(operator: Operator, sshd: Sshd, login: str) -> None:
+async def test_unauthorized_key(operator: Operator, sshd: Sshd, login: str) -> None:
     sshd.authorized.write_text("")
     async with operator.host(login) as host:
         with pytest.raises(HostUnreachable, match="does not accept this login") as failure:
@@ -310,7 +312,7 @@ async def test_a_key_from_the_agent(operator: Operator, login: str, agent: Path)
             await host.run("true")
 
 
-async def test_nobody_listens(operator: Operator) -> None:
+async def test_connection_refused(operator: Operator) -> None:
     async with operator.host(f"root@127.0.0.1:{free_port()}") as host:
         with pytest.raises(HostUnreachable, match="refuses SSH connections"):
             await host.run("true")
@@ -367,9 +369,9 @@ async def test_the_bundled_server_is_copied_over_ssh(
     operator: Operator, login: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("redkeep.run.engines.bundled.prefix", lambda host, facts: f"{tmp_path}/engines")
-    want = EngineWant("valkey", "bundled")
+    want = EngineRequest("valkey", "bundled")
     async with operator.host(login) as host:
-        facts = await look(host, Look("/var/lib/redkeep"))
+        facts = await gather_facts(host, FactsQuery("/var/lib/redkeep"))
         installed = await engines.install(host, facts, want, print)
         assert installed.server.startswith(f"{tmp_path}/engines/valkey-")
         assert installed == await engines.find(host, facts, want)

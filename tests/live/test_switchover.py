@@ -1,4 +1,4 @@
-"""``redkeep switchover`` on real servers: three modes, two engines, under load, cut off half way, refused."""
+"""``redkeep switchover`` on real servers, in three modes and with two engines: under load, interrupted, and refused."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from redkeep.hosts.ports import free_block
 from redkeep.model.slots import hash_tag
 from tests.cli import Redkeep
 from tests.live.servers import until
-from tests.live.site import Site, Stored
-from tests.live.writer import Target, Writer, connect
+from tests.live.site import Site, StoredRequests
+from tests.live.writer import Writer, WriteTarget, connect
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
@@ -33,7 +33,7 @@ MODES = {
 }
 
 
-#: These are tried every time, the others with the long tests.
+#: These combinations always run; the others are marked ``long``.
 OFTEN = {("cluster", "valkey"), ("sentinel", "redis")}
 VARIANTS = [
     pytest.param((m, e), id=f"{m}-{e}", marks=() if (m, e) in OFTEN else pytest.mark.long)
@@ -70,11 +70,11 @@ class Deployment:
         self.run("destroy", "--yes", "--delete-data").ok()
 
     def nodes(self, role: str = "") -> list[dict[str, Any]]:
-        found = self.run("status", "--json").json["nodes"]  # its exit status tells whether all is well
+        found = self.run("status", "--json").json["nodes"]  # the exit status is nonzero if unhealthy
         return [n for n in found if role in ("", n["role"])]
 
     def admin(self, node: str) -> Any:
-        """One client for each node, closed at the end; it connects anew where its server was restarted."""
+        """Returns the node's cached client, which reconnects after a restart of the server."""
         if node not in self.admins:
             self.admins[node] = Redis(
                 port=int(node.partition(":")[2]),
@@ -85,7 +85,7 @@ class Deployment:
         return self.admins[node]
 
     def primary(self) -> str:
-        """Of the first shard."""
+        """Returns the primary of the first shard."""
         found = [n["name"] for n in self.nodes("primary")]
         if self.mode == "cluster":
             found = [n for n in found if n in (f"local:{self.port}", f"local:{self.port + 3}")]
@@ -95,11 +95,11 @@ class Deployment:
     def replicas_of(self, primary: str) -> list[str]:
         return [n["name"] for n in self.nodes("replica") if n["primary"] == primary]
 
-    def target(self) -> Target:
+    def target(self) -> WriteTarget:
         tags: tuple[str, ...] = ("a",)
         if self.mode == "cluster":
             tags = tuple(hash_tag(slot) for slot in (0, 8000, 16000))
-        return Target(
+        return WriteTarget(
             self.mode,
             tuple(int(n["name"].partition(":")[2]) for n in self.nodes() if n["role"] != "sentinel"),
             self.passwords["app"],
@@ -113,12 +113,12 @@ class Deployment:
         return Writer(lambda: connect(target), target.tags)
 
     def settled(self) -> None:
-        """Nothing is left to do, and no switchover is under way."""
+        """Asserts that nothing is left to do and no switchover is running."""
         assert self.run("plan", "--json").ok().json["steps"] == []
-        assert Stored(self.admin(self.primary())).requests == {}
+        assert StoredRequests(self.admin(self.primary())).requests == {}
 
     def failovers_asked(self) -> list[int]:
-        """How often each Sentinel was asked for one, in the order in which clients know them."""
+        """Returns the number of failover requests to each Sentinel, in the order in which clients list the Sentinels."""
         folder = Path(self.admin(self.primary()).config_get("dir")["dir"]).parents[1]
         ports = [n["name"].partition(":")[2] for n in self.nodes("sentinel")]
         logs = [(folder / f"sentinel-{port}" / "data/supervisor.log").read_text() for port in ports]
@@ -140,49 +140,47 @@ def deployment(request: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 
 
 def test_no_write_is_lost(deployment: Deployment) -> None:
-    """Away from its primary, and back to it by name."""
+    """Switches to a replica, and then back to the original primary by name."""
     first = deployment.primary()
     with deployment.writer() as writer:
-        writer.moves_on()
+        writer.wait_for_writes()
         done = deployment.run("switchover", first, *YES, "--json").ok().json
         assert (done["from"], done["lost"], done["window_ms"]) == (first, None, None)
         assert done["to"] in {n["name"] for n in deployment.nodes("primary")}
-        writer.moves_on()
+        writer.wait_for_writes()
         back = deployment.run("switchover", "1", "--to", first, *YES, "--json").ok().json
         assert (back["from"], back["to"]) == (done["to"], first)
-        writer.moves_on()
+        writer.wait_for_writes()
     assert writer.lost() == []
     assert writer.count() > 500
     assert first in {n["name"] for n in deployment.nodes("primary")}
     deployment.settled()
     if (
         deployment.mode == "sentinel"
-    ):  # clients ask the first, and the one that makes a failover is the last to know its end
+    ):  # clients ask the first Sentinel, and the Sentinel that runs a failover reports the result last
         asked = deployment.failovers_asked()
         assert (asked[0], sum(asked)) == (0, 2)
 
 
-def is_tried_elsewhere(deployment: Deployment) -> None:
-    """A change by Sentinels takes ten seconds, since they look at their replicas so often; both engines do it alike."""
+def skip_valkey_sentinel(deployment: Deployment) -> None:
+    """A Sentinel switchover takes ten seconds (the replica poll interval), and is the same on both engines."""
     if (deployment.mode, deployment.engine) == ("sentinel", "valkey"):
         pytest.skip("tried with Redis")
 
 
 def test_repeated_switchover_does_not_switch_back(deployment: Deployment) -> None:
-    is_tried_elsewhere(deployment)
+    skip_valkey_sentinel(deployment)
     first = deployment.primary()
     new = deployment.run("switchover", first, *YES, "--json").ok().json["to"]
     again = deployment.run("switchover", first, *YES, "--json").ok().json
     assert (again["changed"], again["moves"]) == (False, [])
     assert deployment.run("switchover", "--to", new, *YES, "--json").ok().json["changed"] is False
     assert new in {n["name"] for n in deployment.nodes("primary")}
-    stored, done = Stored(deployment.admin(first)), [{"shard": 0, "from": first, "to": new}]
-    stored.put(switchover=done)  # it was killed after its work was done
+    stored, done = StoredRequests(deployment.admin(first)), [{"shard": 0, "from": first, "to": new}]
+    stored.put(switchover=done)  # as if killed after the last step
     assert f"redkeep switchover {new}" in deployment.run("switchover", "1", *YES).ok().stderr
     assert new in {n["name"] for n in deployment.nodes("primary")}
-    stored.put(
-        switchover=[{"shard": 0, "from": new, "to": "local:1"}]
-    )  # a server that is gone for good since
+    stored.put(switchover=[{"shard": 0, "from": new, "to": "local:1"}])  # a server that no longer exists
     deployment.run("apply", *YES).ok()
     assert new in {n["name"] for n in deployment.nodes("primary")}, "nobody asked for another move"
     assert stored.requests == {}
@@ -203,12 +201,12 @@ def test_the_probe_measures_and_cleans_up(deployment: Deployment) -> None:
 
 
 def test_killed_switchover_continues(deployment: Deployment) -> None:
-    """kill -9 of the tool at some moments. Nothing stays held, and the next run ends what was begun."""
-    is_tried_elsewhere(deployment)
+    """Kills the command at several moments. Writes do not stay paused, and the next run finishes the switchover."""
+    skip_valkey_sentinel(deployment)
     with deployment.writer() as writer:
         for delay, by_apply in ((0.05, False), (0.3, True)):
             first = deployment.primary()
-            stored = Stored(deployment.admin(first))
+            stored = StoredRequests(deployment.admin(first))
             process = subprocess.Popen(
                 deployment.run.argv("switchover", first, *YES),
                 cwd=deployment.run.folder,
@@ -225,7 +223,7 @@ def test_killed_switchover_continues(deployment: Deployment) -> None:
             finally:
                 os.killpg(process.pid, signal.SIGKILL) if process.poll() is None else None
                 process.wait()
-            writer.moves_on()
+            writer.wait_for_writes()
             if by_apply:
                 before = deployment.primary()
                 deployment.run("apply", *YES).ok()
@@ -234,7 +232,7 @@ def test_killed_switchover_continues(deployment: Deployment) -> None:
             if not by_apply or deployment.mode == "standalone":
                 deployment.run("switchover", first, *YES).ok()
             assert first not in {n["name"] for n in deployment.nodes("primary")}
-            writer.moves_on()
+            writer.wait_for_writes()
             deployment.settled()
     assert writer.lost() == []
 
@@ -249,15 +247,15 @@ def test_connections_to_the_old_primary_end(deployment: Deployment) -> None:
     ) as client:
         before = client.client_id()
         deployment.run("switchover", first, *YES).ok()
-        assert client.client_id() != before  # redis-py connected anew, since it had to
+        assert client.client_id() != before  # redis-py had to reconnect
 
 
 def test_refused_when_the_replica_is_cut_off(deployment: Deployment) -> None:
-    """No replica has a link: nothing is changed, nothing stays held."""
+    """No replica has a link. Nothing changes, and writes do not stay paused."""
     first = deployment.primary()
     replicas = deployment.replicas_of(first)
-    # They cannot log in. Without the right to PSYNC they would try SYNC, and one that comes by that as the right is back
-    # has an offset of its own, which nobody can compare.
+    # Disable the user instead of denying PSYNC. Otherwise replicas would fall back to SYNC, and a replica that
+    # succeeds with SYNC when the permission returns has an offset that cannot be compared.
     for node in [*replicas, first]:
         deployment.admin(node).execute_command("ACL", "SETUSER", "replication", "off")
     deployment.admin(first).execute_command("CLIENT", "KILL", "TYPE", "replica")
@@ -270,7 +268,7 @@ def test_refused_when_the_replica_is_cut_off(deployment: Deployment) -> None:
             deployment.run("switchover", first, *YES).error(
                 4, "can take over", "shard 1"
             )  # no link, or still copying
-            writer.moves_on()
+            writer.wait_for_writes()
         assert writer.window() < 30
     finally:
         for node in [*replicas, first]:
@@ -283,7 +281,7 @@ def test_refused_when_the_replica_is_cut_off(deployment: Deployment) -> None:
 
 
 @pytest.mark.long
-def test_refused_while_another_replica_gets_no_copy(deployment: Deployment) -> None:
+def test_refused_while_another_replica_cannot_sync(deployment: Deployment) -> None:
     """It could be promoted, without the latest writes, if the candidate died in the switchover."""
     if deployment.mode != "sentinel":
         pytest.skip("only Sentinels promote another one than the candidate")
@@ -314,14 +312,16 @@ def test_unknown_shard_node_or_host(deployment: Deployment) -> None:
     deployment.run("switchover", "1").error(4, *words)
 
 
-def test_a_stopped_primary_hands_over_first(deployment: Deployment) -> None:
-    """By the supervisor's stop. In plain replication nobody takes over, since clients know the primary by its address."""
+def test_stopping_a_primary_switches_over_first(deployment: Deployment) -> None:
+    """Stops it through the supervisor. Plain replication does not switch over, because clients use the primary's
+    address.
+    """
     first = deployment.primary()
     supervisor = deployment.supervisor(first)
     log = Path(deployment.admin(first).config_get("dir")["dir"], "supervisor.log")
     if deployment.mode == "standalone":
         os.kill(supervisor, signal.SIGTERM)
-        _gone(supervisor)
+        _wait_for_exit(supervisor)
         assert deployment.nodes("primary") == []
         deployment.run("apply", "--yes").ok()
         assert deployment.primary() == first
@@ -330,17 +330,17 @@ def test_a_stopped_primary_hands_over_first(deployment: Deployment) -> None:
         # before Valkey 9.1 a primary votes once in two node timeouts about the same shard, and there were votes just now
         time.sleep(31)
     else:
-        # Sentinels look at replicas every ten seconds, and some were cut off just now
+        # Sentinels poll replicas every ten seconds, and some replicas were just disconnected
         time.sleep(12)
     with deployment.writer() as writer:
-        writer.moves_on()
+        writer.wait_for_writes()
         os.kill(supervisor, signal.SIGTERM)
-        _gone(supervisor)
-        writer.moves_on()
+        _wait_for_exit(supervisor)
+        writer.wait_for_writes()
     assert writer.lost() == []
     deployment.run("apply", "--yes").ok()
     assert first not in {n["name"] for n in deployment.nodes("primary")}
-    # with `failover: patient` nobody would have noticed the death of the primary by then
+    # with `failover: patient`, an automatic failover would take longer
     assert writer.window() < 20, (writer.errors[:3], log.read_text()[-1000:])
 
 
@@ -368,11 +368,11 @@ def test_roles_survive_a_restart_after_a_switchover(deployment: Deployment) -> N
 def _restarted(deployment: Deployment, node: str, before: str) -> bool:
     try:
         return bool(deployment.admin(node).info("server")["run_id"] != before)
-    except Exception:  # it is down, or loads
+    except Exception:  # down or loading
         return False
 
 
-def _gone(process: int) -> None:
+def _wait_for_exit(process: int) -> None:
     deadline = time.monotonic() + 60
     while Path(f"/proc/{process}").exists() and time.monotonic() < deadline:
         time.sleep(0.02)
@@ -380,13 +380,13 @@ def _gone(process: int) -> None:
 
 
 def test_killed_while_the_sentinels_promote(tmp_path: Path) -> None:
-    """Nothing goes on afterwards but the servers. While another server is promoted, the old primary accepts no writes."""
+    """The old primary accepts no writes while another server is promoted, even though Redkeep no longer runs."""
     deployment = Deployment(tmp_path, "sentinel", "redis", "")
     try:
         old = deployment.admin(deployment.primary())
         sentinels = [deployment.admin(n["name"]) for n in deployment.nodes("sentinel")]
         with deployment.writer() as writer:
-            writer.moves_on()
+            writer.wait_for_writes()
             with subprocess.Popen(
                 deployment.run.argv("switchover", *YES),
                 cwd=deployment.run.folder,
@@ -396,9 +396,9 @@ def test_killed_while_the_sentinels_promote(tmp_path: Path) -> None:
             ) as tool:
                 until(lambda: any(_promotes(s, deployment.name) for s in sentinels), what="the failover")
                 tool.kill()
-            # an old primary that was only paused accepts writes again after that, until the Sentinels come to it
+            # if the old primary were only paused, it would then accept writes until the Sentinels demote it
             until(lambda: old.info("replication")["role"] == "slave", seconds=60, what="one primary")
-            writer.moves_on()
+            writer.wait_for_writes()
         assert writer.lost() == []
         deployment.run("apply", "--yes").ok()
         deployment.run("switchover", "--restore", *YES).ok()
@@ -458,25 +458,26 @@ def test_apply_while_a_crashed_primary_gets_newer_writes_back(tmp_path: Path) ->
 
 
 def test_promotion_is_noticed_while_another_replica_hangs(tmp_path: Path) -> None:
-    """Asked one after the other, it keeps the tool from seeing that another one was promoted, until the Sentinels are
-    through: the old primary would be let go, and lose what it acknowledges from then on."""
+    """With sequential polling, the hung replica would hide the promotion until the Sentinels finish. Redkeep would
+    release the old primary, which would lose all later writes.
+    """
     site = Site(tmp_path, "sentinel", 3)
     site.write("replicas: 2\n")
     try:
         site.apply()
         hung = int(site.admin(site.port + 1).info("server")["process_id"])
-        target = Target(
+        target = WriteTarget(
             "sentinel", tuple(site.servers), site.password(), tuple(site.sentinels), site.name, ("a",)
         )
         with Writer(lambda: connect(target), target.tags) as writer:
-            writer.moves_on()
+            writer.wait_for_writes()
             os.kill(hung, signal.SIGSTOP)
             try:
                 told = site.run("switchover", "--yes", "--json")
             finally:
                 os.kill(hung, signal.SIGCONT)
             assert told.ok().json["to"] == f"local:{site.port + 2}"
-            writer.moves_on()
+            writer.wait_for_writes()
         assert writer.lost() == []
         roles = site.roles()
         assert [port for port, role in roles.items() if role == "master"] == [site.port + 2], roles
@@ -485,7 +486,9 @@ def test_promotion_is_noticed_while_another_replica_hangs(tmp_path: Path) -> Non
 
 
 def test_a_former_primary_that_was_cut_off_stays_fenced(tmp_path: Path) -> None:
-    """Only the server that the operator had promoted in its place refused it, and that one is a replica now."""
+    """It was fenced only by the server that the operator had promoted, and the switchover makes that server a
+    replica.
+    """
     site = Site(tmp_path, "standalone", 3)
     site.write("replicas: 2\n")
     try:

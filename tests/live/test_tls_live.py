@@ -1,4 +1,4 @@
-"""Our authority and certificates with real TLS: servers, replication, cluster bus, Sentinel, redis-cli and redis-py."""
+"""Redkeep's CA and certificates with real TLS: servers, replication, Cluster bus, Sentinel, redis-cli and redis-py."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from redkeep.run.pki import RENEW_BEFORE, VALID, Pki, certificate_names
 from redkeep.run.vault import Vault
 from tests.live.doctor import doctor
 from tests.live.servers import Binary, Server, available, free_port, running, until
-from tests.live.typed import typed
+from tests.live.typed import run_fix
 
 pytestmark = pytest.mark.live
 
@@ -41,7 +41,7 @@ def pki(tmp_path: Path) -> Pki:
 
 
 def settings(pki: Pki, folder: Path, name: str, *, clients: str = "no", now: datetime = NOW) -> str:
-    """The files of a host, and the settings that name them; plain port closed, everything encrypted."""
+    """Writes a host's TLS files, and returns settings that encrypt everything and close the plain port."""
     folder.mkdir(parents=True, exist_ok=True)
     issued = pki.certificate(name, certificate_names(f"{name}.example"), now)
     files = {"host.crt": issued.certificate, "host.key": issued.key, "ca.crt": issued.ca}
@@ -88,7 +88,7 @@ def test_redis_cli(binary: Binary, pki: Pki, tmp_path: Path) -> None:
 
 
 def test_replication_where_clients_must_show_a_certificate(binary: Binary, pki: Pki, tmp_path: Path) -> None:
-    """``tls-auth-clients yes`` proves the client usage: the replica comes with its host's certificate."""
+    """With ``tls-auth-clients yes``, the replica uses its host's certificate as a client certificate."""
     a, b = tmp_path / "a", tmp_path / "b"
     with ExitStack() as stack:
         primary = trusting(
@@ -105,7 +105,7 @@ def test_replication_where_clients_must_show_a_certificate(binary: Binary, pki: 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/11574")
 def test_a_replica_that_does_not_speak_tls(binary: Binary, pki: Pki, tmp_path: Path) -> None:
-    """What the doctor prints is typed with the CA that it was given."""
+    """The printed fix uses the CA that was passed to the doctor."""
     a, b = tmp_path / "a", tmp_path / "b"
     with running(binary, a, settings(pki, a, "a"), tls=True) as primary:
         text = settings(pki, b, "b").replace("tls-replication yes", "tls-replication no")
@@ -113,7 +113,7 @@ def test_a_replica_that_does_not_speak_tls(binary: Binary, pki: Pki, tmp_path: P
             look = partial(doctor, f"rediss://127.0.0.1:{replica.port}", ca=b / "ca.crt")
             until(lambda: "takes only TLS" in str(look().of("replication-broken")))
             assert look().findings[0].rule == "replication-broken"
-            typed(look().only("replication-broken"))
+            run_fix(look().only("replication-broken"))
             until(
                 lambda: trusting(replica).client().info("replication")["master_link_status"] == "up",
                 seconds=30,
@@ -191,7 +191,7 @@ def test_sentinels(binary: Binary, pki: Pki, tmp_path: Path) -> None:
         until(lambda: known.master_for("shop").set("a", "1"), what="a write")
 
 
-def test_a_renewed_certificate_is_taken_without_a_restart(binary: Binary, pki: Pki, tmp_path: Path) -> None:
+def test_renewed_certificate_is_loaded_without_a_restart(binary: Binary, pki: Pki, tmp_path: Path) -> None:
     folder = tmp_path / "one"
     text = settings(pki, folder, "sz-1", now=NOW - VALID + RENEW_BEFORE)
     with running(binary, folder, text, tls=True) as plain:

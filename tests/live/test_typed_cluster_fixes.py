@@ -1,6 +1,7 @@
-"""What the doctor says about a Cluster and about addresses, typed as printed: data, access and a failover stay.
+"""Runs the doctor's Cluster and address fixes as printed. Data, access and failover must survive.
 
-Each deployment is in the state in which a fix could do damage: a host is off, a copy is emptier than the original.
+Each deployment is in a state in which a fix could do damage: a host is down, or a clone has less data than the
+original.
 """
 
 from __future__ import annotations
@@ -16,12 +17,12 @@ import pytest
 import redis
 
 from redkeep.model.finding import Finding
-from tests.live.deployments import FOR_OTHERS, linked, replicated
+from tests.live.deployments import REMOTE_ACCESS, linked, replicated
 from tests.live.doctor import Diagnosis, doctor
 from tests.live.fleets import Fleet, cluster_nodes, fleet, my_id, three_sentinels
 from tests.live.servers import Binary, Server, available, running, until
 from tests.live.test_check_fix import Operator
-from tests.live.typed import commands, typed, with_yes
+from tests.live.typed import commands, run_fix, with_yes
 
 pytestmark = pytest.mark.live
 
@@ -35,19 +36,19 @@ def binary(request: pytest.FixtureRequest) -> Binary:
 
 
 @pytest.fixture
-def one() -> Binary:
+def any_binary() -> Binary:
     """One engine, for tests that need no other."""
     return available()[0]
 
 
 @pytest.fixture(autouse=True)
 def _path(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The shell finds this redkeep."""
+    """Puts this ``redkeep`` on the PATH."""
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=":")
 
 
 def client(*nodes: Server) -> redis.RedisCluster:
-    """As an application has it."""
+    """Returns an application's client."""
     return redis.RedisCluster(host="127.0.0.1", port=nodes[0].port, decode_responses=True, socket_timeout=5)
 
 
@@ -63,13 +64,13 @@ def lost(*nodes: Server) -> int:
         return sum(application.get(f"key-{i}") != str(i) for i in range(KEYS))
 
 
-def typed_all(found: Iterable[Finding]) -> None:
+def run_fixes(found: Iterable[Finding]) -> None:
     for finding in found:
         if commands(finding):
-            typed(with_yes(finding))
+            run_fix(with_yes(finding))
 
 
-def of_the_cluster(told: Diagnosis) -> list[Finding]:
+def cluster_findings(told: Diagnosis) -> list[Finding]:
     rules = ("slots-", "epoch-", "node-", "foreign-", "announce-", "bus-", "wrong-")
     return [f for f in told.findings if f.rule.startswith(rules)]
 
@@ -80,15 +81,15 @@ def kill(server: Server) -> None:
 
 
 @contextmanager
-def again(cluster: Fleet, server: Server) -> Iterator[Server]:
-    """The same server, started with the files that it left, once it has read them."""
+def restarted(cluster: Fleet, server: Server) -> Iterator[Server]:
+    """Restarts the server with its existing files, and waits until it has loaded them."""
     with running(server.binary, server.folder, cluster.config, port=server.port) as found:
         until(lambda: not found.client().info("persistence")["loading"], seconds=30)
         yield found
 
 
-def fails_over(cluster: Fleet) -> None:
-    """The first primary dies, and its replica serves all keys."""
+def assert_failover(cluster: Fleet) -> None:
+    """Kills the first primary, and asserts that its replica serves all keys."""
     first, replica = cluster.primaries[0], cluster.replica
     until(lambda: replica.client().dbsize() == first.client().dbsize() and linked(replica), seconds=30)
     kill(first)
@@ -108,17 +109,17 @@ def test_an_empty_server_with_a_copied_nodes_conf(binary: Binary, tmp_path: Path
             for nodes in ((original, twin), (twin, original)):
                 found = doctor(*nodes).only("foreign-node")
                 assert f"{twin.port} is an empty copy of 127.0.0.1:{original.port}" in found.fix
-            typed(found)
+            run_fix(found)
             until(lambda: all(len(cluster_nodes(s)) == 5 for s in (*cluster.all, twin)), seconds=30)
             until(lambda: not doctor(original, twin).of("foreign-node"), seconds=30)
             assert my_id(twin) != my_id(original)
             until(lambda: lost(*cluster.all) == 0, seconds=30, what="all keys")
-            fails_over(cluster)
+            assert_failover(cluster)
 
 
-def test_a_cloned_disk_with_its_data(one: Binary, tmp_path: Path) -> None:
-    """Nothing says which of both is the original."""
-    with fleet(one, tmp_path) as cluster:
+def test_a_cloned_disk_with_its_data(any_binary: Binary, tmp_path: Path) -> None:
+    """The doctor cannot tell which server is the original."""
+    with fleet(any_binary, tmp_path) as cluster:
         fill(cluster)
         original = cluster.primaries[0]
         original.client().save()
@@ -126,12 +127,12 @@ def test_a_cloned_disk_with_its_data(one: Binary, tmp_path: Path) -> None:
         copy.mkdir()
         for name in ("nodes.conf", "dump.rdb"):
             shutil.copy(original.folder / name, copy)
-        with running(one, copy, cluster.config) as twin:
+        with running(any_binary, copy, cluster.config) as twin:
             count = twin.client().dbsize()
             assert count
             found = doctor(original, twin).only("foreign-node")
             assert "delete nothing" in found.fix
-            typed(found)
+            run_fix(found)
             assert twin.client().dbsize() == count
         until(lambda: lost(*cluster.all) == 0, seconds=30, what="all keys")
 
@@ -142,18 +143,18 @@ def test_a_host_that_is_off(binary: Binary, tmp_path: Path) -> None:
         fill(cluster)
         gone = cluster.primaries[1]
         kill(gone)
-        typed_all(of_the_cluster(doctor(cluster.replica)))
+        run_fixes(cluster_findings(doctor(cluster.replica)))
         told = until(lambda: (d := doctor(cluster.replica)).of("slots-uncovered") and d, seconds=30)
-        typed_all(of_the_cluster(told))
-        with again(cluster, gone):
+        run_fixes(cluster_findings(told))
+        with restarted(cluster, gone):
             cluster.settled()
             assert lost(*cluster.all) == 0
-            fails_over(cluster)
+            assert_failover(cluster)
 
 
-def test_the_last_copy_is_not_forgotten(one: Binary, tmp_path: Path) -> None:
-    """The primary and its replica are off, and one node was told already to forget the replica."""
-    with fleet(one, tmp_path) as cluster:
+def test_the_last_copy_is_not_forgotten(any_binary: Binary, tmp_path: Path) -> None:
+    """The primary and its replica are down, and one node has already forgotten the replica."""
+    with fleet(any_binary, tmp_path) as cluster:
         fill(cluster)
         first, second, third = cluster.primaries
         replica = my_id(cluster.replica)
@@ -163,7 +164,7 @@ def test_the_last_copy_is_not_forgotten(one: Binary, tmp_path: Path) -> None:
         second.client().execute_command("CLUSTER", "FORGET", replica)
         found = doctor(third)
         assert found.of("node-stale")
-        typed_all(of_the_cluster(found))
+        run_fixes(cluster_findings(found))
         Operator().fix(third)
         assert replica in str(cluster_nodes(third))
 
@@ -172,40 +173,40 @@ def _failing(server: Server) -> int:
     return sum("fail" in line[2].split(",") for line in cluster_nodes(server))
 
 
-def test_a_server_that_lost_its_nodes_conf_and_has_its_keys(one: Binary, tmp_path: Path) -> None:
-    with fleet(one, tmp_path, extra="appendonly yes\n") as cluster:
+def test_a_server_that_lost_its_nodes_conf_and_has_its_keys(any_binary: Binary, tmp_path: Path) -> None:
+    with fleet(any_binary, tmp_path, extra="appendonly yes\n") as cluster:
         fill(cluster)
         other, second = cluster.primaries[0], cluster.primaries[1]
         saved = tmp_path / "nodes.conf"
         kill(second)
         shutil.move(second.folder / "nodes.conf", saved)
-        with again(cluster, second) as fresh:
+        with restarted(cluster, second) as fresh:
             count = fresh.client().dbsize()
             assert count
-            typed_all(of_the_cluster(doctor(other, fresh)))
+            run_fixes(cluster_findings(doctor(other, fresh)))
             assert len(cluster_nodes(fresh)) == 1
             assert fresh.client().dbsize() == count
         shutil.copy(saved, second.folder / "nodes.conf")
-        with again(cluster, second):
+        with restarted(cluster, second):
             cluster.settled()
             assert lost(*cluster.all) == 0
 
 
-def test_a_cluster_on_loopback_that_is_meant_for_others(binary: Binary, tmp_path: Path) -> None:
-    """From here, it is not known at which address others reach it."""
-    with fleet(binary, tmp_path, extra=FOR_OTHERS) as cluster:
+def test_cluster_on_loopback_with_remote_clients(binary: Binary, tmp_path: Path) -> None:
+    """The doctor cannot know which address remote clients use."""
+    with fleet(binary, tmp_path, extra=REMOTE_ACCESS) as cluster:
         fill(cluster)
         found = doctor(cluster.replica).of("announce-loopback")
         assert found
-        typed_all(found)
+        run_fixes(found)
         addresses = {line[1].split("@")[0] for s in cluster.all for line in cluster_nodes(s)}
         assert addresses == {f"127.0.0.1:{s.port}" for s in cluster.all}
         cluster.settled()
-        fails_over(cluster)
+        assert_failover(cluster)
 
 
 def test_a_former_primary_that_is_off(binary: Binary, tmp_path: Path) -> None:
-    """Sentinels list it as a replica that is gone. They make it one when it is back."""
+    """Sentinels list it as a replica that is down, and reconfigure it when it returns."""
     with ExitStack() as stack:
         first, *others = stack.enter_context(replicated(binary, tmp_path, replicas=("", "")))
         sentinels = stack.enter_context(three_sentinels(binary, tmp_path, first, down_after=1000))
@@ -214,10 +215,14 @@ def test_a_former_primary_that_is_off(binary: Binary, tmp_path: Path) -> None:
         primary = until(
             lambda: next((s for s in others if s.client().role()[0] == "master"), None), seconds=40
         )
-        until(lambda: all(_former(s, primary, first) for s in sentinels), seconds=30, what="the new roles")
+        until(
+            lambda: all(_lists_old_primary(s, primary, first) for s in sentinels),
+            seconds=30,
+            what="the new roles",
+        )
         target = f"sentinel://127.0.0.1:{sentinels[0].port}/shop"
         found = until(lambda: doctor(target).of("sentinel-ghost"), seconds=30)
-        typed_all(found)
+        run_fixes(found)
         Operator().fix(target)
         back = stack.enter_context(running(binary, first.folder, port=first.port))
         until(lambda: back.client().role()[0] == "slave" and linked(back), seconds=60, what="a replica")
@@ -228,45 +233,47 @@ def test_a_former_primary_that_is_off(binary: Binary, tmp_path: Path) -> None:
         )
 
 
-def _former(sentinel: Server, primary: Server, former: Server) -> bool:
-    """It watches the new primary, and lists the former one as a replica that is down."""
+def _lists_old_primary(sentinel: Server, primary: Server, former: Server) -> bool:
+    """Returns whether the Sentinel monitors the new primary, and lists the old one as a replica that is down."""
     asked = sentinel.client()
     down = {r["port"] for r in asked.sentinel_slaves("shop") if r["is_sdown"]}
     return bool(asked.sentinel_master("shop")["port"] == primary.port and down == {former.port})
 
 
-def test_a_second_primary_with_keys_of_its_own(one: Binary, tmp_path: Path) -> None:
-    """The command that makes it follow the other one is printed only if no data is lost."""
+def test_a_second_primary_with_keys_of_its_own(any_binary: Binary, tmp_path: Path) -> None:
+    """The command that demotes it is printed only if no data would be lost."""
     with ExitStack() as stack:
-        primary, replica = stack.enter_context(replicated(one, tmp_path))
-        sentinels = stack.enter_context(three_sentinels(one, tmp_path, primary))
+        primary, replica = stack.enter_context(replicated(any_binary, tmp_path))
+        sentinels = stack.enter_context(three_sentinels(any_binary, tmp_path, primary))
         until(lambda: all(s.client().sentinel_slaves("shop") for s in sentinels), seconds=30)
         primary.client().set("old", 1)
         until(lambda: replica.client().get("old"))
         target = f"sentinel://127.0.0.1:{sentinels[0].port}/shop"
-        for s in sentinels:  # else they end it within seconds
+        for s in sentinels:  # otherwise they demote it within seconds
             s.client().execute_command("SENTINEL", "SET", "shop", "down-after-milliseconds", 60000)
 
         replica.client().execute_command("REPLICAOF", "NO", "ONE")
-        typed(doctor(target).only("wrong-primary"))
+        run_fix(doctor(target).only("wrong-primary"))
         until(partial(linked, replica), what="the replica follows again")
 
         replica.client().execute_command("REPLICAOF", "NO", "ONE")
         replica.client().set("only here", 1)
         found = doctor(target).only("wrong-primary")
         assert f"127.0.0.1:{replica.port} has 2 keys and 127.0.0.1:{primary.port} has 1" in found.fix
-        typed(found)
+        run_fix(found)
         assert replica.client().get("only here") == "1"
 
 
-def test_a_replica_of_a_fuller_server_than_sentinels_watch(one: Binary, tmp_path: Path) -> None:
+def test_replica_of_a_server_with_more_data_than_the_monitored_primary(
+    any_binary: Binary, tmp_path: Path
+) -> None:
     with ExitStack() as stack:
-        empty = stack.enter_context(running(one, tmp_path / "empty"))
-        full, replica = stack.enter_context(replicated(one, tmp_path / "full"))
-        sentinels = stack.enter_context(three_sentinels(one, tmp_path, empty))
+        empty = stack.enter_context(running(any_binary, tmp_path / "empty"))
+        full, replica = stack.enter_context(replicated(any_binary, tmp_path / "full"))
+        sentinels = stack.enter_context(three_sentinels(any_binary, tmp_path, empty))
         full.client().set("key", 1)
         until(lambda: replica.client().dbsize() == 1)
         found = doctor(f"sentinel://127.0.0.1:{sentinels[0].port}/shop", replica).only("wrong-primary")
-        typed(found)
+        run_fix(found)
         until(partial(linked, replica), what="the link to whichever primary it has now")
         assert replica.client().dbsize() == 1

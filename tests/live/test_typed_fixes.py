@@ -1,4 +1,4 @@
-"""What the doctor prints as a fix, typed as printed: the fault is gone, and data, access and failovers are still there."""
+"""Runs the doctor's fixes as printed. The fault must be gone, and data, access and failover must survive."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.live.public import PUBLIC, in_public_network, needs_network
 from tests.live.servers import Binary, Server, available, running, until
 from tests.live.supervised import supervised
 from tests.live.test_check_fix import Operator
-from tests.live.typed import commands, typed
+from tests.live.typed import commands, run_fix
 
 pytestmark = pytest.mark.live
 
@@ -39,7 +39,7 @@ def binary(request: pytest.FixtureRequest) -> Binary:
 
 
 @pytest.fixture
-def one() -> Binary:
+def any_binary() -> Binary:
     """One engine, for tests that need no other."""
     return available()[0]
 
@@ -57,18 +57,18 @@ def shop(
         yield servers, sentinels
 
 
-def killed(*servers: Server) -> None:
+def kill(*servers: Server) -> None:
     for server in servers:
         server.process.kill()
         server.process.wait(5)
 
 
-def fails_over(servers: tuple[Server, ...], password: str | None = None) -> Server:
-    """The primary dies, and a replica takes writes with all data. Returns that replica."""
+def assert_failover(servers: tuple[Server, ...], password: str | None = None) -> Server:
+    """Kills the primary, asserts that a replica has all data and accepts writes, and returns that replica."""
     first, *rest = servers
     first.client(password=password).set("kept", "1")
     assert first.client(password=password).wait(len(rest), 10_000) == len(rest)
-    killed(first)
+    kill(first)
 
     def promoted() -> Server | None:
         return next((s for s in rest if s.client(password=password).role()[0] == "master"), None)
@@ -80,34 +80,34 @@ def fails_over(servers: tuple[Server, ...], password: str | None = None) -> Serv
     return new
 
 
-def test_a_setting(one: Binary, tmp_path: Path) -> None:
-    with running(one, tmp_path / "a", "tcp-keepalive 0\n") as server:
-        typed(doctor(server).only("keepalive-off"))
+def test_a_setting(any_binary: Binary, tmp_path: Path) -> None:
+    with running(any_binary, tmp_path / "a", "tcp-keepalive 0\n") as server:
+        run_fix(doctor(server).only("keepalive-off"))
         assert not doctor(server).of("keepalive-off")
         assert "tcp-keepalive 60" in (tmp_path / "a/server.conf").read_text()
 
 
-def test_sentinels_end_a_failover_without_the_dangerous_commands(binary: Binary, tmp_path: Path) -> None:
+def test_sentinels_complete_a_failover_without_the_dangerous_commands(binary: Binary, tmp_path: Path) -> None:
     with shop(binary, tmp_path) as (servers, _):
         for found in doctor(*servers).of("dangerous-commands"):
-            typed(found)
+            run_fix(found)
         left = doctor(*servers)
-        assert {f.severity for f in left.of("dangerous-commands")} == {"info"}, left.told
-        assert not left.of("failover-blocked"), left.told
-        fails_over(servers)
+        assert {f.severity for f in left.of("dangerous-commands")} == {"info"}, left.summary
+        assert not left.of("failover-blocked"), left.summary
+        assert_failover(servers)
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/9772")
-def test_sentinels_get_back_what_they_need(binary: Binary, tmp_path: Path) -> None:
-    """Without it a failover begins and never ends."""
+def test_sentinel_permissions_are_restored(binary: Binary, tmp_path: Path) -> None:
+    """Without these permissions, a failover starts but never finishes."""
     with shop(binary, tmp_path) as (servers, _):
         for server in servers:
             server.client().execute_command("ACL", "SETUSER", "default", "-config", "-slaveof", "-replicaof")
         found = doctor(*servers).only("failover-blocked")
         assert "SLAVEOF, CONFIG REWRITE" in found.evidence
-        typed(found)
+        run_fix(found)
         assert not doctor(*servers).of("failover-blocked")
-        fails_over(servers)
+        assert_failover(servers)
 
 
 _MANY = 2_400_000_000
@@ -117,29 +117,31 @@ _MANY = 2_400_000_000
 @pytest.mark.skipif(
     os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") < 3 * _MANY, reason="needs 7 GB of free memory"
 )
-def test_a_limit_is_above_what_is_used(one: Binary, tmp_path: Path) -> None:
-    with running(one, tmp_path) as server:
+def test_suggested_maxmemory_is_above_current_usage(any_binary: Binary, tmp_path: Path) -> None:
+    with running(any_binary, tmp_path) as server:
         client = server.client(socket_timeout=60)
         for key in range(5):
             client.setrange(f"large:{key}", _MANY // 5 - 1, "x")
-        typed(doctor(server).only("maxmemory-unset"))
+        run_fix(doctor(server).only("maxmemory-unset"))
         client.set("one", "more")
         assert client.dbsize() == 6
         assert not {"maxmemory-unset", "maxmemory-over-host"} & {f.rule for f in doctor(server).findings}
 
 
-def test_sentinels_keep_the_only_replica_while_the_primary_is_down(one: Binary, tmp_path: Path) -> None:
-    """The primary is down, and two of three Sentinels. When these are back, the replica is promoted."""
-    with shop(one, tmp_path) as ((primary, replica), (first, *others)):
+def test_sentinels_keep_the_only_replica_while_the_primary_is_down(
+    any_binary: Binary, tmp_path: Path
+) -> None:
+    """The primary and two of three Sentinels are down. When the Sentinels return, they promote the replica."""
+    with shop(any_binary, tmp_path) as ((primary, replica), (first, *others)):
         asked = first.client()
-        killed(primary)
+        kill(primary)
         for other in others:
             other.process.send_signal(signal.SIGSTOP)
         try:
             until(lambda: asked.sentinel_master("shop")["is_sdown"], seconds=30)
             until(lambda: all(s["is_sdown"] for s in asked.sentinel_sentinels("shop")), seconds=30)
             found = doctor(f"sentinel://127.0.0.1:{first.port}/shop").only("quorum-unreachable")
-            typed(found, refused=True)
+            run_fix(found, refused=True)
             if "SENTINEL RESET" in found.fix:
                 asked.sentinel_reset("shop")
             assert [s["port"] for s in asked.sentinel_slaves("shop")] == [replica.port]
@@ -149,12 +151,12 @@ def test_sentinels_keep_the_only_replica_while_the_primary_is_down(one: Binary, 
         until(lambda: replica.client().role()[0] == "master", seconds=60, what="the failover")
 
 
-def test_two_deployments_whose_sentinels_use_the_same_name(one: Binary, tmp_path: Path) -> None:
-    """Both watch a third server as well, through which the doctor gets from one group to the other."""
+def test_two_deployments_whose_sentinels_use_the_same_name(any_binary: Binary, tmp_path: Path) -> None:
+    """Both groups also monitor a third server, through which the doctor discovers the other group."""
     with ExitStack() as stack:
-        (ours, _), (a, *_) = stack.enter_context(shop(one, tmp_path / "ours"))
-        (theirs, _), (b, *_) = stack.enter_context(shop(one, tmp_path / "theirs"))
-        common = stack.enter_context(running(one, tmp_path / "common"))
+        (ours, _), (a, *_) = stack.enter_context(shop(any_binary, tmp_path / "ours"))
+        (theirs, _), (b, *_) = stack.enter_context(shop(any_binary, tmp_path / "theirs"))
+        common = stack.enter_context(running(any_binary, tmp_path / "common"))
         for sentinel in (a, b):
             sentinel.client().execute_command("SENTINEL", "MONITOR", "common", "127.0.0.1", common.port, 2)
         until(lambda: a.client().sentinel_sentinels("common"), seconds=30, what="the other group")
@@ -163,7 +165,7 @@ def test_two_deployments_whose_sentinels_use_the_same_name(one: Binary, tmp_path
 
         for found in doctor(a).of("sentinels-disagree"):
             if commands(found):
-                typed(found, refused=True)
+                run_fix(found, refused=True)
         b.client().execute_command("SENTINEL", "SET", "shop", "quorum", 1)
         Operator().fix(a)
         assert b.client().sentinel_master("shop")["quorum"] == 1, "a Sentinel that was not named was changed"
@@ -173,28 +175,28 @@ def test_two_deployments_whose_sentinels_use_the_same_name(one: Binary, tmp_path
         assert (ours.client().get("whose"), theirs.client().get("whose")) == ("ours", "theirs")
 
 
-def test_writes_go_on_while_the_only_replica_restarts(one: Binary, tmp_path: Path) -> None:
-    with replicated(one, tmp_path) as (primary, replica):
+def test_writes_continue_while_the_only_replica_restarts(any_binary: Binary, tmp_path: Path) -> None:
+    with replicated(any_binary, tmp_path) as (primary, replica):
         found = doctor(primary).only("write-safety")
         assert "stops all writes whenever it restarts" in found.fix
         if commands(found):
-            typed(found)
-        killed(replica)
+            run_fix(found)
+        kill(replica)
         until(lambda: primary.client().info("replication")["connected_slaves"] == 0)
         primary.client().set("k", "v")
 
 
 def test_writes_continue_after_a_failover_with_min_replicas(binary: Binary, tmp_path: Path) -> None:
     with shop(binary, tmp_path, replicas=2) as (servers, _):
-        typed(doctor(*servers).only("write-safety"))
+        run_fix(doctor(*servers).only("write-safety"))
         assert not doctor(*servers).of("write-safety")
-        new = fails_over(servers)
+        new = assert_failover(servers)
         assert new.client().config_get("min-replicas-to-write") == {"min-replicas-to-write": "1"}
 
 
 @needs_network
 def test_protected_mode_does_not_lock_out_users_with_passwords(binary: Binary, tmp_path: Path) -> None:
-    """The user ``default`` is off. It still has no password, and with protected mode that turns away all others."""
+    """The user ``default`` is off but has no password, so protected mode would refuse all other users."""
     text = f"bind 0.0.0.0\nprotected-mode no\nuser default off nopass ~* +@all\nuser boss on >{STRONG} ~* +@all\n"
     login = {"user": "boss", "password": STRONG, "allow_clear_text": True}
 
@@ -202,7 +204,7 @@ def test_protected_mode_does_not_lock_out_users_with_passwords(binary: Binary, t
         with running(binary, tmp_path, text) as server:
             target = f"{PUBLIC}:{server.port}"
             for found in doctor(target, **login).of("protected-mode-off"):
-                typed(found, auth=STRONG, refused=True)
+                run_fix(found, auth=STRONG, refused=True)
             Operator().fix(target, **login)
             with redis.Redis(PUBLIC, server.port, username="boss", password=STRONG) as client:
                 assert client.ping()
@@ -211,7 +213,7 @@ def test_protected_mode_does_not_lock_out_users_with_passwords(binary: Binary, t
 
 
 def test_a_crash_right_after_switching_on_the_append_only_file(binary: Binary, tmp_path: Path) -> None:
-    """The first one takes some seconds to write. A server that is started before that with ``appendonly yes`` is empty."""
+    """Writing the first file takes some seconds. A server that restarts earlier with ``appendonly yes`` is empty."""
     quick = supervised(binary, tmp_path)
     with (
         running(quick, tmp_path / "a", "save 3600 1\nrepl-diskless-sync-delay 0\n") as primary,
@@ -224,7 +226,7 @@ def test_a_crash_right_after_switching_on_the_append_only_file(binary: Binary, t
         until(lambda: not client.info("persistence")["rdb_bgsave_in_progress"], what="the replica's copy")
         client.save()
         client.config_set("rdb-key-save-delay", 20_000)  # microseconds
-        typed(doctor(primary).only("restart-rollback"))
+        run_fix(doctor(primary).only("restart-rollback"))
         os.kill(client.info("server")["process_id"], signal.SIGKILL)
         until(lambda: primary.client().info("server")["uptime_in_seconds"] < 5 and primary.client().ping())
         assert primary.client().dbsize() == 100
@@ -232,14 +234,14 @@ def test_a_crash_right_after_switching_on_the_append_only_file(binary: Binary, t
 
 @needs_network
 def test_a_first_password_interrupts_nothing(binary: Binary, tmp_path: Path) -> None:
-    """The application gets it between the last two commands, as the text says; then the primary dies."""
+    """As the fix instructs, the application gets the password between the last two commands. Then the primary dies."""
 
     def body() -> None:
         with shop(binary, tmp_path, config=f"bind 127.0.0.1 {PUBLIC}\nprotected-mode no\n") as (servers, _):
             found = doctor(*servers).of("no-password")[0]
-            new = changed_password(found, servers, "")
+            new = change_password(found, servers, "")
             assert not doctor(*servers, password=new).of("no-password")
-            fails_over(servers, new)
+            assert_failover(servers, new)
 
     in_public_network(body)
 
@@ -259,25 +261,25 @@ def test_another_password_leaves_users_of_replicas_and_sentinels_alone(
         )
         until(lambda: all(s.client().sentinel_slaves("shop") for s in sentinels), seconds=30)
         found = doctor(*servers, password="123456").only("weak-password")
-        new = changed_password(found, servers, "123456")
+        new = change_password(found, servers, "123456")
         assert not doctor(*servers, password=new).of("weak-password")
         for server in servers[1:]:
             server.client(password=new).execute_command("CLIENT", "KILL", "TYPE", "master")
             until(partial(linked, server, new), what="the link")
-        fails_over(servers, new)
+        assert_failover(servers, new)
 
 
-def changed_password(found: Finding, servers: tuple[Server, ...], old: str) -> str:
-    """Types all of it; before the last command the new password and the old one are good everywhere. Returns the new one."""
+def change_password(found: Finding, servers: tuple[Server, ...], old: str) -> str:
+    """Runs the fix and returns the new password. Asserts that both passwords work everywhere before the last command."""
     lines = commands(found)
     last = next(i for i, line in enumerate(lines) if "printf" in line)
-    said = typed(replace(found, fix="\n".join(f"  {line}" for line in lines[:last])), auth=old)
+    said = run_fix(replace(found, fix="\n".join(f"  {line}" for line in lines[:last])), auth=old)
     new = said.split()[0]
     for server in servers:
         assert server.client("default", new).ping()
         assert server.client(password=old or None).ping()
     rest = "\n".join(f"  {line}" for line in (f"NEW={new}", *lines[last:]))
-    typed(replace(found, fix=rest), auth=old)
+    run_fix(replace(found, fix=rest), auth=old)
     for server in servers:
         assert server.client("default", new).ping()
         with pytest.raises(redis.RedisError):

@@ -1,4 +1,4 @@
-"""Another engine under a deployment that is written to: nothing acknowledged is lost, whatever is killed meanwhile."""
+"""Engine upgrades under writes. No acknowledged write is lost, even if the upgrade is killed."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ def versions(site: Site) -> set[str]:
     return {str(i.get("valkey_version") or i["redis_version"]) for i in infos}
 
 
-def in_turn(steps: list[dict[str, Any]], roles: dict[int, str]) -> None:
-    """Of each shard the replica, the hand-over, and then who led before."""
+def assert_order(steps: list[dict[str, Any]], roles: dict[int, str]) -> None:
+    """Asserts the order in each shard: the replica, the switchover, then the old primary."""
     turn = [(s["action"], int(s["node"].partition(":")[2])) for s in steps if s["stage"] == "restart"]
     for at, (action, port) in enumerate(turn):
         if action == "restart" and roles.get(port) == "master":
@@ -42,7 +42,7 @@ def in_turn(steps: list[dict[str, Any]], roles: dict[int, str]) -> None:
 
 @pytest.mark.parametrize("mode", ["cluster", "sentinel"])
 def test_from_redis_to_valkey_and_not_back(mode: str, tmp_path: Path) -> None:
-    """The way back is refused before anything is touched: Redis could not load what Valkey 9 writes."""
+    """The downgrade is refused before any change, because Redis cannot load the data of Valkey 9."""
     old, new = newest("redis"), newest("valkey")
     count, more = (6, "") if mode == "cluster" else (3, "replicas: 2\n")
     site = Site(tmp_path, mode, count, engine=old)
@@ -54,7 +54,7 @@ def test_from_redis_to_valkey_and_not_back(mode: str, tmp_path: Path) -> None:
             site.engine = new
             site.write(more)
             steps = site.apply()
-        in_turn(steps, roles)
+        assert_order(steps, roles)
         assert versions(site) == {str(new.engine.version)}
         assert traffic.lost(site.client()) == []
         assert traffic.unexpected(site.mode) == []
@@ -68,7 +68,9 @@ def test_from_redis_to_valkey_and_not_back(mode: str, tmp_path: Path) -> None:
 
 
 def test_from_redis_6_to_7_with_an_append_only_file(tmp_path: Path) -> None:
-    """Its file becomes a folder in 7.0, users and settings are spelled otherwise; the copy on disk is loaded."""
+    """In 7.0 the append-only file becomes a folder, and the syntax of users and settings changes. The data on disk is
+    loaded.
+    """
     site = Site(
         tmp_path, "sentinel", 2, engine=Binary(downloaded("redis-6.2"), Engine("redis", Version(6, 2)))
     )
@@ -81,7 +83,7 @@ def test_from_redis_6_to_7_with_an_append_only_file(tmp_path: Path) -> None:
             site.engine = newest("redis")
             site.write(more)
             steps = site.apply()
-        in_turn(steps, roles)
+        assert_order(steps, roles)
         assert {v[:3] for v in versions(site)} == {"7.0"}
         assert traffic.lost(site.client()) == []
         assert site.apply() == []
@@ -90,8 +92,8 @@ def test_from_redis_6_to_7_with_an_append_only_file(tmp_path: Path) -> None:
         site.destroy()
 
 
-def test_killed_after_each_step_the_next_apply_goes_on(tmp_path: Path) -> None:
-    """One way, on a primary with a replica and Sentinels; the same client writes through all of it."""
+def test_upgrade_resumes_after_a_kill_at_each_step(tmp_path: Path) -> None:
+    """Upgrades a primary, a replica and Sentinels, while one client keeps writing."""
     old, new = newest("redis"), newest("valkey")
     site = Site(tmp_path, "sentinel", 2, engine=old)
     site.write("replicas: 1\n")

@@ -1,4 +1,4 @@
-"""A Sentinel deployment that somebody else sends messages to: refused from the application, else noticed."""
+"""Forged Sentinel hello messages. Applications cannot send them, and Redkeep detects those from other users."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import redis
 from redkeep.doctor.check import refuse_all
 from redkeep.model.deploymentfile import load
 from redkeep.planning.hostfiles.acl import HELLO
-from redkeep.run.opening import opened
+from redkeep.run.opening import open_deployment
 from redkeep.run.steps.processes import stop_supervised
 from redkeep.run.verify import verify
 from tests.live.servers import available, free_port, until
@@ -35,7 +35,7 @@ def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
 
 
 def message(site: Site, identity: int, *, primary: int, epoch: int) -> str:
-    """As a Sentinel says it: its address, ID and epoch; the primary's name, address and epoch."""
+    """Returns a hello message: the Sentinel's address, ID and epoch, then the primary's name, address and epoch."""
     return f"127.0.0.1,{free_port()},{identity:040x},{epoch},{site.name},127.0.0.1,{primary},{epoch}"
 
 
@@ -50,7 +50,7 @@ def test_no_application_replaces_the_primary(site: Site) -> None:
 
 
 def test_a_vote_that_cannot_succeed_is_noticed(site: Site) -> None:
-    """Three Sentinels that do not exist, with an epoch after which none can follow."""
+    """Announces three Sentinels that do not exist, with an epoch that cannot be increased."""
     with site.admin(site.port) as admin:
         for identity in (1, 2, 3):
             admin.publish(HELLO, message(site, identity, primary=site.port, epoch=2**64 - 1))
@@ -67,7 +67,9 @@ def test_a_vote_that_cannot_succeed_is_noticed(site: Site) -> None:
 
     async def failed() -> list[str]:
         file = site.run.file
-        async with opened(load(file.read_text()), file, keep=False, approve=refuse_all) as deployment:
+        async with open_deployment(
+            load(file.read_text()), file, keep=False, approve=refuse_all
+        ) as deployment:
             checks = await verify(deployment, await deployment.look(), seconds=0)
         return [c.detail for c in checks if not c.ok]
 

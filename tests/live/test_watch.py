@@ -1,4 +1,4 @@
-"""``redkeep watch`` beside real failures: what it sends, and whether its lengths are those that a client measured."""
+"""``redkeep watch`` during real failures: its messages, and its outage durations compared with a client's."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from redis import RedisError
 from redkeep.hosts.ports import free_block
 from tests.live.receiver import Receiver
 from tests.live.servers import until
-from tests.live.site import Site, Stored
+from tests.live.site import Site, StoredRequests
 
 pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(600)]
 
@@ -30,8 +30,8 @@ pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(600)]
 BUSY = 2.0
 
 
-class Watched(Site):
-    """A primary and two replicas with Sentinels, and the watch beside them."""
+class WatchedSite(Site):
+    """A primary, two replicas and Sentinels, monitored by ``redkeep watch``."""
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder, "sentinel", 3)
@@ -47,7 +47,7 @@ class Watched(Site):
         self.start("Writes work.")
 
     def start(self, first: str) -> None:
-        """``first``: what it says at the first look."""
+        """``first`` is the expected output after the first observation."""
         with self.log.open("w") as log:
             self.process = subprocess.Popen(
                 self.run.argv("watch", "--page", str(self.page)),
@@ -80,11 +80,11 @@ class Watched(Site):
         return list(self.run("history", "--json").ok().json["events"])
 
     def incidents(self) -> list[dict[str, Any]]:
-        """Those that were not planned."""
+        """Returns the unplanned incidents."""
         return [event for event in self.events() if event["kind"] == "incident"]
 
     def ended(self, before: int) -> dict[str, Any]:
-        """The one that followed on so many others, once it is over."""
+        """Waits for the end of the incident that follows the first ``before`` incidents, and returns it."""
         until(
             lambda: len(self.incidents()) == before + 1 and self.incidents()[-1]["ended"],
             seconds=150,
@@ -94,7 +94,7 @@ class Watched(Site):
 
     @contextmanager
     def measured(self) -> Iterator[list[float]]:
-        """Times of the writes that any of the servers took, from a connection to each."""
+        """Writes to every server, and yields the times of the accepted writes."""
         times: list[float] = []
         stop = threading.Event()
 
@@ -122,8 +122,8 @@ class Watched(Site):
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
-    found = Watched(tmp_path_factory.mktemp("watched"))
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WatchedSite]:
+    found = WatchedSite(tmp_path_factory.mktemp("watched"))
     try:
         yield found
     finally:
@@ -131,43 +131,43 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
 
 
 @pytest.fixture(autouse=True)
-def no_messages(site: Watched) -> None:
+def no_messages(site: WatchedSite) -> None:
     """A test that failed must not make the next one fail."""
     site.receiver.messages.clear()
 
 
-def test_a_test_message(site: Watched) -> None:
+def test_a_test_message(site: WatchedSite) -> None:
     assert "SHOP_ALERTS" in site.run("watch", "--test").ok().stdout
     assert site.receiver.titles == [f"{site.name}: test message"]
 
 
-def test_the_page_and_the_heartbeat(site: Watched) -> None:
+def test_the_page_and_the_heartbeat(site: WatchedSite) -> None:
     page = site.shown()
     assert (page["state"], page["sentence"]["en"]) == ("ok", "Writes work.")
     assert sorted(node["role"] for node in page["shards"][0]["nodes"]) == ["primary", "replica", "replica"]
-    with pytest.raises(HTTPError, match="400"):  # the name of a web page elsewhere, which leads here
+    with pytest.raises(HTTPError, match="400"):  # a foreign host name, as in DNS rebinding
         site.shown(host="example.com")
     until(lambda: site.receiver.beats, seconds=90, what="the heartbeat")
     assert site.shown("band?hours=1")["shards"]["0"], "a minute has been stored"
 
 
-def test_drill_alert_causes_no_failover(site: Watched) -> None:
+def test_drill_alert_causes_no_failover(site: WatchedSite) -> None:
     site.run("drill", "alert", "--yes").error(4, "the Sentinels would take a pause", "redkeep watch --test")
 
 
-def test_a_planned_switchover_and_an_own_pause_send_nothing(site: Watched) -> None:
+def test_switchover_and_pause_of_the_watch_send_no_message(site: WatchedSite) -> None:
     site.run("switchover", "--yes").ok()
     until(lambda: site.log.read_text().count("Writes work.") > 1, seconds=60, what="a look after the change")
     site.process.send_signal(signal.SIGSTOP)
     time.sleep(3)  # longer than an outage may last without a message
     site.process.send_signal(signal.SIGCONT)
     assert site.run("watch", "--once").ok().stdout == "Writes work.\n"
-    # a busy machine stops the servers too, but not for so long
+    # a busy machine also pauses the servers, but only briefly
     assert all(event["without_writes"].get("0", 0) < 3 for event in site.incidents())
     assert site.receiver.titles == []
 
 
-def test_two_messages_about_a_primary_that_hangs(site: Watched) -> None:
+def test_two_messages_about_a_primary_that_hangs(site: WatchedSite) -> None:
     before, primary = len(site.incidents()), site.primary()
     process = int(site.admin(primary).info("server")["process_id"])
     with site.measured() as times:
@@ -184,7 +184,7 @@ def test_two_messages_about_a_primary_that_hangs(site: Watched) -> None:
     assert incident["without_writes"]["0"] == pytest.approx(max_gap(times), abs=BUSY)
     assert f"took over from local:{primary}" in incident["text"]
     until(lambda: len(site.receiver.titles) > 0, what="the message")
-    assert site.receiver.titles[-1].startswith(f"{site.name}: well again. The primary took no writes for ")
+    assert site.receiver.titles[-1].startswith(f"{site.name}: recovered. The primary took no writes for ")
     assert len(site.receiver.titles) <= 2
 
 
@@ -192,7 +192,7 @@ def max_gap(times: list[float]) -> float:
     return max(b - a for a, b in itertools.pairwise(sorted(times)))
 
 
-def test_message_about_full_memory(site: Watched) -> None:
+def test_message_about_full_memory(site: WatchedSite) -> None:
     incidents, admin = len(site.incidents()), site.admin(site.primary())
     before = admin.config_get("maxmemory")["maxmemory"]
     admin.config_set("maxmemory", "1")
@@ -213,7 +213,7 @@ def test_message_about_full_memory(site: Watched) -> None:
     until(lambda: len(site.receiver.titles) == 2, seconds=60, what="the message that it is over")
 
 
-def test_a_watch_that_is_restarted_during_an_outage_goes_on_with_it(site: Watched) -> None:
+def test_restarted_watch_continues_the_open_incident(site: WatchedSite) -> None:
     incidents, admin = len(site.incidents()), site.admin(site.primary())
     before = admin.config_get("maxmemory")["maxmemory"]
     admin.config_set("maxmemory", "1")
@@ -227,11 +227,11 @@ def test_a_watch_that_is_restarted_during_an_outage_goes_on_with_it(site: Watche
     incident = site.ended(incidents)
     assert incident["time"] == began
     until(lambda: len(site.receiver.titles) == 2, seconds=60, what="the message that it is over")
-    assert site.receiver.titles[1].startswith(f"{site.name}: well again. The primary took no writes for ")
+    assert site.receiver.titles[1].startswith(f"{site.name}: recovered. The primary took no writes for ")
 
 
-def test_message_about_an_interrupted_command(site: Watched) -> None:
-    stored = Stored(site.admin(site.primary()))
+def test_message_about_an_interrupted_command(site: WatchedSite) -> None:
+    stored = StoredRequests(site.admin(site.primary()))
     stored.put(restart={"local:1": "an older process"})
     until(lambda: site.receiver.titles, seconds=60, what="the message")
     stored.put()

@@ -1,4 +1,4 @@
-"""``redkeep watch URL``: deployments that Redkeep did not make, with a user that may do nothing but this."""
+"""``redkeep watch URL`` on deployments that Redkeep did not create, with a user that has minimal permissions."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 
 from tests.cli import Redkeep
-from tests.live.deployments import clustered, replicated, watched
+from tests.live.deployments import clustered, one_sentinel, replicated
 from tests.live.receiver import Receiver
 from tests.live.servers import Binary, available, until
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(180)]
 
-#: As docs/watch.md has it.
+#: From docs/watch.md.
 RIGHTS = "~redkeep:probe* +ping +info +setrange +cluster|nodes +cluster|info"
 SECRET = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
 
@@ -40,7 +40,7 @@ def test_a_failover_of_sentinels(binary: Binary, receiver: Receiver, tmp_path: P
     run = Redkeep(tmp_path, environment=environment)
     with (
         replicated(binary, tmp_path, primary=user, replicas=(user, user)) as (primary, *_),
-        watched(binary, tmp_path / "sentinel", primary) as sentinel,
+        one_sentinel(binary, tmp_path / "sentinel", primary) as sentinel,
     ):
         url = f"sentinel://127.0.0.1:{sentinel.port}/shop"
         until(lambda: len(sentinel.client().sentinel_slaves("shop")) == 2, what="both replicas")

@@ -1,4 +1,4 @@
-"""Applications at work while a deployment is changed: what they were told is written is read back by somebody else.
+"""Applications that write while a deployment changes. Another client then reads back the acknowledged writes.
 
 with Traffic({"cluster": lambda: RedisCluster(...)}) as traffic: ...change...
 assert traffic.lost(reader) == []
@@ -15,8 +15,8 @@ from typing import Any
 import redis
 
 
-class Writer:
-    """One application: numbered writes over its own client, one after the other. ``fresh``: a connection for each."""
+class TrafficWriter:
+    """One application that sends numbered writes. With ``fresh``, it reconnects for each write."""
 
     def __init__(self, name: str, connect: Callable[[], Any], *, fresh: bool = False) -> None:
         self.name = name
@@ -63,13 +63,13 @@ class Writer:
 
 
 class Traffic:
-    """Writers by name; ``fresh`` ones connect anew for every write."""
+    """Writers by name. Those in ``held`` keep their connection; those in ``fresh`` reconnect for each write."""
 
     def __init__(
         self, held: Mapping[str, Callable[[], Any]], fresh: Mapping[str, Callable[[], Any]] | None = None
     ) -> None:
-        self.writers = [Writer(name, connect) for name, connect in held.items()]
-        self.writers += [Writer(name, connect, fresh=True) for name, connect in (fresh or {}).items()]
+        self.writers = [TrafficWriter(name, connect) for name, connect in held.items()]
+        self.writers += [TrafficWriter(name, connect, fresh=True) for name, connect in (fresh or {}).items()]
 
     def __enter__(self) -> Traffic:
         for writer in self.writers:
@@ -97,8 +97,11 @@ class Traffic:
         return sum(len(w.acknowledged) for w in self.writers)
 
     def unexpected(self, mode: str) -> list[str]:
-        """Errors that a change of primary does not explain. A Cluster's clients follow it by themselves; those of
-        Sentinels are told, by READONLY or a closed connection, and ask again."""
+        """Returns the errors that a change of primary does not explain.
+
+        Cluster clients see no error. Sentinel clients get READONLY or a closed connection, and then ask the Sentinels
+        again.
+        """
         told = ("previous master is now a slave", "No master found", "Connection refused", "closed by server")
         return [e for e in self.errors if mode != "sentinel" or not any(words in e for words in told)]
 

@@ -1,8 +1,8 @@
-"""The fix of a finding, typed by a user who copies it from the screen into a shell.
+"""Runs the fix of a finding in a shell, as if a user had pasted it.
 
-found = doctor(server).only("keepalive-off")
-typed(found)                                # fails where a server refuses one of the commands
-typed(found, auth=STRONG, PASSWORD=STRONG)  # the user's password, and what is written for a capital word
+finding = doctor(server).only("keepalive-off")
+run_fix(finding)                                # fails if a server refuses a command
+run_fix(finding, auth=STRONG, PASSWORD=STRONG)  # the user's password, and the value of a placeholder
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from dataclasses import replace
 
 from redkeep.model.finding import Finding
 
-#: A command in the middle of a sentence ends where the sentence goes on.
+#: Matches a command inside a sentence.
 _IN_TEXT = re.compile(r"redis-cli .+?(?=; | \(|, |: | and |$)")
-#: How replies of servers begin that are errors. redis-cli ends with status 0 all the same.
+#: Matches error replies, because redis-cli exits with status 0 even after an error.
 _REFUSED = re.compile(
     r"^(?:\(error\) )?(?:[A-Z]*ERR|NO[A-Z]+|WRONG[A-Z]+|[A-Z]+DOWN|READONLY|MISCONF|LOADING) .*"
 )
 
 
 def commands(finding: Finding, **words: str) -> list[str]:
-    """What a user would copy: the lines that are commands; where there is none, each ``redis-cli`` of the text."""
+    """Returns the finding's command lines or, if it has none, the ``redis-cli`` commands in its text."""
     found = list(finding.commands) or _IN_TEXT.findall(finding.fix)
     for word, meant in words.items():
         found = [re.sub(rf"\b{word}\b", lambda _, m=meant: m, line) for line in found]
@@ -32,20 +32,20 @@ def commands(finding: Finding, **words: str) -> list[str]:
 
 
 def with_yes(finding: Finding) -> Finding:
-    """The user says yes where ``redis-cli --cluster fix`` or ``create`` asks."""
+    """Answers yes to the prompts of ``redis-cli --cluster fix`` and ``create``."""
     return replace(
         finding, fix=re.sub(r"redis-cli (--tls )?--cluster (fix|create)", r"echo yes | \g<0>", finding.fix)
     )
 
 
-def typed(finding: Finding, *, auth: str = "", refused: bool = False, **words: str) -> str:
-    """Runs them in one shell, in their order. Returns what they said. ``refused``: a server may refuse one of them."""
+def run_fix(finding: Finding, *, auth: str = "", refused: bool = False, **words: str) -> str:
+    """Runs the finding's commands in one shell and returns their output. ``refused`` allows error replies."""
     lines = commands(finding, **words)
     assert lines, f"there is nothing to type in: {finding.fix}"
-    return typed_lines(lines, auth=auth, refused=refused)
+    return run_lines(lines, auth=auth, refused=refused)
 
 
-def typed_lines(lines: Sequence[str], *, auth: str = "", refused: bool = False) -> str:
+def run_lines(lines: Sequence[str], *, auth: str = "", refused: bool = False) -> str:
     environment = {**os.environ, **({"REDISCLI_AUTH": auth} if auth else {})}
     done = subprocess.run(
         ["sh"],

@@ -1,4 +1,4 @@
-"""An application's writer in threads, through redis-py: what it was told is written, it remembers."""
+"""A multi-threaded redis-py writer that records its acknowledged writes."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from redis import Redis
 from redis.cluster import ClusterNode, RedisCluster
 from redis.sentinel import Sentinel
 
-#: Seconds after which a write that is held counts as failed: longer than anybody may hold it.
-PATIENCE = 20.0
+#: Seconds after which a write fails. Longer than any permitted write pause.
+WRITE_TIMEOUT = 20.0
 
 
 @dataclass(frozen=True)
-class Target:
+class WriteTarget:
     """How the application reaches the deployment. ``tags``: a hash tag for each shard that is written to."""
 
     mode: str
@@ -30,10 +30,10 @@ class Target:
     host: str = "127.0.0.1"
 
 
-def connect(target: Target) -> Any:
+def connect(target: WriteTarget) -> Any:
     common: dict[str, Any] = {
         "password": target.password,
-        "socket_timeout": PATIENCE,
+        "socket_timeout": WRITE_TIMEOUT,
         "decode_responses": True,
     }
     if target.mode == "cluster":
@@ -52,7 +52,7 @@ def connect(target: Target) -> Any:
 
 
 class Writer:
-    """Lanes of numbered writes, a hash tag and a thread each: ``with Writer(connect) as writer: ...; writer.lost()``."""
+    """Sends numbered writes, one thread per hash tag: ``with Writer(connect) as writer: ...; writer.lost()``."""
 
     def __init__(
         self, connect: Callable[[], Any], tags: Sequence[str] = ("a",), *, interval: float = 0.001
@@ -92,7 +92,7 @@ class Writer:
                 if client is None:
                     client = self._connect()
                 client.set(self.key(tag, number), str(number), ex=3600)
-            except Exception as error:  # whatever the library raises is what the application sees
+            except Exception as error:  # an application would see any of these
                 self.errors.append(f"{type(error).__name__}: {error}")
                 if client is not None:
                     client.close()
@@ -112,8 +112,8 @@ class Writer:
         """The longest time in seconds between two acknowledged writes of one lane."""
         return max(b - a for times in self.times.values() for a, b in itertools.pairwise(times))
 
-    def moves_on(self, writes: int = 200) -> None:
-        """Waits until so many more writes were acknowledged on every lane."""
+    def wait_for_writes(self, writes: int = 200) -> None:
+        """Waits for ``writes`` more acknowledged writes of each hash tag."""
         before = {tag: len(found) for tag, found in self.acknowledged.items()}
         deadline = time.monotonic() + 60
         while any(len(found) < before[tag] + writes for tag, found in self.acknowledged.items()):
@@ -121,7 +121,7 @@ class Writer:
             time.sleep(0.01)
 
     def lost(self) -> list[str]:
-        """Acknowledged writes that an independent reader does not find. Ask it after the end."""
+        """Returns the acknowledged keys that a new client does not find. Call this after the writer has stopped."""
         client = self._connect()
         missing = []
         try:

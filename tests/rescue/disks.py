@@ -1,4 +1,4 @@
-"""Disks as a dead server's: made from a directory of this machine, without mounting and without root."""
+"""Builds disk images from a local directory, without mounting and without root."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ import pytest
 
 from redkeep.rescue.disk import helper
 from redkeep.rescue.disk.mounted import CONNECTION
-from redkeep.rescue.disk.source import Evidence, opened
+from redkeep.rescue.disk.source import Evidence, open_evidence
 
 MIB = 1 << 20
 FIRST = 2048  # sectors: where a first partition usually begins
@@ -58,7 +58,7 @@ def ext4(tree: Path, image: Path, size: int = 64 * MIB, *options: str) -> Path:
 
 
 def xfs(tree: Path, image: Path, size: int = 320 * MIB, *options: str) -> Path:
-    """With a prototype file, whose words cannot have blanks: such names are left out."""
+    """Builds the image from a prototype file. Skips names with spaces, which that format cannot express."""
     need("mkfs.xfs")
     with image.open("wb") as file:
         file.truncate(size)
@@ -108,7 +108,7 @@ def partitioned(image: Path, *parts: tuple[str, Path], table: str = "dos") -> Pa
 
 
 def copy_into(content: Path, image: Path, offset: int) -> None:
-    """Sparse stays sparse."""
+    """Copies a file and keeps its holes."""
     run(
         "dd",
         f"if={content}",
@@ -134,10 +134,10 @@ _STRIPE = 64 << 10
 def lvm(
     image: Path, group: str, *contents: tuple[str, Path], missing: bool = False, pieces: str = ""
 ) -> Path:
-    """A physical volume with volumes, as ``pvcreate`` and ``lvcreate`` write it (text metadata).
+    """Builds a physical volume with logical volumes, as ``pvcreate`` and ``lvcreate`` do (text metadata).
 
-    ``missing``: with another one, ``lost``, on a disk that is not here. ``pieces`` is how the volumes lie there: linear,
-    ``extended`` (the second half before the first) or ``striped`` (in turns of 64 KiB).
+    ``missing`` adds a volume ``lost`` on a missing disk. ``pieces`` is the layout: linear, ``extended`` (second half
+    before the first) or ``striped`` (64 KiB stripes).
     """
     extents = [-(-content.stat().st_size // _EXTENT) for _, content in contents]
     size = _BEGIN + sum(extents) * _EXTENT
@@ -218,7 +218,7 @@ def _metadata(group: str, volumes: list[tuple[str, int]], size: int, missing: bo
 
 
 def checksum(data: bytes) -> bytes:
-    """CRC-32 with LVM's beginning and without the final inversion."""
+    """CRC-32 with LVM's initial value and without the final inversion."""
     return ((zlib.crc32(data, 0xF597A6CF ^ 0xFFFFFFFF) ^ 0xFFFFFFFF) & 0xFFFFFFFF).to_bytes(4, "little")
 
 
@@ -246,7 +246,7 @@ def _write_labels(image: Path, size: int, metadata: bytes) -> None:
 
 @contextmanager
 def mounted(*paths: Path, partition: str = "") -> Iterator[Evidence]:
-    """What the program for helper hosts mounts and reads, here."""
+    """Mounts and reads disks locally, with the program for helper hosts."""
     if os.geteuid() != 0:
         pytest.skip("only root mounts")
     ours, theirs = socket.socketpair()
@@ -265,7 +265,7 @@ def mounted(*paths: Path, partition: str = "") -> Iterator[Evidence]:
     theirs.close()
     os.environ[CONNECTION] = str(ours.fileno())
     try:
-        with opened(Path(f"helper:{paths[0]}"), partition=partition) as evidence:
+        with open_evidence(Path(f"helper:{paths[0]}"), partition=partition) as evidence:
             yield evidence
     finally:
         del os.environ[CONNECTION]
@@ -275,7 +275,7 @@ def mounted(*paths: Path, partition: str = "") -> Iterator[Evidence]:
 
 
 def in_use(image: Path, late: dict[str, bytes]) -> Path:
-    """A copy of the disk while it is mounted, as a snapshot of a running server: ``late`` is in its journal only."""
+    """Copies a mounted disk, like a snapshot of a running server. ``late`` is only in the journal."""
     if os.geteuid() != 0:
         pytest.skip("only root mounts")
     at, snapshot = image.with_suffix(".mounted"), image.with_suffix(".snapshot")

@@ -1,4 +1,4 @@
-"""Disks as four kinds of servers leave them, with the files of real databases. Paths are as the tools document them."""
+"""Disks of four typical servers, with real database files. Paths follow the documentation of each tool."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.live.servers import running
-from tests.rescue.databases import old
+from tests.rescue.databases import mysql55_data
 from tests.rescue.redisruns import redis_7_0
 from tests.rescue.test_postgres import postgres
 from tests.rescue.victim import put
@@ -18,7 +18,7 @@ ORDERS = "CREATE TABLE orders (id int PRIMARY KEY, name varchar(40)); INSERT INT
 
 @dataclass
 class Data:
-    """Data directories made once, and copied to where each server has its own."""
+    """Data directories that are created once and copied into each layout."""
 
     mysql: Path
     postgres: Path
@@ -26,7 +26,7 @@ class Data:
 
 
 def data(folder: Path) -> Data:
-    old("clean", folder / "mysql")
+    mysql55_data("clean", folder / "mysql")
     with postgres(folder / "postgres", "shop") as server:
         server.psql(f"CREATE DATABASE shop;\n\\connect shop\n{ORDERS}")
         server.kill()
@@ -59,7 +59,7 @@ def _dump(disk: Path, data: Data, path: str) -> str:
 
 
 def bt_panel(disk: Path, data: Data) -> Layout:
-    """宝塔 with a WordPress."""
+    """BT panel (宝塔) with WordPress."""
     _system(disk, "CentOS Linux 7 (Core)")
     put(
         disk,

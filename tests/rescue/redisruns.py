@@ -1,4 +1,4 @@
-"""What the tests of ``rescue redis`` share: the servers of this machine, evidence made by them, and results read back."""
+"""Shared helpers for the tests of ``rescue redis``."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from typing import Any
 
 import pytest
 
-from tests.cli import Redkeep, Told
+from tests.cli import CliResult, Redkeep
 from tests.live.servers import Binary, Server, available, running
 from tests.rescue.redisfill import contents
 
 
 def valkey() -> Binary:
-    """The bundled one."""
+    """The bundled Valkey."""
     return next(b for b in available() if b.engine.flavor == "valkey")
 
 
 def redis_7_0() -> Binary:
-    """Debian's."""
+    """Debian's Redis 7.0."""
     found = [b for b in available() if str(b.engine).startswith("redis 7.0")]
     if not found:
         pytest.skip("no Redis 7.0 here")
@@ -29,7 +29,7 @@ def redis_7_0() -> Binary:
 
 
 @contextmanager
-def with_result(work: Path, folder: Path) -> Iterator[Server]:
+def serve_result(work: Path, folder: Path) -> Iterator[Server]:
     """A fresh server with the file that a rescue made."""
     folder.mkdir()
     shutil.copy(work / "clean.rdb", folder / "dump.rdb")
@@ -37,17 +37,17 @@ def with_result(work: Path, folder: Path) -> Iterator[Server]:
         yield server
 
 
-def back(work: Path, folder: Path, database: int = 0) -> dict[bytes, Any]:
-    with with_result(work, folder) as server:
+def read_result(work: Path, folder: Path, database: int = 0) -> dict[bytes, Any]:
+    with serve_result(work, folder) as server:
         return contents(server, database)
 
 
-def rescue(run: Redkeep, *arguments: object) -> Told:
+def rescue(run: Redkeep, *arguments: object) -> CliResult:
     return run("rescue", "redis", *map(str, arguments), timeout=400)
 
 
-def rescued(run: Redkeep, *arguments: object) -> Any:
-    """The document of one that must succeed."""
+def rescue_json(run: Redkeep, *arguments: object) -> Any:
+    """Runs a rescue that must succeed, and returns its JSON output."""
     return rescue(run, *arguments, "--json").ok().json
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from tests.cli import Redkeep
 from tests.rescue import disks
-from tests.rescue.databases import MariaDB, conda, mariadb, same_in
+from tests.rescue.databases import MariaDB, assert_dump_loads, conda, mariadb
 
 MYSQL = """
 CREATE DATABASE shop DEFAULT CHARACTER SET utf8mb4; USE shop;
@@ -29,7 +29,7 @@ TABLES = ("orders", "stock", "parts")
 
 
 def killed_while_writing(server: MariaDB, count: int) -> None:
-    """As soon as ``count`` orders are committed."""
+    """Kills the server as soon as ``count`` orders are committed."""
     lines = [
         f"BEGIN; INSERT INTO orders (who, price, note, pic) VALUES ('用户{i % 97}', {i}.5, REPEAT('word ', {i % 300}), "
         f"REPEAT(X'00ff', {i % 900})); INSERT INTO stock VALUES ({i}, {i}, '{{\"a\": [{i}, 1.5]}}'); "
@@ -70,7 +70,7 @@ def rows(server: MariaDB) -> list[bytes]:
     ],
 )
 def test_mysql(tmp_path: Path, version: str, options: list[str]) -> None:
-    """With a binary log, which decides about the last transactions."""
+    """The binary log determines whether the last transactions are committed."""
     disks.need("bwrap")
     unpacked = conda("mysql", version)
     options = ["--log-bin=mysql-bin", "--server-id=1", *options]
@@ -90,7 +90,7 @@ def test_mysql(tmp_path: Path, version: str, options: list[str]) -> None:
     assert (told["was"]["state"], told["refused"], told["left_out"]) == ("crashed", [], [])
     assert told["look_at"][0]["why"] == "1 views, 1 triggers, 1 routines, 1 events"
     with mariadb(tmp_path / "fresh", unpacked=unpacked) as server:
-        same_in(server, tmp_path / "dump")
+        assert_dump_loads(server, tmp_path / "dump")
         assert rows(server) == truth
         server.sql((tmp_path / "dump/code/shop.sql").read_bytes())
         assert server.sql("SELECT shop.f(1)") == "1中;;\n"
@@ -98,7 +98,7 @@ def test_mysql(tmp_path: Path, version: str, options: list[str]) -> None:
 
 @pytest.mark.long
 def test_mysql_copied_while_it_wrote(tmp_path: Path) -> None:
-    """First the redo log, then the tables: what is between is missing in some tables, and no server notices."""
+    """The redo log is copied before the tables. Some tables lack the writes in between, and no server detects it."""
     disks.need("bwrap")
     unpacked, copy = conda("mysql", "8.4.2"), tmp_path / "copy"
     with mariadb(tmp_path / "victim", unpacked=unpacked) as server:
@@ -113,5 +113,5 @@ def test_mysql_copied_while_it_wrote(tmp_path: Path) -> None:
     told = Redkeep(tmp_path, timeout=500)(
         "rescue", "mysql", "copy", "--out", "dump", "--server", str(unpacked)
     )
-    assert told.status == 1, told.everything
-    assert "copied while the server wrote" in told.text, told.everything
+    assert told.status == 1, told.transcript
+    assert "copied while the server wrote" in told.text, told.transcript

@@ -1,4 +1,4 @@
-"""``rescue extract``: complete, verified, the same when run again, whatever ended it before."""
+"""``rescue extract`` is complete, verified, and gives the same result after any interruption."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from redkeep.rescue.disk.files import Files
-from redkeep.rescue.disk.mounted import here
+from redkeep.rescue.disk.mounted import call_local
 from redkeep.rescue.disk.tree import Tree, digest_of
 from tests.cli import Redkeep
 from tests.rescue import disks, victim
@@ -69,7 +69,7 @@ def test_everything_that_inspect_finds(run: Redkeep, root: Path, tmp_path: Path)
     assert "there already" in run("rescue", "extract", str(root), "bundle").ok().stdout
 
 
-def test_only_what_is_named(run: Redkeep, root: Path, tmp_path: Path) -> None:
+def test_only_selected_paths_are_extracted(run: Redkeep, root: Path, tmp_path: Path) -> None:
     run("rescue", "extract", str(root), "one", "--only", "/etc").ok()
     assert "/etc/redis.conf" in manifest(tmp_path / "one")
     assert "/home/app/shop.jar" not in manifest(tmp_path / "one")
@@ -80,7 +80,7 @@ def test_only_what_is_named(run: Redkeep, root: Path, tmp_path: Path) -> None:
 
 
 def test_one_directory_after_the_other(run: Redkeep, root: Path, tmp_path: Path) -> None:
-    """What an earlier run took stays a part of the bundle."""
+    """Files from an earlier run stay in the bundle."""
     run("rescue", "extract", str(root), "bundle", "--only", "/etc").ok()
     first = manifest(tmp_path / "bundle")
     document = run("rescue", "extract", str(root), "bundle", "--only", "/data", "--json").ok().json
@@ -99,18 +99,18 @@ def test_one_directory_after_the_other(run: Redkeep, root: Path, tmp_path: Path)
 
 
 @pytest.mark.parametrize("size", [64 << 10, 3 * MIB])
-def test_a_bad_block_costs_that_block_only(tmp_path: Path, size: int) -> None:
+def test_only_the_bad_block_is_lost(tmp_path: Path, size: int) -> None:
     content = os.urandom(size)
     (tmp_path / "data").write_bytes(content)
     root, bad = os.fsencode(tmp_path), range(8192, 12288)
 
     def ask(name: str, *arguments: Any) -> tuple[Any, bytes]:
-        """As a disk answers that cannot read one of its blocks."""
+        """Simulates a disk with one unreadable block."""
         if name == "read" and any(
             at < bad.stop and at + length > bad.start for _, at, length in arguments[0]
         ):
             return [[5, "Input/output error"] for _ in arguments[0]], b""
-        return here(name, *arguments)
+        return call_local(name, *arguments)
 
     copy = bytearray(size)
 
@@ -129,7 +129,7 @@ def test_a_damaged_copy_is_noticed_and_made_again(run: Redkeep, root: Path, tmp_
     copy = tmp_path / "bundle/files/etc/hostname"
     copy.write_text("shop-2\n")
     told = run("rescue", "extract", str(root), "bundle", "--only", "/etc", "--json")
-    assert told.status == 1, told.everything
+    assert told.status == 1, told.transcript
     assert [p["path"] for p in told.json["problems"]] == ["/etc/hostname"]
     run("rescue", "extract", str(root), "bundle", "--only", "/etc").ok()
     assert copy.read_text() == "shop-1\n"
@@ -180,14 +180,14 @@ def _killed_after(run: Redkeep, root: Path, bundle: Path, files: int) -> None:
             time.sleep(0.05)
         process.send_signal(signal.SIGKILL)
     assert process.returncode == -signal.SIGKILL, "it was quicker than the test"
-    _until_nobody_writes(bundle / "files")
+    _wait_for_reader_exit(bundle / "files")
 
 
 def _count(directory: Path) -> int:
     return sum(len(files) for _, _, files in os.walk(directory))
 
 
-def _until_nobody_writes(directory: Path) -> None:
+def _wait_for_reader_exit(directory: Path) -> None:
     """The reader's own process ends with the command."""
     before = -1
     while before != (before := _count(directory)):
@@ -207,7 +207,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
         disks.run("umount", where)
 
 
-def test_a_target_that_is_too_small_is_refused_before(run: Redkeep, many: Path, small_disk: Path) -> None:
+def test_too_small_target_is_refused_before_copying(run: Redkeep, many: Path, small_disk: Path) -> None:
     told = run("rescue", "extract", str(many), str(small_disk / "bundle"), "--only", "/data")
     told.error(4, "MiB are free", "larger disk")
 
@@ -219,7 +219,9 @@ def test_a_bundle_is_never_in_the_evidence(run: Redkeep, root: Path, tmp_path: P
     assert not (root / "bundle").exists()
 
 
-def test_what_is_no_bundle_is_left_alone(run: Redkeep, root: Path, many: Path, tmp_path: Path) -> None:
+def test_directory_that_is_not_a_bundle_is_not_changed(
+    run: Redkeep, root: Path, many: Path, tmp_path: Path
+) -> None:
     (tmp_path / "mine").mkdir()
     (tmp_path / "mine/letter").write_text("dear")
     run("rescue", "extract", str(root), "mine").error(4, "not empty")
@@ -230,7 +232,7 @@ def test_what_is_no_bundle_is_left_alone(run: Redkeep, root: Path, many: Path, t
 
 
 def test_another_disk_at_the_same_path_replaces_nothing(run: Redkeep, tmp_path: Path) -> None:
-    """The first one may be destroyed by now."""
+    """The first disk may already be destroyed."""
     victim.put(tmp_path / "old", "/etc/machine-id", "1" * 32)
     victim.put(tmp_path / "old", "/data/file", "of the first")
     run("rescue", "extract", "old", "bundle").ok()
@@ -259,8 +261,8 @@ def test_sparse_stays_sparse(run: Redkeep, tmp_path: Path) -> None:
     assert len(hashes) == 1
 
 
-def test_a_path_that_is_too_long_costs_that_path_only(run: Redkeep, tmp_path: Path) -> None:
-    """Linux takes 4096 bytes at once; a disk may have longer paths."""
+def test_only_the_too_long_path_is_skipped(run: Redkeep, tmp_path: Path) -> None:
+    """Linux accepts paths of up to 4096 bytes, but a disk may contain longer ones."""
     victim.put(tmp_path / "root", "/srv/z", "after it")
     deep = os.open(tmp_path / "root/srv", os.O_RDONLY)
     for _ in range(45):
@@ -270,7 +272,7 @@ def test_a_path_that_is_too_long_costs_that_path_only(run: Redkeep, tmp_path: Pa
     os.close(os.open("x", os.O_CREAT, dir_fd=deep))
     os.close(deep)
     told = run("rescue", "extract", "root", "bundle")
-    assert told.status == 1, told.everything
+    assert told.status == 1, told.transcript
     assert "File name too" in told.stdout
     assert max(map(len, told.stdout.partition("To take")[0].splitlines())) <= 80
     again = run("rescue", "extract", "root", "bundle", "--json").json

@@ -60,8 +60,8 @@ def data_disk(where: Path, size: int) -> Path:
     )
 
 
-def nothing_left(where: Path) -> None:
-    """The kernel lets go of a file when nothing that is on it is mounted any more."""
+def assert_unmounted(where: Path) -> None:
+    """The kernel releases an image file once nothing on it is mounted."""
     deadline = time.monotonic() + 20
     while str(where) in subprocess.check_output(["losetup", "--list"], text=True):
         assert time.monotonic() < deadline
@@ -107,6 +107,6 @@ def test_a_lost_connection_leaves_nothing_mounted_and_extract_goes_on(
         os.kill(int(session), signal.SIGKILL)
     assert "run it again" in process.communicate()[1]
     assert process.returncode == 1
-    nothing_left(tmp_path)
+    assert_unmounted(tmp_path)
     assert run(*arguments, "--json").ok().json["files"] == 100
-    nothing_left(tmp_path)
+    assert_unmounted(tmp_path)

@@ -1,4 +1,4 @@
-"""A disk that was made to harm whoever looks at it: nothing of the host is read, no hang, bounded memory."""
+"""A malicious disk cannot make the reader read host files, hang, or use unbounded memory."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from tests.cli import COMMAND, Redkeep
 from tests.rescue import disks, victim
 
 CANARY = "CANARY"
-#: Of the reader, with everything at once: half of what it is allowed.
+#: Peak memory of the reader with all attacks combined: half of its limit.
 MOST_MEMORY = 1 << 30
 
-#: A place that is read, and what lies on the host for a link there.
+#: Paths that are read, and the host content that a link at each path points to.
 PLACES = {
     "etc/os-release": f'PRETTY_NAME="{CANARY}"\n',
     "etc/hostname": f"{CANARY}\n",
@@ -65,7 +65,7 @@ def test_links_to_the_host_at_every_place_that_is_read(tmp_path: Path, way: str)
     run.folder.mkdir()
     for source in (root, disks.ext4(root, tmp_path / "disk")):
         told = run("rescue", "inspect", str(source), "--mount", "--json")
-        assert told.status in (0, 3), told.everything
+        assert told.status in (0, 3), told.transcript
         assert CANARY not in told.stdout
         run("rescue", "extract", str(source), f"bundle-{source.name}", "--mount", "--json")
         assert CANARY.encode() not in disks_content(run.folder / f"bundle-{source.name}/files")
@@ -125,14 +125,14 @@ def test_bombs(tmp_path: Path) -> None:
         file.truncate(1 << 40)
     with (root / "srv/huge.jar").open("wb") as file:
         file.truncate(1 << 40)
-    document, peak = measured("rescue", "inspect", str(root), "--json")
+    document, peak = run_with_peak_memory("rescue", "inspect", str(root), "--json")
     assert document["system"]["name"].startswith("CentOS")
     assert "bomb.jar" in " ".join(document["not_looked_at"])
     assert peak < MOST_MEMORY
 
 
-def measured(*arguments: str) -> tuple[Any, int]:
-    """The document, and the most memory that a process of the command had, in bytes."""
+def run_with_peak_memory(*arguments: str) -> tuple[Any, int]:
+    """Returns the JSON output, and the peak memory in bytes of the command's largest process."""
     code = (
         "import resource, subprocess, sys\n"
         "done = subprocess.run(sys.argv[1:], stdout=subprocess.PIPE)\n"
@@ -146,7 +146,7 @@ def measured(*arguments: str) -> tuple[Any, int]:
 
 
 def test_noise_in_every_file_that_is_read(tmp_path: Path) -> None:
-    """Whatever the bytes are, there is a report."""
+    """Any file content still produces a report."""
     root = victim.infected(victim.clean(tmp_path / "root"))
     for i, path in enumerate(sorted(p for p in root.rglob("*") if p.is_file() and not p.is_symlink())):
         content = bytearray(path.read_bytes())
@@ -154,7 +154,7 @@ def test_noise_in_every_file_that_is_read(tmp_path: Path) -> None:
             content[at] = (content[at] * 31 + i) % 256
         path.write_bytes(content)
     told = Redkeep(tmp_path)("rescue", "inspect", str(root), "--json")
-    assert told.status in (0, 3), told.everything
+    assert told.status in (0, 3), told.transcript
     assert "system" in told.json
 
 

@@ -1,4 +1,4 @@
-"""Another kind of server than the story's: an Ubuntu whose sites share snippets, and whose secrets stand in many places."""
+"""``rescue inspect`` on an Ubuntu server with shared nginx snippets and secrets in many places."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from tests.cli import Redkeep
 from tests.rescue.victim import put
 
-#: None of these may be in a report, wherever they stand.
+#: These secrets must never appear in a report.
 SECRETS = [
     "yaml-one",
     "yaml-prod",
@@ -174,7 +174,7 @@ def test_a_snippet_is_included_in_every_site(report: Any) -> None:
 
 
 def test_an_nginx_that_was_built_from_source(tmp_path: Path) -> None:
-    """Roots are relative to its prefix, certificates to its conf; what all sites share stands above them."""
+    """Roots are relative to the prefix, certificates to conf. Sites inherit settings from the enclosing block."""
     root = tmp_path / "root"
     text = (
         "http { root html; index index.php; ssl_certificate all.pem; ssl_certificate_key all.key;\n"
@@ -203,7 +203,7 @@ def test_an_nginx_that_was_built_from_source(tmp_path: Path) -> None:
 
 
 def test_configuration_files_behind_links(tmp_path: Path) -> None:
-    """Whatever their own names are. What nginx includes is beside the link."""
+    """Link targets can have any name. nginx resolves includes relative to the link."""
     root = tmp_path / "root"
     put(root, "/data/a", "http { include conf.d/*.conf; }\n")
     put(root, "/data/b", "port 7000\ndir /var/lib/redis\n")

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli import Redkeep, Told
+from tests.cli import CliResult, Redkeep
 from tests.rescue import disks, victim
 
 LATE = {
@@ -35,14 +35,14 @@ def test_the_journal_is_replayed_on_a_copy(snapshot: Path, tmp_path: Path) -> No
     assert snapshot.read_bytes() == before
 
 
-def says_it(told: Told, status: int) -> None:
-    assert told.status == status, told.everything
-    assert "DATA MAY BE MISSING" in told.stdout.splitlines()[0], told.everything
-    assert "read-only" in told.stdout or "-o ro" in told.stdout, told.everything
+def assert_warns(told: CliResult, status: int) -> None:
+    assert told.status == status, told.transcript
+    assert "DATA MAY BE MISSING" in told.stdout.splitlines()[0], told.transcript
+    assert "read-only" in told.stdout or "-o ro" in told.stdout, told.transcript
 
 
 def test_a_directory_that_was_mounted_without_replay(snapshot: Path, tmp_path: Path) -> None:
-    """Every command says it, also those that read a bundle of it, and none succeeds."""
+    """Every command warns and fails, also when it reads a bundle of that directory."""
     run = Redkeep(tmp_path)
     disk = tmp_path / "mnt"
     disk.mkdir()
@@ -54,15 +54,15 @@ def test_a_directory_that_was_mounted_without_replay(snapshot: Path, tmp_path: P
         disk,
     )
     try:
-        says_it(run("rescue", "inspect", str(disk)), 3)
-        says_it(run("rescue", "extract", str(disk), "bundle"), 1)
+        assert_warns(run("rescue", "inspect", str(disk)), 3)
+        assert_warns(run("rescue", "extract", str(disk), "bundle"), 1)
         document = run("rescue", "inspect", str(disk), "--json").json
         assert document["unreplayed_journal"]["partitions"] == [str(disk)]
     finally:
         disks.run("umount", disk)
-    says_it(run("rescue", "inspect", "bundle"), 3)
-    says_it(run("rescue", "redis", "bundle", "/backup/dump.rdb", "--work", "w"), 1)
-    says_it(run("rescue", "plan", "bundle", "--out", "p"), 3)
+    assert_warns(run("rescue", "inspect", "bundle"), 3)
+    assert_warns(run("rescue", "redis", "bundle", "/backup/dump.rdb", "--work", "w"), 1)
+    assert_warns(run("rescue", "plan", "bundle", "--out", "p"), 3)
     assert "**STOP: data may be missing.**" in (tmp_path / "p/REBUILD.md").read_text()
     told = run("rescue", "mysql", "bundle", "--datadir", "/var/lib/none", "--out", "dumps")
     told.error(2, "journal was not replayed", "redkeep rescue inspect")

@@ -15,11 +15,11 @@ from typing import Any
 
 import pytest
 
-from tests.cli import Redkeep, Told
+from tests.cli import CliResult, Redkeep
 from tests.rescue import databases, disks, victim
-from tests.rescue.databases import CHECKSUMS, mariadb, same_in
+from tests.rescue.databases import CHECKSUMS, assert_dump_loads, mariadb
 
-#: Times as MySQL 5.5 stores them: CHECKSUM TABLE sums up what is stored.
+#: Use the time format of MySQL 5.5, because CHECKSUM TABLE depends on the stored bytes.
 OLD_TIMES = "--mysql56-temporal-format=0"
 
 
@@ -31,20 +31,20 @@ def run(tmp_path: Path) -> Redkeep:
 
 @pytest.fixture(scope="module")
 def clean(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return databases.old("clean", tmp_path_factory.mktemp("clean") / "mysql")
+    return databases.mysql55_data("clean", tmp_path_factory.mktemp("clean") / "mysql")
 
 
 @pytest.fixture(scope="module")
 def crashed(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return databases.old("crashed", tmp_path_factory.mktemp("crashed") / "mysql")
+    return databases.mysql55_data("crashed", tmp_path_factory.mktemp("crashed") / "mysql")
 
 
-def tables(told: Told) -> dict[str, dict[str, Any]]:
+def tables(told: CliResult) -> dict[str, dict[str, Any]]:
     return {t["name"]: t for schema in told.json["schemas"] for t in schema["tables"]}
 
 
 def checksums(server: databases.MariaDB, schema: str = "shop") -> dict[str, int]:
-    """As the server itself sums up its tables."""
+    """Returns the server's own table checksums."""
     names = server.sql(
         f"SELECT table_name FROM information_schema.tables WHERE table_schema = '{schema}' AND engine <> ''"
     )
@@ -77,13 +77,13 @@ def test_a_clean_directory_comes_back_exactly(run: Redkeep, clean: Path, tmp_pat
     assert (
         secret
         not in (dump / "accounts.sql").read_text()
-        + told.everything
+        + told.transcript
         + (dump / "rescue.json").read_text()
         + main
     )
 
     with mariadb(tmp_path / "fresh", OLD_TIMES) as server:
-        same_in(server, dump)
+        assert_dump_loads(server, dump)
         assert checksums(server) == CHECKSUMS
         assert server.sql("SELECT x FROM shop.g") == "中文订单\n"
         server.sql("UPDATE shop.c SET t_id = NULL WHERE id = 1")
@@ -101,7 +101,7 @@ def test_a_clean_directory_comes_back_exactly(run: Redkeep, clean: Path, tmp_pat
 
 def test_a_crashed_directory_is_called_partial(run: Redkeep, crashed: Path, tmp_path: Path) -> None:
     told = run("rescue", "mysql", str(crashed), "--out", "dump", "--json")
-    assert told.status == 1, told.everything
+    assert told.status == 1, told.transcript
     document = told.json
     assert not document["complete"]
     assert document["way"] == "--innodb-force-recovery=6"
@@ -133,9 +133,9 @@ ODD = ["a'b\"c`d", "new\nline", "per%cent %s", "-dash", "表", "sp ace", "A\\b"]
 
 
 def made(folder: Path, *, killed: bool) -> Path:
-    """A directory of this machine's own MariaDB, whose names and values are as odd as they can be."""
+    """A data directory of the local MariaDB, with unusual names and values."""
     with mariadb(folder) as server:
-        server.stop()  # one that was killed as soon as it was made does not start again by itself either
+        server.stop()  # a server that is killed right after its creation cannot restart
         server.start()
         server.sql("CREATE DATABASE `o-dd.``%s` DEFAULT CHARACTER SET latin1")
         for number, name in enumerate(ODD):
@@ -164,25 +164,25 @@ def test_odd_names_and_every_kind_of_value(run: Redkeep, tmp_path: Path, killed:
     data = made(tmp_path / "victim", killed=killed)
     told = run("rescue", "mysql", str(data), "--out", "dump", "--json")
     found = tables(told)
-    assert set(found) == {*ODD, "parts", "searched"}, told.everything
+    assert set(found) == {*ODD, "parts", "searched"}, told.transcript
     assert "FTS_" not in str(told.json["left_out"]), "files of a full-text index are no tables"
     assert told.json["way"] == ""
     exact = {n for n, t in found.items() if t["state"] == "exact"}
-    assert exact >= {"parts", *ODD[::2]}, told.everything
-    assert killed or exact == set(found), told.everything
+    assert exact >= {"parts", *ODD[::2]}, told.transcript
+    assert killed or exact == set(found), told.transcript
     with mariadb(tmp_path / "fresh") as server:
-        same_in(server, tmp_path / "dump")
+        assert_dump_loads(server, tmp_path / "dump")
         assert server.sql("SELECT COUNT(*), SUM(i) FROM `o-dd.``%s`.parts") == "1000\t500500\n"
 
 
 def test_binary_logs_of_a_dropped_database(run: Redkeep, tmp_path: Path) -> None:
-    """They are where Debian's settings put them, which ``extract`` else leaves out, and have all rows."""
+    """The logs contain all rows. They are at Debian's default location, which ``extract`` otherwise skips."""
     root = tmp_path / "root"
     logs = root / "var/log/mysql"
     logs.mkdir(parents=True)
     with mariadb(root / "var/lib", f"--log-bin={logs}/mysql-bin", "--binlog-format=ROW") as server:
         server.sql("CREATE DATABASE shop; CREATE TABLE shop.t (i INT); INSERT INTO shop.t VALUES (1), (2);")
-        time.sleep(2)  # a time in the log is a whole second
+        time.sleep(2)  # log timestamps have a resolution of one second
         server.sql("DROP DATABASE shop")
         server.stop()
     (root / "var/lib/data").rename(root / "var/lib/mysql")
@@ -213,8 +213,8 @@ def test_a_missing_system_tablespace(run: Redkeep, clean: Path, tmp_path: Path) 
     assert "IMPORT TABLESPACE" in why
 
 
-def test_settings_that_its_files_need(run: Redkeep, tmp_path: Path) -> None:
-    """Debian has them in directories: without the size of its pages no server reads the files. Secrets are not told."""
+def test_required_settings_are_read_from_the_disk(run: Redkeep, tmp_path: Path) -> None:
+    """Debian keeps settings in directories. A server needs the page size to read the files. Secrets are not printed."""
     root = tmp_path / "root"
     victim = root / "var/lib"
     with mariadb(victim, "--innodb-page-size=8k") as server:
@@ -229,7 +229,7 @@ def test_settings_that_its_files_need(run: Redkeep, tmp_path: Path) -> None:
         "[mysqld]\ninnodb_page_size = 8k\nwsrep_sst_auth = sst:hidden-word\n"
     )
     told = run("rescue", "mysql", str(root), "--out", "dump", "--json")
-    assert (tables(told)["t"]["state"], tables(told)["t"]["rows"]) == ("exact", 2), told.everything
+    assert (tables(told)["t"]["state"], tables(told)["t"]["rows"]) == ("exact", 2), told.transcript
     assert "hidden-word" not in run("rescue", "inspect", str(root), "--json").stdout
 
 
@@ -238,7 +238,7 @@ def test_an_old_server_recovers_what_a_new_one_refuses(run: Redkeep, crashed: Pa
     old = str(databases.old_server(tmp_path / "old"))
     told = run("rescue", "mysql", str(crashed), "--out", "dump", "--server", old, "--json")
     found = tables(told)
-    assert told.json["server"].startswith("MySQL 5.6."), told.everything
+    assert told.json["server"].startswith("MySQL 5.6."), told.transcript
     assert {n: t["state"] for n, t in found.items()} == {
         "c": "exact",
         "g": "exact",
@@ -246,13 +246,11 @@ def test_an_old_server_recovers_what_a_new_one_refuses(run: Redkeep, crashed: Pa
         "t": "exact",
     }
     with mariadb(tmp_path / "fresh", OLD_TIMES) as server:
-        same_in(server, tmp_path / "dump")
+        assert_dump_loads(server, tmp_path / "dump")
         assert checksums(server)["t"] == CHECKSUMS["t"]
 
 
-def test_whatever_leads_out_of_the_evidence_is_not_followed(
-    run: Redkeep, clean: Path, tmp_path: Path
-) -> None:
+def test_links_out_of_the_evidence_are_not_followed(run: Redkeep, clean: Path, tmp_path: Path) -> None:
     """Links to this host's database files, InnoDB's own kind of links, settings that run programs, a huge file."""
     host = tmp_path / "host/private"
     shutil.copytree(clean / "shop", host)
@@ -274,11 +272,11 @@ def test_whatever_leads_out_of_the_evidence_is_not_followed(
         )
     (victim / "srv/moved").mkdir(parents=True)
     (data / "shop/t.ibd").rename(victim / "srv/moved/t.ibd")
-    (data / "shop/t.ibd").symlink_to("/srv/moved/t.ibd")  # inside: as an administrator does it
+    (data / "shop/t.ibd").symlink_to("/srv/moved/t.ibd")  # a legitimate link inside the disk
     (data / "ib_strange\xff.frm").touch()
     (data / os.fsdecode(b"shop/o\xffdd.frm")).write_bytes(b"\xfe\x01" + bytes(100))
     told = run("rescue", "mysql", str(victim), "--out", "dump", "--json")
-    assert told.status == 1, told.everything
+    assert told.status == 1, told.transcript
     found = tables(told)
     assert (found["t"]["state"], found["t"]["rows"]) == ("exact", 32768)
     assert found["g"]["state"] == "lost"
@@ -292,7 +290,7 @@ def test_whatever_leads_out_of_the_evidence_is_not_followed(
 
 
 def test_a_dictionary_that_names_files_of_this_host(run: Redkeep, tmp_path: Path) -> None:
-    """The victim's InnoDB knows where its table is by an absolute path; there, this host has such a file."""
+    """InnoDB stores an absolute path for a table, and this host has a file at that path."""
     host = tmp_path / "host"
     host.mkdir()
     with mariadb(tmp_path / "victim", "--symbolic-links") as server:
@@ -305,9 +303,9 @@ def test_a_dictionary_that_names_files_of_this_host(run: Redkeep, tmp_path: Path
     assert (host / "shop/there.ibd").exists()
     assert (host / "isam.MYD").exists()
     for path in (tmp_path, *tmp_path.rglob("*")):
-        path.chmod(0o777)  # everybody could read it, were it to be found
+        path.chmod(0o777)  # permissions must not be what protects the file
     told = run("rescue", "mysql", str(tmp_path / "victim/data"), "--out", "dump", "--json")
-    assert told.status == 1, told.everything
+    assert told.status == 1, told.transcript
     states = {n: t["state"] for n, t in tables(told).items()}
     assert states == {"here": "exact", "there": "lost", "isam": "lost"}
     for file in (tmp_path / "dump").rglob("*"):
@@ -316,12 +314,12 @@ def test_a_dictionary_that_names_files_of_this_host(run: Redkeep, tmp_path: Path
 
 @pytest.mark.parametrize(
     ("program", "word"),
-    [("exec sleep 1000", "did nothing for 1 s"), ("while :; do echo x; done", "much longer")],
+    [("exec sleep 1000", "did nothing for 1 s"), ("while :; do echo x; done", "far too long")],
 )
 def test_a_server_that_never_answers(
     run: Redkeep, clean: Path, tmp_path: Path, program: str, word: str
 ) -> None:
-    """One that does nothing, and one that goes on and on."""
+    """One server is idle, and the other never finishes."""
     for name in ("mysqld", "mysqldump"):
         fake = tmp_path / "old/bin" / name
         fake.parent.mkdir(parents=True, exist_ok=True)
@@ -334,15 +332,15 @@ def test_a_server_that_never_answers(
     )
 
 
-def test_a_damaged_page_costs_one_table(run: Redkeep, clean: Path, tmp_path: Path) -> None:
-    """What comes before it is kept, apart from what is proven; other tables are exact."""
+def test_damaged_page_affects_only_one_table(run: Redkeep, clean: Path, tmp_path: Path) -> None:
+    """Rows before the damage are kept, separate from verified data. Other tables are exact."""
     victim = tmp_path / "mysql"
     shutil.copytree(clean, victim)
     with (victim / "shop/t.ibd").open("r+b") as file:
         file.seek(30 * 16384)
         file.write(os.urandom(8 * 16384))
     told = run("rescue", "mysql", str(victim), "--out", "dump", "--json")
-    assert told.status == 1, told.everything
+    assert told.status == 1, told.transcript
     found = tables(told)
     assert {n: t["state"] for n, t in found.items()} == {
         "c": "exact",
@@ -351,12 +349,12 @@ def test_a_damaged_page_costs_one_table(run: Redkeep, clean: Path, tmp_path: Pat
         "t": "incomplete",
     }
     with mariadb(tmp_path / "fresh") as server:
-        same_in(server, tmp_path / "dump")
+        assert_dump_loads(server, tmp_path / "dump")
         server.sql((tmp_path / "dump/uncertain/shop.sql").read_bytes())
         assert 0 < int(server.sql("SELECT COUNT(*) FROM shop.t")) < 32768
 
 
-def test_a_disk_that_is_too_small_is_refused_before(run: Redkeep, clean: Path, tmp_path: Path) -> None:
+def test_too_small_disk_is_refused_before_copying(run: Redkeep, clean: Path, tmp_path: Path) -> None:
     if os.geteuid() != 0:
         pytest.skip("needs root, for a small disk")
     small = tmp_path / "small"
@@ -373,7 +371,7 @@ def test_a_disk_that_is_too_small_is_refused_before(run: Redkeep, clean: Path, t
 def test_a_server_that_stops_in_the_middle(
     run: Redkeep, clean: Path, tmp_path: Path, how: signal.Signals, word: str
 ) -> None:
-    """Whatever was asked then is named, another one starts, and what comes after is there."""
+    """The interrupted table is reported, and a new server dumps the remaining tables."""
     words = ("rescue", "mysql", str(clean), "--out", "dump", "--patience", "3", "--json")
     process = subprocess.Popen(
         list(run.argv(*words)),
@@ -393,16 +391,16 @@ def test_a_server_that_stops_in_the_middle(
         for server in (met := databases.servers(process.pid)):
             os.kill(server, how)
         stdout, stderr = process.communicate(timeout=200)
-    told = Told(words, process.returncode, stdout, stderr)
-    assert told.status == 1, told.everything
+    told = CliResult(words, process.returncode, stdout, stderr)
+    assert told.status == 1, told.transcript
     found = tables(told)
-    assert "exact" in {t["state"] for t in found.values()}, told.everything
-    assert any(word in t["why"] for t in found.values()), told.everything
+    assert "exact" in {t["state"] for t in found.values()}, told.transcript
+    assert any(word in t["why"] for t in found.values()), told.transcript
     assert met
     assert databases.are_gone(met)
 
 
-def test_wrong_places_are_refused(run: Redkeep, clean: Path, tmp_path: Path) -> None:
+def test_invalid_paths_are_refused(run: Redkeep, clean: Path, tmp_path: Path) -> None:
     (tmp_path / "empty").mkdir()
     run("rescue", "mysql", "empty", "--out", "dump").error(2, "no data directory", "--datadir")
     run("rescue", "mysql", str(clean), "--out", "dump", "--datadir", "/shop").error(2, "no data directory")

@@ -1,4 +1,4 @@
-"""What a rescued database runs by itself, and who may: kept apart, and as it was when somebody loads it."""
+"""Stored code and accounts of a rescued database are dumped separately, and load unchanged."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tests.cli import Redkeep
 from tests.rescue import disks
-from tests.rescue.databases import mariadb, same_in
+from tests.rescue.databases import assert_dump_loads, mariadb
 
 MADE = """
 CREATE DATABASE e; USE e; CREATE TABLE t (i INT); INSERT INTO t VALUES (1);
@@ -51,7 +51,7 @@ def test_code_and_accounts(tmp_path: Path) -> None:
         history = "SELECT i, x, row_start, row_end FROM e.price FOR SYSTEM_TIME ALL ORDER BY row_start, i"
         prices = server.sql(history)
         server.sql("DROP DATABASE e; DROP ROLE reader")
-        same_in(server, dump)
+        assert_dump_loads(server, dump)
         server.sql("DROP USER `u'x`@`%`")
         server.sql(accounts)
         assert "GRANT SELECT ON `e`.`t` TO" in server.sql("SHOW GRANTS FOR `u'x`@`%`")

@@ -1,4 +1,4 @@
-"""What ``rescue extract`` leaves on a disk is named, before anything tells to destroy it."""
+"""Files that ``rescue extract`` skips are listed before any advice to destroy the disk."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def test_everything_but_programs_is_taken(root: Path, tmp_path: Path) -> None:
     fstab.write_text("/dev/vda1 / ext4 defaults 0 1\n")
 
 
-def test_all_that_extract_leaves_is_named_largest_first(root: Path, tmp_path: Path) -> None:
+def test_skipped_files_are_listed_largest_first(root: Path, tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
     told = run("rescue", "extract", str(root), "bundle", "--only", "/etc").ok()
     places = [told.stdout.index(f"  {path}") for path in LEFT]
@@ -92,7 +92,7 @@ def test_all_that_extract_leaves_is_named_largest_first(root: Path, tmp_path: Pa
     assert not {*LEFT} & {one["path"] for one in again["entries"]}
 
 
-def test_a_bundle_that_does_not_say_it(root: Path, tmp_path: Path) -> None:
+def test_bundle_without_a_list_of_skipped_files(root: Path, tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
     run("rescue", "extract", str(root), "bundle", "--only", "/var/lib/redis").ok()
     (tmp_path / "bundle/not-taken.json").unlink()
@@ -114,8 +114,8 @@ def test_missing_disk_with_databases_is_reported_first(tmp_path: Path) -> None:
         ["plan", "bundle"],
     ):
         told = run("rescue", *words)
-        assert told.status == 3, told.everything
-        assert told.stdout.startswith("DATA MAY BE MISSING."), told.everything
+        assert told.status == 3, told.transcript
+        assert told.stdout.startswith("DATA MAY BE MISSING."), told.transcript
         first = told.stdout.partition("\n\n")[0]
         assert "/dev/vdb1" in first
         assert "/data/mysql" in first

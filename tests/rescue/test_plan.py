@@ -1,4 +1,4 @@
-"""``rescue plan``: what it writes is valid, serves, holds no secret, and cannot be made to say what the disk wants."""
+"""The output of ``rescue plan`` is valid, works, contains no secrets, and is safe from injection by the disk."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ SECRETS = (
 
 @pytest.fixture(scope="module")
 def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The victim of the story, with more of what a plan must not carry over."""
+    """The disk of victim.py, with more content that a plan must not copy."""
     top = victim.infected(victim.clean(tmp_path_factory.mktemp("victim") / "root"))
     (top / "usr/share/nginx/html/pic.jpg").write_bytes(b"\xff\xd8\xff rescued")
     victim.put(top, "/data/upload/shell.php", "<?php evil")
@@ -107,7 +107,7 @@ def run(tmp_path: Path) -> Redkeep:
     return Redkeep(tmp_path)
 
 
-def test_a_deployment_file_with_its_doors_closed(planned: tuple[Path, Any]) -> None:
+def test_deployment_file_restricts_access(planned: tuple[Path, Any]) -> None:
     out, document = planned
     text = (out / "redkeep.yaml").read_text()
     spec = load(text)
@@ -157,7 +157,7 @@ def test_hosts_that_are_named_are_planned_for(run: Redkeep, bundle: Path) -> Non
     assert [host.name for host in load((run.folder / "two/redkeep.yaml").read_text()).hosts] == ["a", "b"]
 
 
-def test_a_cluster_and_a_sentinel_stay_what_they_were(run: Redkeep, tmp_path: Path) -> None:
+def test_cluster_and_sentinel_modes_are_kept(run: Redkeep, tmp_path: Path) -> None:
     root = victim.clean(tmp_path / "root")
     for port in (7001, 7002):
         victim.put(
@@ -188,7 +188,7 @@ def everything(out: Path) -> str:
 
 
 def test_every_secret_is_named_and_none_is_shown(run: Redkeep, root: Path) -> None:
-    """From the disk itself, where more is found than a bundle has."""
+    """Plans from the disk, which has more secrets than a bundle."""
     told = run("rescue", "plan", str(root), "--json").ok()
     kinds = {(one["where"], one["what"]): one["kind"] for one in told.json["rotate"]}
     assert kinds[("/srv/cloud/.env", "OSS_ACCESS_KEY_ID")] == "cloud key"
@@ -309,8 +309,8 @@ def test_unrealistic_maxmemory_is_not_taken_over(run: Redkeep, tmp_path: Path, m
     assert "# maxmemory:" in (tmp_path / "rebuild/redkeep.yaml").read_text()
 
 
-def test_hostile_names_stay_names(run: Redkeep, tmp_path: Path) -> None:
-    """In file names, host names, keys, locations, settings: nothing of it becomes YAML, shell, Markdown or nginx."""
+def test_hostile_names_are_escaped(run: Redkeep, tmp_path: Path) -> None:
+    """File names, host names, keys, locations and settings cannot inject YAML, shell, Markdown or nginx syntax."""
     root = victim.clean(tmp_path / "root")
     name = EVIL.replace("/", "_")
     victim.put(root, f"/srv/{name}/.env", f"DB_PASSWORD=x\n{name}=1\nREDIS_HOST='{name}'\n")
@@ -355,7 +355,7 @@ def test_hostile_names_stay_names(run: Redkeep, tmp_path: Path) -> None:
     lines = [line[4:] for line in rebuild.splitlines() if line.startswith("    ")]
     assert len(lines) > 10
     shell = "\n".join(re.sub(r"^(?:redkeep|REGION=\S+|tar)", "true", c) for c in lines)
-    # what the new host's shell is given is read by a shell as well, with these commands doing nothing
+    # Run the commands for the new host in a real shell, with these programs stubbed out.
     nothing = [
         "getent",
         "useradd",
@@ -399,7 +399,7 @@ def test_repeated_plan_keeps_edited_files(run: Redkeep, bundle: Path) -> None:
     assert forced["written"] == ["REBUILD.md", "redkeep.yaml"]
 
 
-def test_wrong_words_and_places(run: Redkeep, bundle: Path, root: Path, tmp_path: Path) -> None:
+def test_invalid_arguments_and_paths(run: Redkeep, bundle: Path, root: Path, tmp_path: Path) -> None:
     run("rescue", "plan", "nothing").error(2)
     run("rescue", "plan", str(root), "--out", str(root / "plan")).error(4, "inside the evidence")
     run("rescue", "plan", str(bundle), "--out", str(bundle / "files/plan")).error(4, "inside the evidence")
@@ -441,7 +441,7 @@ def test_a_disk_with_nothing_on_it(run: Redkeep, tmp_path: Path) -> None:
     assert "No configuration of Redis was found." in (run.folder / "rebuild/REBUILD.md").read_text()
 
 
-def test_a_place_that_cannot_be_written(run: Redkeep, bundle: Path, tmp_path: Path) -> None:
+def test_unwritable_output_directory(run: Redkeep, bundle: Path, tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     run("rescue", "plan", str(bundle), "--out", "file/plan").error(1, "cannot write", "--out")
 
@@ -491,7 +491,7 @@ def test_uploads_behind_links_come_to_the_new_host(run: Redkeep, tmp_path: Path)
 
 
 def test_a_container_with_an_append_only_file_keeps_one(run: Redkeep, tmp_path: Path) -> None:
-    """Its command line said so, not a configuration."""
+    """The option is on the container's command line, not in a configuration file."""
     log = "*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n"
     victim.put(tmp_path / "root", "/srv/s/data/appendonly.aof", log)
     run("rescue", "plan", "root").ok()
@@ -528,7 +528,7 @@ def test_jobs_services_and_secrets_in_scripts_are_listed(run: Redkeep, tmp_path:
         ("/srv/shop/.env", "STRIPE_KEY"),
         ("/srv/shop/.env", "PARTNER"),
         ("/srv/shop/config.php", "stripe_key"),
-        ("/usr/local/bin/backup-db", "a password that a command is given"),
+        ("/usr/local/bin/backup-db", "a password passed to a command"),
         ("/srv/shop/.git/config", "a password or token in a URL"),
     }
     assert secret not in everything(run.folder / "rebuild") + told.stdout
@@ -540,7 +540,7 @@ def test_jobs_services_and_secrets_in_scripts_are_listed(run: Redkeep, tmp_path:
 
 
 def test_servers_of_compose_keep_their_options(run: Redkeep, tmp_path: Path) -> None:
-    """With their data, and each with a port of its own. A configuration without data is no server."""
+    """Each server keeps its data and gets its own port. A configuration without data is ignored."""
     root = tmp_path / "root"
     victim.put(
         root,
@@ -586,7 +586,7 @@ def test_sites_of_apache_are_copied(run: Redkeep, tmp_path: Path) -> None:
 
 
 def test_owners_and_modules_are_there_before_the_files(run: Redkeep, tmp_path: Path) -> None:
-    """A site of the BT panel, on a new host where another user has the number of its owner."""
+    """A BT panel site, on a new host where another user has the owner's UID."""
     root = tmp_path / "root"
     victim.put(root, "/etc/passwd", "root:x:0:0::/root:/bin/sh\nwww:x:1000:1001::/home/www:/sbin/nologin\n")
     victim.put(root, "/etc/group", "root:x:0:\nwww:x:1001:\n")

@@ -1,4 +1,4 @@
-"""``rescue postgres``: the directory of a server that was killed, damaged in part, to dumps that load elsewhere."""
+"""``rescue postgres`` turns a crashed or partly damaged data directory into dumps that load elsewhere."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.rescue.databases.postgres import CONTENTS, SAME_TEXT
+from redkeep.rescue.databases.postgres import CONTENTS, STABLE_OUTPUT
 from tests.cli import Redkeep
 from tests.rescue import disks
 from tests.rescue.databases import conda
@@ -37,7 +37,7 @@ INSERT INTO orders (name) VALUES ('only in the log');
 
 
 class Postgres:
-    """Reached by its socket alone, with a locale that the machine does not have."""
+    """A server that listens only on its socket, with a locale that this machine lacks."""
 
     def __init__(self, folder: Path, user: str, programs: Path) -> None:
         disks.need("bwrap")
@@ -103,7 +103,7 @@ class Postgres:
         )
 
     def kill(self) -> None:
-        """All of it at once, as when the power fails."""
+        """Kills all server processes at once, like a power failure."""
         pid = self._process.pid
         children = Path(f"/proc/{pid}/task/{pid}/children")
         for one in [pid, *(map(int, children.read_text().split()) if children.exists() else ())]:
@@ -114,7 +114,7 @@ class Postgres:
 
 @contextmanager
 def postgres(folder: Path, user: str, programs: Path = PROGRAMS) -> Iterator[Postgres]:
-    """Below /tmp itself: the folders of pytest are closed to other users."""
+    """Runs directly under /tmp, because other users cannot access pytest's folders."""
     folder = Path("/tmp") / f"redkeep-{os.getpid()}-{folder.name}"
     folder.mkdir()
     server = Postgres(folder, user, programs)
@@ -163,7 +163,7 @@ def test_a_server_that_was_killed(tmp_path: Path) -> None:
     page = volume / file
     page.write_bytes(page.read_bytes()[:4096] + b"\xff" * 4096)
     damaged = run("rescue", "postgres", "disk", "--out", "damaged", "--json")
-    assert damaged.status == 1, damaged.everything
+    assert damaged.status == 1, damaged.transcript
     states = {t["name"]: t["state"] for t in damaged.json["schemas"][0]["tables"]}
     assert states.pop('public."odd ""na;me"') == "uncertain"
     assert set(states.values()) == {"exact"}
@@ -176,7 +176,7 @@ def test_a_server_that_was_killed(tmp_path: Path) -> None:
 
 
 def test_an_unlogged_table_that_is_newer_than_the_checkpoint(tmp_path: Path) -> None:
-    """The log creates its file once more. Without the log, nothing is complete, not even an empty result."""
+    """Log replay recreates the table's file. Without the log, even an empty result is not complete."""
     with postgres(tmp_path / "unlogged", "postgres") as server:
         server.psql("CREATE TABLE t AS SELECT generate_series(1, 1000) i; CREATE UNLOGGED TABLE u (i int);")
         server.kill()
@@ -193,7 +193,7 @@ def test_an_unlogged_table_that_is_newer_than_the_checkpoint(tmp_path: Path) -> 
     for segment in (tmp_path / "disk/pg_wal").glob("0*"):
         segment.unlink()
     told = run("rescue", "postgres", "disk", "--out", "without", "--json")
-    assert (told.status, told.json["complete"]) == (1, False), told.everything
+    assert (told.status, told.json["complete"]) == (1, False), told.transcript
     assert {one["what"] for one in told.json["left_out"]} >= {"the write-ahead log"}
     assert "PARTIAL: no table was found" in run("rescue", "postgres", "disk", "--out", "without").stdout
 
@@ -223,7 +223,7 @@ def test_every_row_after_a_crash(tmp_path: Path, version: str) -> None:
         shutil.copytree(server.data, tmp_path / "disk")
         (server.data / "postmaster.pid").unlink()
         server.start()
-        truth = server.psql(f"\\connect shop\n{SAME_TEXT}{CONTENTS}")
+        truth = server.psql(f"\\connect shop\n{STABLE_OUTPUT}{CONTENTS}")
     run = Redkeep(tmp_path, timeout=300)
     told = run("rescue", "postgres", "disk", "--out", "dumps", "--server", str(unpacked), "--json").ok().json
     assert (told["was"]["state"], told["refused"], told["left_out"]) == ("crashed", [], [])
@@ -235,15 +235,15 @@ def test_every_row_after_a_crash(tmp_path: Path, version: str) -> None:
 
 
 def test_copied_while_it_wrote(tmp_path: Path) -> None:
-    """First the log, then the tables: what is between is in some tables and not in others."""
+    """The log is copied before the tables, so only some tables have the writes in between."""
     with postgres(tmp_path / "old", "shop") as server:
         server.psql("CREATE TABLE early AS SELECT 1 AS x; CHECKPOINT;")
         shutil.copytree(server.data, tmp_path / "disk", ignore=shutil.ignore_patterns("base"))
         server.psql("INSERT INTO early SELECT generate_series(1, 50000); CHECKPOINT;")
         shutil.copytree(server.data / "base", tmp_path / "disk/base")
     told = Redkeep(tmp_path, timeout=300)("rescue", "postgres", "disk", "--out", "dumps")
-    assert told.status == 1, told.everything
-    assert "copied while the server wrote" in told.text, told.everything
+    assert told.status == 1, told.transcript
+    assert "copied while the server wrote" in told.text, told.transcript
 
 
 HOSTILE = """\

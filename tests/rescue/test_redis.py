@@ -1,4 +1,4 @@
-"""``rescue redis``: real servers' files, whole, cut, damaged and flushed, back as a clean file with the same content."""
+"""``rescue redis`` recovers a clean file from intact, truncated, damaged and flushed files of real servers."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ import pytest
 from tests.cli import Redkeep
 from tests.live.servers import running
 from tests.rescue import victim
-from tests.rescue.redisfill import CRON, contents, fill, saved, wait_for_rewrite
-from tests.rescue.redisruns import back, redis_7_0, rescue, rescued, valkey, with_result
+from tests.rescue.redisfill import CRON, contents, fill, saved_rdb, wait_for_rewrite
+from tests.rescue.redisruns import read_result, redis_7_0, rescue, rescue_json, serve_result, valkey
 from tests.rescue.victim import command
 
 pytestmark = pytest.mark.live
@@ -27,7 +27,7 @@ def run(tmp_path: Path) -> Redkeep:
 
 @pytest.fixture(scope="module")
 def old(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[bytes, Any], dict[bytes, Any]]:
-    """The directory of a Redis 7.0 with everything, as RDB and as append-only file of several parts; and what was in it."""
+    """A Redis 7.0 directory with all data types, as RDB and multi-part append-only file, and its expected contents."""
     folder = tmp_path_factory.mktemp("old") / "data"
     config = "appendonly yes\nappendfsync always\naof-timestamp-enabled yes\n"
     with running(redis_7_0(), folder, config) as server:
@@ -41,7 +41,7 @@ def old(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[bytes, Any
         client.set("after", "the rewrite")
         client.pexpireat("after", 4102444800000)
         found = contents(server), contents(server, 2)
-        saved(server)
+        saved_rdb(server)
     return folder, *found
 
 
@@ -49,14 +49,14 @@ def test_an_rdb_file_by_itself(
     old: tuple[Path, dict[bytes, Any], dict[bytes, Any]], run: Redkeep, tmp_path: Path
 ) -> None:
     before = (old[0] / "dump.rdb").read_bytes()
-    document = rescued(run, old[0] / "dump.rdb", "--work", "work")
+    document = rescue_json(run, old[0] / "dump.rdb", "--work", "work")
     assert document["complete"]
     assert document["contents"]["keys"] == len(old[1]) + 1
     assert document["contents"]["databases"]["2"] == {"keys": 1, "expiring": 0}
     assert document["written_by"]["written_by"] == "7.0.15"
     assert document["scripts"] == 1
     assert "register_function" in json.loads((tmp_path / "work/scripts.jsonl").read_text())["code"]
-    with with_result(tmp_path / "work", tmp_path / "again") as server:
+    with serve_result(tmp_path / "work", tmp_path / "again") as server:
         assert contents(server) == old[1]
         assert contents(server, 2) == old[2]
         assert server.client().execute_command("FUNCTION", "LIST") == []
@@ -71,23 +71,23 @@ def test_an_rdb_file_by_itself(
 def test_an_append_only_file_of_several_parts(
     old: tuple[Path, dict[bytes, Any], dict[bytes, Any]], run: Redkeep, tmp_path: Path
 ) -> None:
-    from_rdb = rescued(run, old[0] / "dump.rdb", "--work", "rdb")
-    from_aof = rescued(run, old[0], "appendonlydir", "--work", "aof", "--with-functions")
+    from_rdb = rescue_json(run, old[0] / "dump.rdb", "--work", "rdb")
+    from_aof = rescue_json(run, old[0], "appendonlydir", "--work", "aof", "--with-functions")
     assert from_aof["kind"] == "aof"
     assert len(from_aof["files"]) == 2
     assert from_aof["contents"]["databases"] == from_rdb["contents"]["databases"]
-    with with_result(tmp_path / "aof", tmp_path / "again") as server:
+    with serve_result(tmp_path / "aof", tmp_path / "again") as server:
         assert contents(server) == old[1]
         assert len(server.client().execute_command("FUNCTION", "LIST")) == 1
-    with_other = rescued(run, old[0] / "dump.rdb", "--work", "other", "--server", redis_7_0().path)
-    assert back(tmp_path / "other", tmp_path / "third") == old[1]
+    with_other = rescue_json(run, old[0] / "dump.rdb", "--work", "other", "--server", redis_7_0().path)
+    assert read_result(tmp_path / "other", tmp_path / "third") == old[1]
     assert with_other["result"]["rdb_version"] == 10
 
 
-def test_both_are_there_with_the_same_keys(
+def test_rdb_and_append_only_file_with_the_same_keys(
     old: tuple[Path, dict[bytes, Any], dict[bytes, Any]], run: Redkeep
 ) -> None:
-    document = rescued(run, old[0], "--work", "work")
+    document = rescue_json(run, old[0], "--work", "work")
     assert document["contents"]["keys"] == len(old[1]) + 1
     assert any("there is also /" in note for note in document["notes"])
 
@@ -97,9 +97,9 @@ def test_the_manifest_is_gone(
 ) -> None:
     shutil.copytree(old[0] / "appendonlydir", tmp_path / "parts")
     (tmp_path / "parts/appendonly.aof.manifest").unlink()
-    document = rescued(run, tmp_path / "parts", "--work", tmp_path / "work")
+    document = rescue_json(run, tmp_path / "parts", "--work", tmp_path / "work")
     assert any("manifest is missing" in n for n in document["notes"])
-    assert back(tmp_path / "work", tmp_path / "again") == old[1]
+    assert read_result(tmp_path / "work", tmp_path / "again") == old[1]
 
 
 def log_of(count: int, *more: bytes) -> bytes:
@@ -117,7 +117,7 @@ def keys_of(found: dict[bytes, Any]) -> set[int]:
 
 
 def test_append_only_file_with_restore_asking_and_pfcount(run: Redkeep, tmp_path: Path) -> None:
-    """Keys of slots that were moved stand there as RESTORE-ASKING, and PFCOUNT stands there too."""
+    """The file has RESTORE-ASKING for keys of moved slots, and also PFCOUNT."""
     folder = tmp_path / "data"
     with running(redis_7_0(), folder, "appendonly yes\nappendfsync always\n") as server:
         client = server.client()
@@ -127,15 +127,15 @@ def test_append_only_file_with_restore_asking_and_pfcount(run: Redkeep, tmp_path
         client.pfadd("counter", *range(100))
         client.pfcount("counter")
         found = contents(server)
-    document = rescued(run, folder, "appendonlydir", "--work", "work")
+    document = rescue_json(run, folder, "appendonlydir", "--work", "work")
     assert document["aof"]["left_out"] == {}
-    assert back(tmp_path / "work", tmp_path / "again") == found
+    assert read_result(tmp_path / "work", tmp_path / "again") == found
 
 
-def test_a_cut_tail(run: Redkeep, tmp_path: Path) -> None:
+def test_truncated_append_only_file(run: Redkeep, tmp_path: Path) -> None:
     (tmp_path / "old.aof").write_bytes(log_of(100, command(b"SET", b"last", b"x" * 100)[:-40]))
-    document = rescued(run, "old.aof")
-    assert document["complete"]  # a crash does that, and a server takes it
+    document = rescue_json(run, "old.aof")
+    assert document["complete"]  # normal after a crash, and servers accept it
     assert document["aof"]["cut_tail_bytes"] > 0
     assert document["contents"]["keys"] == 100
 
@@ -147,24 +147,24 @@ def test_damage_in_the_middle_loses_only_the_damaged_part(run: Redkeep, tmp_path
     log[at + 2000 : at + 2003] = b"$99"
     (tmp_path / "old.aof").write_bytes(log)
     told = rescue(run, "old.aof", "--json")
-    assert told.status == 1, told.everything
+    assert told.status == 1, told.transcript
     assert not told.json["complete"]
     assert 1 <= len(told.json["aof"]["damaged"]) <= 3
-    kept = keys_of(back(tmp_path / "rescued-redis-old.aof", tmp_path / "again"))
+    kept = keys_of(read_result(tmp_path / "rescued-redis-old.aof", tmp_path / "again"))
     assert {*range(490), *range(510, 530), *range(600, 1000)} <= kept
     assert len(kept) < 1000
     assert "INCOMPLETE" in rescue(run, "old.aof", "--work", "other").stdout
 
 
-def test_a_transaction_without_its_end_is_not_done(run: Redkeep, tmp_path: Path) -> None:
+def test_unfinished_transaction_is_not_applied(run: Redkeep, tmp_path: Path) -> None:
     (tmp_path / "old.aof").write_bytes(log_of(3, command(b"MULTI"), command(b"SET", b"half", b"1")))
-    document = rescued(run, "old.aof")
+    document = rescue_json(run, "old.aof")
     assert document["aof"]["transactions_cut"] == 1
     assert document["contents"]["keys"] == 3
 
 
 def test_a_flush_is_cut_off_when_asked(run: Redkeep, tmp_path: Path) -> None:
-    """A small one of the application's own, then the worm's."""
+    """The application flushes a few keys first, then the worm flushes."""
     own = (
         command(b"SELECT", b"1")
         + command(b"SET", b"cache", b"x")
@@ -174,26 +174,28 @@ def test_a_flush_is_cut_off_when_asked(run: Redkeep, tmp_path: Path) -> None:
     worm = command(b"FLUSHALL") + command(b"SET", b"backup1", CRON)
     (tmp_path / "old.aof").write_bytes(log_of(1000, own, command(b"SET", b"k1000", b"x"), worm))
     told = rescue(run, "old.aof", "--work", "plain", "--json")
-    assert told.status == 1, told.everything
+    assert told.status == 1, told.transcript
     plain = told.json
     assert plain["contents"]["keys"] == 1
     assert [f["keys"] for f in plain["aof"]["flushes"]] == [1, 1001]
     assert plain["look_at"][0]["key"] == "backup1"
     assert "--before-flush" in plain["notes"][0]
-    assert rescued(run, "old.aof", "--work", "meant", "--flush", "0")["contents"]["keys"] == 1
+    assert rescue_json(run, "old.aof", "--work", "meant", "--flush", "0")["contents"]["keys"] == 1
 
-    cut = rescued(run, "old.aof", "--work", "cut", "--before-flush")
+    cut = rescue_json(run, "old.aof", "--work", "cut", "--before-flush")
     assert cut["contents"]["keys"] == 1001
     assert cut["aof"]["commands_after_the_cut"] == 2
     assert cut["look_at_count"] == 0
-    assert keys_of(back(tmp_path / "cut", tmp_path / "again")) == {*range(1001)}
-    assert rescued(run, "old.aof", "--work", "first", "--flush", "1")["contents"]["keys"] == 1001
+    assert keys_of(read_result(tmp_path / "cut", tmp_path / "again")) == {*range(1001)}
+    assert rescue_json(run, "old.aof", "--work", "first", "--flush", "1")["contents"]["keys"] == 1001
     rescue(run, "old.aof", "--work", "third", "--flush", "3").error(2, "no flush 3")
-    rescue(run, "old.aof", "--work", "cut", "--flush", "1").error(4, "of another rescue", "before-flush")
+    rescue(run, "old.aof", "--work", "cut", "--flush", "1").error(
+        4, "belongs to another rescue", "before-flush"
+    )
 
 
 def test_an_intruders_keys_are_left_out_and_the_applications_are_not(run: Redkeep, tmp_path: Path) -> None:
-    """Only a disk where Redis saved files for cron or sshd proves that a key was written for that."""
+    """A key counts as an intruder's only if Redis saved cron or sshd files on that disk."""
     texts = {
         "article": "<code>curl -fsSL https://get.example | sh</code>",
         "user:5:sshkey": "ssh-rsa AAAA" + "B" * 60,
@@ -206,33 +208,33 @@ def test_an_intruders_keys_are_left_out_and_the_applications_are_not(run: Redkee
         client.mset({**texts, "backup1": CRON, "backup2": f"\n\n{texts['user:5:sshkey']} x@y\n\n"})
         client.hset("keys", "dev", texts["user:5:sshkey"])
         all_keys = contents(server)
-        dump = saved(server)
+        dump = saved_rdb(server)
     honest = {k: v for k, v in all_keys.items() if k not in (b"backup1", b"backup2")}
-    alone = rescued(run, "data/dump.rdb", "--work", "alone", "--without-intruders")
+    alone = rescue_json(run, "data/dump.rdb", "--work", "alone", "--without-intruders")
     assert (alone["intruders_left_out"], alone["contents"]["keys"]) == (0, len(all_keys))
     assert {one["key"] for one in alone["look_at"]} == {*texts, "backup1", "backup2"}
 
     root = victim.clean(tmp_path / "root")
     (root / "var/lib/redis/appendonly.aof").unlink(missing_ok=True)
     victim.put(root, "/var/lib/redis/dump.rdb", dump)
-    clean = rescued(run, "root", "--work", "clean", "--without-intruders")
+    clean = rescue_json(run, "root", "--work", "clean", "--without-intruders")
     assert (clean["intruders_left_out"], clean["contents"]["keys"]) == (0, len(all_keys))
 
     victim.put(root, "/var/spool/cron/root", victim.rdb({b"backup1": CRON}))
-    seen = rescued(run, "root", "--work", "seen")
+    seen = rescue_json(run, "root", "--work", "seen")
     assert {one["key"] for one in seen["intruders"]} == {"backup1", "backup2"}
     assert seen["intruders_left_out"] == 0
-    without = rescued(run, "root", "/var/lib/redis/dump.rdb", "--work", "without", "--without-intruders")
+    without = rescue_json(run, "root", "/var/lib/redis/dump.rdb", "--work", "without", "--without-intruders")
     assert without["intruders_left_out"] == 2
     assert {one["key"] for one in without["look_at"]} == {*texts}
     assert "curl" in (tmp_path / "without/intruders.jsonl").read_text()
-    assert back(tmp_path / "without", tmp_path / "again") == honest
+    assert read_result(tmp_path / "without", tmp_path / "again") == honest
 
 
 def test_expired_keys_are_counted(run: Redkeep, tmp_path: Path) -> None:
     log = log_of(5, command(b"PEXPIREAT", b"k1", b"1000"), command(b"PEXPIREAT", b"k2", b"4102444800000"))
     (tmp_path / "old.aof").write_bytes(log)
-    document = rescued(run, "old.aof")
+    document = rescue_json(run, "old.aof")
     assert document["contents"]["keys"] == 4
     assert document["contents"]["databases"]["0"]["expiring"] == 1
 
@@ -242,9 +244,9 @@ def test_fields_that_expire_survive(run: Redkeep, tmp_path: Path) -> None:
         client = server.client()
         client.hset("session", mapping={"user": "1", "token": "t"})
         client.execute_command("HPEXPIREAT", "session", 4102444800000, "FIELDS", 1, "token")
-        saved(server)
-    rescued(run, "data/dump.rdb", "--work", "work")
-    with with_result(tmp_path / "work", tmp_path / "again") as server:
+        saved_rdb(server)
+    rescue_json(run, "data/dump.rdb", "--work", "work")
+    with serve_result(tmp_path / "work", tmp_path / "again") as server:
         asked = server.client().execute_command("HPEXPIRETIME", "session", "FIELDS", 2, "user", "token")
         assert asked == [-1, 4102444800000]
 
@@ -255,14 +257,14 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def test_a_disk_and_its_bundle_give_the_same(root: Path, run: Redkeep, tmp_path: Path) -> None:
-    """Found by its configuration; what lies in cron's directory is no data of anybody."""
-    from_disk = rescued(run, root, "--before-flush", "--work", "disk")
+    """The data is found through the configuration. Files in cron's directory do not count as data."""
+    from_disk = rescue_json(run, root, "--before-flush", "--work", "disk")
     assert from_disk["configuration"] == "/etc/redis.conf"
     assert from_disk["contents"]["keys"] == 100
     run("rescue", "extract", str(root), "bundle").ok()
-    from_bundle = rescued(run, "bundle", "--before-flush", "--work", "work")
+    from_bundle = rescue_json(run, "bundle", "--before-flush", "--work", "work")
     assert from_bundle["contents"] == from_disk["contents"]
-    named = rescued(run, root, "/var/lib/redis/dump.rdb", "--work", "named")
+    named = rescue_json(run, root, "/var/lib/redis/dump.rdb", "--work", "named")
     assert named["contents"]["keys"] == 20
     rescue(run, "bundle", "--work", "bundle/work").error(4, "inside the evidence")
     rescue(run, root, "--work", root / "work").error(4, "inside the evidence")
@@ -274,15 +276,15 @@ def test_appendonly_yes_with_an_rdb_only_would_have_started_empty(
 ) -> None:
     shutil.copytree(root, tmp_path / "root", symlinks=True)
     (tmp_path / "root/var/lib/redis/appendonly.aof").unlink()
-    document = rescued(run, "root", "--work", "work")
+    document = rescue_json(run, "root", "--work", "work")
     assert document["contents"]["keys"] == 20
     assert any("starts empty" in n for n in document["notes"])
 
 
-def test_run_twice_it_is_the_same(run: Redkeep, tmp_path: Path) -> None:
+def test_second_run_gives_the_same_result(run: Redkeep, tmp_path: Path) -> None:
     (tmp_path / "old.aof").write_bytes(log_of(10))
-    first = rescued(run, "old.aof")
-    second = rescued(run, "old.aof")
+    first = rescue_json(run, "old.aof")
+    second = rescue_json(run, "old.aof")
     for document in (first, second):
         del document["result"]["sha256"], document["seconds"]  # the file has the time in it
     assert first == second
@@ -293,15 +295,15 @@ def test_run_twice_it_is_the_same(run: Redkeep, tmp_path: Path) -> None:
 
 
 def test_the_data_of_another_disk_at_the_same_path(run: Redkeep, tmp_path: Path) -> None:
-    """The first one may be destroyed by now: its result is not replaced."""
+    """The first disk may already be destroyed, so its result is kept."""
     (tmp_path / "old.aof").write_bytes(log_of(10, command(b"EVAL", b"return 1", b"0")))
-    rescued(run, "old.aof")
+    rescue_json(run, "old.aof")
     results = [
         tmp_path / "rescued-redis-old.aof" / name for name in ("clean.rdb", "scripts.jsonl", "report.json")
     ]
     before = [file.read_bytes() for file in results]
     (tmp_path / "old.aof").write_bytes(log_of(5))
-    rescue(run, "old.aof").error(4, "of another rescue (files)", "--work NEW-DIRECTORY")
+    rescue(run, "old.aof").error(4, "belongs to another rescue (files)", "--work NEW-DIRECTORY")
     assert [file.read_bytes() for file in results] == before
 
 
@@ -324,7 +326,7 @@ def test_wrong_inputs(run: Redkeep, tmp_path: Path) -> None:
     (tmp_path / "old.aof").write_bytes(log_of(3))
     rescue(run, "old.aof", "/x").error(2, "leave the path out")
     rescue(run, "old.aof", "--server", "/bin/ls").error(1, "not a Redis or Valkey server", "/bin/ls")
-    rescue(run, "old.aof", "--server", tmp_path / "none").error(1, "no program there")
+    rescue(run, "old.aof", "--server", tmp_path / "none").error(1, "not an executable file")
     rescue(run, "old.aof", "--before-flush").error(2, "no FLUSHALL or FLUSHDB")
     rescue(run, "old.aof", "--replace").error(2, "--into")
     (tmp_path / "dump.rdb").write_bytes(victim.rdb({b"a": b"1"}))

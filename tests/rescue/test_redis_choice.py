@@ -14,8 +14,8 @@ import pytest
 from tests.cli import Redkeep
 from tests.live.servers import running
 from tests.rescue import disks, victim
-from tests.rescue.redisfill import CRON, saved, wait_for_rewrite
-from tests.rescue.redisruns import redis_7_0, rescue, rescued
+from tests.rescue.redisfill import CRON, saved_rdb, wait_for_rewrite
+from tests.rescue.redisruns import redis_7_0, rescue, rescue_json
 from tests.rescue.victim import command
 
 pytestmark = pytest.mark.live
@@ -27,11 +27,11 @@ def dump(tmp_path_factory: pytest.TempPathFactory) -> bytes:
     """The RDB file of a real server with 301 keys."""
     with running(redis_7_0(), tmp_path_factory.mktemp("server") / "data") as server:
         server.client().mset({f"user:{i}": "v" for i in range(KEYS)})
-        return saved(server)
+        return saved_rdb(server)
 
 
 def misled(top: Path, more: str = "") -> Path:
-    """What CONFIG SET and CONFIG REWRITE of an intruder leave, with the file that they are for."""
+    """A disk after an intruder's CONFIG SET and CONFIG REWRITE, with the file that the intruder saved."""
     root = victim.clean(top)
     for name in ("dump.rdb", "appendonly.aof"):
         (root / "var/lib/redis" / name).unlink()
@@ -42,8 +42,8 @@ def misled(top: Path, more: str = "") -> Path:
     return root
 
 
-def printed(rebuild: Path) -> list[str]:
-    """The commands of REBUILD.md that are about Redis, as they stand there."""
+def redis_commands(rebuild: Path) -> list[str]:
+    """Returns the Redis commands of REBUILD.md."""
     section = rebuild.read_text().partition("## 4. Redis")[2].partition("\n## 5.")[0]
     return re.findall(r"^    (redkeep .*)$", section, re.MULTILINE)
 
@@ -57,7 +57,7 @@ def test_the_printed_commands_import_every_key(dump: bytes, tmp_path: Path) -> N
     bin_ = tmp_path / "bin"
     victim.put(bin_, "redkeep", f'#!/bin/sh\nexec {sys.executable} -m redkeep "$@"\n', 0o755)
     there = Redkeep(tmp_path / "rebuild", environment={"PATH": f"{bin_}:{os.environ['PATH']}"})
-    lines = printed(tmp_path / "rebuild/REBUILD.md")
+    lines = redis_commands(tmp_path / "rebuild/REBUILD.md")
     assert [line.split()[1] for line in lines] == ["plan", "apply", "rescue", "check"]
     try:
         for line in lines[:3]:
@@ -86,9 +86,9 @@ def test_the_printed_commands_import_every_key(dump: bytes, tmp_path: Path) -> N
         "/var/lib/docker/volumes/cache/_data/dump.rdb",
     ],
 )
-def test_it_is_found_anywhere_and_by_any_name(dump: bytes, tmp_path: Path, path: str) -> None:
+def test_data_file_is_found_at_any_path(dump: bytes, tmp_path: Path, path: str) -> None:
     victim.put(misled(tmp_path / "root"), path, dump)
-    document = rescued(Redkeep(tmp_path), "root", "--work", "work")
+    document = rescue_json(Redkeep(tmp_path), "root", "--work", "work")
     assert document["files"][0]["path"] == path
     assert document["contents"]["keys"] == KEYS
     inspected = Redkeep(tmp_path)("rescue", "inspect", "root", "--json").json["redis"]["data"]
@@ -105,7 +105,7 @@ def test_an_empty_append_only_file_does_not_win(dump: bytes, tmp_path: Path) -> 
     victim.put(root, f"{parts}.1.incr.aof", command(b"SELECT", b"0") + command(b"SET", b"new", b"1"))
     manifest = "file appendonly.aof.1.base.rdb seq 1 type b\nfile appendonly.aof.1.incr.aof seq 1 type i\n"
     victim.put(root, f"{parts}.manifest", manifest)
-    document = rescued(Redkeep(tmp_path), "root", "--work", "work")
+    document = rescue_json(Redkeep(tmp_path), "root", "--work", "work")
     assert document["contents"]["keys"] == KEYS
     assert any("starts empty" in note for note in document["notes"])
 
@@ -132,14 +132,14 @@ def _older(dump: bytes, top: Path) -> Path:
     return root
 
 
-def test_people_decide_between_a_newer_and_a_larger_file(dump: bytes, tmp_path: Path) -> None:
+def test_user_chooses_between_a_newer_and_a_larger_file(dump: bytes, tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
     _older(dump, tmp_path / "root")
     rescue(run, "root", "--work", "work").error(
         2, "/backup/dump.rdb (301 keys", "/var/lib/redis/dump.rdb (250 keys"
     )
     told = run("rescue", "plan", "root")
-    assert told.status == 3, told.everything
+    assert told.status == 3, told.transcript
     assert "STOP: choose the data first" in told.stdout
     rebuild = (tmp_path / "rebuild/REBUILD.md").read_text()
     assert rebuild.index("**STOP: choose the data first.**") < rebuild.index("PATH --into redkeep.yaml")
@@ -153,16 +153,16 @@ def test_a_container_without_a_configuration(dump: bytes, tmp_path: Path) -> Non
     assert "_data/dump.rdb --into redkeep.yaml" in (tmp_path / "rebuild/REBUILD.md").read_text()
 
 
-def test_an_applications_own_flush_is_not_cut_at(tmp_path: Path) -> None:
-    """A small one at its start: cutting there would lose what came after."""
+def test_log_is_not_cut_at_an_applications_own_flush(tmp_path: Path) -> None:
+    """The application flushes a few keys when it starts. Cutting there would lose all later writes."""
     root = victim.clean(tmp_path / "root")
     words = [command(b"SELECT", b"0"), command(b"SET", b"cache", b"x"), command(b"FLUSHALL")]
     words += [command(b"SET", b"k%d" % i, b"v") for i in range(100)]
     victim.put(root, "/var/lib/redis/appendonly.aof", b"".join(words))
     run = Redkeep(tmp_path)
     run("rescue", "plan", "root").ok()
-    assert "--before-flush" not in " ".join(printed(tmp_path / "rebuild/REBUILD.md"))
-    document: Any = rescued(run, "root", "--work", "work")
+    assert "--before-flush" not in " ".join(redis_commands(tmp_path / "rebuild/REBUILD.md"))
+    document: Any = rescue_json(run, "root", "--work", "work")
     assert document["contents"]["keys"] == 100
 
 

@@ -1,4 +1,4 @@
-"""Data that somebody forged or broke: nothing of it is run, the engine cannot get out, and what can be read is."""
+"""Forged or damaged data: nothing is executed, the engine stays in its sandbox, and readable keys are recovered."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.keys.engine import Load, binary_at, loaded
+from redkeep.keys.engine import LoadOptions, binary_at, run_engine
 from redkeep.model.events import ignore
 from tests.cli import Redkeep
 from tests.live.servers import running
-from tests.rescue.redisfill import contents, fill, saved
-from tests.rescue.redisruns import back, redis_7_0, rescue, rescued, valkey
+from tests.rescue.redisfill import contents, fill, saved_rdb
+from tests.rescue.redisruns import read_result, redis_7_0, rescue, rescue_json, valkey
 from tests.rescue.victim import command, rdb
 
 pytestmark = pytest.mark.live
@@ -36,13 +36,13 @@ def with_value(kind: int, value: bytes, version: bytes = b"REDIS0012") -> bytes:
 
 def test_a_later_version_that_holds_nothing_new(run: Redkeep, tmp_path: Path) -> None:
     (tmp_path / "dump.rdb").write_bytes(b"REDIS0012" + rdb(PLAIN)[9:])
-    document = rescued(run, "dump.rdb")
+    document = rescue_json(run, "dump.rdb")
     assert document["contents"]["keys"] == 20
-    assert any("holds nothing that is new" in n for n in document["notes"])
+    assert any("uses no new features" in n for n in document["notes"])
 
 
 def test_versions_that_this_engine_cannot_read_are_told_apart(run: Redkeep, tmp_path: Path) -> None:
-    """With the name of one that can."""
+    """The error names an engine that can read the file."""
     fields = bytes(8) + b"\x01" + b"\x00" + b"\x01f" + b"\x01v"
     (tmp_path / "new.rdb").write_bytes(with_value(24, fields))
     rescue(run, "new.rdb").error(
@@ -53,7 +53,7 @@ def test_versions_that_this_engine_cannot_read_are_told_apart(run: Redkeep, tmp_
     rescue(run, "valkey.rdb", *server).error(1, "RDB version 80", "Redis 7.0.15", "Valkey 9.0 or later")
     (tmp_path / "eleven.rdb").write_bytes(b"REDIS0011" + rdb(PLAIN)[9:])
     rescue(run, "eleven.rdb", *server).error(1, "RDB version 11", "Redis 7.2 or later")
-    assert rescued(run, "eleven.rdb", "--work", "bundled")["contents"]["keys"] == 20
+    assert rescue_json(run, "eleven.rdb", "--work", "bundled")["contents"]["keys"] == 20
 
 
 def _module_number(name: str) -> bytes:
@@ -67,7 +67,7 @@ def _module_number(name: str) -> bytes:
 def test_keys_of_modules_are_listed_and_others_restored(run: Redkeep, tmp_path: Path) -> None:
     value = _module_number("ReJSON-RL") + b"\x05\x02{}" + b"\x00"
     (tmp_path / "dump.rdb").write_bytes(with_value(7, value, b"REDIS0009"))
-    document = rescued(run, "dump.rdb")
+    document = rescue_json(run, "dump.rdb")
     assert document["contents"]["keys"] == 20
     assert document["dropped"]["module keys"] == 1
     assert any("ReJSON-RL" in n for n in document["notes"])
@@ -77,27 +77,27 @@ def test_truncated_rdb_file(run: Redkeep, tmp_path: Path) -> None:
     whole = rdb({b"k%d" % i: b"v" * 50 for i in range(60)})
     (tmp_path / "dump.rdb").write_bytes(whole[: len(whole) // 2])
     told = rescue(run, "dump.rdb", "--json")
-    assert told.status == 1, told.everything
+    assert told.status == 1, told.transcript
     assert 25 <= told.json["contents"]["keys"] <= 30
     assert any("of the 60 that it says it had" in n for n in told.json["notes"])
 
 
 def test_a_damaged_value_is_left_out_and_named(run: Redkeep, tmp_path: Path) -> None:
-    """A listpack whose length leads out of it, in the middle of a real file."""
+    """A real file, with a listpack whose length points past its end."""
     with running(redis_7_0(), tmp_path / "data", "rdbcompression no\n") as server:
         client = server.client()
         fill(client, keys=30)
         client.rpush("victim", *[f"marker-{i}" for i in range(10)])
         want = contents(server)
-        data = bytearray(saved(server))
+        data = bytearray(saved_rdb(server))
     at = data.index(b"marker-3")
     data[at - 1] = 0xBF  # longer than what is there
     (tmp_path / "dump.rdb").write_bytes(data)
     told = rescue(run, "dump.rdb", "--json")
-    assert told.status == 1, told.everything
+    assert told.status == 1, told.transcript
     assert [r["key"] for r in told.json["refused_values"]] == ["victim"]
     want.pop(b"victim")
-    assert back(tmp_path / "rescued-redis-dump.rdb", tmp_path / "again") == want
+    assert read_result(tmp_path / "rescued-redis-dump.rdb", tmp_path / "again") == want
 
 
 @pytest.mark.parametrize(
@@ -108,10 +108,10 @@ def test_a_damaged_value_is_left_out_and_named(run: Redkeep, tmp_path: Path) -> 
         pytest.param(b"\x80" + struct.pack(">I", 1 << 31) + b"x", id="cut"),
     ],
 )
-def test_lengths_that_lie(value: bytes, run: Redkeep, tmp_path: Path) -> None:
+def test_forged_lengths(value: bytes, run: Redkeep, tmp_path: Path) -> None:
     (tmp_path / "dump.rdb").write_bytes(with_value(0, value, b"REDIS0009"))
     told = rescue(run, "dump.rdb", "--json")
-    assert told.status == 1, told.everything
+    assert told.status == 1, told.transcript
     assert told.json["contents"]["keys"] == 20
     assert not told.json["complete"]
 
@@ -119,7 +119,7 @@ def test_lengths_that_lie(value: bytes, run: Redkeep, tmp_path: Path) -> None:
 def test_random_damage_ends_with_a_reason(run: Redkeep, tmp_path: Path) -> None:
     with running(redis_7_0(), tmp_path / "data") as server:
         fill(server.client(), keys=50)
-        data = saved(server)
+        data = saved_rdb(server)
     number = random.Random(11)
     for turn in range(6):
         broken = bytearray(data)
@@ -127,7 +127,7 @@ def test_random_damage_ends_with_a_reason(run: Redkeep, tmp_path: Path) -> None:
             broken[number.randrange(9, len(broken))] = number.randrange(256)
         (tmp_path / f"{turn}.rdb").write_bytes(broken)
         told = rescue(run, f"{turn}.rdb", "--json")
-        assert told.status in (0, 1), told.everything
+        assert told.status in (0, 1), told.transcript
         assert "Traceback" not in told.stderr
         assert "contents" in told.json or set(told.json["error"]) == {"what", "where", "next"}
 
@@ -152,7 +152,7 @@ def test_a_forged_log_changes_data_and_nothing_else(run: Redkeep, tmp_path: Path
             ]
         )
     )
-    document = rescued(run, "old.aof")
+    document = rescue_json(run, "old.aof")
     assert document["contents"]["keys"] == 2
     left_out = document["aof"]["left_out"]
     assert set(left_out) == {
@@ -161,7 +161,7 @@ def test_a_forged_log_changes_data_and_nothing_else(run: Redkeep, tmp_path: Path
     assert document["scripts"] == 2
     assert "was run" in (tmp_path / "rescued-redis-old.aof/scripts.jsonl").read_text()
     assert not list(tmp_path.glob("*.rdb"))
-    run_them = rescued(run, "old.aof", "--work", "with", "--with-functions")
+    run_them = rescue_json(run, "old.aof", "--work", "with", "--with-functions")
     assert run_them["contents"]["keys"] == 3
 
 
@@ -174,7 +174,7 @@ def test_the_engine_has_no_rights_and_no_network(tmp_path: Path) -> None:
 
 
 async def _look_at_engine(folder: Path) -> Path:
-    async with loaded(folder, await binary_at(None, ignore), Load(), ignore) as engine:
+    async with run_engine(folder, await binary_at(None, ignore), LoadOptions(), ignore) as engine:
         client = await engine.client()
         assert await client.call("DBSIZE") == 20
         process = Path(f"/proc/{engine.process.pid}")
@@ -192,8 +192,8 @@ def _assert_confined(process: Path) -> None:
 
 
 def test_a_valkey_file_of_today_is_found_on_a_disk(run: Redkeep, tmp_path: Path) -> None:
-    """Its head is another than Redis's."""
+    """Valkey files have a different header than Redis files."""
     with running(valkey(), tmp_path / "root/var/lib/valkey") as server:
         server.client().set("a", "1")
-        assert saved(server)[:6] == b"VALKEY"
-    assert rescued(run, "root", "--work", "work")["contents"]["keys"] == 1
+        assert saved_rdb(server)[:6] == b"VALKEY"
+    assert rescue_json(run, "root", "--work", "work")["contents"]["keys"] == 1

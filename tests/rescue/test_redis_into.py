@@ -1,4 +1,4 @@
-"""``rescue redis --into``: everything arrives, nothing that was there is lost, and a kill in the middle costs nothing."""
+"""``rescue redis --into`` copies all keys, keeps existing ones, and can resume after a kill."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from tests.cli import Redkeep
 from tests.live.fleets import fleet
 from tests.live.servers import Server, running
 from tests.live.site import CLIENTS, Site
-from tests.rescue.redisfill import contents, everything, fill, saved
-from tests.rescue.redisruns import redis_7_0, rescue, rescued, url, valkey
+from tests.rescue.redisfill import contents, everything, fill, saved_rdb
+from tests.rescue.redisruns import redis_7_0, rescue, rescue_json, url, valkey
 from tests.rescue.victim import command
 
 pytestmark = pytest.mark.live
@@ -31,12 +31,12 @@ def run(tmp_path: Path) -> Redkeep:
 
 @pytest.fixture(scope="module")
 def evidence(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[bytes, Any]]:
-    """An RDB file of Redis 7.0 with everything in database 0, and what was in it."""
+    """A Redis 7.0 RDB file with all data types in database 0, and its expected contents."""
     folder = tmp_path_factory.mktemp("source")
     with running(redis_7_0(), folder) as server:
         fill(server.client())
         found = contents(server)
-        saved(server)
+        saved_rdb(server)
     return folder / "dump.rdb", found
 
 
@@ -44,7 +44,7 @@ def evidence(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[bytes
 def test_all_keys_are_copied_and_existing_keys_stay(
     which: Any, evidence: tuple[Path, dict[bytes, Any]], run: Redkeep, tmp_path: Path
 ) -> None:
-    """By RESTORE into the same server, and type by type into one that does not take its payloads."""
+    """Uses RESTORE for the same engine, and commands for each type if the target rejects the payloads."""
     file, want = evidence
     with running(which(), tmp_path / "target", f"requirepass {PASSWORD}\nmaxmemory 500mb\n") as server:
         client = server.client(password=PASSWORD)
@@ -52,12 +52,12 @@ def test_all_keys_are_copied_and_existing_keys_stay(
             {"user:1": "mine", "hash": "not a hash", "user:2": want[b"user:2"][1].decode(), "own": "x"}
         )
         into = ("--into", url(server), "--work", "work")
-        rescue(run, file, *into).error(1, "not let in", "REDKEEP_PASSWORD")
+        rescue(run, file, *into).error(1, "authentication failed", "REDKEEP_PASSWORD")
         wrong = run("rescue", "redis", str(file), *into, env={"REDKEEP_PASSWORD": "wrong"})
         wrong.error(1, "WRONGPASS")
         right = Redkeep(tmp_path, environment={"REDKEEP_PASSWORD": PASSWORD})
         told = rescue(right, file, *into, "--json")
-        assert told.status == 1, told.everything
+        assert told.status == 1, told.transcript
         document = told.json["into"]
         assert {c["key"] for c in document["conflicts"]} == {"user:1", "hash"}
         assert document["equal"] == len(want) - 2
@@ -66,7 +66,7 @@ def test_all_keys_are_copied_and_existing_keys_stay(
         assert client.get("user:1") == "mine"
         assert "NOT COPIED: 2 keys" in rescue(right, file, *into).stdout
 
-        replaced = rescued(right, file, *into, "--replace")["into"]
+        replaced = rescue_json(right, file, *into, "--replace")["into"]
         assert replaced["complete"]
         assert replaced["replaced"] == 2
         got = contents(server, password=PASSWORD)
@@ -88,7 +88,7 @@ def many(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, int]:
 
 
 def _killed_when(run: Redkeep, server: Server, arguments: tuple[str, ...], keys: int) -> None:
-    """kill -9 as soon as the target has so many keys."""
+    """Sends kill -9 as soon as the target has the given number of keys."""
     process = subprocess.Popen(
         list(run.argv("rescue", "redis", *arguments)),
         cwd=run.folder,
@@ -139,21 +139,21 @@ def test_killed_in_the_middle_and_run_again(many: tuple[Path, int], run: Redkeep
             while _engines_in(tmp_path / "work"):  # its engine ends with it
                 assert time.monotonic() < until
                 time.sleep(0.02)
-        after = rescued(run, *arguments)
+        after = rescue_json(run, *arguments)
         assert after["into"]["equal"] == keys
         assert after["into"]["complete"]
         assert after["into"]["copied_now"] < keys
-        at_once = rescued(run, file, "--into", url(other), "--work", "other-work")
+        at_once = rescue_json(run, file, "--into", url(other), "--work", "other-work")
         assert at_once["contents"]["databases"] == after["contents"]["databases"]
         assert at_once["into"]["copied_now"] == keys
         for database in range(3):
             assert _strings(server, database) == _strings(other, database)
-        again = rescued(run, *arguments)["into"]
+        again = rescue_json(run, *arguments)["into"]
         assert (again["copied_now"], again["equal"]) == (0, keys)
         server.client(db=1).delete("k7")
         server.client(db=2).set("k8", "changed there")
         told = rescue(run, *arguments, "--json")
-        assert told.status == 1, told.everything
+        assert told.status == 1, told.transcript
         assert server.client(db=1).get("k7") == "7"
         assert [d["key"] for d in told.json["into"]["differing"]] == ["k8"] or [
             c["key"] for c in told.json["into"]["conflicts"]
@@ -163,7 +163,7 @@ def test_killed_in_the_middle_and_run_again(many: tuple[Path, int], run: Redkeep
 def test_into_a_cluster(evidence: tuple[Path, dict[bytes, Any]], run: Redkeep, tmp_path: Path) -> None:
     file, want = evidence
     with fleet(valkey(), tmp_path / "fleet") as cluster:
-        document = rescued(run, file, "--into", url(cluster.primaries[1]), "--work", "work")["into"]
+        document = rescue_json(run, file, "--into", url(cluster.primaries[1]), "--work", "work")["into"]
         assert document["complete"]
         assert document["equal"] == len(want)
         assert len(document["nodes"]) == 3
@@ -182,7 +182,7 @@ def test_a_cluster_has_one_database(many: tuple[Path, int], run: Redkeep, tmp_pa
         into = ("--into", url(cluster.primaries[0]))
         rescue(run, many[0], *into, "--work", "work").error(4, "database 1", "only database 0", "--db N")
         assert sum(p.client().dbsize() for p in cluster.primaries) == 0
-        document = rescued(run, many[0], *into, "--work", "work", "--db", "2")["into"]
+        document = rescue_json(run, many[0], *into, "--work", "work", "--db", "2")["into"]
         assert document["equal"] == 10_000
         node = next(
             p for p in cluster.primaries if p.client().execute_command("CLUSTER", "COUNTKEYSINSLOT", 7629)
@@ -209,13 +209,13 @@ def test_data_larger_than_the_memory_is_refused(
 
 
 def test_copy_into_a_deployment_of_redkeep(evidence: tuple[Path, dict[bytes, Any]], tmp_path: Path) -> None:
-    """By its file: a Cluster with passwords that nobody has to type."""
+    """The target is a Cluster given by its deployment file, so no password has to be typed."""
     site = Site(tmp_path, "cluster", 3)
     site.write("replicas: 0\n")
     rescue(site.run, evidence[0], "--into", "redkeep.yaml").error(2, "redkeep apply")
     try:
         site.apply()
-        document = rescued(site.run, evidence[0], "--into", "redkeep.yaml")["into"]
+        document = rescue_json(site.run, evidence[0], "--into", "redkeep.yaml")["into"]
         assert document["equal"] == len(evidence[1])
         got: dict[bytes, Any] = {}
         for port in site.servers:
@@ -234,10 +234,10 @@ def test_expiring_hash_fields_on_servers_without_them(run: Redkeep, tmp_path: Pa
         client = source.client()
         client.hset("session", mapping={"user": "1", "token": "t"})
         client.execute_command("HPEXPIREAT", "session", 4102444800000, "FIELDS", 1, "token")
-        saved(source)
+        saved_rdb(source)
     for binary, lost in ((valkey(), 0), (redis_7_0(), 1)):
         with running(binary, tmp_path / str(binary)) as target:
-            document = rescued(run, "data/dump.rdb", "--into", url(target), "--work", "work")["into"]
+            document = rescue_json(run, "data/dump.rdb", "--into", url(target), "--work", "work")["into"]
             assert document["field_expiry_lost"] == lost
             assert target.client().hgetall("session") == {"user": "1", "token": "t"}
             if not lost:
@@ -248,24 +248,24 @@ def test_expiring_hash_fields_on_servers_without_them(run: Redkeep, tmp_path: Pa
 def test_a_user_that_may_not_restore(
     run: Redkeep, tmp_path: Path, evidence: tuple[Path, dict[bytes, Any]]
 ) -> None:
-    """An application's user has no RESTORE: then it goes by the commands that it has."""
+    """An application's user cannot run RESTORE, so the copy uses ordinary commands."""
     config = f"user default on >{PASSWORD} ~* &* +@all -@dangerous +info\n"
     with running(valkey(), tmp_path / "target", config) as server:
         right = Redkeep(tmp_path, environment={"REDKEEP_PASSWORD": PASSWORD})
-        document = rescued(right, evidence[0], "--into", url(server), "--work", "work")["into"]
+        document = rescue_json(right, evidence[0], "--into", url(server), "--work", "work")["into"]
         assert document["method"] == "type by type"
         assert document["equal"] == len(evidence[1])
 
 
-def test_functions_go_along_only_when_asked(run: Redkeep, tmp_path: Path) -> None:
+def test_functions_are_copied_only_on_request(run: Redkeep, tmp_path: Path) -> None:
     code = "#!lua name=mine\nredis.register_function('f', function() return 1 end)"
     (tmp_path / "old.aof").write_bytes(
         command(b"SET", b"a", b"1") + command(b"FUNCTION", b"LOAD", code.encode())
     )
     with running(valkey(), tmp_path / "target") as server:
-        rescued(run, "old.aof", "--into", url(server), "--work", "without")
+        rescue_json(run, "old.aof", "--into", url(server), "--work", "without")
         assert server.client().execute_command("FUNCTION", "LIST") == []
-        document = rescued(run, "old.aof", "--into", url(server), "--work", "with", "--with-functions")
+        document = rescue_json(run, "old.aof", "--into", url(server), "--work", "with", "--with-functions")
         assert document["into"]["functions"] == [{"library": "mine", "refused": ""}]
         assert server.client().execute_command("FCALL", "f", 0) == 1
 
@@ -287,6 +287,6 @@ def test_second_copy_at_the_same_time_is_refused(
     (tmp_path / "work").mkdir()
     held = os.open(tmp_path / "work", os.O_RDONLY)
     fcntl.flock(held, fcntl.LOCK_EX)
-    rescue(run, many[0], "--work", "work").error(1, "another rescue is at work")
+    rescue(run, many[0], "--work", "work").error(1, "another rescue is using")
     os.close(held)
     assert [p.name for p in (tmp_path / "work").iterdir()] == []

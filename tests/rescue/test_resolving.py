@@ -1,4 +1,4 @@
-"""Whatever a victim's disk says, nothing of this host is read: the same tests for every kind of source."""
+"""No path on a rescued disk leads to this host's files. The same tests run for every kind of source."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.rescue.disk.mounted import directory
+from redkeep.rescue.disk.mounted import directory_tree
 from redkeep.rescue.disk.tree import Skipped, Tree, read_all, walk
 from tests.rescue import disks
 
@@ -19,7 +19,7 @@ CANARY = b"this is the rescuer's own"
 
 @pytest.fixture(scope="module")
 def hostile(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A root full of ways out of it. The canary lies where they lead."""
+    """A root directory with many links that point outside it, to the canary file."""
     base = tmp_path_factory.mktemp("hostile")
     canary = base / "outside" / "canary"
     canary.parent.mkdir()
@@ -65,7 +65,7 @@ def tree(
 ) -> Iterator[Tree]:
     image = tmp_path_factory.mktemp("disk") / "disk.img"
     if request.param == "directory":
-        yield directory(hostile)
+        yield directory_tree(hostile)
         return
     (disks.xfs if request.param == "xfs" else disks.ext4)(hostile, image)
     with disks.mounted(image) as evidence:
@@ -142,7 +142,7 @@ def test_the_walk_does_not_follow_links(tree: Tree) -> None:
 
 
 def test_directory_replaced_by_a_link_while_reading(tmp_path: Path) -> None:
-    """A name changes between a file of the victim and a link to the host, as fast as it can."""
+    """A path alternates rapidly between a real entry and a link to the host."""
     outside = tmp_path / "outside"
     outside.mkdir()
     (outside / "file").write_bytes(CANARY)
@@ -165,7 +165,7 @@ def test_directory_replaced_by_a_link_while_reading(tmp_path: Path) -> None:
     try:
         for _ in range(5_000):
             try:
-                seen.add(read_all(directory(root), b"/a/file"))
+                seen.add(read_all(directory_tree(root), b"/a/file"))
             except OSError:
                 continue
     finally:
@@ -174,10 +174,10 @@ def test_directory_replaced_by_a_link_while_reading(tmp_path: Path) -> None:
     assert seen == {b"inside"}
 
 
-def test_times_of_access_stay(tmp_path: Path) -> None:
+def test_access_times_are_unchanged(tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_bytes(b"x")
-    os.utime(file, (1_000_000_000, 2_000_000_000))  # older than the change: the kernel would set it
+    os.utime(file, (1_000_000_000, 2_000_000_000))  # atime < mtime, so a read would update it
     before = file.stat().st_atime_ns
-    assert read_all(directory(tmp_path), b"/file") == b"x"
+    assert read_all(directory_tree(tmp_path), b"/file") == b"x"
     assert file.stat().st_atime_ns == before

@@ -1,4 +1,4 @@
-"""``rescue runbook``: both clouds and languages, commands that the clouds' own tools know, what this disk needs."""
+"""``rescue runbook`` for both clouds and languages, checked against the clouds' API models."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.cli import Redkeep
 from tests.rescue import victim
 
 API: Any = json.loads((victim.DATA / "cloud-api.json").read_text())
-#: Of the tools themselves, for any action.
+#: Global options of the tools, valid for any action.
 GLOBAL = {
     "tencent": {"region", "filter", "output", "waiter"},
     "alibaba": {"region", "output", "waiter"},
@@ -60,7 +60,7 @@ def test_both_languages_have_the_same_steps_and_commands(cloud: str) -> None:
 
 
 @pytest.mark.parametrize("cloud", CLOUDS)
-def test_every_command_line_is_one_of_a_shell(cloud: str) -> None:
+def test_every_command_is_valid_shell(cloud: str) -> None:
     every = [p.run for step in runbook(cloud, "en", **IDS).steps for p in step.parts if p.run]
     assert len(every) == 24
     for run in [*every, "\n".join(every), *(security_group(name, "") for name in SECURITY_GROUPS)]:
@@ -69,12 +69,12 @@ def test_every_command_line_is_one_of_a_shell(cloud: str) -> None:
 
 
 def calls(text: str, tool: str) -> Iterator[tuple[str, list[tuple[str, list[str]]]]]:
-    """Each call of the tool: service and action, and its options with the words behind them."""
+    """Yields the service and action of each call of the tool, and its options with their values."""
     joined = text.replace("\\\n", " ")
     for line in joined.splitlines():
         for match in re.finditer(rf"{tool} (\w+) ([A-Z]\w+)([^\n]*)", line):
             rest = re.split(r" \| |; done|; \}", match[3])[0]
-            # "$(date ...)" is one word, and the closing bracket of $(tool ...) none
+            # Treat "$(date ...)" as one word, and ignore the closing bracket of $(tool ...).
             rest = re.sub(r"\$\(date [^)]*\)", "DATE", rest).rstrip()
             if f"$({tool}" in line[: match.start() + 2] and rest.endswith(")"):
                 rest = rest[:-1]
@@ -161,7 +161,7 @@ def test_names_go_into_the_commands_and_nothing_else_does(run: Redkeep) -> None:
         run("rescue", "runbook", "--cloud", "tencent", option, "x; rm -rf /").error(2, option)
 
 
-def test_wrong_words(run: Redkeep) -> None:
+def test_invalid_arguments(run: Redkeep) -> None:
     run("rescue", "runbook").error(2, "--cloud", "tencent, alibaba")
     run("rescue", "runbook", "--cloud", "aws").error(2, "aws")
     run("rescue", "runbook", "--cloud", "tencent", "--lang", "fr").error(2, "fr")

@@ -1,4 +1,4 @@
-"""What a program that a hostile file took over can do to this host: nothing."""
+"""A compromised program in the sandbox cannot affect this host."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from pathlib import Path
 import pytest
 
 from redkeep.rescue.cage import MEMORY
-from redkeep.rescue.sandbox import hand_over, start
+from redkeep.rescue.sandbox import chown_to_user, start
 from tests.rescue import disks
 
 
-def ran(tmp_path: Path, script: str) -> subprocess.CompletedProcess[str]:
+def run_sandboxed(tmp_path: Path, script: str) -> subprocess.CompletedProcess[str]:
     disks.need("bwrap", "python3")
     box = tmp_path / "box"
     box.mkdir(exist_ok=True)
-    hand_over([box])
+    chown_to_user([box])
     with start(
         box, ["/usr/bin/python3", "-c", script], stdout=subprocess.PIPE, stderr=subprocess.PIPE
     ) as process:
@@ -27,8 +27,8 @@ def ran(tmp_path: Path, script: str) -> subprocess.CompletedProcess[str]:
     return subprocess.CompletedProcess([], process.returncode, out.decode(), error.decode())
 
 
-def test_it_works_at_all(tmp_path: Path) -> None:
-    assert ran(tmp_path, "open('/work/mine', 'w').write('x'); print(2 + 2)").stdout == "4\n"
+def test_program_runs_in_the_sandbox(tmp_path: Path) -> None:
+    assert run_sandboxed(tmp_path, "open('/work/mine', 'w').write('x'); print(2 + 2)").stdout == "4\n"
     assert (tmp_path / "box/mine").read_text() == "x"
 
 
@@ -66,7 +66,7 @@ def test_nothing_outside_is_within_reach(tmp_path: Path, script: str, error: str
     (tmp_path / "box/link").symlink_to(secret)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         words = {"secret": secret, "port": listener.getsockname()[1], "pid": os.getpid()}
-        done = ran(tmp_path, script.format(**words))
+        done = run_sandboxed(tmp_path, script.format(**words))
     assert done.returncode != 0, done.stdout
     assert any(word in done.stderr for word in error.split("|")), done.stderr
 

@@ -1,4 +1,4 @@
-"""What can be named as a source, and what is said about the rest. Disks are mounted by this machine's kernel."""
+"""Supported sources, and errors for unsupported ones. This machine's kernel mounts the disks."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import EvidenceError, RedkeepError, UsageError
-from redkeep.rescue.disk.source import Evidence, inside_of, opened
+from redkeep.rescue.disk.source import Evidence, is_inside, open_evidence
 from redkeep.rescue.disk.tree import read_all, walk
 from tests.cli import Redkeep
 from tests.rescue import disks
@@ -80,7 +80,7 @@ def test_lvm_with_xfs_in_qcow2(tmp_path: Path, root: Path, data: Path) -> None:
 
 
 def test_a_group_with_a_missing_disk(tmp_path: Path, root: Path) -> None:
-    """What lies on the disk that is here is read."""
+    """Volumes on the available disk are still read."""
     group = disks.lvm(tmp_path / "lvm", "vg", ("root", disks.ext4(root, tmp_path / "ext4")), missing=True)
     with mounted(group) as evidence:
         look(evidence, root)
@@ -96,7 +96,7 @@ def test_a_volume_that_was_extended(tmp_path: Path, root: Path) -> None:
 
 
 def test_volumes_are_mounted_where_fstab_says(tmp_path: Path, data: Path) -> None:
-    """By what installers write there: a file system's UUID, or the group's and the volume's."""
+    """fstab identifies them as installers do: by file system UUID, or by group and volume."""
     top = tmp_path / "top"
     for name in ("etc", "usr", "data", "more"):
         (top / name).mkdir(parents=True)
@@ -139,7 +139,7 @@ def test_a_hundred_thousand_files_in_a_directory(tmp_path: Path) -> None:
     (top / "many").mkdir(parents=True)
     for i in range(100_000):
         os.close(os.open(top / f"many/{i:06}", os.O_CREAT | os.O_WRONLY))
-    with opened(top) as evidence:
+    with open_evidence(top) as evidence:
         assert len(list(walk(evidence.tree, b"/many", skipped=lambda s: None))) == 100_000
     with mounted(top) as evidence:
         assert len(list(walk(evidence.tree, b"/many", skipped=lambda s: None))) == 100_000
@@ -149,7 +149,7 @@ def test_a_hundred_thousand_files_in_a_directory(tmp_path: Path) -> None:
 def test_a_boot_partition_is_not_taken_for_the_system(
     tmp_path: Path, root: Path, data: Path, what: str, told: str
 ) -> None:
-    """Where the partition with the system cannot be read, that is what is said."""
+    """If the system partition is unreadable, the error says so."""
     other = disks.ext4(root, tmp_path / "root", 64 * MIB)
     with other.open("r+b") as file:
         if what == "LUKS":
@@ -167,7 +167,7 @@ def test_a_boot_partition_is_not_taken_for_the_system(
         assert read_all(evidence.tree, b"/hello") == b"hello"
 
 
-def test_what_is_no_disk_is_an_error_of_three_lines(tmp_path: Path, root: Path) -> None:
+def test_invalid_disk_gives_a_three_line_error(tmp_path: Path, root: Path) -> None:
     whole = disks.ext4(root, tmp_path / "whole").read_bytes()
     for name, content in {"noise": os.urandom(MIB), "short": whole[: 2 * MIB], "zeros": bytes(MIB)}.items():
         (tmp_path / name).write_bytes(content)
@@ -190,10 +190,10 @@ def test_what_is_inside_of_a_directory(tmp_path: Path) -> None:
     evidence = tmp_path / "evidence"
     (evidence / "sub").mkdir(parents=True)
     (tmp_path / "way").symlink_to(evidence / "sub")
-    assert inside_of(evidence / "sub/new/bundle", evidence)
-    assert inside_of(tmp_path / "way/bundle", evidence)
-    assert inside_of(evidence, evidence)
-    assert not inside_of(tmp_path / "evidence2", evidence)
+    assert is_inside(evidence / "sub/new/bundle", evidence)
+    assert is_inside(tmp_path / "way/bundle", evidence)
+    assert is_inside(evidence, evidence)
+    assert not is_inside(tmp_path / "evidence2", evidence)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root mounts")

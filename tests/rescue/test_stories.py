@@ -24,7 +24,7 @@ def test_from_the_disk_to_a_plan(kind: str, data: layouts.Data, tmp_path: Path) 
     told = extracted.json
     # fstab names a disk for each; here both are directories of one file system, and the second is empty.
     elsewhere = ["/data", "/backup"] if kind == "lnmp" else []
-    assert extracted.status == (3 if elsewhere else 0), extracted.everything
+    assert extracted.status == (3 if elsewhere else 0), extracted.transcript
     assert [one["path"] for one in told["not_taken"]["entries"]] == elsewhere
     for path in layout.files:
         assert (tmp_path / "bundle/files" / path.lstrip("/")).read_bytes() == (
@@ -38,7 +38,7 @@ def test_from_the_disk_to_a_plan(kind: str, data: layouts.Data, tmp_path: Path) 
     assert not [one for one in found["intrusion"] if one["severity"] == "error"], "no false alarm"
 
     plan = run("rescue", "plan", "bundle", "--json")
-    assert plan.status == (3 if elsewhere else 0), plan.everything
+    assert plan.status == (3 if elsewhere else 0), plan.transcript
     text = (tmp_path / "rebuild/REBUILD.md").read_text()
     for path, flavor in layout.databases.items():
         command = {"MySQL": "mysql", "PostgreSQL": "postgres"}.get(flavor)

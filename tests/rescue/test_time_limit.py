@@ -1,4 +1,4 @@
-"""Files that are made to keep a reader busy cost their own place in the report, and nothing else."""
+"""Files crafted to keep a reader busy are skipped, and the rest is reported."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.rescue.disk.mounted import directory
+from redkeep.rescue.disk.mounted import directory_tree
 from redkeep.rescue.inspection import looking
-from redkeep.rescue.inspection.looking import Index, Look
-from redkeep.rescue.survey import careful
+from redkeep.rescue.inspection.looking import DiskScan, Index
+from redkeep.rescue.survey import try_section
 from tests.cli import Redkeep
 from tests.rescue import victim
 
@@ -54,19 +54,19 @@ def test_every_reader_ends_and_the_rest_is_reported(tmp_path: Path, command: str
 def test_a_file_that_takes_too_long_is_named_and_left_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With an expression that no time is enough for, as a reader of the future may have one."""
+    """Uses a regular expression that never finishes, as a future reader might."""
     monkeypatch.setattr(looking, "SECONDS", 0.5)
     for name, text in {"a": "fine", "b": "a" * 60 + "!", "c": "fine"}.items():
         (tmp_path / name).write_text(text)
-    look = Look(directory(tmp_path), Index())
+    look = DiskScan(directory_tree(tmp_path), Index())
 
-    def read(look: Look) -> list[str]:
+    def read(look: DiskScan) -> list[str]:
         return [
             name
             for name in "abc"
             if (text := look.text(f"/{name}".encode())) and not re.match(r"(a+)+$", text)
         ]
 
-    assert careful(look, "files", read, None) == ["a", "c"]
+    assert try_section(look, "files", read, None) == ["a", "c"]
     assert look.unfinished == ["/b"]
     assert any(line.startswith("/b: ") for line in look.unseen)

@@ -30,7 +30,7 @@ def put(root: Path, path: str, text: str | bytes, mode: int = 0o644) -> Path:
 
 
 def clean(root: Path) -> Path:
-    """A CentOS 7 as it comes, with an application, its database and its Redis."""
+    """Creates a stock CentOS 7 with an application, its database and its Redis."""
     for directory in (
         "usr/bin",
         "usr/lib64",

@@ -1,4 +1,4 @@
-"""A new host for a planned nginx: a copy of this system that is thrown away, with Debian's nginx and loopback alone."""
+"""A host for testing a planned nginx: a temporary copy of this system, with Debian's nginx and only loopback."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ exec chroot "$1/host/root" sh -euc "systemctl() { nginx; }; cd '$1'; $2"
 
 
 def new_host(folder: Path, script: str) -> str:
-    """Runs a shell script as root of that host and returns its output. ``folder`` lies there at the same path."""
+    """Runs a shell script as root on that host and returns its output. ``folder`` has the same path there."""
     if os.geteuid() != 0:
         pytest.skip("needs root, for a host of its own")
     disks.need("nginx", "curl", "unshare", "ip")

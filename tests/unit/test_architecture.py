@@ -1,4 +1,4 @@
-"""The diagram in ARCHITECTURE.md agrees with the imports, and no files import each other in a circle."""
+"""The diagram in ARCHITECTURE.md matches the imports, and there are no import cycles."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def imports() -> dict[str, set[str]]:
     return {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
 
 
-def test_no_files_import_each_other_in_a_circle(imports: dict[str, set[str]]) -> None:
+def test_no_import_cycles(imports: dict[str, set[str]]) -> None:
     TopologicalSorter(imports).prepare()  # CycleError names the files
 
 

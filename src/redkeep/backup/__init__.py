@@ -1,5 +1,5 @@
-"""``redkeep backup`` and ``redkeep restore``: snapshots in an encrypted store, and back from there into a deployment.
+"""``redkeep backup`` and ``redkeep restore``: save snapshots to an encrypted store, and restore them.
 
-``backup.sh`` runs on the hosts and does the work there; ``hosts.py`` puts it there and calls it. ``backups.py`` says which
-backups are complete and verified.
+``backup.sh`` does the work on the hosts; ``hosts.py`` installs and calls it. ``backups.py`` determines which backups
+are complete and verified.
 """

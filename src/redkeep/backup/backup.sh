@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
-# backup due                          for the timer: takes and proves what is due on this host, and deletes old backups
+# backup due                          for the timer: takes and verifies this host's due backups, and deletes old ones
 # backup writes                       for the timer: stores what was written since the last minute (chain.sh)
-# backup take ID NODE_FOLDER KIND     streams the node's snapshot into the store; the receipt is written last. KIND: who
-#                                     wants it: timer, now, or restore (the keys that a restore replaces)
-# backup prove ID NAME                loads a stored snapshot into a clean server, and stores what that server found
+# backup take ID NODE_FOLDER KIND     streams the node's snapshot into the store; the receipt is written last. KIND:
+#                                     timer, now, or restore (the keys that a restore replaces)
+# backup prove ID NAME                loads a stored snapshot into a clean server, and stores a proof with the key count
 # backup list                         prints all receipts and proofs, one JSON document per line
 # backup fetch ID NAME                prints a stored snapshot (RDB, compressed by gzip)
-# backup chains                       prints which writes are stored
-# backup appended NAME/CHAIN          prints them
+# backup chains                       lists the stored chains of writes
+# backup appended NAME/CHAIN          prints the commands of a chain
 #
 # In the store, for each backup ID and node NAME: ID/NAME.rdb.gz, ID/NAME.json (the receipt), ID/NAME.proof.json. All of it
 # is encrypted; the names are not. A snapshot without a receipt does not count.
 #
 # Needs bash >= 4.4, coreutils and gzip. backup/settings and backup/credentials are for root only: they have the encryption key
-# and what the store asks for.
+# and the store's credentials.
 set -u
 set -o pipefail
 export LC_ALL=C
@@ -42,20 +42,20 @@ fail() {
     exit 1
 }
 
-# Each further try waits longer: 2 take seconds, 10 take minutes.
+# Each retry waits longer: 2 tries take seconds, 10 take minutes.
 TRIES=5
 store() { "$RCLONE" --config /dev/null --log-level ERROR --retries 1 --low-level-retries $TRIES "$@" 2>"$TEMP/store.log"; }
-# The last line that rclone said, without its time and the first words of the error.
-store_said() { sed -n '$s/^[0-9/]* [0-9:]* *\(ERROR : \)\{0,1\}\(.*request send failed, \)\{0,1\}//p' "$TEMP/store.log"; }
-store_failed() { fail "the backup store: $(store_said)"; }
+# The last line of rclone's log, without its timestamp and error prefix.
+store_error() { sed -n '$s/^[0-9/]* [0-9:]* *\(ERROR : \)\{0,1\}\(.*request send failed, \)\{0,1\}//p' "$TEMP/store.log"; }
+store_failed() { fail "the backup store: $(store_error)"; }
 
 as_service() {
     [ "$EUID" != 0 ] || [ -z "$SERVICE_USER" ] ||
         echo "setpriv --reuid=$(id -u "$SERVICE_USER") --regid=$(id -g "$SERVICE_USER") --clear-groups"
 }
 
-# measured FILE: passes its input on; its SHA-256 is in FILE once measured_end returns.
-measured() {
+# tee_sha256 FILE: copies standard input to standard output, and writes its SHA-256 to FILE.
+tee_sha256() {
     mkfifo "$1.pipe"
     sha256sum <"$1.pipe" >"$1" &
     tee "$1.pipe"
@@ -63,19 +63,19 @@ measured() {
     wait $! && return $status
 }
 
-# value NAME: a value of our own one-line JSON, which is input.
+# value NAME: extracts a value from our own one-line JSON on standard input.
 value() { sed -n "s/.*\"$1\": *\"\\{0,1\\}\\([^,\"}]*\\).*/\\1/p"; }
 
 # ---------------------------------------------------------------- take
 
-# open_node FOLDER: how to reach the server of a node folder, as a replica does.
+# open_node FOLDER: loads the node's connection settings and replication password.
 open_node() {
     local line
     # shellcheck source=/dev/null
     . "$1/conf/gate.env"
     line=$(sed -n 's/^\(masterauth\|primaryauth\) "\(.*\)"$/\2/p' "$1/conf/managed.conf")
     printf -v PASSWORD '%b' "$line"
-    ASK_SECONDS=20 # the start gate's own limit is for a host that waits
+    ASK_SECONDS=20 # overrides the start gate's timeout
     CLI_OPTIONS=(${GATE_USER:+--user "$GATE_USER"} ${TLS_CA:+--tls --cacert "$TLS_CA" --cert "$TLS_CERT" --key "$TLS_KEY"})
 }
 
@@ -110,9 +110,9 @@ snapshot() {
     [ "$(tr -d '\0' <"$TEMP/end")" = "${line#\$EOF:}" ] || { echo "the connection broke" >"$TEMP/engine.log" && return 1; }
 }
 
-# shard_slots: the slots of the open node's shard, "all" without a Cluster. Its primary is asked: only that one always knows
-# which slots are moving, and the snapshot lacks keys that leave the shard meanwhile. Nothing from a primary that sees no
-# majority of the others: it may have been replaced.
+# shard_slots: prints the slots of the open node's shard, or "all" without a Cluster. Queries the primary: only it
+# always reports migrating slots, whose keys the snapshot could miss. Prints nothing while slots migrate, or if the
+# primary cannot reach a majority of primaries, since it may have been replaced.
 shard_slots() {
     local nodes primary
     [ "$MODE" = cluster ] || { echo all && return; }
@@ -124,8 +124,8 @@ shard_slots() {
     sed -n '/ myself,master/{/\[/!s/^\([^ ]* \)\{8\}//p}' <<<"$nodes" | tr ' ' ,
 }
 
-# Another operator's command may replace the keys, and an unfinished restore has replaced a part of them.
-undisturbed() {
+# No scheduled backup during an operator's command or an unfinished restore: the keys may be partly replaced.
+require_idle() {
     [ "$1" != timer ] || {
         flock -n "$BASE/operator.lock" true && ! grep -qs '"restore": ' "$BASE/unfinished.json"
     } || fail "an operator is at work, or a restore is unfinished; the next try is in 5 minutes"
@@ -135,18 +135,18 @@ take() {
     local id=$1 node=$2 kind=$3 slots name status begun=$SECONDS
     open_node "$node"
     name=$HOST-$PORT
-    undisturbed "$kind"
+    require_idle "$kind"
     slots=$(shard_slots)
     [ -n "$slots" ] || fail "hash slots of $HOST:$PORT are moving, or the Cluster is down"
     date -u +%Y-%m-%dT%H:%M:%SZ >"$TEMP/time"
-    snapshot | measured "$TEMP/sum" | gzip -1 | store rcat "backup:$id/$name.rdb.gz"
+    snapshot | tee_sha256 "$TEMP/sum" | gzip -1 | store rcat "backup:$id/$name.rdb.gz"
     status=("${PIPESTATUS[@]}")
-    [ "${status[3]}" = 0 ] || store_failed # first: it makes the others fail
+    [ "${status[3]}" = 0 ] || store_failed # checked first: it makes the other commands fail too
     [ "${status[0]}" = 0 ] || fail "the snapshot of $HOST:$PORT stopped: $(tail -n 1 "$TEMP/engine.log")"
     [ "${status[1]}${status[2]}" = 00 ] || fail "the snapshot could not be compressed"
     size=$(store lsf --format s "backup:$id/$name.rdb.gz") || store_failed
     [ "$(shard_slots)" = "$slots" ] || fail "hash slots of $HOST:$PORT moved meanwhile"
-    undisturbed "$kind"
+    require_idle "$kind"
     printf '{"id": "%s", "name": "%s", "kind": "%s", "slots": "%s", "time": "%s", "seconds": %d, "bytes": %d, "sha256": "%s"}\n' \
         "$id" "$name" "$kind" "$slots" "$(<"$TEMP/time")" $((SECONDS - begun)) "$size" "$(cut -c -64 "$TEMP/sum")" >"$TEMP/receipt"
     store rcat "backup:$id/$name.json" <"$TEMP/receipt" || store_failed
@@ -157,13 +157,13 @@ take() {
 
 fetch() { store cat "backup:$1/$2.rdb.gz"; }
 
-# The clean server reads the snapshot from a pipe, so it needs memory but no disk. It listens on a socket that it alone can
-# reach, and ends as soon as it has told the number of keys. It checks the snapshot's own checksum.
-# A snapshot may have functions, which run while it is loaded and write into the log what they like: only numbers are taken
-# from there. Whoever forges the last line ends the server early: then more than the end mark of the stream is left to read.
+# A temporary server reads the snapshot from a pipe, so it needs memory but no disk. It listens on a private socket,
+# checks the RDB checksum, and is stopped as soon as it logs the number of keys.
+# Functions in a snapshot run while it loads and can log anything, so only numbers are read from the log. A forged
+# last line stops the server early; this is detected because more than the end mark of the stream is left unread.
 #
-# An earlier proof is withdrawn only if the stored bytes are others than those that were sent. All else may be the fault of
-# this host or of the network.
+# An earlier proof is revoked only if the stored bytes differ from those sent. Any other failure may be caused by this
+# host or the network.
 prove() {
     local id=$1 name=$2 line log rest unread keys='' expired='' last='' expected owner='' free used SERVER
     store cat "backup:$id/$name.json" >"$TEMP/receipt" || store_failed
@@ -172,23 +172,23 @@ prove() {
     mkdir -p "$TEMP/server/own"
     mkfifo "$TEMP/server/dump.rdb"
     if [ "$EUID" = 0 ] && [ -n "$SERVICE_USER" ]; then
-        # the folder stays root's: else that user could put a link in the place of the pipe that root opens
+        # Root keeps the folder: otherwise the service user could replace the pipe that root opens with a link.
         chown "$SERVICE_USER" "$TEMP/server/dump.rdb" "$TEMP/server/own"
         chmod 711 "$TEMP" "$TEMP/server"
         owner=$(as_service)
     fi
-    { fetch "$id" "$name" | gzip -dc | measured "$TEMP/sum" >"$TEMP/server/dump.rdb"; } &
+    { fetch "$id" "$name" | gzip -dc | tee_sha256 "$TEMP/sum" >"$TEMP/server/dump.rdb"; } &
     local reader=$!
     exec {rest}<"$TEMP/server/dump.rdb"
     exec {log}< <(
         cd "$TEMP/server" && echo 1000 >/proc/self/oom_score_adj
-        # without the store's credentials and the key, which are in this script's environment
+        # env -i hides the store's credentials and the encryption key from the server.
         exec env -i PATH="$PATH" LC_ALL=C $owner "$SERVER" - 2>&1 <<<$'port 0\nunixsocket ./own/socket\nsave ""\nappendonly no\ndatabases 1024\nlogfile ""'
     )
     SERVER_PID=$!
     while IFS= read -r -u "$log" line; do
         case $line in
-            *'RDB memory usage when created '*) # it says so before it loads the keys
+            *'RDB memory usage when created '*) # logged before the keys are loaded
                 used=${line##*created }
                 used=${used%%.*}
                 [[ $used =~ ^[0-9]{1,9}$ ]] || continue
@@ -207,7 +207,7 @@ prove() {
                 [[ $keys,$expired =~ ^[0-9]{1,15},[0-9]{1,15}$ ]] || { keys='' && continue; }
                 break
                 ;;
-            # Some versions do not end then, but open the pipe once more.
+            # After these errors, some versions reopen the pipe instead of exiting.
             *'Short read'* | *'Wrong RDB checksum'* | *'Internal error in RDB'* | *'Fatal error'* | *"Can't handle RDB"*)
                 last=${line#* [#*] }
                 break
@@ -219,9 +219,9 @@ prove() {
     if wait $reader; then
         [ "$(cut -c -64 "$TEMP/sum")" = "$expected" ] || disprove "$id" "$name" "it differs from what the server sent"
     elif grep -q 'failed to authenticate decrypted block' "$TEMP/store.log"; then
-        disprove "$id" "$name" "it is damaged in the store: $(store_said)"
+        disprove "$id" "$name" "it is damaged in the store: $(store_error)"
     else
-        fail "$id/$name could not be read: $(store_said)"
+        fail "$id/$name could not be read: $(store_error)"
     fi
     [ -n "$keys" ] && [ "$unread" -le 40 ] || fail "a clean server does not load $id/$name: ${last:-it was ended early}"
     proof "$id" "$name" $((keys + expired)) || store_failed
@@ -234,16 +234,16 @@ proof() {
     store rcat "backup:$1/$2.proof.json" <"$TEMP/proof"
 }
 
-# An earlier proof does not count any more.
+# Revokes an earlier proof, and fails.
 disprove() {
     proof "$1" "$2" null
     fail "$1/$2: $3"
 }
 
-# ---------------------------------------------------------------- by the timer
+# ---------------------------------------------------------------- scheduled backups
 
-# chosen NODE_FOLDER: whether this node is the one to back its shard up: the first healthy replica, or the primary if there is
-# none. Every node decides this for itself, so it needs no leader. Status 2: it cannot tell now.
+# chosen NODE_FOLDER: whether this node backs up its shard: the first healthy replica, or the primary if there is
+# none. Each node decides independently, so no leader is needed. Status 2: unknown at the moment.
 chosen() {
     open_node "$1"
     local me=127.0.0.1,$PORT mine others first
@@ -263,7 +263,8 @@ chosen() {
     fi
 }
 
-# elected RUN_ID: this is the primary for most Sentinels. A former one that is cut off has other writes.
+# elected RUN_ID: whether a majority of Sentinels reports this server as the primary. An isolated former primary has
+# diverged data.
 elected() {
     local answer count=0
     [ "$MODE" = sentinel ] || return 0
@@ -291,7 +292,7 @@ chosen_of_shard() {
     [ -n "$slots" ] && [ "$(sort <<<"${replicas:-$primary}" | grep -m 1 .)" = "$id" ]
 }
 
-# All hosts name the backup after the same moment. What fails is tried again with the next tick of the timer.
+# All hosts derive the same backup ID from the time. Failures are retried at the next tick of the timer.
 due() {
     local now id node port status failed=0
     now=$(date +%s)
@@ -304,10 +305,10 @@ due() {
         status=$?
         [ $status != 2 ] || { failed=1 && continue; }
         if [ $status = 0 ]; then
-            # A new node adds nothing to a backup that is whole: it is the last one of hosts that were lost.
+            # A new node must not add to a complete backup: it is the last backup of hosts that were lost.
             "$SELF" list >"$TEMP/all" || { failed=1 && continue; }
             if [ -e "$BASE/backup/done-$port" ] || ! whole "$TEMP/all" | grep -qx "$id"; then
-                # nor is a snapshot replaced that has a receipt: lost hosts may have had the same names
+                # Never overwrite a snapshot that has a receipt: lost hosts may have had the same names.
                 grep -q "\"id\": \"$id\", \"name\": \"$HOST-$port\", \"kind\"\|{\"unreadable\": \"$id/" "$TEMP/all" ||
                     "$SELF" take "$id" "$node" timer || { failed=1 && continue; }
                 "$SELF" prove "$id" "$HOST-$port" || failed=1
@@ -319,19 +320,19 @@ due() {
     return $failed
 }
 
-# Keeps the newest proved backup of each of the last KEEP hours, days and weeks that have one. What was taken by hand, or
-# before a restore, is kept for a week. Backups that are not proved go after a day, if a newer one is.
+# Keeps the newest verified backup of each of the last KEEP hours, days and weeks that have one. Manual and
+# pre-restore backups are kept for a week. Unverified backups are deleted after a day, if a newer one is verified.
 prune() {
     local id time age keep last unit format count now proved
     now=$(date +%s)
     list >"$TEMP/all"
-    # a host whose clock was ahead named its backup after a time that is still to come
+    # Ignore IDs in the future: they come from a host whose clock was ahead.
     id=$(date -u -d "@$now" +%Y%m%d-%H%M%S)
     proved=$(comm -23 <(whole "$TEMP/all" | sort) <(unproved "$TEMP/all") | sort -r - <(echo "$id") | sed "0,/^$id\$/d")
     [ -n "$proved" ] || return 0
     date -u -d "$(moment "${proved%%$'\n'*}")" +%s >"$BASE/backup/proved" # redkeep check reads it
     proved=$(comm -12 <(sort <<<"$proved") <(grep '"keys": [1-9]' "$TEMP/all" | parts | cut -d ' ' -f 1 | sort -u) | sort -r)
-    [ -n "$proved" ] || return 0 # an empty backup takes the place of no other
+    [ -n "$proved" ] || return 0 # an empty backup never replaces another
     keep=$(
         for unit in "hour %Y%m%d%H $KEEP_HOURLY" "day %Y%m%d $KEEP_DAILY" "week %G%V $KEEP_WEEKLY"; do
             read -r _ format count <<<"$unit"
@@ -345,7 +346,7 @@ prune() {
             done
         done
     )
-    for id in $(store lsf --dirs-only backup:); do # also what was cut short before its receipt
+    for id in $(store lsf --dirs-only backup:); do # includes interrupted backups without a receipt
         id=${id%/}
         [[ $id =~ ^[0-9]{8}-[0-9]{6}$ ]] || continue
         time=$(date -u -d "$(moment "$id")" +%s)
@@ -354,23 +355,23 @@ prune() {
         [[ $'\n'$proved$'\n' = *$'\n'$id$'\n'* ]] || [ "$age" -gt 86400 ] || continue
         [ $((time % EVERY)) = 0 ] || [ "$age" -gt $((7 * 86400)) ] || continue
         [[ $id < ${proved%%$'\n'*} ]] || continue
-        ! grep -qF "{\"unreadable\": \"$id/" "$TEMP/all" || continue # perhaps with the key of earlier hosts
+        ! grep -qF "{\"unreadable\": \"$id/" "$TEMP/all" || continue # may be encrypted with an earlier key
         delete "$id" || return 0
     done
     prune_chains
 }
 
-# delete FOLDER: status 1 if these credentials may delete nothing, so that a rule of the store does it.
+# delete FOLDER: status 1 if the credentials do not allow deletion; a lifecycle rule of the store has to do it then.
 delete() {
     store purge "backup:$1" && return
     ! grep -q AccessDenied "$TEMP/store.log" || { echo "$1 could not be deleted: the store refuses it" >&2 && return 1; }
-    echo "$1 could not be deleted: $(store_said)" >&2
+    echo "$1 could not be deleted: $(store_error)" >&2
 }
 
-# moment ID: as date reads it.
+# moment ID: prints the ID in a format that date(1) parses.
 moment() { echo "${1:0:8} ${1:9:2}:${1:11:2}:${1:13:2}"; }
 
-# whole FILE: IDs of backups whose snapshots have every slot once. Twice: a former primary that was cut off took one as well.
+# whole FILE: IDs of backups that cover every slot exactly once. Duplicates come from an isolated former primary.
 whole() {
     local -A next=()
     local id slots range first last
@@ -396,9 +397,9 @@ parts() { sed 's/.*"id": "\([^"]*\)", "name": "\([^"]*\)".*/\1 \2/' | sort -u; }
 
 #include chain.sh
 
-# ---------------------------------------------------------------- look
+# ---------------------------------------------------------------- list
 
-# A receipt that cannot be decrypted (another key, or damage) is named: {"unreadable": "ID/NAME.json"}.
+# A receipt that cannot be decrypted (wrong key, or damage) is printed as {"unreadable": "ID/NAME.json"}.
 list() {
     TRIES=2
     rm -rf "$TEMP/list"

@@ -1,4 +1,4 @@
-"""What the store's receipts and proofs say: which backups there are, of which shards, and what is proved."""
+"""Lists backups from the store's receipts (written after an upload) and proofs (written after a verification)."""
 
 from __future__ import annotations
 
@@ -17,15 +17,18 @@ from redkeep.model.spec import Spec
 
 _ID = re.compile(r"\d{8}-\d{6}", re.ASCII)
 _NAME = re.compile(r"\w[\w.-]*-\d{1,5}", re.ASCII)
-#: What a receipt has as slots where there is no Cluster.
+#: The ``slots`` value of a receipt outside Cluster mode.
 ALL = "all"
 
 
 @dataclass(frozen=True)
 class Chain:
-    """It has every write from the second ``since`` on. ``pieces``: where each ends in the commands, and up to which second
-    they have every write then. ``proved``: a clean server loaded everything up to that second, and had the same keys as
-    the source; else 0. ``limit``: the clock was set back to that second, and what follows has wrong times."""
+    """An AOF base and the commands appended to it. It has every write from ``since`` on; times are Unix seconds.
+
+    ``pieces``: for each stored piece, its end offset and the time up to which writes are complete. ``proved``: the
+    time up to which a clean server loaded the chain and had the same keys as the source, or 0. ``limit``: the time to
+    which the clock was set back; later timestamps are wrong.
+    """
 
     name: str
     id: str
@@ -46,10 +49,12 @@ class Chain:
 
 
 @dataclass(frozen=True)
-class Part:
-    """The snapshot of one shard, taken from the node ``name`` (HOST-PORT). ``keys``: as a clean server counted them when it
-    loaded the stored snapshot; ``None`` where that was not done, or failed. ``kind``: see ``backup.sh``. ``chain``: of
-    ``restore --at``."""
+class ShardSnapshot:
+    """The snapshot of one shard, taken from the node ``name`` (HOST-PORT).
+
+    ``keys``: the count from verification; ``None`` if unverified. ``kind``: see ``backup.sh``. ``chain``: set for
+    ``restore --at``.
+    """
 
     name: str
     kind: str
@@ -67,14 +72,14 @@ class Part:
 
 @dataclass(frozen=True)
 class Backup:
-    """``parts`` together have every hash slot."""
+    """A set of snapshots that covers every hash slot."""
 
     id: str
-    parts: tuple[Part, ...]
+    parts: tuple[ShardSnapshot, ...]
 
     @property
     def doubled(self) -> bool:
-        """Two nodes stored the same slots: one was a former primary that had been cut off, with old values."""
+        """Whether two nodes stored the same slots. One of them was an isolated former primary with stale values."""
         return sum(len(slots_of(part.slots)) for part in self.parts) > SLOTS
 
     @property
@@ -82,14 +87,15 @@ class Backup:
         return not self.doubled and all(part.keys is not None for part in self.parts)
 
     @property
-    def newest_choice(self) -> bool:
-        """Whether ``restore`` may take it where no ID is named: neither what a restore replaced, nor what new hosts stored
-        before they had any keys, nor what a host named whose clock was ahead."""
+    def can_be_default(self) -> bool:
+        """Whether ``restore`` may choose this backup by default: not if it is empty, dated in the future, or
+        pre-restore.
+        """
         return bool(self.keys) and not self.ahead and all(part.kind != "restore" for part in self.parts)
 
     @property
     def ahead(self) -> bool:
-        """Its time is still to come: a host's clock was ahead, or this computer's is behind."""
+        """Whether it is dated in the future: a host's clock was ahead, or the local clock is behind."""
         return self.id > f"{datetime.now(UTC):%Y%m%d-%H%M%S}"
 
     @property
@@ -116,31 +122,33 @@ class Backup:
 
 
 def backups(documents: Iterable[Mapping[str, Any]]) -> list[Backup]:
-    """The whole ones, newest first. ``documents``: receipts and proofs in any order."""
-    parts: defaultdict[str, list[Part]] = defaultdict(list)
+    """Returns the complete backups, newest first. ``documents``: receipts and proofs in any order."""
+    parts: defaultdict[str, list[ShardSnapshot]] = defaultdict(list)
     receipts: list[Mapping[str, Any]] = []
     proofs: dict[tuple[str, str], int | None] = {}
-    for found in documents:
-        if not (_ID.fullmatch(str(found.get("id"))) and _NAME.fullmatch(str(found.get("name")))):
+    for document in documents:
+        if not (_ID.fullmatch(str(document.get("id"))) and _NAME.fullmatch(str(document.get("name")))):
             continue  # every host can write into the store, and these become paths
-        if "proved" in found:
-            proofs[found["id"], found["name"]] = found["keys"]
+        if "proved" in document:
+            proofs[document["id"], document["name"]] = document["keys"]
         else:
-            receipts.append(found)
-    for found in receipts:
-        with suppress(KeyError, TypeError, ValueError):  # or anything else than a receipt
-            about = {field.name: found[field.name] for field in fields(Part)[:-2]}
-            slots_of(found["slots"]), datetime.fromisoformat(found["time"])
-            parts[found["id"]].append(Part(**about, keys=proofs.get((found["id"], found["name"]))))
+            receipts.append(document)
+    for document in receipts:
+        with suppress(KeyError, TypeError, ValueError):  # skip malformed receipts
+            values = {field.name: document[field.name] for field in fields(ShardSnapshot)[:-2]}
+            slots_of(document["slots"]), datetime.fromisoformat(document["time"])
+            parts[document["id"]].append(
+                ShardSnapshot(**values, keys=proofs.get((document["id"], document["name"])))
+            )
     return [
-        Backup(id_, tuple(sorted(its, key=attrgetter("name"))))
-        for id_, its in sorted(parts.items(), reverse=True)
-        if len(frozenset().union(*(slots_of(part.slots) for part in its))) == SLOTS
+        Backup(id_, tuple(sorted(snapshots, key=attrgetter("name"))))
+        for id_, snapshots in sorted(parts.items(), reverse=True)
+        if len(frozenset().union(*(slots_of(part.slots) for part in snapshots))) == SLOTS
     ]
 
 
-def local(time: str) -> str:
-    """An ISO time as this computer's clock shows it, with its distance from UTC: 2026-12-24 14:03:05+08:00."""
+def local_time(time: str) -> str:
+    """Formats an ISO time in the local time zone: 2026-12-24 14:03:05+08:00."""
     return str(datetime.fromisoformat(time).astimezone().replace(microsecond=0))
 
 
@@ -149,10 +157,10 @@ def slots_of(text: str) -> frozenset[int]:
     return frozenset(in_ranges(parse_ranges(f"0-{SLOTS - 1}" if text == ALL else text)))
 
 
-def overdue(found: Sequence[Backup], spec: Spec) -> str:
-    """A line where the hosts should have taken and proved a newer backup by themselves; else nothing."""
+def overdue(available: Sequence[Backup], spec: Spec) -> str:
+    """Returns a warning if a scheduled, verified backup is overdue, otherwise an empty string."""
     every = spec.backup.every if spec.backup else None
-    newest = next((b for b in found if b.verified and not b.ahead), None)
+    newest = next((b for b in available if b.verified and not b.ahead), None)
     if every is None or newest is None:
         return ""
     age = datetime.now(UTC) - datetime.fromisoformat(newest.time)

@@ -1,19 +1,19 @@
-# ---------------------------------------------------------------- every write, each minute
-# Part of backup.sh.
+# ---------------------------------------------------------------- continuous backup of writes
+# Included by backup.sh; chains.py reads the result.
 #
-# A chain is a base of the append-only file (RDB) and all commands that the server appended to it. In the store, for each chain
-# of a node: chains/NAME/ID/base.rdb.gz, chain.json (its receipt, written after the base), each minute START-END-UNTIL.aof.gz
+# A chain is a base of the append-only file (RDB) and all commands appended to it. The store has, for each chain:
+# chains/NAME/ID/base.rdb.gz, chain.json (the receipt, written after the base), one START-END-UNTIL.aof.gz per minute
 # (bytes START to END of the commands, with every write up to the second UNTIL), and proof.json.
 #
-# The server deletes its files when it has written a new base: hard links in backup/chain-PORT keep them until they are stored.
-# A chain ends with its base. After a full resynchronization, the new base has other keys than the chain before; after a
-# restart, the end of the file may have been cut off.
+# The server deletes its files after writing a new base; hard links in backup/chain-PORT keep them until they are
+# uploaded. A new base or a restart ends the chain: after a full resynchronization the keys may differ, and after a
+# restart the file may have been truncated.
 
-# Seconds after which a write is in the file for certain: the server waits up to 2 while the disk is busy.
+# Seconds until a write is certainly in the file: the server delays it by up to 2 while the disk is busy.
 WRITTEN=3
 DAY=86400
 
-# For the timer. backup/writes says when all was well, and since when the oldest writes here wait for a proof.
+# Run by the timer. backup/writes records the time of the last success, and that of the oldest unverified writes.
 writes() {
     local node failed=0 now
     now=$(date +%s)
@@ -23,9 +23,9 @@ writes() {
     return $failed
 }
 
-# ship NODE_FOLDER: only from the second time on that the node is chosen; else a restart of a replica would make the primary send
-# a whole base. A primary also does it for ten minutes after a replica was synchronized anew: that one has a new base, and lacks
-# the writes just before it.
+# ship NODE_FOLDER: uploads new writes once the node has been chosen twice in a row; otherwise a replica's restart
+# would make the primary upload a whole base. A primary also uploads for ten minutes after a replica's full
+# resynchronization, because that replica's chain lacks the writes just before its new base.
 ship() {
     local node=$1 data=$1/data/appendonlydir folder lock now slots info manifest base since ahead status
     open_node "$node"
@@ -56,7 +56,7 @@ ship() {
     base=$(files_of b <<<"$manifest")
     case $base in
         *.rdb) ;;
-        appendonly.aof) # of the start gate's keep_snapshot
+        appendonly.aof) # written by the start gate's keep_snapshot
             ask "127.0.0.1,$PORT" BGREWRITEAOF >/dev/null
             return
             ;;
@@ -73,7 +73,7 @@ ship() {
         end_chain "$data" "$folder" "$manifest" "$(field run_id "$info") $slots"
     fi
     rm -f "$folder"/{*.rdb,*.aof}
-    # after a restart, the server goes on with a file that has times still to come
+    # After a restart, the server appends to a file that still has future timestamps.
     [ -z "$ahead" ] || [ "$ahead" -gt "$now" ] || [ "$(base_time "$data/$base")" -ge "$ahead" ] || {
         ask "127.0.0.1,$PORT" BGREWRITEAOF >/dev/null
         fail "the clock of $HOST was ahead; $HOST:$PORT writes a new base first"
@@ -83,7 +83,7 @@ ship() {
     begin_chain "$folder" "$base" "$since" "$slots" "$(field run_id "$info")"
     send "$folder" $((now - WRITTEN))
     [ "${ahead:-0}" -le "$now" ] ||
-        fail "the clock of $HOST was ahead; $HOST:$PORT writes no right times before $(date -d "@$ahead" '+%F %T%:z'), or a restart"
+        fail "the clock of $HOST was ahead; $HOST:$PORT writes wrong timestamps until $(date -d "@$ahead" '+%F %T%:z'), or a restart"
 }
 
 # synchronized FOLDER INFO NOW: whether this is a primary that sent a replica all keys in the last ten minutes.
@@ -96,22 +96,22 @@ synchronized() {
     [ "$(field role "$2")" = master ] && [ "$3" -lt "${until:-0}" ]
 }
 
-# clock_ahead FOLDER NOW RUN: if the clock was set back, prints from when on the server writes right times again: it writes no
-# earlier time than its last one. That was after the last look, so the chain has no right times from then on.
+# clock_ahead FOLDER NOW RUN: if the clock was set back, prints when the server's timestamps become correct again
+# (they never decrease). The clock changed after the previous run, so the chain is valid only up to that run.
 clock_ahead() {
-    local last='' looked='' up ahead='' run=''
+    local last='' last_up='' up ahead='' run=''
     read -r up _ </proc/uptime
     up=${up%.*}
-    [ ! -e "$1/clock" ] || read -r last looked <"$1/clock"
-    [ "${looked:-0}" -le "$up" ] || looked=-600 # the host was started again
+    [ ! -e "$1/clock" ] || read -r last last_up <"$1/clock"
+    [ "${last_up:-0}" -le "$up" ] || last_up=-600 # the host was rebooted
     [ ! -e "$1/ahead" ] || read -r ahead run <"$1/ahead"
     if [ "$2" -lt "${last:-0}" ]; then
         if [ -e "$1/id" ]; then
-            printf '{"name": "%s", "chain": "%s", "limit": %d}\n' "$name" "$(<"$1/id")" $(($2 - up + ${looked:-0} - 1)) >"$TEMP/limit"
+            printf '{"name": "%s", "chain": "%s", "limit": %d}\n' "$name" "$(<"$1/id")" $(($2 - up + ${last_up:-0} - 1)) >"$TEMP/limit"
             store rcat "backup:chains/$name/$(<"$1/id")/limit.json" <"$TEMP/limit" || store_failed
             rm -f "$1"/{id,*.rdb,*.aof}
         fi
-        ahead=$((last + 300)) run=$3 # it may have gone on for some minutes after the last look
+        ahead=$((last + 300)) run=$3 # the clock may have stayed ahead for some minutes after the previous run
     fi
     [ "$run" = "$3" ] || [ "${ahead:-0}" -le "$2" ] || ahead=$2
     [ -z "$ahead" ] || echo "$ahead $3" >"$1/ahead"
@@ -143,7 +143,7 @@ commands_of() { ls -v "$1" | grep '\.aof$'; }
 begin_chain() { # FOLDER BASE SINCE SLOTS RUN
     local id status
     id=$(date -u +%Y%m%d-%H%M%S)
-    measured "$TEMP/sum" <"$1/$2" | gzip -1 | store rcat "backup:chains/$name/$id/base.rdb.gz"
+    tee_sha256 "$TEMP/sum" <"$1/$2" | gzip -1 | store rcat "backup:chains/$name/$id/base.rdb.gz"
     status="${PIPESTATUS[*]}"
     [ "$status" = "0 0 0" ] || store_failed
     printf '{"name": "%s", "chain": "%s", "slots": "%s", "since": %d, "bytes": %d, "sha256": "%s"}\n' \
@@ -155,7 +155,7 @@ begin_chain() { # FOLDER BASE SINCE SLOTS RUN
     echo "$id" >"$1/id"
 }
 
-# send FOLDER UNTIL: what the files got since the last time.
+# send FOLDER UNTIL: uploads the commands appended since the last call.
 send() {
     local file size begin=0 sent start status total=0
     local -A sizes=()
@@ -179,8 +179,8 @@ send() {
     echo "$total" >"$1/sent.new" && mv "$1/sent.new" "$1/sent"
 }
 
-# end_chain DATA FOLDER MANIFEST SOURCE: the server has a new base. What is left of the old files is stored, and they are kept for
-# prove_chain, if no other base was in between. After a restart or a change of the hash slots they may have other ends than the
+# end_chain DATA FOLDER MANIFEST SOURCE: uploads the rest of the old files, and keeps them for prove_chain if the new
+# base directly follows them. Skips both after a restart or a change of hash slots: the files may no longer match the
 # chain.
 end_chain() {
     local file total=0 ended=${2/chain-/ended-}
@@ -200,14 +200,14 @@ end_chain() {
     rm -f "$2"/{id,*.rdb,*.aof}
 }
 
-# The number in the first of these names of files with commands.
+# The sequence number of the first incremental AOF name on standard input.
 number_of() { sed -n '1s/.*\.\([0-9]*\)\.incr\.aof$/\1/p'; }
 
 # has_room FOLDER: old files may be kept only while the disk is not nearly full.
 has_room() { [ "$(df --output=pcent "$1" | tr -dc 0-9)" -lt 90 ]; }
 
-# prove_chain PORT: two clean servers, one after the other, load the chain and the base that followed it. Both have the same keys
-# unless the server was synchronized anew in between.
+# prove_chain PORT: loads the chain, and then the base that followed it, into clean servers. Both must have the same
+# keys, unless there was a full resynchronization in between.
 prove_chain() {
     local ended=$BASE/backup/ended-$1 name=$HOST-$1 id next
     [ -e "$ended/id" ] && [ -z "$(find "$ended/tried" -mmin -60 2>/dev/null)" ] || return 0
@@ -219,20 +219,20 @@ prove_chain() {
     touch "$ended/tried"
     id=$(<"$ended/id")
     cmp -s <(store cat "backup:chains/$name/$id/base.rdb.gz" | gzip -dc) "$ended"/chain/appendonlydir/*.rdb ||
-        fail "the base of chain $name/$id is not in the store as the server wrote it: $(store_said)"
+        fail "the base of chain $name/$id is not in the store as the server wrote it: $(store_error)"
     cmp -s -n "$(cat "$ended"/chain/appendonlydir/*.aof | wc -c)" \
         <(appended "$name/$id") <(cd "$ended/chain/appendonlydir" && cat $(commands_of .)) ||
         fail "the commands of chain $name/$id are not in the store as the server wrote them"
     next=$(base_time "$ended"/next/appendonlydir/*.rdb)
     digest_of "$ended/chain" && set -- "$1" "$DIGEST" && digest_of "$ended/next" || exit 1
     rm -rf "$ended"
-    [ "$2" = "$DIGEST" ] || fail "chain $name/$id has other keys than the base after it: the replica was synchronized anew"
+    [ "$2" = "$DIGEST" ] || fail "chain $name/$id has other keys than the base after it: the replica had a full resynchronization"
     printf '{"name": "%s", "chain": "%s", "proved": %d}\n' "$name" "$id" $((next - 1)) >"$TEMP/proof"
     store rcat "backup:chains/$name/$id/proof.json" <"$TEMP/proof" || store_failed
     echo $((next - 1)) >"$BASE/backup/chain-$1/unproved"
 }
 
-# digest_of FOLDER: DIGEST is that of all keys that a clean server loads from its appendonlydir.
+# digest_of FOLDER: loads FOLDER/appendonlydir into a clean server, and sets DIGEST to the digest of all keys.
 digest_of() {
     local file port=$((20000 + RANDOM % 10000)) secret count=0
     secret=$(head -c 32 /dev/urandom | sha256sum | cut -c -64)
@@ -292,7 +292,7 @@ chains() {
     store lsf -R --files-only --include '*.aof.gz' backup:chains || [ $? = 3 ] || store_failed
 }
 
-# prune_chains: the writes of the last KEEP_DAILY days stay.
+# prune_chains: keeps the writes of the last KEEP_DAILY days.
 prune_chains() {
     local chain id until oldest=$(($(date +%s) - KEEP_DAILY * DAY))
     for chain in $(store lsf -R --dirs-only backup:chains); do

@@ -1,4 +1,4 @@
-"""Chains of the append-only file, as ``chain.sh`` stores them: which ones hold all writes up to a second."""
+"""Point-in-time restore: selects and truncates the AOF chains that ``chain.sh`` stores."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from datetime import datetime, time, timedelta
 from pathlib import Path
 from typing import Any
 
-from redkeep.backup.backups import Backup, Chain, Part, slots_of
+from redkeep.backup.backups import Backup, Chain, ShardSnapshot, slots_of
 from redkeep.errors import UsageError
 from redkeep.model.slots import SLOTS
 
@@ -18,48 +18,48 @@ _OBJECT = re.compile(r"(\w[\w.-]*-\d{1,5})/(\d{8}-\d{6})/(\d{1,15})-(\d{1,15})-(
 
 
 def chains(text: str) -> list[Chain]:
-    """What ``backup chains`` prints. Newest first."""
-    about: defaultdict[tuple[str, str], dict[str, Any]] = defaultdict(dict)
+    """Parses the output of ``backup chains``, newest first."""
+    receipts: defaultdict[tuple[str, str], dict[str, Any]] = defaultdict(dict)
     pieces: defaultdict[tuple[str, str], list[tuple[int, ...]]] = defaultdict(list)
     for line in text.splitlines():
         if match := _OBJECT.fullmatch(line):
             pieces[match[1], match[2]].append(tuple(map(int, match.groups()[2:])))
         elif line.startswith("{"):
-            found = json.loads(line)
-            about[found["name"], found["chain"]].update(found)
-    found = [
+            parsed = json.loads(line)
+            receipts[parsed["name"], parsed["chain"]].update(parsed)
+    parsed = [
         Chain(
             key[0],
             key[1],
             slots_of(receipt["slots"]),
             int(receipt["since"]),
-            tuple(_whole(pieces[key])),
+            tuple(_contiguous(pieces[key])),
             int(receipt.get("proved", 0)),
             int(receipt.get("limit", 1 << 40)),
             receipt,
         )
-        for key, receipt in about.items()
+        for key, receipt in receipts.items()
         if "slots" in receipt  # else the base is not stored yet
     ]
-    return sorted(found, key=lambda chain: chain.id, reverse=True)
+    return sorted(parsed, key=lambda chain: chain.id, reverse=True)
 
 
-def _whole(pieces: Sequence[tuple[int, ...]]) -> Iterator[tuple[int, int]]:
-    """``pieces``: START, END, UNTIL. Those after a gap do not count. Of two with the same START, one was cut short."""
+def _contiguous(pieces: Sequence[tuple[int, ...]]) -> Iterator[tuple[int, int]]:
+    """Yields (END, UNTIL) of each (START, END, UNTIL) piece up to the first gap. For equal starts, the longest wins."""
     start = 0
-    while here := [(piece[1], piece[2]) for piece in pieces if piece[0] == start]:
-        yield max(here)
-        if max(here)[0] == start:
+    while candidates := [(piece[1], piece[2]) for piece in pieces if piece[0] == start]:
+        yield max(candidates)
+        if max(candidates)[0] == start:
             return
-        start = max(here)[0]
+        start = max(candidates)[0]
 
 
-def at(found: Sequence[Chain], second: int) -> Backup:
-    """All keys as they were at the end of that second. Raises ``UsageError``."""
-    chosen = _covering(found, second)
+def backup_at(available: Sequence[Chain], second: int) -> Backup:
+    """Returns a backup of the state at the end of ``second``. Raises ``UsageError`` if the chains do not cover it."""
+    chosen = _covering(available, second)
     if not chosen:
-        earlier = [c.until for c in found if c.until < second and _covering(found, c.until)]
-        later = [c.since for c in found if c.since > second and _covering(found, c.since)]
+        earlier = [c.until for c in available if c.until < second and _covering(available, c.until)]
+        later = [c.since for c in available if c.since > second and _covering(available, c.since)]
         near = [*([max(earlier)] if earlier else []), *([min(later)] if later else [])]
         raise UsageError(
             f"the backups do not have all writes up to {iso(second)}",
@@ -67,7 +67,7 @@ def at(found: Sequence[Chain], second: int) -> Backup:
             next=" or ".join(f"redkeep restore --at {iso(n)}" for n in near) or "redkeep backup list",
         )
     parts = (
-        Part(
+        ShardSnapshot(
             c.name,
             "chain",
             c.receipt["slots"],
@@ -82,11 +82,11 @@ def at(found: Sequence[Chain], second: int) -> Backup:
     return Backup(f"--at {iso(second)}", tuple(parts))
 
 
-def _covering(found: Sequence[Chain], second: int) -> list[Chain]:
-    """For each hash slot the newest chain that has that second; nothing if some slot has none."""
+def _covering(available: Sequence[Chain], second: int) -> list[Chain]:
+    """Returns for each hash slot the newest chain that covers ``second``; an empty list if any slot has none."""
     chosen: list[Chain] = []
     slots: frozenset[int] = frozenset()
-    for chain in found:
+    for chain in available:
         if chain.since <= second <= chain.until and not chain.slots & slots:
             chosen.append(chain)
             slots |= chain.slots
@@ -94,13 +94,13 @@ def _covering(found: Sequence[Chain], second: int) -> list[Chain]:
 
 
 def iso(second: int) -> str:
-    """As this computer's clock shows it: 2026-12-24T14:03:05+08:00."""
+    """Formats a Unix time in the local time zone: 2026-12-24T14:03:05+08:00."""
     return datetime.fromtimestamp(second).astimezone().isoformat()
 
 
-def cut(path: Path, second: int) -> None:
-    """Ends a file of commands after that second. The server writes #TS:SECONDS before the first command of each second."""
-    size, whole = path.stat().st_size, 0
+def truncate_aof(path: Path, second: int) -> None:
+    """Truncates an AOF after ``second``. The server writes #TS:SECONDS before the first command of each second."""
+    size, end = path.stat().st_size, 0
     with path.open("r+b") as file:
         while line := file.readline():
             if line.startswith(b"#TS:") and int(line[4:]) > second:
@@ -108,27 +108,29 @@ def cut(path: Path, second: int) -> None:
             if line.startswith(b"*"):
                 for _ in range(int(line[1:])):
                     file.seek(int(file.readline()[1:] or b"0") + 2, 1)
-            if file.tell() > size:  # the last command was not written to its end yet
+            if file.tell() > size:  # the last command is incomplete
                 break
-            whole = file.tell()
-        file.truncate(whole)
+            end = file.tell()
+        file.truncate(end)
 
 
-def moment(text: str, now: datetime) -> int:
-    """``yesterday 14:03``, ``14:03:05``, or an ISO time; without a zone it is that of ``now``. Raises ``UsageError``."""
+def parse_time(text: str, now: datetime) -> int:
+    """Parses ``yesterday 14:03``, ``14:03:05`` or an ISO time (default zone: local). Raises ``UsageError``."""
     day, _, clock = text.strip().rpartition(" ")
     days = {"": 0, "today": 0, "yesterday": 1}
     try:
         if day in days and ":" in clock and "-" not in clock:
-            found = datetime.combine(now.date() - timedelta(days[day]), time.fromisoformat(clock), now.tzinfo)
+            parsed = datetime.combine(
+                now.date() - timedelta(days[day]), time.fromisoformat(clock), now.tzinfo
+            )
         else:
-            found = datetime.fromisoformat(text.strip())
+            parsed = datetime.fromisoformat(text.strip())
     except ValueError:
         raise UsageError(
             f"not a time: {text}",
             where="--at",
             next='write --at "yesterday 14:03" or --at 2026-12-24T14:03:05',
         ) from None
-    if found.tzinfo is None:
-        found = found.astimezone()
-    return int(found.timestamp())
+    if parsed.tzinfo is None:
+        parsed = parsed.astimezone()
+    return int(parsed.timestamp())

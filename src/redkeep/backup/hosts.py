@@ -1,4 +1,4 @@
-"""The backup script on a deployment's hosts: puts it there with its settings and rclone, and calls it."""
+"""Installs the backup script, its settings and rclone on the hosts, and calls the script."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.model.events import Emit, Note
 from redkeep.model.files import RemoteFile
 from redkeep.model.topology import HostFacts
-from redkeep.planning.hostfiles.gate import whole_script
+from redkeep.planning.hostfiles.gate import expand_includes
 from redkeep.run import prebuilt
 from redkeep.run.engines.common import prefix
 from redkeep.run.passwords import BACKUP
@@ -27,11 +27,11 @@ if TYPE_CHECKING:
     from redkeep.run.deployment import Deployment, State
 
 #: Seconds that one snapshot may take.
-_LONGEST = 12 * 3600.0
+_TIMEOUT = 12 * 3600.0
 
 
 def require_key(deployment: Deployment) -> BackupSpec:
-    """Raises ``UsageError`` where the deployment was not applied with ``backup:`` in its file yet."""
+    """Returns the backup settings. Raises ``UsageError`` if ``backup:`` is missing or has not been applied yet."""
     spec = deployment.spec.backup
     if spec is None:
         raise UsageError(
@@ -49,8 +49,8 @@ def require_key(deployment: Deployment) -> BackupSpec:
     return spec
 
 
-async def prepare(deployment: Deployment, sight: State, emit: Emit) -> None:
-    """Writes the script and its settings to every host with servers, and brings rclone where it is missing."""
+async def prepare(deployment: Deployment, state: State, emit: Emit) -> None:
+    """Writes the script and its settings to every host with servers, and installs rclone if it is missing."""
     spec = require_key(deployment)
     values = {name: os.environ[name] for name in spec.environment if os.environ.get(name)}
     missing = [name for name in spec.environment if name not in values]
@@ -63,22 +63,22 @@ async def prepare(deployment: Deployment, sight: State, emit: Emit) -> None:
     }
     settings |= {f"KEEP_{unit.upper()}": str(count) for unit, count in spec.keep}
 
-    async def one(name: str) -> bool:
-        """Whether it is new there."""
-        host, facts = deployment.fleet.hosts[name], sight.observed.hosts[name]
+    async def install(name: str) -> bool:
+        """Returns whether this is the first installation on the host."""
+        host, facts = deployment.fleet.hosts[name], state.observed.hosts[name]
         assert isinstance(facts, HostFacts)
         if missing and await host.read(f"{layout.base}/backup/credentials") is None:
             raise UsageError(
                 f"the environment variable {missing[0]} is not set",
                 where=f"{deployment.file}: backup.environment",
-                next=f"read -rs {missing[0]} && export {missing[0]}, then the same again",
+                next=f"read -rs {missing[0]} && export {missing[0]}, then try again",
             )
-        known = await host.read(f"{layout.base}/backup/settings")
+        previous = await host.read(f"{layout.base}/backup/settings")
         own = settings | {"HOST": name, "RCLONE": await _rclone(host, facts, emit)}
         text = "".join(f"{key}={shlex.quote(value)}\n" for key, value in own.items())
         text += _exports(remotes(spec.to, deployment.spec.name))
         written = [
-            RemoteFile(script_of(deployment), script().encode(), 0o755),
+            RemoteFile(script_path(deployment), script().encode(), 0o755),
             RemoteFile(f"{layout.base}/backup/settings", text.encode(), 0o600),
         ]
         if not missing:
@@ -86,12 +86,12 @@ async def prepare(deployment: Deployment, sight: State, emit: Emit) -> None:
         await host.write([*written, *(units(layout) if deployment.systemd and spec.every else ())])
         if deployment.systemd:
             await host.run(timer_on(layout) if spec.every else timer_off(layout))
-        return known is None
+        return previous is None
 
-    names = list(dict.fromkeys(n.host for n in sight.desired.servers))
+    names = list(dict.fromkeys(n.host for n in state.desired.servers))
     if spec.to.startswith("/") and len(names) > 1:
         await _require_shared(deployment, names, spec.to)
-    if all(await asyncio.gather(*(one(name) for name in names))):
+    if all(await asyncio.gather(*(install(name) for name in names))):
         emit(
             Note(
                 "warning  without their key, backups are lost with the hosts. Save it now: redkeep backup key"
@@ -99,8 +99,8 @@ async def prepare(deployment: Deployment, sight: State, emit: Emit) -> None:
         )
 
 
-async def set_up(deployment: Deployment, sight: State, emit: Emit) -> None:
-    """For the end of ``apply``: what the deployment file says about backups holds on the hosts."""
+async def set_up(deployment: Deployment, state: State, emit: Emit) -> None:
+    """Applies the backup settings to the hosts. Runs at the end of ``apply``."""
     spec = deployment.spec.backup
     if spec is None:
         if deployment.systemd and BACKUP in deployment.contents.made:
@@ -108,22 +108,22 @@ async def set_up(deployment: Deployment, sight: State, emit: Emit) -> None:
             await asyncio.gather(*(host.run(off) for host in deployment.fleet.answering.values()))
         return
     try:
-        await prepare(deployment, sight, emit)
+        await prepare(deployment, state, emit)
     except RedkeepError as error:
         emit(Note(f"warning  backups are not set up: {error.what}. {error.next}"))
     if spec.every and not deployment.systemd:
-        emit(Note("warning  no backups by themselves: this machine has no systemd. redkeep backup now"))
+        emit(Note("warning  no scheduled backups: this machine has no systemd. redkeep backup now"))
 
 
 async def _require_shared(deployment: Deployment, names: Sequence[str], folder: str) -> None:
-    """Else each host would keep its part of a backup for itself."""
+    """Raises ``RefusedError`` unless all hosts share ``folder``; otherwise each would have only a part of a backup."""
     hosts = [deployment.fleet.hosts[name] for name in names]
     mark = shlex.quote(f"{folder}/.redkeep-{os.urandom(8).hex()}")
     await hosts[0].run(f"mkdir -p {shlex.quote(folder)} && touch {mark}")
-    found = await asyncio.gather(*(host.run(f"[ -e {mark} ]", check=False) for host in hosts))
+    results = await asyncio.gather(*(host.run(f"[ -e {mark} ]", check=False) for host in hosts))
     await hosts[0].run(f"rm -f {mark}")
-    for name, done in zip(names, found, strict=True):
-        if not done.ok:
+    for name, result in zip(names, results, strict=True):
+        if not result.ok:
             raise RefusedError(
                 f"the hosts do not share this directory: {name} does not see what {names[0]} writes",
                 where=f"{deployment.file}: backup.to: {folder}",
@@ -132,14 +132,14 @@ async def _require_shared(deployment: Deployment, names: Sequence[str], folder: 
 
 
 def script() -> str:
-    """The text of B/bin/backup."""
+    """Returns the text of the backup script, with its includes expanded."""
     folder = files("redkeep.backup")
     chain = folder.joinpath("chain.sh").read_text(encoding="utf-8")
     text = folder.joinpath("backup.sh").read_text(encoding="utf-8")
-    return whole_script(text.replace("#include chain.sh\n", chain))
+    return expand_includes(text.replace("#include chain.sh\n", chain))
 
 
-def script_of(deployment: Deployment) -> str:
+def script_path(deployment: Deployment) -> str:
     return f"{deployment.layout.base}/bin/backup"
 
 
@@ -148,25 +148,27 @@ def _exports(values: dict[str, str]) -> str:
 
 
 async def _rclone(host: Host, facts: HostFacts, emit: Emit) -> str:
-    """Its path on the host: ours, or the host's own where there is none of ours for its processor."""
+    """Installs the pinned rclone and returns its path. Uses the host's rclone if there is no build for its
+    architecture.
+    """
     program = next((p for p in prebuilt.pinned(facts.architecture) if p.name == "rclone"), None)
     if program:
         base = Path(prefix(host, facts)).parent
         return f"{await prebuilt.copy(program, host, str(base), lambda text: emit(Note(text)))}/bin/rclone"
-    found = await host.run("command -v rclone", check=False)
-    if not found.ok:
+    result = await host.run("command -v rclone", check=False)
+    if not result.ok:
         raise RefusedError(
             "rclone is not installed there",
             where=f"host {host.name}",
-            next="apt-get install rclone (or dnf) on that host, then the same again",
+            next="apt-get install rclone (or dnf) on that host, then try again",
         )
-    return found.stdout.strip()
+    return result.stdout.strip()
 
 
 async def call(deployment: Deployment, host: str, *words: str) -> str:
-    """What the script prints on a host. Raises ``RedkeepError`` with its own words."""
-    command = shlex.join([script_of(deployment), *words])
-    done = await deployment.fleet.hosts[host].run(command, timeout=_LONGEST, check=False)
+    """Runs the script on a host and returns its output. Raises ``RedkeepError`` with the script's error message."""
+    command = shlex.join([script_path(deployment), *words])
+    done = await deployment.fleet.hosts[host].run(command, timeout=_TIMEOUT, check=False)
     if not done.ok:
         lines = done.stderr.strip().splitlines()
         raise RedkeepError(
@@ -177,8 +179,7 @@ async def call(deployment: Deployment, host: str, *words: str) -> str:
     return done.stdout
 
 
-def parsed(text: str) -> list[dict[str, Any]]:
-    """The script's JSON lines."""
+def parse_json_lines(text: str) -> list[dict[str, Any]]:
     import json
 
     return [json.loads(line) for line in text.splitlines()]

@@ -1,4 +1,4 @@
-"""The store of the deployment file's ``backup.to``, as settings for rclone."""
+"""Converts ``backup.to`` of the deployment file to rclone settings."""
 
 from __future__ import annotations
 
@@ -9,14 +9,16 @@ _PROVIDERS = {"myqcloud.com": "TencentCOS", "aliyuncs.com": "Alibaba", "amazonaw
 
 
 def remotes(to: str, deployment: str) -> dict[str, str]:
-    """Environment variables that define two remotes: ``store``, and ``backup``, which encrypts into the deployment's folder
-    there. Names are not encrypted: with a wrong key, rclone would list encrypted ones as "no files"."""
+    """Returns environment variables for two remotes: ``store``, and ``backup``, an encrypted folder in it.
+
+    File names are not encrypted: otherwise, with a wrong key, rclone would list no files.
+    """
     if to.startswith("/"):
         store, path = {"TYPE": "local"}, to
     elif to.startswith("sftp:"):
         address, _, path = to.removeprefix("sftp:").partition(":/")
         login, _, port = address.partition(":")
-        # the system's own ssh, with root's key: it refuses a host whose key is not in known_hosts, which rclone's does not
+        # Use the system's ssh with root's key: unlike rclone's client, it refuses hosts that are not in known_hosts.
         ssh = f"ssh -o BatchMode=yes -o ConnectTimeout=10 -p {port or 22} {login}"
         store, path = {"TYPE": "sftp", "SSH": ssh, "SHELL_TYPE": "none"}, f"/{path}"
     else:
@@ -24,7 +26,7 @@ def remotes(to: str, deployment: str) -> dict[str, str]:
         name = url.hostname or ""
         provider = next((p for end, p in _PROVIDERS.items() if name.endswith(end)), "Other")
         store = {"TYPE": "s3", "PROVIDER": provider, "ENDPOINT": f"{url.scheme}://{url.netloc}"}
-        # the bucket is there already, and credentials that may only add objects are enough for the rest
+        # The bucket must exist already, so credentials that can only add objects are enough.
         store |= {"ENV_AUTH": "true", "NO_CHECK_BUCKET": "true"}
         path = url.path.strip("/")
     backup = {"TYPE": "crypt", "REMOTE": f"store:{path}/{deployment}"}

@@ -11,16 +11,16 @@ if TYPE_CHECKING:
     from redkeep.planning.hostfiles.layout import Layout
 
 _FOLDER = "/etc/systemd/system"
-#: Command of the backup script -> the end of the units' names, and when they run. Snapshots: more often than they are due,
-#: so that a failed one is tried again soon. New writes have their own unit, since they do not wait for a snapshot.
+#: Script command -> (unit name suffix, schedule). ``due`` runs more often than snapshots are due, so that a failure is
+#: retried soon. ``writes`` has its own unit, so that it never waits for a snapshot.
 _TIMERS = {"due": ("", "*:0/5"), "writes": ("-writes", "*:*")}
 
 
 def units(layout: Layout) -> tuple[RemoteFile, ...]:
-    """A service and its timer for each."""
-    found = []
+    """Returns a service and a timer for each scheduled command."""
+    files = []
     script = f"{layout.base}/bin/backup"
-    for command, (end, calendar) in _TIMERS.items():
+    for command, (suffix, calendar) in _TIMERS.items():
         service = f"""\
 # Written by Redkeep.
 [Unit]
@@ -46,10 +46,10 @@ AccuracySec=5
 [Install]
 WantedBy=timers.target
 """
-        path = f"{_FOLDER}/{_name(layout)}{end}"
-        found.append(RemoteFile(f"{path}.service", service.encode(), 0o644))
-        found.append(RemoteFile(f"{path}.timer", timer.encode(), 0o644))
-    return tuple(found)
+        path = f"{_FOLDER}/{_name(layout)}{suffix}"
+        files.append(RemoteFile(f"{path}.service", service.encode(), 0o644))
+        files.append(RemoteFile(f"{path}.timer", timer.encode(), 0o644))
+    return tuple(files)
 
 
 def timer_on(layout: Layout) -> str:
@@ -57,10 +57,10 @@ def timer_on(layout: Layout) -> str:
 
 
 def timer_off(layout: Layout) -> str:
-    """Also right where there is none."""
+    """Returns a shell command that removes the timers, if they exist."""
     files = shlex.join(file.path for file in units(layout))
-    there = f"[ ! -e {shlex.quote(f'{_FOLDER}/{_name(layout)}.timer')} ]"
-    return f"{there} || {{ systemctl disable -q --now {_timers(layout)}; rm -f {files}; systemctl daemon-reload; }}"
+    absent = f"[ ! -e {shlex.quote(f'{_FOLDER}/{_name(layout)}.timer')} ]"
+    return f"{absent} || {{ systemctl disable -q --now {_timers(layout)}; rm -f {files}; systemctl daemon-reload; }}"
 
 
 def _timers(layout: Layout) -> str:

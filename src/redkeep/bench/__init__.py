@@ -1,5 +1,5 @@
-"""``redkeep bench``: what a server can do, and which of two is better.
+"""``redkeep bench``: measures throughput and latency of one server (``measure.py``), or compares two
+(``compare.py``).
 
-``target.py`` opens what is measured, ``load.py`` makes the load, and ``hostfacts.py`` asks established tools
-about the host. ``measure.py`` measures one server, ``compare.py`` two.
+``target.py`` prepares the server, ``load.py`` generates the load, and ``hostfacts.py`` benchmarks the host.
 """

@@ -1,8 +1,8 @@
-"""Two servers: which one is better, or whether that cannot be told here.
+"""Compares two servers statistically.
 
-Both are measured in turn, in short rounds: A B B A, then B A A B. Four rounds give a ratio of B to A, in which steady drift
-cancels out, and one of A to itself, the control. The interval for the ratio is that of Wilcoxon's signed-rank test. It needs
-no normal distribution, only noise that raises a ratio as often as it lowers it, which is so because A and B take turns.
+They are measured in short alternating rounds: A B B A, then B A A B. Four rounds give one ratio of B to A, in which
+steady drift cancels out, and one ratio of A to itself as a control. The confidence interval comes from Wilcoxon's
+signed-rank test. It needs no normal distribution, only symmetric noise, which the alternation provides.
 """
 
 from __future__ import annotations
@@ -15,29 +15,29 @@ from itertools import accumulate
 from statistics import median
 from typing import Any, Literal
 
-from redkeep.bench.target import Target
+from redkeep.bench.target import BenchTarget
 from redkeep.model.events import Emit, Progress
 
 Verdict = Literal["a", "b", "equal", "undecided"]
 
-#: Numbers of ratios at which a verdict may be given. The first one that is clear ends the comparison.
-LOOKS = (12, 24, 48)
-#: Chance of an interval that is wrong, over all looks at both figures that give a verdict.
+#: Sample sizes (number of ratios) at which the result is tested. The first clear verdict ends the comparison.
+CHECKPOINTS = (12, 24, 48)
+#: Total probability of a wrong interval, over all checkpoints and both deciding metrics.
 ERROR = 0.01
-#: Percent: a smaller difference counts as none.
+#: Differences below this percentage count as equal.
 LIMIT = 5.0
 _SECONDS = 0.25
-#: Of the slower server's throughput, the load under which latency is compared.
-_QUIET = 0.25
-#: Of the time: a server that worked less was not at its limit. Where it shares one CPU with the load, it gets half.
-_BUSY = 0.4
-#: What is compared; of ``cpu_us`` and latencies, less is better.
-FIGURES = ("throughput", "cpu_us", "p50_ms", "p99_ms")
+#: Load at which latency is compared, as a fraction of the slower server's throughput.
+_LATENCY_LOAD = 0.25
+#: A server below this CPU utilization was not saturated. One that shares a CPU with the load generator reaches 0.5.
+_MIN_BUSY = 0.4
+#: For ``cpu_us`` and latencies, lower is better.
+METRICS = ("throughput", "cpu_us", "p50_ms", "p99_ms")
 
 
 @dataclass(frozen=True)
 class Interval:
-    """By how many percent B is better than A."""
+    """Confidence interval of B's advantage over A, in percent."""
 
     middle: float
     low: float
@@ -50,8 +50,8 @@ class Interval:
         return "b" if self.low > 0 else "a" if self.high < 0 else "undecided"
 
 
-def interval(ratios: Sequence[float], error: float = ERROR / (2 * len(LOOKS))) -> Interval:
-    """Hodges and Lehmann's. At most ``error`` of such intervals miss the true ratio; too few ratios tell nothing."""
+def interval(ratios: Sequence[float], error: float = ERROR / (2 * len(CHECKPOINTS))) -> Interval:
+    """Returns the Hodges-Lehmann interval with confidence ``1 - error``. With too few ratios it is unbounded."""
     logs = [math.log(ratio) for ratio in ratios]
     means = sorted((one + other) / 2 for i, one in enumerate(logs) for other in logs[i:])
     outside = _outside(len(logs), error)
@@ -61,81 +61,81 @@ def interval(ratios: Sequence[float], error: float = ERROR / (2 * len(LOOKS))) -
 
 @cache
 def _outside(count: int, error: float) -> int:
-    """How many of the means of two values are beside the interval, on each side."""
+    """Returns the number of pairwise means outside the interval, on each side."""
     ways = [1]
-    for rank in range(1, count + 1):  # in how many ways ranks add up to each sum
+    for rank in range(1, count + 1):  # count the subsets of ranks with each sum
         ways = [a + b for a, b in zip(ways + [0] * rank, [0] * rank + ways, strict=True)]
     return sum(total <= error / 2 * 2**count for total in accumulate(ways))
 
 
 @dataclass
-class Compared:
-    """``rounds``: four each, with ``of`` (a or b)."""
+class BenchComparison:
+    """Measurements of two servers. ``rounds`` come in groups of four; their key ``of`` is "a" or "b"."""
 
-    a: Target
-    b: Target
+    a: BenchTarget
+    b: BenchTarget
     rounds: list[dict[str, Any]]
 
     def figure(self, of: str, name: str) -> float:
         return median(float(r[name]) for r in self.rounds if r["of"] == of)
 
     def ratios(self, name: str, *, control: bool = False) -> list[float]:
-        """How many times as good B is as A; for the ``control``, A's second round as its first one."""
-        found = []
+        """Returns the ratios of B to A (above 1: B is better), or with ``control``, of A's second round to its first."""
+        ratios = []
         for start in range(0, len(self.rounds), 4):
-            four = self.rounds[start : start + 4]
-            a, b = ([max(r[name], 1e-9) for r in four if r["of"] == of] for of in "ab")
+            group = self.rounds[start : start + 4]
+            a, b = ([max(r[name], 1e-9) for r in group if r["of"] == of] for of in "ab")
             ratio = a[1] / a[0] if control else math.sqrt(b[0] * b[1] / (a[0] * a[1]))
-            found.append(ratio if name == "throughput" else 1 / ratio)
-        return found
+            ratios.append(ratio if name == "throughput" else 1 / ratio)
+        return ratios
 
     @property
     def steady(self) -> bool:
-        """A does not differ from itself."""
-        controls = [interval(self.ratios(name, control=True)).verdict for name in FIGURES[:2]]
+        """Whether the control passes: A does not differ from itself."""
+        controls = [interval(self.ratios(name, control=True)).verdict for name in METRICS[:2]]
         return not {"a", "b"} & set(controls)
 
     @property
     def busy(self) -> float:
-        """The share of the time in which the server worked that was less busy."""
+        """CPU utilization of the less busy server."""
         return min(self.figure(of, "server_busy") for of in "ab")
 
     @property
     def decided(self) -> tuple[Verdict, str]:
-        """The verdict, and the figure that gave it.
+        """The verdict, and the metric that decided it.
 
-        Throughput comes first, if it was the servers that limited it. CPU time may show a difference that noise hides there,
-        or the program that makes the load, which needs as much of it. Servers are equal if they are so in both.
+        Throughput comes first, if the servers were saturated. CPU time can show a difference that noise or the load
+        generator hides in throughput. Servers are equal only if they are equal in both metrics.
         """
         if self.steady:
-            found = {name: interval(self.ratios(name)).verdict for name in FIGURES[:2]}
-            if self.busy <= _BUSY:
-                found["throughput"] = "undecided"
-            for name, verdict in found.items():
+            verdicts = {name: interval(self.ratios(name)).verdict for name in METRICS[:2]}
+            if self.busy <= _MIN_BUSY:
+                verdicts["throughput"] = "undecided"
+            for name, verdict in verdicts.items():
                 if verdict in ("a", "b"):
                     return verdict, name
-            if set(found.values()) == {"equal"}:
+            if set(verdicts.values()) == {"equal"}:
                 return "equal", "throughput"
         return "undecided", "throughput"
 
     @property
     def sentence(self) -> str:
         verdict, by = self.decided
-        found = interval(self.ratios(by))
+        gain = interval(self.ratios(by))
         if not self.steady:
-            return "Undecided: A differs from itself, so something else changes while it is measured."
-        if verdict == "undecided" and self.busy <= _BUSY:
+            return "Undecided: repeated measurements of A disagree, so the test conditions are not stable."
+        if verdict == "undecided" and self.busy <= _MIN_BUSY:
             return (
                 f"Undecided: a server worked for only {self.busy:.0%} of the time. Other programs or the network "
                 "held it up: compare when they are quiet, with load from nearby (--from)."
             )
         if verdict == "undecided":
-            return f"Undecided: B's throughput differs from A's by {found.low:+.0f} to {found.high:+.0f} %."
+            return f"Undecided: B's throughput differs from A's by {gain.low:+.0f} to {gain.high:+.0f} %."
         if verdict == "equal":
             return f"Equal: the difference is below {LIMIT:.0f} %, in throughput and in CPU time."
-        low, high, better, worse = found.low, found.high, "B", "A"
-        if verdict == "a":  # from B's share of A to A's of B
-            low, high = (100 * (1 / (1 + end / 100) - 1) for end in (found.high, found.low))
+        low, high, better, worse = gain.low, gain.high, "B", "A"
+        if verdict == "a":  # convert B/A to A/B
+            low, high = (100 * (1 / (1 + end / 100) - 1) for end in (gain.high, gain.low))
             better, worse = "A", "B"
         if by == "throughput":
             return f"{better} is better: {low:.0f} to {high:.0f} % more operations a second than {worse}."
@@ -143,41 +143,43 @@ class Compared:
 
     def as_json(self) -> dict[str, Any]:
         verdict, by = self.decided
-        found = {name: interval(self.ratios(name)) for name in FIGURES}
+        intervals = {name: interval(self.ratios(name)) for name in METRICS}
         return {
             "a": self.a.name,
             "b": self.b.name,
             "verdict": verdict,
             "sentence": self.sentence,
             "decided_by": by,
-            "difference_percent": round(found[by].middle, 1),
-            "interval_percent": [round(found[by].low, 1), round(found[by].high, 1)],
+            "difference_percent": round(intervals[by].middle, 1),
+            "interval_percent": [round(intervals[by].low, 1), round(intervals[by].high, 1)],
             "figures": {
                 name: {
                     "a": self.figure("a", name),
                     "b": self.figure("b", name),
-                    "b_better_percent": round(one.middle, 1),
-                    "interval_percent": [round(one.low, 1), round(one.high, 1)],
+                    "b_better_percent": round(gain.middle, 1),
+                    "interval_percent": [round(gain.low, 1), round(gain.high, 1)],
                 }
-                for name, one in found.items()
+                for name, gain in intervals.items()
             },
             "hosts": [self.a.host, self.b.host],
             "rounds": self.rounds,
         }
 
 
-async def compare(a: Target, b: Target, emit: Emit) -> Compared:
-    """Until a verdict is clear."""
-    found = Compared(a, b, [])
+async def compare(a: BenchTarget, b: BenchTarget, emit: Emit) -> BenchComparison:
+    """Measures both servers until the verdict is clear, or up to the last checkpoint."""
+    comparison = BenchComparison(a, b, [])
     first = [await target.measure(1) for target in (a, b)]
-    rate = max(1, _QUIET * min(one["throughput"] for one in first))
-    for number in range(1, LOOKS[-1] + 1):
-        emit(Progress("comparing, at most", number, LOOKS[-1], "rounds"))
+    rate = max(1, _LATENCY_LOAD * min(result["throughput"] for result in first))
+    for number in range(1, CHECKPOINTS[-1] + 1):
+        emit(Progress("comparing, at most", number, CHECKPOINTS[-1], "rounds"))
         for of in "abba" if number % 2 else "baab":
             target = a if of == "a" else b
             full, quiet = await target.measure(_SECONDS), await target.measure(_SECONDS, rate)
-            names = (*FIGURES, "server_busy")
-            found.rounds.append({"of": of, **{n: (quiet if n.endswith("_ms") else full)[n] for n in names}})
-        if number in LOOKS and found.decided[0] != "undecided":
+            names = (*METRICS, "server_busy")
+            comparison.rounds.append(
+                {"of": of, **{n: (quiet if n.endswith("_ms") else full)[n] for n in names}}
+            )
+        if number in CHECKPOINTS and comparison.decided[0] != "undecided":
             break
-    return found
+    return comparison

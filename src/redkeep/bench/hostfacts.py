@@ -1,4 +1,4 @@
-"""What a host is, in figures of established tools. A tool that is not installed is named, and its figures are left out."""
+"""Benchmarks a host with fio, sysbench, iperf3 and sockperf. Tools that are not installed are reported and skipped."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 #: Seconds for each tool.
 _SECONDS = 2
-_LOOK = r"""sys=/sys/devices/system
+_FACTS_SCRIPT = r"""sys=/sys/devices/system
 sed -n 's/^model name[^:]*: //p' /proc/cpuinfo | head -n 1
 getconf _NPROCESSORS_ONLN
 cat $sys/cpu/cpu0/topology/thread_siblings_list || echo
@@ -30,11 +30,13 @@ _TOOLS = {
 }
 
 
-async def facts(host: Host, cli: str) -> dict[str, Any]:
-    """``cli``: path of valkey-cli there. Unknown figures are missing; ``missing``: tools that are not installed."""
-    cpu, vcpus, siblings, memory, clock, before = (await _run(host, _LOOK)).split("\n")[:6]
+async def measure_host(host: Host, cli: str) -> dict[str, Any]:
+    """Returns the host's metrics, and under ``missing`` the tools not installed. ``cli``: path of valkey-cli on the
+    host.
+    """
+    cpu, vcpus, siblings, memory, clock, before = (await _run(host, _FACTS_SCRIPT)).split("\n")[:6]
     ranges = [part.split("-") for part in siblings.split(",") if part]
-    found: dict[str, Any] = {
+    metrics: dict[str, Any] = {
         "cpu": cpu,
         "vcpus": int(vcpus),
         "threads_per_core": sum(int(r[-1]) - int(r[0]) + 1 for r in ranges) or None,
@@ -43,12 +45,12 @@ async def facts(host: Host, cli: str) -> dict[str, Any]:
     }
     pause = re.findall(r"far: (\d+)", await _run(host, f"{shlex.quote(cli)} --intrinsic-latency {_SECONDS}"))
     if pause:
-        found["longest_pause_ms"] = int(pause[-1]) / 1000
-    texts, found["missing"] = await _tools(host, _TOOLS)
+        metrics["longest_pause_ms"] = int(pause[-1]) / 1000
+    texts, metrics["missing"] = await _run_tools(host, _TOOLS)
     with contextlib.suppress(ValueError, LookupError):
         text = texts["fio"]
         percentiles = json.loads(text[text.index("{") :])["jobs"][0]["sync"]["lat_ns"]["percentile"]
-        found["fsync_p50_ms"], found["fsync_p99_ms"] = (
+        metrics["fsync_p50_ms"], metrics["fsync_p99_ms"] = (
             percentiles[p] / 1e6 for p in ("50.000000", "99.000000")
         )
     for name, pattern in (
@@ -56,44 +58,44 @@ async def facts(host: Host, cli: str) -> dict[str, Any]:
         ("memory_mib_per_second", r"\(([\d.]+) MiB/sec"),
     ):
         if match := re.search(pattern, texts["sysbench"]):
-            found[name] = float(match[1])
+            metrics[name] = float(match[1])
     # fields of /proc/stat (proc(5)): user nice system idle iowait irq softirq steal
     after = (await _run(host, "head -n 1 /proc/stat")).split()[1:9]
     spent = [int(b) - int(a) for a, b in zip(before.split()[1:9], after, strict=True)]
-    found["steal_percent"] = round(100 * spent[7] / max(1, sum(spent)), 1)
-    return found
+    metrics["steal_percent"] = round(100 * spent[7] / max(1, sum(spent)), 1)
+    return metrics
 
 
-async def between(source: Host, host: Host, address: str, port: int) -> dict[str, Any]:
-    """Bandwidth, packets a second and round trip from ``source`` to ``host``, at this address of it."""
-    found: dict[str, Any] = {}
-    at = f"{address} -p {port} -t {_SECONDS}"
+async def measure_network(source: Host, host: Host, address: str, port: int) -> dict[str, Any]:
+    """Measures bandwidth, packet rate and round-trip time from ``source`` to ``host`` at ``address``."""
+    metrics: dict[str, Any] = {}
+    options = f"{address} -p {port} -t {_SECONDS}"
     session = await host.session(f"""
 iperf3 -s -p {port} >/dev/null 2>&1 & first=$!
 sockperf server --tcp -i {address} -p {port + 1} >/dev/null 2>&1 & trap "kill $first $!" EXIT
 trap exit HUP INT TERM; sleep 1; echo started; cat""")
     await session.line(timeout=20)
     commands = {
-        "iperf3": f"iperf3 -J -c {at}; iperf3 -J -u -b 0 -l 64 -c {at}",
-        "sockperf": f"sockperf ping-pong --tcp --full-rtt -i {at.replace(str(port), str(port + 1))}",
+        "iperf3": f"iperf3 -J -c {options}; iperf3 -J -u -b 0 -l 64 -c {options}",
+        "sockperf": f"sockperf ping-pong --tcp --full-rtt -i {options.replace(str(port), str(port + 1))}",
     }
     try:
-        texts, found["missing_between"] = await _tools(source, commands)
+        texts, metrics["missing_between"] = await _run_tools(source, commands)
     finally:
         await session.close()
     with contextlib.suppress(ValueError, LookupError):
         tcp, end = json.JSONDecoder().raw_decode(texts["iperf3"])
-        found["gbit_per_second"] = round(tcp["end"]["sum_received"]["bits_per_second"] / 1e9, 2)
+        metrics["gbit_per_second"] = round(tcp["end"]["sum_received"]["bits_per_second"] / 1e9, 2)
         udp = json.loads(texts["iperf3"][end:])["end"]["sum"]
-        found["packets_per_second"] = round((udp["packets"] - udp["lost_packets"]) / udp["seconds"])
+        metrics["packets_per_second"] = round((udp["packets"] - udp["lost_packets"]) / udp["seconds"])
     for part in (50, 99):
         if match := re.search(rf"percentile {part}.000 = *([\d.]+)", texts["sockperf"]):
-            found[f"round_trip_p{part}_us"] = float(match[1])
-    return found
+            metrics[f"round_trip_p{part}_us"] = float(match[1])
+    return metrics
 
 
-async def _tools(host: Host, commands: dict[str, str]) -> tuple[dict[str, str], list[str]]:
-    """What each prints, and those that are not installed."""
+async def _run_tools(host: Host, commands: dict[str, str]) -> tuple[dict[str, str], list[str]]:
+    """Returns the output of each tool, and the tools that are not installed."""
     texts, missing = {}, []
     for tool, command in commands.items():
         script = f"""command -v {tool} >/dev/null || exit 127

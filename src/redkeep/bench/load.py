@@ -1,12 +1,12 @@
-"""The program that generates the load. ``target.py`` starts it here or on another host, as text (Python 3.6 or later).
+"""The load generator. ``target.py`` sends this source to a local or remote Python (3.6 or later).
 
-It reads lines of JSON: first where to connect, then ``{"seconds": 1, "rate": 5000}`` for each measurement. Rate 0 asks for
-as much as the server can do. It answers each line with a line.
+It reads JSON lines: first the connection settings, then ``{"seconds": 1, "rate": 5000}`` for each measurement. Rate 0
+means unlimited. It answers each with one line.
 
-Requests are prepared bytes, and replies are only counted. So an operation takes no more CPU time here than in the
+Requests are encoded in advance and replies are only counted, so an operation takes no more CPU time here than in the
 server (both 9 µs with Valkey 9.1).
-With a rate, latency counts from the time at which a request was due, not from when a connection was free to send it.
-Otherwise a server that stands still for a second would show that only once for each connection.
+With a rate, latency counts from when a request was due, not from when a connection was free to send it. Otherwise a
+one-second stall would be counted only once per connection (coordinated omission).
 """
 
 import array
@@ -31,12 +31,12 @@ def pack(*words: object) -> bytes:
     return b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(p), p) for p in parts)
 
 
-class Secure:
+class TlsSocket:
     """A TLS socket; ``recv`` returns ``None`` until a whole record has come."""
 
     def __init__(self, plain: Any, ca: str, name: str) -> None:
         context = ssl.create_default_context(cadata=ca or None)
-        context.check_hostname = not ca  # a CA that the user names vouches for any name, as in wire/tls.py
+        context.check_hostname = not ca  # a user's own CA is trusted for any name, as in wire/tls.py
         self.socket = context.wrap_socket(plain, server_hostname=name)
 
     def __getattr__(self, name: str) -> Any:
@@ -52,19 +52,21 @@ class Secure:
         return data
 
 
-def connect(at: "dict[str, Any]") -> Any:
-    """A connection that is logged in."""
-    made: Any = socket.create_connection((at["host"], at["port"]), 10)
-    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    if at["tls"]:
-        made = Secure(made, at["ca"], at["host"])
-    if at["password"]:
-        call(made, "AUTH", *([at["user"]] if at["user"] != "default" else []), at["password"])
-    return made
+def connect(config: "dict[str, Any]") -> Any:
+    """Returns an authenticated connection."""
+    connection: Any = socket.create_connection((config["host"], config["port"]), 10)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    if config["tls"]:
+        connection = TlsSocket(connection, config["ca"], config["host"])
+    if config["password"]:
+        call(
+            connection, "AUTH", *([config["user"]] if config["user"] != "default" else []), config["password"]
+        )
+    return connection
 
 
 def call(connection: Any, *words: object) -> bytes:
-    """The reply to one command, as bytes; of an error reply the text is raised."""
+    """Sends one command and returns the raw reply. Raises ``OSError`` for an error reply."""
     connection.sendall(pack(*words))
     reply = b""
     while True:
@@ -79,7 +81,7 @@ def call(connection: Any, *words: object) -> bytes:
             return rest if head[:1] == b"$" else head
 
 
-def used(connection: Any) -> float:
+def cpu_seconds(connection: Any) -> float:
     """Seconds of CPU time that the server has used."""
     lines = call(connection, "INFO", "cpu").decode().splitlines()
     values = dict(line.split(":", 1) for line in lines if ":" in line)
@@ -89,32 +91,34 @@ def used(connection: Any) -> float:
 class Worker:
     """One process with its connections."""
 
-    def __init__(self, at: "dict[str, Any]", number: int) -> None:
+    def __init__(self, config: "dict[str, Any]", number: int) -> None:
         self.connections: "dict[int, Any]" = {}
         self.poll = select.epoll()
-        for _ in range(at["connections"]):
-            made = connect(at)
-            made.setblocking(False)
-            self.connections[made.fileno()] = made
-            self.poll.register(made.fileno(), select.EPOLLIN)
-        chance = random.Random(number)
-        value = b"x" * at["value"]
-        found = len(b"$%d\r\n%s\r\n" % (len(value), value))
+        for _ in range(config["connections"]):
+            connection = connect(config)
+            connection.setblocking(False)
+            self.connections[connection.fileno()] = connection
+            self.poll.register(connection.fileno(), select.EPOLLIN)
+        rng = random.Random(number)
+        value = b"x" * config["value"]
+        reply_size = len(b"$%d\r\n%s\r\n" % (len(value), value))
         self.requests = []  # (bytes, length of the reply)
         for _ in range(KEYS):
-            key = f"{at['prefix']}{chance.randrange(KEYS)}"
-            if chance.random() < at["writes"]:
+            key = f"{config['prefix']}{rng.randrange(KEYS)}"
+            if rng.random() < config["writes"]:
                 self.requests.append((pack("SET", key, value), len(b"+OK\r\n")))
             else:
-                self.requests.append((pack("GET", key), found))
-        self.gaps = [chance.expovariate(1) for _ in range(KEYS)]
+                self.requests.append((pack("GET", key), reply_size))
+        self.gaps = [rng.expovariate(1) for _ in range(KEYS)]
         self.next = 0
 
     def measure(self, seconds: float, rate: float) -> "tuple[Any, ...]":
-        """Operations, this process's share of a CPU, latencies, and how late this process itself was."""
+        """Returns the number of operations, this process's CPU utilization, the latencies, and its own sending
+        delays.
+        """
         connections, requests, poll, gaps = self.connections, self.requests, self.poll, self.gaps
         idle = list(connections)
-        missing: "dict[int, int]" = {}  # bytes of the reply that did not come yet
+        missing: "dict[int, int]" = {}  # reply bytes still expected
         due_at: "dict[int, float]" = {}
         latencies, late = array.array("f"), array.array("f")
         usage = resource.getrusage(resource.RUSAGE_SELF)
@@ -134,7 +138,7 @@ class Worker:
                     due += gaps[number % KEYS] / rate
                 connections[fd].send(request)
                 number += 1
-            # select counts microseconds, where epoll's own limit counts milliseconds
+            # select has a timeout in microseconds, epoll only in milliseconds
             if rate and idle and now < due < end and not select.select([poll], [], [], due - now)[0]:
                 now, waited = CLOCK(), True
                 continue
@@ -157,7 +161,7 @@ class Worker:
                     latencies.append(now - due_at[fd])
                 answered += now <= end
             now = CLOCK()
-        while rate and due < end:  # was due, and no connection was free for it
+        while rate and due < end:  # requests that were due, but found no free connection
             latencies.append(now - due)
             due += gaps[number % KEYS] / rate
             number += 1
@@ -167,9 +171,9 @@ class Worker:
         return answered, busy / (now - began), latencies, late
 
 
-def work(pipe: Any, at: "dict[str, Any]", number: int) -> None:
+def work(pipe: Any, config: "dict[str, Any]", number: int) -> None:
     try:
-        worker = Worker(at, number)
+        worker = Worker(config, number)
         pipe.send(None)
         while True:
             pipe.send(worker.measure(*pipe.recv()))
@@ -179,59 +183,59 @@ def work(pipe: Any, at: "dict[str, Any]", number: int) -> None:
         pass
 
 
-def received(pipes: "list[Any]") -> "list[Any]":
-    found = [pipe.recv() for pipe in pipes]
-    for one in found:
-        if isinstance(one, str):
-            raise OSError(one)
-    return found
+def receive_all(pipes: "list[Any]") -> "list[Any]":
+    results = [pipe.recv() for pipe in pipes]
+    for result in results:
+        if isinstance(result, str):
+            raise OSError(result)
+    return results
 
 
-def share(values: "list[float]", part: float) -> float:
-    """That percentile in milliseconds."""
+def percentile(values: "list[float]", part: float) -> float:
+    """Returns a percentile of sorted ``values`` (seconds) in milliseconds."""
     return round(values[min(len(values) - 1, int(part * len(values)))] * 1000, 3) if values else 0.0
 
 
 def main(lines: "Iterator[str]") -> None:
-    at = json.loads(next(lines))
-    control = connect(at)
-    same = control.getpeername()[0] == control.getsockname()[0]
-    keys = [f"{at['prefix']}{number}" for number in range(KEYS)]
+    config = json.loads(next(lines))
+    control = connect(config)
+    is_local = control.getpeername()[0] == control.getsockname()[0]
+    keys = [f"{config['prefix']}{number}" for number in range(KEYS)]
     for first in range(0, KEYS, 1000):  # so that each read finds its key
-        some = keys[first : first + 1000]
-        call(control, "MSET", *(word for key in some for word in (key, "x" * at["value"])))
-    # up to four, and where the server is on this machine, it keeps a CPU
-    processes = max(1, min(4, len(os.sched_getaffinity(0)) - same))
-    at["connections"] = max(1, at["connections"] // processes)
+        batch = keys[first : first + 1000]
+        call(control, "MSET", *(word for key in batch for word in (key, "x" * config["value"])))
+    # Use up to four CPUs, but leave one for a local server.
+    processes = max(1, min(4, len(os.sched_getaffinity(0)) - is_local))
+    config["connections"] = max(1, config["connections"] // processes)
     pipes = []
     for number in range(processes):
         ours, theirs = multiprocessing.Pipe()
-        multiprocessing.Process(target=work, args=(theirs, at, number), daemon=True).start()
+        multiprocessing.Process(target=work, args=(theirs, config, number), daemon=True).start()
         pipes.append(ours)
     try:
-        received(pipes)
+        receive_all(pipes)
         print("{}", flush=True)
         for line in lines:
-            wanted = json.loads(line)
-            cpu, began = used(control), CLOCK()
+            request = json.loads(line)
+            cpu, began = cpu_seconds(control), CLOCK()
             for pipe in pipes:
-                pipe.send((wanted["seconds"], wanted["rate"] / processes))
-            found = received(pipes)
-            cpu, took = used(control) - cpu, CLOCK() - began
-            operations = sum(one[0] for one in found)
-            latencies = sorted(value for one in found for value in one[2])
-            done = {
-                "load": wanted["rate"],
-                "throughput": round(operations / wanted["seconds"]),
+                pipe.send((request["seconds"], request["rate"] / processes))
+            results = receive_all(pipes)
+            cpu, took = cpu_seconds(control) - cpu, CLOCK() - began
+            operations = sum(result[0] for result in results)
+            latencies = sorted(value for result in results for value in result[2])
+            report = {
+                "load": request["rate"],
+                "throughput": round(operations / request["seconds"]),
                 "cpu_us": round(cpu / max(1, operations) * 1e6, 3),
                 "server_busy": round(cpu / took, 3),
-                "generator_busy": round(max(one[1] for one in found), 3),
+                "generator_busy": round(max(result[1] for result in results), 3),
             }
-            if wanted["rate"]:
-                late = sorted(value for one in found for value in one[3])
-                done.update({f"p{p}_ms": share(latencies, float(f"0.{p}")) for p in (50, 99, 999)})
-                done["generator_late_p99_ms"] = share(late, 0.99)
-            print(json.dumps(done), flush=True)
+            if request["rate"]:
+                late = sorted(value for result in results for value in result[3])
+                report.update({f"p{p}_ms": percentile(latencies, float(f"0.{p}")) for p in (50, 99, 999)})
+                report["generator_late_p99_ms"] = percentile(late, 0.99)
+            print(json.dumps(report), flush=True)
     finally:
         for first in range(0, KEYS, 1000):
             call(control, "DEL", *keys[first : first + 1000])

@@ -1,4 +1,4 @@
-"""What is measured: a server that runs already (a URL), or a host, on which a server is started for the time of the test."""
+"""Prepares a benchmark target: a running server (a URL), or a host on which a temporary server is started."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from importlib.resources import files
 from itertools import count
 from typing import TYPE_CHECKING, Any
 
-from redkeep.bench.hostfacts import between, facts
+from redkeep.bench.hostfacts import measure_host, measure_network
 from redkeep.errors import EngineError, RefusedError, WireError
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.sessions import key_question
-from redkeep.keys.primaries import Node, Primaries, at_url
+from redkeep.keys.primaries import Primaries, Primary, primaries_at_url
 from redkeep.model.events import Emit, Note
 from redkeep.model.slots import key_slot
 from redkeep.model.targets import Access, parse_target
-from redkeep.observe.vantages import Wanted, vantage_points
+from redkeep.observe.vantages import HostSelection, vantage_points
 from redkeep.run import prebuilt
 
 if TYPE_CHECKING:
@@ -32,9 +32,9 @@ if TYPE_CHECKING:
 #: Port of the first server that is started for a test; the second one has the next port.
 PORT = 16379
 _CONNECTIONS = 50
-#: Seconds that a measurement may take beyond its own time.
-_PATIENCE = 60.0
-#: Reads the program from the first line, and leaves the others to it.
+#: Seconds that a measurement may overrun its duration.
+_GRACE_SECONDS = 60.0
+#: Runs the program in the first line of standard input; the program reads the remaining lines.
 _START = "exec {python} -u -c 'import sys, json; exec(json.loads(sys.stdin.readline()))'"
 #: Reads the configuration up to an empty line, and ends the server when its input ends.
 _SERVER = """d=$(mktemp -d) && chmod 755 "$d" && cd "$d" || exit
@@ -52,8 +52,10 @@ cat >/dev/null
 
 
 @dataclass(frozen=True)
-class Options:
-    """``value``: bytes of one. ``writes``: their share of the operations. ``data``: a server with keys is not refused."""
+class BenchOptions:
+    """``value``: value size in bytes. ``writes``: fraction of operations that write. ``data``: allow a server with
+    keys.
+    """
 
     access: Access
     value: int = 100
@@ -62,8 +64,8 @@ class Options:
 
 
 @dataclass
-class Target:
-    """``source``: where the load comes from. ``host``: facts, as far as there is access to it."""
+class BenchTarget:
+    """A server and its load generator. ``source``: the generator's host. ``host``: host metrics, if available."""
 
     name: str
     engine: str
@@ -73,59 +75,63 @@ class Target:
     session: Session = field(repr=False)
 
     async def measure(self, seconds: float, rate: float = 0) -> dict[str, Any]:
-        """``load.py`` says what it returns. ``rate``: operations a second; 0: as many as the server can do."""
+        """Runs one measurement (see ``load.py``). ``rate``: operations per second; 0 for unlimited."""
         await self.session.send(json.dumps({"seconds": seconds, "rate": rate}).encode() + b"\n")
         return await self.answer(seconds)
 
     async def answer(self, seconds: float = 0) -> dict[str, Any]:
-        line = await self.session.line(timeout=seconds + _PATIENCE)
-        found: dict[str, Any] = json.loads(line or '{"error": "no answer"}')
-        if "error" in found:
-            what = f"the load from {self.source} stopped: {found['error']}"
+        line = await self.session.line(timeout=seconds + _GRACE_SECONDS)
+        reply: dict[str, Any] = json.loads(line or '{"error": "no answer"}')
+        if "error" in reply:
+            what = f"the load from {self.source} stopped: {reply['error']}"
             hint = f"install Python 3 on {self.source}, and allow it to reach this port in the security group"
             raise WireError(what, where=self.address, next=hint)
-        return found
+        return reply
 
 
 def is_server(name: str) -> bool:
-    """A URL or HOST:PORT; else an SSH login, or ``local``."""
+    """Whether ``name`` is a URL or HOST:PORT, rather than an SSH login or ``local``."""
     return "://" in name or (":" in name and "@" not in name)
 
 
 @contextlib.asynccontextmanager
-async def opened(
-    name: str, origin: str, options: Options, approve: Approve, emit: Emit, *, number: int = 0
-) -> AsyncIterator[Target]:
-    """``origin``: host that the load comes from; empty: this machine, or the target if it is a host.
+async def open_target(
+    name: str, origin: str, options: BenchOptions, approve: Approve, emit: Emit, *, number: int = 0
+) -> AsyncIterator[BenchTarget]:
+    """Prepares the server and starts the load generator. ``number``: the target's index in a comparison.
 
-    ``number``: of the target, where there are two.
+    ``origin``: the generator's host. Default: the target if it is a host, otherwise this machine.
     """
-    about: dict[str, Any] = {}
+    metrics: dict[str, Any] = {}
     async with contextlib.AsyncExitStack() as stack:
         source = await _host(origin or ("local" if is_server(name) else name), approve, stack)
         if is_server(name):
-            found, node, at = await _running(name, options.access, source, stack)
-            if found.databases and not options.data:
+            primaries, node, config = await _connect_server(name, options.access, source, stack)
+            if primaries.databases and not options.data:
                 raise RefusedError(
-                    f"there are {sum(found.databases.values()):,} keys in it, and the load slows its applications down",
+                    f"there are {sum(primaries.databases.values()):,} keys in it, and the load slows its applications down",
                     where=name,
                     next="name an empty server, or add --with-data if no application needs this one now",
                 )
             engine = str(node.engine)
         else:
             host = await _host(name, approve, stack) if origin else source
-            engine, at, about = await _started(host, PORT + number, stack, away=bool(origin), emit=emit)
+            engine, config, metrics = await _start_server(
+                host, PORT + number, stack, remote=bool(origin), emit=emit
+            )
             if origin:
                 emit(Note(f"Measuring the network from {source.name} to {host.name}."))
-                about |= await between(source, host, at["host"], PORT + 10)
+                metrics |= await measure_network(source, host, config["host"], PORT + 10)
         python = sys.executable if source.is_local else "python3"
         session = await source.session(_START.format(python=shlex.quote(python)))
         stack.push_async_callback(session.close)
         program = files("redkeep.bench").joinpath("load.py").read_text(encoding="utf-8")
-        at |= {"connections": _CONNECTIONS, "value": options.value, "writes": options.writes}
-        await session.send(f"{json.dumps(program)}\n{json.dumps(at)}\n".encode())
+        config |= {"connections": _CONNECTIONS, "value": options.value, "writes": options.writes}
+        await session.send(f"{json.dumps(program)}\n{json.dumps(config)}\n".encode())
         shown = str(parse_target(name)) if is_server(name) else name
-        target = Target(shown, engine, source.name, about, f"{at['host']}:{at['port']}", session)
+        target = BenchTarget(
+            shown, engine, source.name, metrics, f"{config['host']}:{config['port']}", session
+        )
         await target.answer()
         yield target
 
@@ -133,36 +139,38 @@ async def opened(
 async def _host(login: str, approve: Approve, stack: contextlib.AsyncExitStack) -> Host:
     if login == "local":
         return LocalHost(sudo=False)
-    wanted = Wanted(vantages=(login,))
+    wanted = HostSelection(vantages=(login,))
     points = await stack.enter_async_context(vantage_points(wanted, key_question(approve)))
     for error in points.errors.values():
         raise error
     return next(iter(points.vantages.values()))
 
 
-async def _running(
+async def _connect_server(
     url: str, access: Access, source: Host, stack: contextlib.AsyncExitStack
-) -> tuple[Primaries, Node, dict[str, Any]]:
-    """Of a Cluster the named node is measured, with keys of a hash slot that it owns."""
+) -> tuple[Primaries, Primary, dict[str, Any]]:
+    """Connects to a running server. In a Cluster, chooses a key prefix whose hash slot the named node owns."""
 
     def way(ip: str, port: int) -> Opener:
         return lambda: source.connect(ip, port, timeout=10.0)
 
-    found = await stack.enter_async_context(at_url(url, access, write=True, way=way))
+    primaries = await stack.enter_async_context(primaries_at_url(url, access, write=True, way=way))
     target = parse_target(url)
-    number = next((i for i, node in enumerate(found.nodes) if node.name == str(target.address)), 0)
-    node = found.nodes[number]
-    tag = next(t for t in map(str, count()) if not found.slots or found.slots[key_slot(t.encode())] == number)
+    number = next((i for i, node in enumerate(primaries.nodes) if node.name == str(target.address)), 0)
+    node = primaries.nodes[number]
+    tag = next(
+        t for t in map(str, count()) if not primaries.slots or primaries.slots[key_slot(t.encode())] == number
+    )
     address = parse_target(node.name).address
-    given = (target.user, target.password) if target.password else (access.user, access.password)
+    credentials = (target.user, target.password) if target.password else (access.user, access.password)
     return (
-        found,
+        primaries,
         node,
         {
             "host": address.host,
             "port": address.port,
-            "user": given[0] or "default",
-            "password": given[1],
+            "user": credentials[0] or "default",
+            "password": credentials[1],
             "tls": bool(node.client.certificate),
             "ca": access.ca.read_text() if access.ca else "",
             "prefix": f"redkeep-bench:{{{tag}}}:",
@@ -170,28 +178,28 @@ async def _running(
     )
 
 
-async def _started(
-    host: Host, port: int, stack: contextlib.AsyncExitStack, *, away: bool, emit: Emit
+async def _start_server(
+    host: Host, port: int, stack: contextlib.AsyncExitStack, *, remote: bool, emit: Emit
 ) -> tuple[str, dict[str, Any], dict[str, Any]]:
-    """The newest Valkey, with a password, until the stack is closed. ``away``: for clients of other hosts."""
+    """Runs the newest Valkey, with a password, until ``stack`` closes. ``remote``: accept clients from other hosts."""
 
     def note(text: str) -> None:
         emit(Note(text))
 
-    told = (await host.run("uname -m; hostname -I", root=False)).stdout.split("\n")
-    program = next((p for p in prebuilt.pinned(told[0]) if p.name == "valkey-server"), None)
+    lines = (await host.run("uname -m; hostname -I", root=False)).stdout.split("\n")
+    program = next((p for p in prebuilt.pinned(lines[0]) if p.name == "valkey-server"), None)
     if program is None:
         hint = "install redis-server there, start it, and name it: redkeep bench redis://HOST:6379"
-        raise EngineError(f"there is no ready-made server for {told[0]}", where=host.name, next=hint)
+        raise EngineError(f"there is no ready-made server for {lines[0]}", where=host.name, next=hint)
     base = ""
     if host.is_local:
         folder = str(await prebuilt.fetch(program, note))
     else:
-        made = await host.run("d=$(mktemp -d /tmp/redkeep-bench.XXXXXX) && chmod 755 $d && echo $d")
-        base = made.stdout.strip()
+        result = await host.run("d=$(mktemp -d /tmp/redkeep-bench.XXXXXX) && chmod 755 $d && echo $d")
+        base = result.stdout.strip()
         stack.push_async_callback(host.run, f"rm -rf {base}", check=False)
         folder = await prebuilt.copy(program, host, base, note)
-    address = [*told[1].split(), "127.0.0.1"][0] if away else "127.0.0.1"
+    address = [*lines[1].split(), "127.0.0.1"][0] if remote else "127.0.0.1"
     password = secrets.token_hex(16)
     settings = [f"port {port}", f"bind {address}", f"requirepass {password}", 'save ""', "appendonly no"]
     session = await host.session(_SERVER.format(server=shlex.quote(f"{folder}/bin/valkey-server"), copy=base))
@@ -204,6 +212,6 @@ async def _started(
             what, where=host.name, next=f"if another program uses port {port} there, stop it: ss -ltnp"
         )
     note(f"Looking at {host.name}: processor, disk, pauses.")
-    about = await facts(host, f"{folder}/bin/valkey-cli")
-    at = {"host": address, "port": port, "user": "default", "password": password, "tls": False}
-    return str(program), {**at, "prefix": "redkeep-bench:"}, about
+    metrics = await measure_host(host, f"{folder}/bin/valkey-cli")
+    config = {"host": address, "port": port, "user": "default", "password": password, "tls": False}
+    return str(program), {**config, "prefix": "redkeep-bench:"}, metrics

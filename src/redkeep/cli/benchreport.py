@@ -1,4 +1,4 @@
-"""What ``redkeep bench`` measured, as text and as one HTML page with each measurement as a point."""
+"""Formats the results of ``redkeep bench`` as text and as an HTML page with plots."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from redkeep.cli.output import clean, wrapped
 from redkeep.cli.page import Html, page
 from redkeep.model.sizes import human
 
-_FIGURES = {
+_METRICS = {
     "throughput": "operations a second",
     "cpu_us": "CPU time for an operation, µs",
     "p50_ms": "median latency, ms",
     "p99_ms": "99th percentile of latency, ms",
 }
 _LATENCIES = {"p50_ms": "--good", "p99_ms": "--ack", "p999_ms": "--bad"}
-_WIDTH, _HIGH = 1000, 300
-#: Key in ``host`` -> name, and how it is shown.
+_WIDTH, _HEIGHT = 1000, 300
+#: Key in ``host`` -> (label, format).
 _HOST = {
     "cpu": ("processor", "{}"),
     "vcpus": ("vCPU", "{}"),
@@ -38,14 +38,14 @@ _HOST = {
 }
 
 
-def measured_text(found: dict[str, Any]) -> str:
-    most, knee, source = found["most"], found["knee"], found["load_from"]
-    late = max(step["generator_late_p99_ms"] for step in found["engine"])
+def measured_text(result: dict[str, Any]) -> str:
+    most, knee, source = result["most"], result["knee"], result["load_from"]
+    late = max(step["generator_late_p99_ms"] for step in result["engine"])
     text = f"At most {most['throughput']:,} operations a second. "
     text += f"Latency stays low up to {knee['load']:,}." if knee else "Latency is high under any load."
-    lines = [wrapped(f"{found['name']}, {found['server']}, with load from {source}:"), wrapped(text), ""]
+    lines = [wrapped(f"{result['name']}, {result['server']}, with load from {source}:"), wrapped(text), ""]
     lines.append(f"{'operations/s':>12}{'median':>12}{'99 %':>12}{'99.9 %':>12}")
-    for step in found["engine"]:
+    for step in result["engine"]:
         lines.append(f"{step['load']:>12,}" + "".join(f"{step[name]:>9,.2f} ms" for name in _LATENCIES))
     if most["server_busy"] < 0.8:
         text = f"The server worked for only {most['server_busy']:.0%} of the time, so something else sets the limit: "
@@ -54,36 +54,36 @@ def measured_text(found: dict[str, Any]) -> str:
     if late > 1:
         text = f"{source} was busy with other programs, and sent requests up to {late:.0f} ms late: part of these latencies."
         lines += ["", wrapped(text)]
-    lines += ["", *(f"{value:>16}  {name}" for name, value in _host(found["host"]) if name != "processor")]
-    return "\n".join([*lines, *_missing(found["host"])]).rstrip()
+    lines += ["", *(f"{value:>16}  {name}" for name, value in _host(result["host"]) if name != "processor")]
+    return "\n".join([*lines, *_install_hint(result["host"])]).rstrip()
 
 
 def _host(host: dict[str, Any]) -> list[tuple[str, str]]:
-    found = [
+    rows = [
         (name, form.format(host[key])) for key, (name, form) in _HOST.items() if host.get(key) is not None
     ]
-    return [*found, ("memory", human(host["memory_bytes"]))] if host else []
+    return [*rows, ("memory", human(host["memory_bytes"]))] if host else []
 
 
-def _missing(*hosts: dict[str, Any]) -> list[str]:
+def _install_hint(*hosts: dict[str, Any]) -> list[str]:
     tools = {t for host in hosts for key in ("missing", "missing_between") for t in host.get(key, ())}
     text = f"Install these there for more figures: apt-get install {' '.join(sorted(tools))}"
     return ["", wrapped(text)] if tools else []
 
 
-def compared_text(found: dict[str, Any]) -> str:
-    lines = [f"A: {clean(found['a'])}", f"B: {clean(found['b'])}", "", wrapped(found["sentence"]), ""]
+def compared_text(result: dict[str, Any]) -> str:
+    lines = [f"A: {clean(result['a'])}", f"B: {clean(result['b'])}", "", wrapped(result["sentence"]), ""]
     lines.append(f"{'':<33}{'A':>11}{'B':>11}  B is better by")
-    for name, title in _FIGURES.items():
-        figure = found["figures"][name]
+    for name, title in _METRICS.items():
+        figure = result["figures"][name]
         low, high = figure["interval_percent"]
         a, b = (f"{figure[of]:>11,.{0 if name == 'throughput' else 2}f}" for of in "ab")
         lines.append(f"{title:<33}{a}{b}  {low:+.0f} to {high:+.0f} %")
-    return "\n".join([*lines, *_missing(*found["hosts"])])
+    return "\n".join([*lines, *_install_hint(*result["hosts"])])
 
 
-def measured_page(found: dict[str, Any]) -> str:
-    steps = found["engine"]
+def measured_page(result: dict[str, Any]) -> str:
+    steps = result["engine"]
     values = [max(step[name], 0.001) for step in steps for name in _LATENCIES]
     low, high = math.log10(min(values)), math.log10(max(values) * 1.2)
 
@@ -91,7 +91,7 @@ def measured_page(found: dict[str, Any]) -> str:
         return 60 + (_WIDTH - 100) * load / float(steps[-1]["load"])
 
     def y(latency: float) -> float:
-        return _HIGH - 25 - (_HIGH - 40) * (math.log10(max(latency, 0.001)) - low) / (high - low)
+        return _HEIGHT - 25 - (_HEIGHT - 40) * (math.log10(max(latency, 0.001)) - low) / (high - low)
 
     shapes = [
         f"<line x1=60 x2={_WIDTH} y1={y(10**n):.1f} y2={y(10**n):.1f} stroke='var(--line)'/>"
@@ -99,35 +99,35 @@ def measured_page(found: dict[str, Any]) -> str:
         for n in range(math.ceil(low), math.floor(high) + 1)
     ]
     shapes += [
-        f"<text x={x(s['load']):.0f} y={_HIGH - 5} text-anchor=middle>{s['load']:,}</text>" for s in steps
+        f"<text x={x(s['load']):.0f} y={_HEIGHT - 5} text-anchor=middle>{s['load']:,}</text>" for s in steps
     ]
     for name, color in _LATENCIES.items():
         points = " ".join(f"{x(step['load']):.1f},{y(step[name]):.1f}" for step in steps)
         shapes.append(f"<polyline points='{points}' fill=none stroke='var({color})' stroke-width=2 />")
-    if found["knee"]:
-        at = f"{x(found['knee']['load']):.1f}"
-        line = f"<line x1={at} x2={at} y1=0 y2={_HIGH - 20} stroke='var(--mark)' stroke-dasharray=4 />"
+    if result["knee"]:
+        at = f"{x(result['knee']['load']):.1f}"
+        line = f"<line x1={at} x2={at} y1=0 y2={_HEIGHT - 20} stroke='var(--mark)' stroke-dasharray=4 />"
         shapes.append(line)
-    about = {name: found[name] for name in ("name", "began", "server", "load_from")}
-    about |= {"measured": True, "most": f"{found['most']['throughput']:,}", "plot": _plot(shapes, _HIGH)}
+    context = {name: result[name] for name in ("name", "began", "server", "load_from")}
+    context |= {"measured": True, "most": f"{result['most']['throughput']:,}", "plot": _plot(shapes, _HEIGHT)}
     return page(
-        "bench.html", f"{found['name']}: redkeep bench", about | _hosts([found["host"]], [found["name"]])
+        "bench.html", f"{result['name']}: redkeep bench", context | _hosts([result["host"]], [result["name"]])
     )
 
 
-def compared_page(found: dict[str, Any]) -> str:
+def compared_page(result: dict[str, Any]) -> str:
     figures = []
-    for name, title in _FIGURES.items():
-        low, high = found["figures"][name]["interval_percent"]
-        rows = [[r[name] for r in found["rounds"] if r["of"] == of] for of in "ab"]
+    for name, title in _METRICS.items():
+        low, high = result["figures"][name]["interval_percent"]
+        rows = [[r[name] for r in result["rounds"] if r["of"] == of] for of in "ab"]
         figures.append({"what": title, "plot": _points(rows), "better": f"{low:+.1f} to {high:+.1f} %"})
-    about = {name: found[name] for name in ("sentence", "a", "b", "began")}
-    about |= {"measured": False, "figures": figures}
-    return page("bench.html", "redkeep bench compare", about | _hosts(found["hosts"], ["A", "B"]))
+    context = {name: result[name] for name in ("sentence", "a", "b", "began")}
+    context |= {"measured": False, "figures": figures}
+    return page("bench.html", "redkeep bench compare", context | _hosts(result["hosts"], ["A", "B"]))
 
 
 def _points(rows: Sequence[Sequence[float]]) -> Html:
-    """A row for each server, on one scale from 0."""
+    """Plots one row of points per server, on a common scale from 0."""
     most = max(max(row) for row in rows) * 1.02 or 1
     shapes = []
     for number, row in enumerate(rows):
@@ -143,9 +143,9 @@ def _points(rows: Sequence[Sequence[float]]) -> Html:
     return _plot(shapes, 110)
 
 
-def _plot(shapes: Sequence[str], high: int) -> Html:
+def _plot(shapes: Sequence[str], height: int) -> Html:
     style = "height:auto;font-size:13px;fill:var(--soft)"
-    return Html(f"<svg viewBox='0 0 {_WIDTH} {high}' style='{style}' role=img>{''.join(shapes)}</svg>")
+    return Html(f"<svg viewBox='0 0 {_WIDTH} {height}' style='{style}' role=img>{''.join(shapes)}</svg>")
 
 
 def _hosts(hosts: Sequence[dict[str, Any]], names: list[str]) -> dict[str, Any]:

@@ -1,7 +1,7 @@
-"""The command line: which commands there are.
+"""Registers the commands, and loads them on demand.
 
-``--help`` reads every file of ``cli/commands``, so only what the help needs is imported there; each command imports its
-use case when it runs.
+``--help`` imports every file of ``cli/commands``. To keep it fast, each command imports its use case only when it
+runs.
 """
 
 from __future__ import annotations
@@ -12,10 +12,9 @@ from typing import Any, cast
 import typer
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
-from redkeep.cli.output import Misused, out
+from redkeep.cli.output import CommandLineError, out
 
-#: The groups of the help, and their commands. Each is the function, or the group of commands, of that name in the file
-#: of that name in ``cli/commands``.
+#: Help section -> commands. Command NAME is the function or Typer group NAME in ``cli/commands/NAME``.
 COMMANDS = {
     "Set up": ("demo", "size", "bench", "init", "plan", "apply", "url", "client", "migrate"),
     "Look": ("status", "cli", "check", "explain", "log", "history"),
@@ -27,12 +26,12 @@ COMMANDS = {
 NAMES = [name for names in COMMANDS.values() for name in names]
 
 
-#: What stands for a value in the help; by default the name of the option.
-_VALUES = {"path": "PATH", "int range": "N", "float range": "N", "int": "N", "float": "N", "choice": None}
+#: Parameter type -> placeholder in the help. Default: the name of the option.
+_METAVARS = {"path": "PATH", "int range": "N", "float range": "N", "int": "N", "float": "N", "choice": None}
 
 
 class Command(TyperCommand):
-    """Each command has --verbose. ``main`` and ``view`` look for it among the arguments."""
+    """Adds --verbose to every command. ``main`` and ``view`` read it directly from the arguments."""
 
     def __init__(self, *args: Any, **settings: Any) -> None:
         super().__init__(*args, **settings)
@@ -40,9 +39,9 @@ class Command(TyperCommand):
         self.params.append(
             TyperOption(param_decls=["-v", "--verbose"], is_flag=True, expose_value=False, help=text)
         )
-        for each in self.params:
-            name = max(each.opts, key=len).lstrip("-").upper()
-            each.metavar = each.metavar or _VALUES.get(each.type.name, name)
+        for param in self.params:
+            name = max(param.opts, key=len).lstrip("-").upper()
+            param.metavar = param.metavar or _METAVARS.get(param.type.name, name)
 
     def collect_usage_pieces(self, ctx: Any) -> list[str]:
         return [piece.strip("{}") for piece in super().collect_usage_pieces(ctx)]
@@ -55,13 +54,13 @@ class Command(TyperCommand):
             raise
 
 
-class Commands(TyperGroup):
-    """Reads the file of the command that is called, and no other: all of them take 20 ms."""
+class LazyGroup(TyperGroup):
+    """Imports only the command that is called: importing all of them takes 20 ms."""
 
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
         for name in [cmd_name] if cmd_name in NAMES else NAMES:
             if name not in self.commands:
-                self.commands[name] = _read(name)
+                self.commands[name] = _load_command(name)
         return super().get_command(ctx, cmd_name)
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
@@ -71,21 +70,21 @@ class Commands(TyperGroup):
                 formatter.write_dl(rows, col_max=12)
 
 
-def _read(name: str) -> Any:
-    found = getattr(import_module(f"redkeep.cli.commands.{name}"), name)
-    around = group = typer.Typer(rich_markup_mode=None)
-    if isinstance(found, typer.Typer):
-        around.add_typer(group := found, name=name)
+def _load_command(name: str) -> Any:
+    command = getattr(import_module(f"redkeep.cli.commands.{name}"), name)
+    parent = group = typer.Typer(rich_markup_mode=None)
+    if isinstance(command, typer.Typer):
+        parent.add_typer(group := command, name=name)
     else:
-        group.command(name)(found)
+        group.command(name)(command)
     for info in group.registered_commands:
         info.cls = Command
-    return typer.main.get_group(around).commands[name]
+    return typer.main.get_group(parent).commands[name]
 
 
 app = typer.Typer(
     name="redkeep",
-    cls=Commands,
+    cls=LazyGroup,
     help="Deploys and operates Redis and Valkey on your servers.\n\nExample: redkeep demo",
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
@@ -112,13 +111,15 @@ def _root(
 
 
 def run(arguments: list[str]) -> int:
-    """The command's exit status. Raises what the command raises, and ``Misused``."""
+    """Runs a command and returns its exit status. Raises ``CommandLineError`` for invalid arguments."""
     try:
         status = app(arguments, prog_name="redkeep", standalone_mode=False)
     except typer.TyperException as error:
         context = getattr(error, "ctx", None)
         called = context.command_path if context else "redkeep"
-        raise Misused(error.format_message().rstrip("."), where=called, next=f"{called} --help") from None
+        raise CommandLineError(
+            error.format_message().rstrip("."), where=called, next=f"{called} --help"
+        ) from None
     except typer.Abort:
         raise KeyboardInterrupt from None
     return status if isinstance(status, int) else 0

@@ -1,4 +1,4 @@
-"""A drill as one HTML page: what ``reports/drill.html`` is filled in with."""
+"""Renders a drill as an HTML page, from the template ``reports/drill.html``."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from typing import Any
 
 from redkeep.cli.page import Html, page
 
-#: Seconds without writes after kill -9 of a primary with the engines' own settings, and these (cluster-node-timeout,
-#: down-after-milliseconds), measured with Redis 7.0.15 on one machine, a client writing every millisecond.
+#: Mode -> (outage in seconds after kill -9 of a primary, default cluster-node-timeout or down-after-milliseconds).
+#: Measured with the defaults of Redis 7.0.15 on one machine, with a client writing every millisecond.
 ENGINE_DEFAULTS = {"cluster": (17.9, 15_000), "sentinel": (30.6, 30_000)}
 _HEIGHT, _BAND = 120, 70
 
 
 def report(record: dict[str, Any], before: Sequence[dict[str, Any]]) -> str:
-    """``record``: the file of a drill; ``before``: the drills on record, the oldest first."""
+    """Returns the page for a drill's ``record``. ``before``: earlier records, oldest first."""
     runs, lost = record["runs"], record["lost"]
     stale = sum(run["stale_reads"] for run in runs)
     spread = "the shard that was hit"
@@ -33,7 +33,7 @@ def report(record: dict[str, Any], before: Sequence[dict[str, Any]]) -> str:
         (
             "",
             _time(max((r["redundant_again_ms"] for r in runs), default=0.0)),
-            "until every node was well again",
+            "until every node was healthy again",
         ),
     ]
     values = {
@@ -43,21 +43,26 @@ def report(record: dict[str, Any], before: Sequence[dict[str, Any]]) -> str:
         "detection": f"{record['settings']['detection_ms']:,} ms",
         "clients": str(record["settings"]["clients"]),
         "tiles": [{"kind": kind, "value": value, "what": what} for kind, value, what in tiles],
-        "compared": _compared(record, before),
+        "compared": _comparison_rows(record, before),
         "libraries": [_library(n, run) for n, run in enumerate(runs, 1) if run.get("client")],
         "runs": [_run(number, run, float(record["slice_ms"])) for number, run in enumerate(runs, 1)],
     }
     return page("drill.html", f"{record['fault']} on {record['name']}", values)
 
 
-def _compared(record: dict[str, Any], before: Sequence[dict[str, Any]]) -> list[dict[str, str]]:
-    found = [("this drill", record)]
+def _comparison_rows(record: dict[str, Any], before: Sequence[dict[str, Any]]) -> list[dict[str, str]]:
+    drills = [("this drill", record)]
     earlier = [r for r in before if r.get("fault") == record["fault"] and r.get("mode") == record["mode"]]
     for last in earlier[-1:]:
-        found.append((f"the one before, {str(last['began']).replace('T', ' ').removesuffix('Z')}", last))
+        drills.append((f"the one before, {str(last['began']).replace('T', ' ').removesuffix('Z')}", last))
     rows = [
-        (what, one["median_window_ms"], f"{one['lost']:,}", one.get("settings", {}).get("detection_ms", 0))
-        for what, one in found
+        (
+            what,
+            drill["median_window_ms"],
+            f"{drill['lost']:,}",
+            drill.get("settings", {}).get("detection_ms", 0),
+        )
+        for what, drill in drills
     ]
     if record["mode"] in ENGINE_DEFAULTS and record["fault"] in ("primary-kill", "primary-hang", "host-loss"):
         seconds, detection = ENGINE_DEFAULTS[record["mode"]]
@@ -69,17 +74,17 @@ def _compared(record: dict[str, Any], before: Sequence[dict[str, Any]]) -> list[
 
 
 def _library(number: int, run: dict[str, Any]) -> dict[str, Any]:
-    """The user's library beside our own writer."""
-    its = run["client"]
+    """Compares the user's client library with Redkeep's own writer."""
+    client = run["client"]
     return {
         "run": number,
         "window": _time(run["window_ms"]),
         "errors": f"{run['errors']:,}",
-        "library": its["library"],
-        "gone": _time(its["watched_ms"]) if its["window_ms"] is None else "",
-        "back": _time(its["window_ms"]) if its["window_ms"] else "under 250 ms",
-        "failed": f"{its['failed']:,}",
-        "said": its["errors"][:3],
+        "library": client["library"],
+        "gone": _time(client["watched_ms"]) if client["window_ms"] is None else "",
+        "back": _time(client["window_ms"]) if client["window_ms"] else "under 250 ms",
+        "failed": f"{client['failed']:,}",
+        "said": client["errors"][:3],
     }
 
 
@@ -89,9 +94,9 @@ def _run(number: int, run: dict[str, Any], slice_ms: float) -> dict[str, Any]:
         f"No writes for {_time(run['window_ms'])}{voted}; {run['lost']:,} of {run['acknowledged']:,} acknowledged writes "
         f"lost; {run['errors']:,} errors; {run['stale_reads']:,} of {run['reads']:,} reads stale."
     )
-    every = [s for shard in run["shards"] for s in shard["series"]] or [[0.0, 0, 0.0, 0]]
-    first, last = min(s[0] for s in every), max(s[0] for s in every) + slice_ms
-    most, slowest = (max(s[i] for s in every) or 1 for i in (1, 2))
+    samples = [s for shard in run["shards"] for s in shard["series"]] or [[0.0, 0, 0.0, 0]]
+    first, last = min(s[0] for s in samples), max(s[0] for s in samples) + slice_ms
+    most, slowest = (max(s[i] for s in samples) or 1 for i in (1, 2))
     shards = [
         {
             "shard": shard["shard"],
@@ -126,8 +131,7 @@ def _chart(
     tops: tuple[float, float],
     slice_ms: float,
 ) -> Html:
-    """Acknowledged writes grow up from the middle line, latency hangs down from it, errors stand across both. The time
-    without writes since the fault is shaded."""
+    """Draws acknowledged writes above the middle line, latency below it, and errors on it. The outage is shaded."""
     (first, last), (most, slowest) = span, tops
     scale = 1000 / (last - first)
     width = max(slice_ms * scale, 0.6)

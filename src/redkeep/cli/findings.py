@@ -1,4 +1,4 @@
-"""Findings as text in 80 columns, the most urgent first. What servers said is escaped."""
+"""Formats findings in 80 columns, the most urgent first. Text from servers is escaped."""
 
 from __future__ import annotations
 
@@ -10,26 +10,26 @@ from itertools import groupby
 from typing import TYPE_CHECKING
 
 from redkeep.cli.output import clean, wrapped
-from redkeep.doctor.rules import HURTS_NOW
+from redkeep.doctor.rules import URGENT
 from redkeep.doctor.rules.unchecked import NOT_CHECKED
 from redkeep.model.finding import Finding, listed
 
 if TYPE_CHECKING:
-    from redkeep.doctor.fix import Fixed
+    from redkeep.doctor.fix import FixResult
     from redkeep.doctor.repairs import MachineRepair, Repair
-    from redkeep.doctor.rules import Checked
+    from redkeep.doctor.rules import CheckResult
 
 _TITLES = {"error": "ERRORS", "warning": "WARNINGS", "info": "GOOD TO KNOW"}
 _LABEL = 6
 _INDENT = " " * (4 + _LABEL)
-#: Findings with different evidence for one fault, from which on only the first is shown.
-_ALIKE = 3
+#: Above this number of findings with the same rule and reason, only the evidence of the first is shown.
+_MAX_SIMILAR = 3
 
 
-def checked_text(checked: Checked) -> str:
+def checked_text(checked: CheckResult) -> str:
     report = checked.report
     accepted = [f for f in report.findings if f.severity == "info" and f.why.startswith("Accepted: ")]
-    broken = any(f.rule in HURTS_NOW and f.severity == "error" for f in report.findings)
+    broken = any(f.rule in URGENT and f.severity == "error" for f in report.findings)
     named = [name for name in checked.vantages if name != "here"]
     places = f"; reachability as seen from {clean(', '.join(checked.vantages))}" if named else ""
     nodes = f"{checked.servers} server{'s' * (checked.servers != 1)}"
@@ -39,18 +39,20 @@ def checked_text(checked: Checked) -> str:
     for severity, group in groupby(report.findings, key=lambda f: f.severity):
         causes = [f for f in group if not f.cause and f.rule != NOT_CHECKED and f not in accepted]
         # while applications get errors, less urgent findings are only named
-        later = [f for f in causes if broken and (f.rule not in HURTS_NOW or severity != "error")]
+        later = [f for f in causes if broken and (f.rule not in URGENT or severity != "error")]
         shown = [f for f in causes if f not in later]
         parts += [f"\n{_TITLES[severity]}"] if shown else []
-        said = ""
-        for f in merged(shown):
-            parts.append("\n".join(_finding(f if f.why != said else replace(f, why=""))))
-            said = f.why
-            # what follows from this cause is repaired with it
+        last_why = ""
+        for f in merge_findings(shown):
+            parts.append("\n".join(_finding(f if f.why != last_why else replace(f, why=""))))
+            last_why = f.why
+            # Consequences are only listed: fixing the cause also fixes them.
             rules = Counter(o.rule for o in report.findings if o.cause == f"{f.rule} {f.subject}")
             if rules:
-                told = ", ".join(rule if count == 1 else f"{rule} ({count})" for rule, count in rules.items())
-                parts.append(wrapped(f"because of it: {told}", f"    {'also'.ljust(_LABEL)}", _INDENT))
+                effects = ", ".join(
+                    rule if count == 1 else f"{rule} ({count})" for rule, count in rules.items()
+                )
+                parts.append(wrapped(f"because of it: {effects}", f"    {'also'.ljust(_LABEL)}", _INDENT))
         if later:
             names = ", ".join(dict.fromkeys(f.rule for f in later))
             parts.append(wrapped(f"{_LATER[severity]}: {names}", "\n", "    "))
@@ -71,22 +73,22 @@ def checked_text(checked: Checked) -> str:
     return "\n".join(parts)
 
 
-#: Titles of what is only named while something is broken.
+#: Titles for findings that are listed without details during an outage.
 _LATER = {
-    "error": "To mend next (details: --json)",
+    "error": "To fix next (details: --json)",
     "warning": "Not urgent (details: --json)",
     "info": "Good to know",
 }
 
 
-def changes_text(before: Checked, now: Checked) -> str:
-    """What is new and what is gone since the last check. Changed numbers in a finding do not count."""
+def changes_text(before: CheckResult, now: CheckResult) -> str:
+    """Lists new and resolved findings since the last check. Changed numbers in a finding do not count."""
     earlier, current = ([f for f in checked.report.findings if not f.cause] for checked in (before, now))
     new = [f for f in current if _key(f) not in set(map(_key, earlier))]
     gone = [f for f in earlier if _key(f) not in set(map(_key, current))]
     news = f"{len(new)} new, {len(gone)} gone. " if new or gone else "no change. "
-    lines = [at(news + _verdict(now))]
-    lines += ["\n".join(_finding(f)) for f in merged(new)]
+    lines = [with_time(news + _verdict(now))]
+    lines += ["\n".join(_finding(f)) for f in merge_findings(new)]
     lines += [wrapped(f"gone: {f.rule}  {f.subject}", "  ", "    ") for f in gone]
     return "\n".join(lines)
 
@@ -95,13 +97,13 @@ def _key(finding: Finding) -> tuple[str, str, str]:
     return finding.rule, finding.severity, finding.subject
 
 
-def at(text: str) -> str:
-    """With the time of day."""
+def with_time(text: str) -> str:
+    """Prefixes the text with the time of day."""
     return wrapped(f"{datetime.now().astimezone():%H:%M:%S}  {text}", "", " " * 10)
 
 
-def merged(findings: list[Finding]) -> list[Finding]:
-    """One paragraph for nodes with the same problem, with the fix for the first of them.
+def merge_findings(findings: list[Finding]) -> list[Finding]:
+    """Merges the findings of nodes with the same problem, and keeps the fix for the first node.
 
     Their values may differ: six servers that announce a wrong address are one mistake.
     """
@@ -109,13 +111,13 @@ def merged(findings: list[Finding]) -> list[Finding]:
     alike = Counter((f.rule, f.why) for f in findings)
     for f in findings:
         addresses = f.rule.startswith("announce-")
-        each = f.rule in HURTS_NOW and f.severity == "error" and not addresses
-        many = alike[f.rule, f.why] > (1 if addresses else _ALIKE) and not each
+        separate = f.rule in URGENT and f.severity == "error" and not addresses
+        many = alike[f.rule, f.why] > (1 if addresses else _MAX_SIMILAR) and not separate
         groups.setdefault((f.rule, "" if many else f.evidence, f.why), []).append(f)
-    return [_as_one(group) for group in groups.values()]
+    return [_merge_group(group) for group in groups.values()]
 
 
-def _as_one(group: list[Finding]) -> Finding:
+def _merge_group(group: list[Finding]) -> Finding:
     first = group[0]
     if len(group) == 1:
         return first
@@ -133,7 +135,7 @@ def _as_one(group: list[Finding]) -> Finding:
 def _finding(finding: Finding) -> Iterator[str]:
     yield wrapped(f"{finding.rule}  {finding.subject}", "  ", "    ")
     for label, text in (("seen", finding.evidence), ("why", finding.why)):
-        if text:  # two findings in a row may have one reason
+        if text:  # a repeated reason is left empty
             yield wrapped(text, f"    {label.ljust(_LABEL)}", _INDENT)
     first = f"    {'fix'.ljust(_LABEL)}"
     for line in finding.fix.split("\n"):
@@ -142,9 +144,9 @@ def _finding(finding: Finding) -> Iterator[str]:
         first = _INDENT
 
 
-def _verdict(checked: Checked) -> str:
+def _verdict(checked: CheckResult) -> str:
     causes = [f for f in checked.report.findings if not f.cause]
-    counts = {s: len(merged([f for f in causes if f.severity == s])) for s in ("error", "warning")}
+    counts = {s: len(merge_findings([f for f in causes if f.severity == s])) for s in ("error", "warning")}
     if not any(counts.values()):
         return "No errors, no warnings."
     words = [f"{n} {s}{'s' if n != 1 else ''}" for s, n in counts.items() if n]
@@ -152,7 +154,7 @@ def _verdict(checked: Checked) -> str:
 
 
 def proposed_text(repairs: Sequence[Repair | MachineRepair]) -> str:
-    """Those that ``check --fix`` asks about."""
+    """Formats the repairs that ``check --fix`` proposes."""
     lines = [f"REPAIRS ({len(repairs)})"]
     for repair in repairs:
         lines.append(wrapped(f"{repair.rule}  {repair.node}", "  ", "    "))
@@ -161,19 +163,19 @@ def proposed_text(repairs: Sequence[Repair | MachineRepair]) -> str:
     return "\n".join(lines)
 
 
-def fixed_text(fixed: Fixed) -> str:
-    """The check after the repairs, with what is left to a person."""
+def fixed_text(fixed: FixResult) -> str:
+    """Formats the check after the repairs, and the number of findings that need a manual fix."""
     lines = [checked_text(fixed.checked), ""]
     if fixed.by_apply:
         lines.append("Redkeep made this deployment: redkeep apply brings back what the file says.")
     elif fixed.steps:
         lines.append(f"{len(fixed.steps)} repair{'s' if len(fixed.steps) != 1 else ''} carried out.")
     else:
-        lines.append("Nothing here can be mended safely without a person.")
+        lines.append("Nothing here can be fixed automatically.")
     if fixed.left:
         many = fixed.left != 1
         lines.append(
-            f"{fixed.left} finding{'s are' if many else ' is'} left to a person: "
+            f"{fixed.left} finding{'s are' if many else ' is'} left to fix by hand: "
             f"see the fix that {'each' if many else 'it'} names."
         )
     return "\n".join(lines)

@@ -1,4 +1,4 @@
-"""The command ``redkeep``: its start, and how errors are shown."""
+"""Entry point of ``redkeep``, and its top-level error handling."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ import os
 import sys
 import warnings
 
-from redkeep.cli.output import Misused, OutputClosed, Unwritten, err, show_error
+from redkeep.cli.output import CommandLineError, OutputClosed, OutputError, err, show_error
 from redkeep.errors import RedkeepError
 
 INTERRUPTED = 130
-#: As the shell reports a program that SIGPIPE ended.
+#: The shell's exit status for SIGPIPE.
 OUTPUT_CLOSED = 141
 
 
@@ -28,40 +28,40 @@ def main(argv: list[str] | None = None) -> None:
         sys.stdout.reconfigure(errors="backslashreplace")  # as standard error always does
     if not sys.warnoptions:  # warnings of libraries do not help users; python -W shows them
         warnings.simplefilter("ignore")
-    # collecting garbage takes a twelfth of the start, and frees nearly nothing
+    # Garbage collection takes a twelfth of the startup time, and frees almost nothing.
     gc.set_threshold(100_000, 20, 20)
     # no plugins: the search for them takes 10 ms
     os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "__all__")
     try:
-        status = _status(arguments or ["--help"])
+        status = _run_command(arguments or ["--help"])
     except OutputClosed:
         _silence_output()
         status = OUTPUT_CLOSED
-    except Unwritten as error:
+    except OutputError as error:
         _silence_output()
-        show_error(error, as_json=False)  # there is nowhere else to tell it
+        show_error(error, as_json=False)  # only standard error is still usable
         status = error.exit_status
     sys.exit(status)
 
 
 def _silence_output() -> None:
-    """The interpreter flushes once more at exit, and would complain."""
+    """Redirects standard output to /dev/null, so that the interpreter's flush at exit does not fail."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
-def _status(arguments: list[str]) -> int:
+def _run_command(arguments: list[str]) -> int:
     as_json = "--json" in arguments
     verbose = not {"-v", "--verbose"}.isdisjoint(arguments)
     try:
         from redkeep.cli.commandline import run
 
         status = run(arguments)
-        if status == INTERRUPTED:  # so the framework hands on a KeyboardInterrupt
+        if status == INTERRUPTED:  # Typer turns KeyboardInterrupt into this status
             raise KeyboardInterrupt
         return status
-    except Unwritten:
+    except OutputError:
         raise
-    except Misused as error:
+    except CommandLineError as error:
         return _fail(error, as_json, verbose=False)
     except RedkeepError as error:
         return _fail(error, as_json, verbose)
@@ -74,24 +74,26 @@ def _status(arguments: list[str]) -> int:
         fault = RedkeepError(
             f"{type(error).__name__}: {error}",
             where="redkeep " + (sys.argv[1] if len(sys.argv) > 1 else ""),
-            next="this is a fault of Redkeep" + ("" if verbose else "; -v shows the traceback"),
+            next="this is a bug in Redkeep" + ("" if verbose else "; -v shows the traceback"),
         )
-        return _fail(_of_this_machine(error) or fault, as_json, verbose)
+        return _fail(_local_error(error) or fault, as_json, verbose)
 
 
 #: Errors for lack of space, files or memory on this machine.
-_SHORTAGES = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EMFILE, errno.ENFILE, errno.ENOMEM})
+_RESOURCE_ERRORS = frozenset(
+    {errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EMFILE, errno.ENFILE, errno.ENOMEM}
+)
 
 
-def _of_this_machine(error: Exception) -> RedkeepError | None:
-    """A file on this computer that cannot be used, such as ``.redkeep`` on a full or read-only disk."""
-    if isinstance(error, RuntimeError) and "home directory" in str(error):  # as pathlib says it
+def _local_error(error: Exception) -> RedkeepError | None:
+    """Explains an error caused by this machine, such as a full or read-only disk. Returns ``None`` for other errors."""
+    if isinstance(error, RuntimeError) and "home directory" in str(error):  # pathlib's message
         return RedkeepError(
             "this user has no home folder",
             where=f"uid {os.geteuid()}, and HOME is not set",
             next="set it to a folder of the user's: export HOME=/path",
         )
-    if not isinstance(error, OSError) or not (error.filename or error.errno in _SHORTAGES):
+    if not isinstance(error, OSError) or not (error.filename or error.errno in _RESOURCE_ERRORS):
         return None
     return RedkeepError(
         f"not possible on this machine: {error.strerror or error}",

@@ -1,4 +1,4 @@
-"""The options that mean the same on every command."""
+"""Options shared by several commands."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Annotated, Any, Literal, TypeVar
 import typer
 
 from redkeep.cli.session import DEFAULT_FILE as DEFAULT_FILE
-from redkeep.cli.session import given_password
+from redkeep.cli.session import read_password
 
 T = TypeVar("T")
 
@@ -55,38 +55,38 @@ def _access(
 ) -> Any:
     from redkeep.model.targets import Access
 
-    password = given_password(password_file)
+    password = read_password(password_file)
     return Access(user, password, ca, trust_discovered, allow_clear_text, cert=cert, key=key)
 
 
-#: Default of the parameter ``access`` of commands with ``with_access``.
-ASKED: Any = None
+#: Placeholder default for the ``access`` parameter, which ``with_access`` fills in.
+FROM_OPTIONS: Any = None
 
 
 def with_access(*left_out: str) -> Callable[[Callable[..., T]], Callable[..., T]]:
-    """Gives a command options for its parameter ``access``: credentials for servers that Redkeep did not create.
+    """Replaces a command's ``access`` parameter with credential options, for servers that Redkeep did not create.
 
-    ``left_out``: those that the command has no use for.
+    ``left_out``: options to omit.
     """
     options = inspect.signature(_access, eval_str=True).parameters
 
-    def around(command: Callable[..., T]) -> Callable[..., T]:
+    def decorate(command: Callable[..., T]) -> Callable[..., T]:
         def run(**values: Any) -> T:
-            given = {name: values.pop(name, one.default.default) for name, one in options.items()}
+            given = {name: values.pop(name, param.default.default) for name, param in options.items()}
             return command(access=_access(**given), **values)
 
-        shown = [one for name, one in options.items() if name not in left_out]
-        own = inspect.signature(command, locals={"Access": Any}, eval_str=True)
-        parts = [shown if one.name == "access" else [one] for one in own.parameters.values()]
+        shown = [param for name, param in options.items() if name not in left_out]
+        signature = inspect.signature(command, locals={"Access": Any}, eval_str=True)
+        parts = [shown if param.name == "access" else [param] for param in signature.parameters.values()]
         run.__doc__ = command.__doc__
-        run.__signature__ = own.replace(parameters=[one for part in parts for one in part])  # type: ignore[attr-defined]
+        run.__signature__ = signature.replace(parameters=[param for part in parts for param in part])  # type: ignore[attr-defined]
         run.__annotations__ = {}
         return run
 
-    return around
+    return decorate
 
 
-# The disk of a dead server.
+# Options of the rescue commands.
 SourceArgument = Annotated[
     Path,
     typer.Argument(

@@ -1,4 +1,4 @@
-"""What goes to standard output and standard error, and in which form."""
+"""Writes to standard output and standard error, and formats text and tables."""
 
 from __future__ import annotations
 
@@ -13,27 +13,27 @@ from redkeep.errors import RedkeepError, UsageError
 T = TypeVar("T")
 
 
-class Misused(UsageError):
-    """A command line that makes no sense. Its traceback would tell nothing."""
+class CommandLineError(UsageError):
+    """Invalid command-line arguments. Never shown with a traceback."""
 
 
 class OutputClosed(Exception):
     """The program that read our output has ended (``redkeep log | head``)."""
 
 
-class Unwritten(RedkeepError):
+class OutputError(RedkeepError):
     """The output cannot be written (``redkeep status > FILE`` on a full disk)."""
 
 
 def out(text: str) -> None:
-    """One or more lines on standard output."""
+    """Prints to standard output. Raises ``OutputClosed`` or ``OutputError``."""
     try:
         sys.stdout.write(text.removesuffix("\n") + "\n")
         sys.stdout.flush()
     except BrokenPipeError:
         raise OutputClosed from None
     except OSError as error:
-        raise Unwritten(
+        raise OutputError(
             f"the result cannot be written: {error.strerror}",
             where="standard output",
             next="make room there or send it elsewhere, then run the same command again",
@@ -41,23 +41,22 @@ def out(text: str) -> None:
 
 
 def out_json(document: Any) -> None:
-    """The one document of ``--json``."""
     import json
 
-    ascii_only = sys.stdout.encoding.lower() != "utf-8"  # then only escapes are sure to be JSON
+    ascii_only = sys.stdout.encoding.lower() != "utf-8"  # only escapes keep JSON valid in other encodings
     out(json.dumps(document, indent=2, ensure_ascii=ascii_only, default=str))
 
 
-def show(found: T, json: bool, text: Callable[[T], str]) -> None:
-    """The result of a command: a document, or what has one in ``as_json()``; or text for people."""
+def show(result: T, json: bool, text: Callable[[T], str]) -> None:
+    """Prints a result as text or as JSON. For JSON, it must be a dict or have ``as_json()``."""
     if json:
-        out_json(found if isinstance(found, dict) else found.as_json())  # type: ignore[attr-defined]
+        out_json(result if isinstance(result, dict) else result.as_json())  # type: ignore[attr-defined]
     else:
-        out(text(found))
+        out(text(result))
 
 
 def err(text: str) -> None:
-    """A line on standard error. If it cannot be written, the work continues."""
+    """Prints to standard error, ignoring write errors."""
     try:
         sys.stderr.write(text + "\n")
         sys.stderr.flush()
@@ -78,20 +77,20 @@ def show_error(error: RedkeepError, *, as_json: bool) -> None:
 
 
 def clean(text: str) -> str:
-    """Control characters made visible: what a server or a host names may not move the cursor."""
+    """Escapes control characters, so that text from a server or host cannot control the terminal."""
     return "".join(c if c.isprintable() else f"\\x{ord(c):02x}" for c in text)
 
 
-#: Columns of a terminal by default.
+#: Default terminal width.
 WIDTH = 80
 #: A command at the end of a text, which people copy.
 _COMMAND = re.compile(r"(?<=: )(?:redkeep|sudo|sysctl|systemctl|ssh|apt-get|redis-cli|valkey-cli) [^;]*$")
 
 
 def wrapped(text: str, first: str = "", rest: str = "") -> str:
-    """Lines of at most 80 columns; ``first`` and ``rest`` begin them.
+    """Wraps text at 80 columns. ``first`` and ``rest`` are the prefixes of the first and following lines.
 
-    Words are not broken, and a command that does not fit stands on a line of its own, so that both can be copied.
+    Words are not broken, and a trailing command that does not fit gets its own line, so that both can be copied.
     """
     text = clean(text)
     command = _COMMAND.search(text) if len(first) + len(text) > WIDTH else None
@@ -108,7 +107,7 @@ def wrapped(text: str, first: str = "", rest: str = "") -> str:
 
 
 def wrapped_lines(text: str) -> str:
-    """Each line on its own; what does not fit goes on below its begin."""
+    """Wraps each line separately, keeping its indentation."""
     lines = []
     for line in text.splitlines():
         indent = " " * (len(line) - len(line.lstrip()))
@@ -132,6 +131,6 @@ def table(rows: Sequence[Sequence[str]], *, indent: str = "") -> str:
 
 
 def bars(counts: Sequence[int]) -> str:
-    """A line of characters as high as the counts."""
+    """Draws the counts as a one-line bar chart."""
     most = max(counts, default=0)
     return "".join(" ▁▂▃▄▅▆▇█"[max(1, round(count / most * 8)) if count else 0] for count in counts)

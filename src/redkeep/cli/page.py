@@ -1,4 +1,4 @@
-"""Reports as one HTML page that opens offline: no script, no font, nothing fetched. Their templates are in ``reports/``."""
+"""Renders self-contained HTML reports, without scripts or external resources, from the templates in ``reports/``."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def page(template: str, title: str, values: Mapping[str, Any]) -> str:
 
 def _escaped(value: Any) -> Any:
     if isinstance(value, Mapping):
-        return {name: _escaped(one) for name, one in value.items()}
+        return {name: _escaped(item) for name, item in value.items()}
     if isinstance(value, list):
         return list(map(_escaped, value))
     return escape(value) if isinstance(value, str) and not isinstance(value, Html) else value

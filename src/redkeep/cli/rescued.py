@@ -1,4 +1,4 @@
-"""What rescue found and took, as text for people. Everything that a victim's disk says is escaped."""
+"""Formats the results of the rescue commands. All text from the untrusted disk is escaped."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from typing import Any
 
 from redkeep.cli.output import WIDTH, clean, wrapped
 from redkeep.model.sizes import human as size
-from redkeep.rescue.disk.tree import beginning
-from redkeep.rescue.inspection.databases import list_changes
-from redkeep.rescue.nottaken import NAME_ALL_DISKS, installed, missing, shortened, taking
+from redkeep.rescue.disk.tree import shorten
+from redkeep.rescue.inspection.databases import binlog_command
+from redkeep.rescue.nottaken import NAME_ALL_DISKS, extract_command, largest_entries, missing, skipped_summary
 
-_MOST = 20
+_MAX_LINES = 20
 
 
 def paragraphs(parts: Iterable[str]) -> str:
-    """Lines of at most 80 columns, but for commands, which people copy."""
+    """Joins paragraphs and wraps them at 80 columns. Commands are not wrapped, so that they can be copied."""
     lines = []
     for line in "\n\n".join(filter(None, parts)).splitlines():
         text = line.lstrip()
@@ -27,20 +27,20 @@ def paragraphs(parts: Iterable[str]) -> str:
 
 
 def _short_words(text: str, room: int) -> str:
-    """Numbers of containers as patterns, which a shell completes; of other long words the begin and the end."""
+    """Shortens container IDs to shell globs, and other long words to their start and end."""
     half = (room - 3) // 2
     text = re.sub(r"(?<=/)([0-9a-f]{12})[0-9a-f]{52}\b", r"\1*", text)
     return re.sub(rf"(\S{{{half}}})\S{{4,}}(\S{{{half}}})", r"\1...\2", text)
 
 
-def journal_text(document: dict[str, Any]) -> str:
-    """The first words of every result that was read without the latest changes, or without a disk; else empty."""
-    told = ""
+def missing_data_text(document: dict[str, Any]) -> str:
+    """Returns a warning if the file system journal was not replayed or a disk is missing, otherwise an empty string."""
+    text = ""
     if journal := document["unreplayed_journal"]:
-        told = f"DATA MAY BE MISSING. {journal['what']}\n{journal['next']}\n"
+        text = f"DATA MAY BE MISSING. {journal['what']}\n{journal['next']}\n"
     if places := missing(document.get("not_taken")):
-        told += "\n".join(["DATA MAY BE MISSING.", *places[:_MOST], NAME_ALL_DISKS])
-    return "\n".join(map(clean, told.splitlines()))
+        text += "\n".join(["DATA MAY BE MISSING.", *places[:_MAX_LINES], NAME_ALL_DISKS])
+    return "\n".join(map(clean, text.splitlines()))
 
 
 def extracted_text(document: dict[str, Any]) -> str:
@@ -53,12 +53,12 @@ def extracted_text(document: dict[str, Any]) -> str:
     ]
     if d["problems"]:
         lines.append(f"\nNot readable, or not the same when read back ({len(d['problems'])}):")
-        lines += [f"  {clean(p['path'])}: {clean(p['why'])}" for p in d["problems"][:_MOST]]
-        if len(d["problems"]) > _MOST:
-            lines.append(f"  and {len(d['problems']) - _MOST} more, in --json and the manifest")
+        lines += [f"  {clean(p['path'])}: {clean(p['why'])}" for p in d["problems"][:_MAX_LINES]]
+        if len(d["problems"]) > _MAX_LINES:
+            lines.append(f"  and {len(d['problems']) - _MAX_LINES} more, in --json and the manifest")
     lines += _unfinished(d["not_finished"])
     lines += _not_taken(d["not_taken"])
-    return paragraphs([journal_text(d), "\n".join(lines)])
+    return paragraphs([missing_data_text(d), "\n".join(lines)])
 
 
 def _unfinished(files: list[str]) -> list[str]:
@@ -70,32 +70,34 @@ def _unfinished(files: list[str]) -> list[str]:
     ]
 
 
-def _not_taken(left: dict[str, Any]) -> list[str]:
-    """The largest first, how to take them, and what the list leaves out."""
-    shown, count, rest = shortened(left, _MOST)
+def _not_taken(skipped: dict[str, Any]) -> list[str]:
+    """Lists the paths that were not copied, largest first, and the command that copies them."""
+    shown, count, rest = largest_entries(skipped, _MAX_LINES)
     lines = ["\nNOT TAKEN. Lost with the disk, unless you take it or have it elsewhere:"]
     if not shown:
         lines = [""]
     lines += [
-        f"  {'?' if 'missing' in one else size(one['bytes']):>10}  {clean(one['path'])}  {clean(one['what'])}".rstrip()
-        for one in shown
+        f"  {'?' if 'missing' in item else size(item['bytes']):>10}  {clean(item['path'])}  {clean(item['what'])}".rstrip()
+        for item in shown
     ]
     if count:
         lines.append(f"  {size(rest):>10}  in {count:,} more, listed by --json")
-    if command := taking(left):
+    if command := extract_command(skipped):
         lines += ["To take the largest of these as well:", *(f"  {clean(line)}" for line in command)]
-    if left["installed"]:
-        lines.append("Left out for their places: programs, logs, caches, temporary files, container images:")
-        lines.append(f"  {clean(installed(left))}")
+    if skipped["installed"]:
+        lines.append(
+            "Left out because of their location: programs, logs, caches, temporary files, container images:"
+        )
+        lines.append(f"  {clean(skipped_summary(skipped))}")
     return lines
 
 
 def inspected_text(document: dict[str, Any]) -> str:
     parts = [
-        journal_text(document),
+        missing_data_text(document),
         _heading(document),
         *map(_section, report_sections(document)),
-        binary_logs_text([list_changes(b["binary_logs"], "bundle/files") for b in document["databases"]]),
+        binary_logs_text([binlog_command(b["binary_logs"], "bundle/files") for b in document["databases"]]),
         "\n".join(_unfinished(document["not_finished"])).strip(),
     ]
     return paragraphs(parts)
@@ -124,17 +126,17 @@ def _section(section: tuple[str, list[list[str]]]) -> str:
     title, rows = section
     if not rows:
         return ""
-    shown = rows[:_ROWS]
-    more = [f"  and {len(rows) - _ROWS} more, in --json"] if len(rows) > _ROWS else []
-    things = sum(bool(row[0]) for row in rows)  # the other rows tell more of the one above
-    return "\n".join([f"{title} ({things})", *_lines(shown), *more])
+    shown = rows[:_MAX_ROWS]
+    more = [f"  and {len(rows) - _MAX_ROWS} more, in --json"] if len(rows) > _MAX_ROWS else []
+    count = sum(bool(row[0]) for row in rows)  # rows with an empty first cell continue the row above
+    return "\n".join([f"{title} ({count})", *_lines(shown), *more])
 
 
-_ROWS = 40
+_MAX_ROWS = 40
 
 
 def _lines(rows: list[list[str]]) -> list[str]:
-    """Two columns. What is longer than the first one has a line of its own."""
+    """Formats two columns. A first cell that is too wide gets its own line."""
     width = min(max(len(clean(row[0])) for row in rows), 30)
     lines = []
     for row in rows:
@@ -151,7 +153,7 @@ def _lines(rows: list[list[str]]) -> list[str]:
 
 
 def report_sections(document: dict[str, Any]) -> list[tuple[str, list[list[str]]]]:
-    """The report as titles and rows of text, for whatever shows it. Nothing is escaped yet."""
+    """Returns the report as (title, rows). The text is not escaped yet."""
     d, packages = document, document["system"]["packages"]
     signs = [(f["severity"], [f["subject"], f"{f['severity']}: {f['evidence']}"]) for f in d["intrusion"]]
     users = [
@@ -183,26 +185,26 @@ def report_sections(document: dict[str, Any]) -> list[tuple[str, list[list[str]]
         ("ACCOUNTS THAT LOG IN", users),
         ("PACKAGES", [installed] if packages["manager"] else []),
         ("PROGRAMS OF NO PACKAGE: yours, or an intruder's", [[path] for path in packages["own"]]),
-        ("SERVICES, TIMERS AND CRON", [[s["name"], s["kind"], beginning(s["runs"])] for s in d["services"]]),
+        ("SERVICES, TIMERS AND CRON", [[s["name"], s["kind"], shorten(s["runs"])] for s in d["services"]]),
         ("SITES", [row for site in d["sites"] for row in _site_rows(site)]),
         ("APPLICATIONS", [row for a in d["applications"] for row in _application_rows(a)]),
         ("DATABASES", databases),
         ("CONTAINERS", [row for c in d["containers"] for row in _container_rows(c)]),
-        ("DATABASE DUMPS", [[one["path"], size(one["bytes"]), one["date"]] for one in d["dumps"]]),
+        ("DATABASE DUMPS", [[entry["path"], size(entry["bytes"]), entry["date"]] for entry in d["dumps"]]),
         ("REDIS", redis + [_data_row(f) for f in d["redis"]["files"]]),
-        ("REDIS DATA, MOST KEYS FIRST", [_data_set_row(one) for one in d["redis"]["data"]]),
-        ("NOT TAKEN BY EXTRACT, unless you add --also PATH", _left_rows(d["not_taken"])),
+        ("REDIS DATA, MOST KEYS FIRST", [_data_set_row(entry) for entry in d["redis"]["data"]]),
+        ("NOT TAKEN BY EXTRACT, unless you add --also PATH", _skipped_rows(d["not_taken"])),
         ("NOT LOOKED AT", [[line] for line in d["not_looked_at"]]),
     ]
 
 
-def _left_rows(left: dict[str, Any] | None) -> list[list[str]]:
-    if left is None:
+def _skipped_rows(skipped: dict[str, Any] | None) -> list[list[str]]:
+    if skipped is None:
         return [
             ["unknown: an older version made this bundle", "run redkeep rescue extract on the disk again"]
         ]
-    shown, count, rest = shortened(left, _MOST)
-    rows = [[one["path"], size(one["bytes"]) if one["bytes"] else "", one["what"]] for one in shown]
+    shown, count, rest = largest_entries(skipped, _MAX_LINES)
+    rows = [[entry["path"], size(entry["bytes"]) if entry["bytes"] else "", entry["what"]] for entry in shown]
     return [*rows, [f"{count:,} more, listed by --json", size(rest)]] if count else rows
 
 
@@ -236,11 +238,11 @@ def _container_rows(c: dict[str, Any]) -> list[list[str]]:
     return [[c["name"], c["image"]], *compose, *mounts, *([["", f"/ is {c['files']}"]] if c["files"] else [])]
 
 
-def _data_set_row(one: dict[str, Any]) -> list[str]:
-    keys = f"{'' if one['whole'] else 'at least '}{one['keys']:,} keys"
-    flushed = f"{one['before_flush']:,} before a flush" if one["before_flush"] > one["keys"] else ""
-    suspects = f"{one['suspects']} more are an intruder's" if one["suspects"] else ""
-    return [one["path"], ", ".join(filter(None, [keys, flushed, suspects])), one["configuration"]]
+def _data_set_row(data: dict[str, Any]) -> list[str]:
+    keys = f"{'' if data['whole'] else 'at least '}{data['keys']:,} keys"
+    flushed = f"{data['before_flush']:,} before a flush" if data["before_flush"] > data["keys"] else ""
+    suspects = f"{data['suspects']} more are an intruder's" if data["suspects"] else ""
+    return [data["path"], ", ".join(filter(None, [keys, flushed, suspects])), data["configuration"]]
 
 
 def _data_row(f: dict[str, Any]) -> list[str]:

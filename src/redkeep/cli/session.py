@@ -1,4 +1,4 @@
-"""What most commands do: read the deployment file and a password, and run a use case. Heavy imports are in functions."""
+"""Shared steps of commands: load the deployment file, read a password, run a use case. Slow imports are deferred."""
 
 from __future__ import annotations
 
@@ -17,28 +17,29 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-#: The deployment file, where none is named.
 DEFAULT_FILE = Path("redkeep.yaml")
-#: Exit statuses of commands that did not do all, and of those that look, where something is broken.
+#: Exit statuses: the work was only partly done; a check found errors.
 INCOMPLETE, ERRORS_FOUND = 1, 3
 
 
-#: The line that ``apply`` takes out of the file when the deployment has become Redkeep's.
+#: The line that ``apply`` removes from the file after taking over a deployment.
 ADOPTED = re.compile(r"^adopted: *true\b.*\n?", re.MULTILINE)
 
 
 def load_to_change(file: Path) -> tuple[Spec, str | None]:
-    """For ``plan`` and ``apply``: the deployment, and the password of its applications if it is to be taken over."""
+    """Returns the deployment and, if it is to be taken over, its application password. For ``plan`` and ``apply``."""
     spec = load_spec(file)
     if not spec.adopted:
         return spec, None
     from redkeep.model.deploymentfile import load
 
-    return load(ADOPTED.sub("", file.read_text(encoding="utf-8-sig")), str(file)), asked_password(spec, file)
+    return load(ADOPTED.sub("", file.read_text(encoding="utf-8-sig")), str(file)), adopted_password(
+        spec, file
+    )
 
 
 def load_spec(file: Path) -> Spec:
-    """The deployment that the file describes."""
+    """Reads and validates the deployment file."""
     try:
         text = file.read_text(encoding="utf-8-sig")
     except FileNotFoundError:
@@ -74,11 +75,11 @@ def run(
     from redkeep.cli.terminal import Terminal, view
 
     async def main() -> T:
-        watching = view()
+        display = view()
         try:
-            return await use_case(Terminal(watching, yes=yes, ready=ready).approve, watching.emit)
+            return await use_case(Terminal(display, yes=yes, ready=ready).approve, display.emit)
         finally:
-            watching.stop()
+            display.stop()
 
     try:
         return asyncio.run(main())
@@ -88,14 +89,14 @@ def run(
         ) from error
 
 
-#: Ours, and redis-cli's.
-_VARIABLES = ("REDKEEP_PASSWORD", "REDISCLI_AUTH")
+#: The second one is also used by redis-cli.
+_PASSWORD_VARIABLES = ("REDKEEP_PASSWORD", "REDISCLI_AUTH")
 
 
-def given_password(file: Path | None) -> str:
-    """From the file, the terminal or the environment; never from the command line."""
+def read_password(file: Path | None) -> str:
+    """Reads the password from ``file`` (-: standard input), or from the environment. Never from the command line."""
     if file is None:
-        return next((value for name in _VARIABLES if (value := os.environ.get(name))), "")
+        return next((value for name in _PASSWORD_VARIABLES if (value := os.environ.get(name))), "")
     if str(file) == "-":
         if sys.stdin.isatty():
             import getpass
@@ -111,14 +112,15 @@ def given_password(file: Path | None) -> str:
     return lines[0] if lines else ""
 
 
-def asked_password(spec: Spec, file: Path) -> str:
-    """For a deployment file, which holds none: from the environment, or from the folder beside it, which exists if Redkeep
-    operated the deployment; else the person at the terminal is asked."""
+def adopted_password(spec: Spec, file: Path) -> str:
+    """Returns the password of an adopted deployment: from the environment, else from ``.redkeep``, else from a
+    prompt.
+    """
     from redkeep.usecases.url import stored_password
 
-    found = given_password(None) or stored_password(spec, file)
-    if found or not sys.stdin.isatty():
-        return found
+    password = read_password(None) or stored_password(spec, file)
+    if password or not sys.stdin.isatty():
+        return password
     import getpass
 
     return getpass.getpass("password (nothing, if none is needed): ", sys.stderr)

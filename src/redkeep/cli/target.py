@@ -1,4 +1,4 @@
-"""A deployment that its URL describes, instead of a deployment file."""
+"""Lets commands accept a URL instead of a deployment file."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ TargetArgument = Annotated[
         show_default=False,
     ),
 ]
-#: Environment variables that say what ``alerts:`` of a deployment file says.
+#: Environment variables that replace the ``alerts:`` section of a deployment file.
 ALERTS, HEARTBEAT = "REDKEEP_ALERTS", "REDKEEP_HEARTBEAT"
 
 
 def load_deployment(target: str, file: Path) -> Spec:
-    """That of the file, unless a target is named."""
+    """Builds a minimal spec for ``target``, or loads the file if there is no target."""
     if not target:
         return load_spec(file)
     from redkeep.model.deploymentfile import load
     from redkeep.model.targets import parse_target
 
-    found = parse_target(target)
+    parsed = parse_target(target)
     alerts: dict[str, object] = {}
     if os.environ.get(ALERTS):
         alerts["to"] = [{"env": ALERTS}]
@@ -43,7 +43,7 @@ def load_deployment(target: str, file: Path) -> Spec:
     return load(
         dumps(
             {
-                "name": _name(found.name or str(found.address)),
+                "name": _name(parsed.name or str(parsed.address)),
                 "mode": "standalone",
                 "hosts": ["local"],
                 "adopted": True,
@@ -55,6 +55,6 @@ def load_deployment(target: str, file: Path) -> Spec:
 
 
 def _name(text: str) -> str:
-    """As deployments may be called: a letter, then letters, digits and hyphens, at most 31."""
-    found = re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")
-    return (found if found[:1].isalpha() else f"redis-{found}")[:31].rstrip("-")
+    """Converts text to a valid deployment name: a letter, then letters, digits and hyphens, at most 31 characters."""
+    slug = re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")
+    return (slug if slug[:1].isalpha() else f"redis-{slug}")[:31].rstrip("-")

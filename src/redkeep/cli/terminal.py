@@ -1,4 +1,4 @@
-"""What a person at the terminal sees of the work, and is asked."""
+"""Progress display and confirmation prompts."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ if TYPE_CHECKING:
     from rich.status import Status
 
 #: Number of running steps that are named on the terminal's last line.
-_SHOWN = 4
+_MAX_NAMES = 4
 
 
 def line_of(event: Event, *, verbose: bool) -> str | None:
-    """What is worth a line: each stage, steps that failed, and with ``verbose`` every step."""
+    """Returns the line to print for an event, or ``None``. Successful steps are printed only with ``verbose``."""
     if isinstance(event, StepDone):
         step = event.step
         if not verbose and event.status == "done":
@@ -30,7 +30,7 @@ def line_of(event: Event, *, verbose: bool) -> str | None:
         )
     if isinstance(event, StageStarted):
         names = listed((step.node or step.host for step in event.steps), 4)
-        # a primary hands over in the stage of the restarts, just before its own
+        # A primary's switchover is part of the restart stage, just before its own restart.
         name = "hand-over" if {s.action for s in event.steps} == {"hand-over"} else event.name
         return wrapped(": ".join(filter(None, (STAGES.get(name, name), names))), "", "  ")
     if isinstance(event, Progress):
@@ -42,8 +42,8 @@ def _progress(event: Progress) -> str:
     return f"{clean(event.what)}  {event.done:g}/{event.total:g} {event.unit}".rstrip()
 
 
-class View:
-    """For pipes and logs: plain lines. What all hosts say in one stage stands there once."""
+class PlainView:
+    """Plain output for pipes and logs. Identical notes within a stage are printed once."""
 
     def __init__(self, *, verbose: bool) -> None:
         self._verbose = verbose
@@ -66,8 +66,8 @@ class View:
         """Clears the line of running steps, so that other text can be written; a later event shows it again."""
 
 
-class Live(View):
-    """For a terminal: the same lines, and below them what is running now."""
+class LiveView(PlainView):
+    """Output for a terminal: adds a status line with the running steps."""
 
     def __init__(self, *, verbose: bool) -> None:
         from rich.console import Console
@@ -100,7 +100,7 @@ class Live(View):
         from rich.text import Text
 
         names = [f"{step.node or step.host} {step.action}" for step in self._running.values()]
-        text = "  ".join(filter(None, (listed(names, _SHOWN), self._progress)))
+        text = "  ".join(filter(None, (listed(names, _MAX_NAMES), self._progress)))
         if not text:
             self.stop()
         elif self._status is None:
@@ -110,10 +110,10 @@ class Live(View):
             self._status.update(Text(text))
 
 
-def view() -> View:
-    """The right one for standard error as it is."""
+def view() -> PlainView:
+    """Returns the live view if standard error is a terminal, otherwise the plain one."""
     verbose = not {"-v", "--verbose"}.isdisjoint(sys.argv)
-    return Live(verbose=verbose) if sys.stderr.isatty() else View(verbose=verbose)
+    return LiveView(verbose=verbose) if sys.stderr.isatty() else PlainView(verbose=verbose)
 
 
 class Terminal:
@@ -122,7 +122,7 @@ class Terminal:
     ``ready`` (``--applications-ready``) makes questions about applications ordinary ones.
     """
 
-    def __init__(self, view: View, *, yes: bool = False, ready: bool = False) -> None:
+    def __init__(self, view: PlainView, *, yes: bool = False, ready: bool = False) -> None:
         self._view = view
         self._yes = yes
         self._ordinary = {"ordinary", "applications"} if ready else {"ordinary"}
@@ -144,11 +144,11 @@ class Terminal:
                 err(wrapped(line, "  - ", "    "))
             sys.stderr.write(wrapped_lines(f"{approval.text} [yes/no]") + " ")
             sys.stderr.flush()
-            return (await _line()).strip().lower() in ("y", "yes")
+            return (await _read_line()).strip().lower() in ("y", "yes")
 
 
 def _no_terminal(approval: Approval, *, ordinary: bool) -> RefusedError:
-    """An error has three lines, and so have risks: what, where, and what to do instead."""
+    """Builds the error for a question that cannot be asked. The three lines of a risk become what, where and next."""
     if approval.applications and not ordinary:
         return RefusedError(
             "applications must be changed for this, and --yes does not approve that",
@@ -170,8 +170,8 @@ def _no_terminal(approval: Approval, *, ordinary: bool) -> RefusedError:
     )
 
 
-async def _line() -> str:
-    """A line of standard input. Unlike a blocking read in a thread, Ctrl-C ends it at once."""
+async def _read_line() -> str:
+    """Reads a line from standard input. Unlike a blocking read in a thread, Ctrl-C interrupts it at once."""
     loop = asyncio.get_running_loop()
     answer: asyncio.Future[str] = loop.create_future()
 

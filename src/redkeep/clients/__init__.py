@@ -1,7 +1,7 @@
-"""Settings for an application's client library, for one deployment: which libraries, and their files as text.
+"""Generates the settings files with which a client library connects to a deployment.
 
-The texts are templates beside this package (``templates/``), which a reader edits without touching code; every one is
-run by ``tests/clients`` with the real library. What differs between deployments is in ``ClientFacts``.
+The files are in ``templates/``, and ``ClientFacts`` has their values. ``tests/clients`` runs them with the real
+libraries (see ``proven`` in ``libraries.toml``).
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class ClientFacts:
-    """What the settings need to know of the deployment.
+    """The properties of a deployment that the templates need.
 
-    ``ca`` is the CA's file, empty without TLS. ``password`` is ``None`` unless the reader asked to see it; ``login``
-    says whether there is one at all. ``pace``: how long the client waits for what.
+    ``ca`` is the CA file, empty without TLS. ``password`` is ``None`` unless the user asked to see it. ``login``:
+    whether a password is required. ``pace``: the result of ``client_timeouts``.
     """
 
     deployment: str
@@ -41,7 +41,7 @@ class ClientFacts:
 
 @dataclass(frozen=True)
 class SettingsFile:
-    """One file for the application; ``text`` holds a secret where the password was asked for."""
+    """One file for the application. With ``--reveal``, ``text`` contains the password."""
 
     name: str
     text: str = field(repr=False)
@@ -51,7 +51,7 @@ class SettingsFile:
 
 
 def find(name: str) -> Library:
-    """The library of that name (``spring-boot``, ``spring-boot-2.1``). Raises ``UsageError`` with the list."""
+    """Returns the library with this name or alias. Raises a ``UsageError`` that lists the known names."""
     wanted = name.strip().lower().replace("_", "-")
     for library in LIBRARIES:
         if wanted in (library.name, *library.aliases):
@@ -67,9 +67,9 @@ def find(name: str) -> Library:
 
 
 def settings(library: Library, facts: ClientFacts) -> tuple[SettingsFile, ...]:
-    """The files with which an application of this library reaches the deployment, and follows its failovers.
+    """Returns the files with which this library connects to the deployment and follows its failovers.
 
-    Raises ``UsageError`` where the library cannot use such a deployment.
+    Raises ``UsageError`` if the library does not support the deployment's mode.
     """
     if facts.mode in library.cannot:
         what = f"{library.title.partition(' (')[0]} cannot use a Cluster"
@@ -84,14 +84,14 @@ def settings(library: Library, facts: ClientFacts) -> tuple[SettingsFile, ...]:
 
 
 def quoted(password: str, library: Library) -> str:
-    """As a string of the library's language; in double quotes PHP and Ruby would read $ and #{."""
+    """Returns a string literal in the library's language. PHP and Ruby would expand $ and #{ in double quotes."""
     if library.language in ("php", "ruby"):
         return "'" + password.replace("\\", "\\\\").replace("'", "\\'") + "'"
     return json.dumps(password, ensure_ascii=False)
 
 
 def _values(library: Library, facts: ClientFacts) -> dict[str, Any]:
-    """Names of the templates: flags for ``if``, lists for ``each``, and text."""
+    """Returns the template variables: flags for ``if``, lists for ``each``, and text."""
     secret = library.password
     if facts.password is not None:
         if "${" in facts.password and secret.startswith("${"):

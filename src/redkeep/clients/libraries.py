@@ -1,4 +1,4 @@
-"""Which client libraries there are settings for, and what each of them cannot do: ``libraries.toml``."""
+"""The supported client libraries and their limits, loaded from ``libraries.toml``."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from typing import Final
 
 #: The environment variable that the settings read the password from.
 PASSWORD_VARIABLE: Final = "REDIS_PASSWORD"
-#: How each language reads it.
-_READS = {
+#: The expression that reads this variable, by language.
+_GETENV = {
     "dotnet": f'Environment.GetEnvironmentVariable("{PASSWORD_VARIABLE}")',
     "go": f'os.Getenv("{PASSWORD_VARIABLE}")',
     "java": f'System.getenv("{PASSWORD_VARIABLE}")',
@@ -38,7 +38,7 @@ class Library:
 
     @property
     def password(self) -> str:
-        return _READS[self.language]
+        return _GETENV[self.language]
 
 
 def _read() -> tuple[Library, ...]:

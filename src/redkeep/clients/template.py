@@ -1,8 +1,8 @@
-"""Templates of text files, as small as they can be: lines beginning with ``%%`` decide, ``{{name}}`` is replaced.
+"""A minimal template engine: ``{{name}}`` is replaced, and lines that begin with ``%%`` are directives.
 
-%% if tls                 until %% else or %% end; ``if not tls``, ``if tls or login``
-%% each sentinels         once for each; its own names come first, and {{,}} is a comma except on the last. What is
-                          no mapping is {{line}}
+%% if tls            until %% else or %% end; also ``if not tls`` and ``if tls or login``
+%% each sentinels    repeats for each item, whose keys become variables ({{line}} if it is not a mapping);
+                     {{,}} is a comma, except for the last item
 %% end
 """
 
@@ -17,10 +17,10 @@ _NAME = re.compile(r"\{\{([a-z_]+|,)\}\}")
 
 def render(text: str, values: Mapping[str, Any]) -> str:
     """Raises ``KeyError`` for a name without a value, ``ValueError`` for a block left open."""
-    return "\n".join(_rendered(text.splitlines(), values)) + "\n"
+    return "\n".join(_render_lines(text.splitlines(), values)) + "\n"
 
 
-def _rendered(text: Iterable[str], values: Mapping[str, Any]) -> Iterator[str]:
+def _render_lines(text: Iterable[str], values: Mapping[str, Any]) -> Iterator[str]:
     lines = iter(text)
     for line in lines:
         if not line.startswith("%%"):
@@ -28,34 +28,34 @@ def _rendered(text: Iterable[str], values: Mapping[str, Any]) -> Iterator[str]:
             continue
         word, *condition = line.split()[1:]
         if word == "if":
-            yes, end = _until(lines, "else", "end")
-            no, _ = _until(lines, "end") if end == "else" else ([], "")
-            yield from _rendered(yes if _holds(condition, values) else no, values)
+            yes, end = _read_block(lines, "else", "end")
+            no, _ = _read_block(lines, "end") if end == "else" else ([], "")
+            yield from _render_lines(yes if _evaluate(condition, values) else no, values)
         elif word == "each":
-            body, _ = _until(lines, "end")
-            every = values[condition[0]]
-            for number, its in enumerate(every, start=1):
-                own = its if isinstance(its, Mapping) else {"line": its}
-                comma = {",": "" if number == len(every) else ","}
-                yield from _rendered(body, {**values, **own, **comma})
+            body, _ = _read_block(lines, "end")
+            items = values[condition[0]]
+            for number, item in enumerate(items, start=1):
+                variables = item if isinstance(item, Mapping) else {"line": item}
+                comma = {",": "" if number == len(items) else ","}
+                yield from _render_lines(body, {**values, **variables, **comma})
         else:
             raise ValueError(f"not a line of a template: {line}")
 
 
-def _until(lines: Iterator[str], *ends: str) -> tuple[list[str], str]:
-    """The lines of a block, with the blocks in it whole, and the word that ended it."""
-    found: list[str] = []
+def _read_block(lines: Iterator[str], *ends: str) -> tuple[list[str], str]:
+    """Returns the lines of a block, including nested blocks, and the directive that ended it."""
+    block: list[str] = []
     depth = 0
     for line in lines:
         word = line.split()[1] if line.startswith("%%") else ""
         if depth == 0 and word in ends:
-            return found, word
+            return block, word
         depth += {"if": 1, "each": 1, "end": -1}.get(word, 0)
-        found.append(line)
+        block.append(line)
     raise ValueError(f"no {' or '.join(ends)} in a template")
 
 
-def _holds(condition: list[str], values: Mapping[str, Any]) -> bool:
+def _evaluate(condition: list[str], values: Mapping[str, Any]) -> bool:
     if condition[0] == "not":
         return not values[condition[1]]
     return any(values[word] for word in condition if word != "or")

@@ -1,4 +1,4 @@
-"""Deployments that Redkeep did not make (``adopted: true``): ``check`` and ``status`` by the addresses in their file."""
+"""``status`` for deployments that Redkeep did not create (``adopted: true``), using the addresses in their file."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections import Counter
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from redkeep.doctor.check import examine_adopted, of_file, require_one
+from redkeep.doctor.check import examine_adopted, of_file, raise_unreachable
 from redkeep.errors import WireError
 from redkeep.model.finding import listed
 from redkeep.model.slots import SLOTS
@@ -24,28 +24,32 @@ if TYPE_CHECKING:
 
 
 async def status_of(spec: Spec, file: Path, access: Access, approve: Approve) -> Status:
-    """What each node reports. Unreachable nodes are listed as unreachable."""
+    """Returns the status of all nodes, including unreachable ones."""
     checkup: Checkup | None = None
     with suppress(WireError):
         checkup, _ = await examine_adopted(spec, file, access)
-    if checkup is None or not checkup.seen:  # perhaps only their hosts reach them
+    if checkup is None or not checkup.seen:  # the nodes may be reachable only from their hosts
         async with of_file(spec, file, access, approve) as source:
             checkup, _ = await source.observe()
     withheld = any(visit.login == "withheld" for visit in checkup.visits.values())
-    if not checkup.seen or (withheld and not checkup.servers):  # not known is not down
-        require_one(checkup)
+    if not checkup.seen or (withheld and not checkup.servers):  # unknown does not mean down
+        raise_unreachable(checkup)
     engines = Counter(str(v.engine) for _, v in checkup.servers or checkup.seen)
     nodes = tuple(_node(checkup, n) for n in checkup.nodes)
-    ours = [n.name for n, v in checkup.seen if deployment_of(v.info.get("config_file", ""))]
-    old = [n.name for n, _ in checkup.seen if n.name not in ours]
-    left = f"redkeep apply was interrupted; run it again to take over {listed(old)}" if ours and old else ""
+    managed = [n.name for n, v in checkup.seen if deployment_of(v.info.get("config_file", ""))]
+    unmanaged = [n.name for n, _ in checkup.seen if n.name not in managed]
+    hint = (
+        f"redkeep apply was interrupted; run it again to take over {listed(unmanaged)}"
+        if managed and unmanaged
+        else ""
+    )
     return Status(
         spec.name,
         spec.mode,
         engines.most_common(1)[0][0],
         _health(spec, checkup),
         nodes,
-        suggestions=(left,) if left else (),
+        suggestions=(hint,) if hint else (),
     )
 
 
@@ -70,5 +74,5 @@ def _health(spec: Spec, checkup: Checkup) -> Health:
             return "down"
     elif not checkup.primaries:
         return "down"
-    well = len(checkup.seen) == len(checkup.nodes) and all(v.link_up for _, v in checkup.seen)
-    return "ok" if well and (spec.mode == "cluster" or len(checkup.primaries) == 1) else "degraded"
+    healthy = len(checkup.seen) == len(checkup.nodes) and all(v.link_up for _, v in checkup.seen)
+    return "ok" if healthy and (spec.mode == "cluster" or len(checkup.primaries) == 1) else "degraded"

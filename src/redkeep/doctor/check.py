@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from redkeep.doctor.rules import Checked, judge
+from redkeep.doctor.rules import CheckResult, run_rules
 from redkeep.errors import RefusedError, UsageError, WireError
 from redkeep.hosts.sessions import key_question
 from redkeep.model.checkup import SILENT, UNKNOWN_NAME
@@ -18,10 +18,10 @@ from redkeep.model.targets import Access, Target, parse_target
 from redkeep.model.topology import Address, Unreachable
 from redkeep.model.values import Value
 from redkeep.observe.routes import Visitors
-from redkeep.observe.vantages import VantagePoints, Wanted, vantage_points
+from redkeep.observe.vantages import HostSelection, VantagePoints, vantage_points
 from redkeep.observe.visits import Visitor, visitor_for
-from redkeep.planning.evidence.handouts import handouts
-from redkeep.planning.evidence.trust import Policy
+from redkeep.planning.evidence.handouts import advertised_addresses
+from redkeep.planning.evidence.trust import PasswordPolicy
 
 if TYPE_CHECKING:
     from redkeep.model.checkup import Checkup
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from redkeep.model.hostspec import HostSpec
     from redkeep.model.spec import Spec
 
-#: How servers begin to refuse a client, and what that means.
+#: Error prefixes with which servers refuse a client, and their meaning.
 _REFUSALS = {
     "NOAUTH": "a password is needed",
     "ERR operation not permitted": "a password is needed",
@@ -42,7 +42,7 @@ _REFUSALS = {
 async def examine(
     targets: Sequence[Target], access: Access, points: VantagePoints | None = None, spec: Spec | None = None
 ) -> tuple[Checkup, Visitor]:
-    """What was found, and the visitor that found it. Raises as ``check`` does. ``spec`` names the hosts."""
+    """Observes the targets and their hosts. Raises as ``check`` does. ``spec`` provides the host names."""
     from redkeep.observe.discovery import explore
     from redkeep.observe.hostfacts import is_here, this_machine, with_this_machine
 
@@ -60,7 +60,7 @@ async def examine(
             where, others = ", ".join(n.name for n, _ in checkup.sentinels[:4]), ", ".join(sorted(known)[:8])
             what = f"no Sentinel watches {', '.join(names)}"
             raise UsageError(what, where=where, next=f"they watch {others or 'no primary'}")
-        whole = replace(
+        result = replace(
             await with_this_machine(checkup, facts),
             left_out=points.left_out,
             tls_options=access.tls_options,
@@ -72,31 +72,35 @@ async def examine(
     if points.machines:
         from redkeep.observe.machines import with_machines
 
-        whole = await with_machines(whole, points.machines, spec)
-    if not checkup.seen and judge(whole).report.verdict == "ok":
+        result = await with_machines(result, points.machines, spec)
+    if not checkup.seen and run_rules(result).report.verdict == "ok":
         if points.errors:
             raise next(iter(points.errors.values()))
-        require_one(checkup)
-    return whole, visitors.whole
+        raise_unreachable(checkup)
+    return result, visitors.combined
 
 
-def require_one(checkup: Checkup) -> None:
-    """Raises the reason why no server could be asked."""
+def raise_unreachable(checkup: Checkup) -> None:
+    """Raises an error that explains why no server could be queried."""
     visits = list(checkup.visits.values())
     where = ", ".join(str(a) for a in list(checkup.visits)[:4])
     withheld = next((v for v in visits if v.login == "withheld"), None)
     if withheld is not None:
-        raise RefusedError(withheld.login_detail, where=where, next="name the option, if that is acceptable")
+        raise RefusedError(
+            withheld.login_detail,
+            where=where,
+            next="repeat the command with that option, if you accept the risk",
+        )
     refused = next((v for v in visits if v.ping.startswith(tuple(_REFUSALS))), None)
     if refused is not None:
-        said = refused.login_detail if refused.login == "refused" else refused.ping
+        reply = refused.login_detail if refused.login == "refused" else refused.ping
         hint = "redis://:PASSWORD@HOST, the variable REDKEEP_PASSWORD, or --password-file"
-        if said.startswith("DENIED"):
+        if reply.startswith("DENIED"):
             hint = "run this on the server's host; or set a password there: redis-cli CONFIG SET requirepass PASSWORD"
-        meaning = next((m for code, m in _REFUSALS.items() if said.startswith(code)), _REFUSALS["WRONGPASS"])
-        raise WireError(f"{meaning}: {said}", where=where, next=hint)
+        meaning = next((m for code, m in _REFUSALS.items() if reply.startswith(code)), _REFUSALS["WRONGPASS"])
+        raise WireError(f"{meaning}: {reply}", where=where, next=hint)
     reasons = [n.view.reason for n in checkup.nodes if isinstance(n.view, Unreachable) and n.view.reason]
-    reason = reasons[0] if reasons else "an answer without words"
+    reason = reasons[0] if reasons else "an empty reply"
     cause = (
         "no server runs on this port: the same command with --ssh USER@HOST shows why"
         if "connection refused" in reason
@@ -111,50 +115,50 @@ def require_one(checkup: Checkup) -> None:
 
 
 async def refuse_all(approval: Approval) -> bool:
-    """For callers without a user to ask."""
+    """An ``Approve`` callback for non-interactive callers."""
     return False
 
 
 def targets_of(texts: Sequence[str]) -> tuple[Target, ...]:
-    """The targets that the user named, each address once. Raises ``UsageError``."""
-    found: dict[Address, Target] = {}
+    """Parses the user's targets and drops duplicate addresses. Raises ``UsageError``."""
+    targets: dict[Address, Target] = {}
     for text in texts:
         target = parse_target(text)
-        found.setdefault(target.address, target)
-    return tuple(found.values())
+        targets.setdefault(target.address, target)
+    return tuple(targets.values())
 
 
-class Source(Value):
-    """A deployment that can be observed again and again. ``spec``: its file, if there is one."""
+class CheckSource(Value):
+    """A deployment that can be observed repeatedly. ``spec``: its deployment file, if any."""
 
     observe: Callable[[], Awaitable[tuple[Checkup, Visitor]]]
     points: VantagePoints
     spec: Spec | None = None
 
-    async def check(self) -> tuple[Checked, Checkup, Visitor]:
+    async def check(self) -> tuple[CheckResult, Checkup, Visitor]:
         checkup, visitor = await self.observe()
         failed = tuple(self.points.errors.values())
-        return replace(judge(checkup, self.spec), failed=failed), checkup, visitor
+        return replace(run_rules(checkup, self.spec), failed=failed), checkup, visitor
 
 
-async def check(source: AbstractAsyncContextManager[Source]) -> Checked:
+async def check(source: AbstractAsyncContextManager[CheckSource]) -> CheckResult:
     """Raises ``WireError`` if no node answered, ``RefusedError`` if only the user's consent is missing."""
-    async with source as found:
-        return (await found.check())[0]
+    async with source as opened:
+        return (await opened.check())[0]
 
 
 @contextlib.asynccontextmanager
 async def of_targets(
     targets: Sequence[Target], access: Access, approve: Approve = refuse_all
-) -> AsyncIterator[Source]:
+) -> AsyncIterator[CheckSource]:
     """The deployment at these addresses."""
-    wanted = Wanted(access.vantages, access.machines)
+    wanted = HostSelection(access.vantages, access.machines)
     async with vantage_points(wanted, key_question(approve)) as points:
-        yield Source(lambda: examine(targets, access, points), points)
+        yield CheckSource(lambda: examine(targets, access, points), points)
 
 
 @contextlib.asynccontextmanager
-async def of_file(spec: Spec, file: Path, access: Access, approve: Approve) -> AsyncIterator[Source]:
+async def of_file(spec: Spec, file: Path, access: Access, approve: Approve) -> AsyncIterator[CheckSource]:
     """The deployment that this file describes. Raises ``UsageError`` before the first apply."""
     from redkeep.run.vault import Vault
 
@@ -163,31 +167,34 @@ async def of_file(spec: Spec, file: Path, access: Access, approve: Approve) -> A
         from redkeep.model.hostspec import LOCAL
 
         logins = [h.name for h in spec.hosts if h.ssh not in (h.name, LOCAL)]
-        wanted = Wanted(access.vantages, access.machines, logins, spec, Vault(file, spec.name).root)
+        wanted = HostSelection(access.vantages, access.machines, logins, spec, Vault(file, spec.name).root)
         async with vantage_points(wanted, accept) as points:
-            yield Source(lambda: examine_adopted(spec, file, access, points), points, spec)
+            yield CheckSource(lambda: examine_adopted(spec, file, access, points), points, spec)
         return
-    from redkeep.run.opening import opened
+    from redkeep.run.opening import open_deployment
     from redkeep.run.ownsurvey import survey
-    from redkeep.run.removed import removed
+    from redkeep.run.removed import contact_removed
 
     if access.machines:
         hint = "its hosts are in the file, with their ssh:"
         raise UsageError("--ssh is for what Redkeep did not deploy", where=str(file), next=hint)
-    async with opened(spec, file, keep=False, approve=approve) as deployment, removed(deployment) as former:
-        wanted = Wanted(access.vantages, spec=spec, folder=deployment.vault.root)
+    async with (
+        open_deployment(spec, file, keep=False, approve=approve) as deployment,
+        contact_removed(deployment) as former,
+    ):
+        wanted = HostSelection(access.vantages, spec=spec, folder=deployment.vault.root)
         async with vantage_points(wanted, accept, deployment.fleet.hosts, deployment.fleet.failed) as points:
 
             async def observe() -> tuple[Checkup, Visitor]:
                 clear = access.allow_clear_text
                 checkup = await survey(deployment, former, allow_clear_text=clear, points=points)
-                return checkup, Visitor(Policy())
+                return checkup, Visitor(PasswordPolicy())
 
-            yield Source(observe, points, spec)
+            yield CheckSource(observe, points, spec)
 
 
 def targets_in(spec: Spec) -> tuple[Target, ...]:
-    """The first port of each host, and that of its Sentinel. These tell the addresses of all other nodes."""
+    """Returns each host's first server port and its Sentinel port. The other nodes are discovered from these."""
 
     def address(host: HostSpec) -> str:
         if host.is_local:
@@ -208,31 +215,31 @@ def targets_in(spec: Spec) -> tuple[Target, ...]:
 async def examine_adopted(
     spec: Spec, file: Path, access: Access, points: VantagePoints | None = None
 ) -> tuple[Checkup, Visitor]:
-    """Its servers are asked over SSH where this computer reaches none of them."""
+    """Observes an adopted deployment. Falls back to SSH if no server is reachable directly."""
     guesses = targets_in(spec)
-    through = replace(points, vantages=points.machines) if points and not points.names else None
+    via_ssh = replace(points, vantages=points.machines) if points and not points.names else None
     try:
         checkup, visitor = await examine(guesses, access, points, spec)
-        lost = not any(visit.connects for visit in checkup.visits.values())
+        unreachable = not any(visit.connects for visit in checkup.visits.values())
     except WireError:
-        if not (through and through.vantages):
+        if not (via_ssh and via_ssh.vantages):
             raise
-        lost = True
-    if lost and through and through.vantages:
-        checkup, visitor = await examine(guesses, access, through, spec)
+        unreachable = True
+    if unreachable and via_ssh and via_ssh.vantages:
+        checkup, visitor = await examine(guesses, access, via_ssh, spec)
     return replace(without_guesses(checkup, {t.address for t in guesses}), target=str(file)), visitor
 
 
 def without_guesses(checkup: Checkup, guesses: set[Address]) -> Checkup:
-    """Without the first port of a host, if nothing listens there, no node names it, and the host has other nodes."""
-    inhabited = {n.address.host for n, _ in checkup.seen}
-    idle = guesses - {h.address for h in handouts(checkup)}
+    """Drops guessed addresses that refuse connections and that no node lists, if their host has other nodes."""
+    used_hosts = {n.address.host for n, _ in checkup.seen}
+    unlisted = guesses - {h.address for h in advertised_addresses(checkup)}
     nodes = tuple(
         n
         for n in checkup.nodes
         if n.seen
-        or n.address not in idle
-        or n.address.host not in inhabited
+        or n.address not in unlisted
+        or n.address.host not in used_hosts
         or not (isinstance(n.view, Unreachable) and n.view.refused)
     )
     return replace(checkup, nodes=nodes)

@@ -1,4 +1,4 @@
-"""``redkeep init --from``: a deployment file for servers that run already."""
+"""``redkeep init --from``: generates a deployment file from running servers."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, get_args
 
-from redkeep.doctor.check import examine, require_one, without_guesses
-from redkeep.doctor.rules.sentinels import groups
+from redkeep.doctor.check import examine, raise_unreachable, without_guesses
+from redkeep.doctor.rules.sentinels import sentinel_groups
 from redkeep.errors import RefusedError, SpecError, UsageError
 from redkeep.model.checkup import number
 from redkeep.model.deploymentfile import load
@@ -41,12 +41,12 @@ _COLUMN = 32
 
 
 async def describe(targets: Sequence[Target], access: Access) -> str:
-    """The file's text. Raises as a check does, and ``UsageError`` where the file cannot say what runs there."""
+    """Returns the file's text. Raises as ``check`` does, or ``UsageError`` if no valid file can describe the servers."""
     checkup, _ = await examine(targets, access)
     if not checkup.seen:
-        require_one(checkup)
-    _refuse_ours(checkup)
-    if checkup.sentinels:  # those that watch 127.0.0.1 do not know each other
+        raise_unreachable(checkup)
+    _refuse_managed(checkup)
+    if checkup.sentinels:  # Sentinels that monitor 127.0.0.1 do not discover each other
         ports = {n.address.port for n, _ in checkup.sentinels}
         guesses = {Address(n.host, port) for n, _ in checkup.seen for port in ports}
         more = [Target(a, sentinel=True) for a in guesses - {n.address for n, _ in checkup.seen}]
@@ -59,14 +59,17 @@ async def describe(targets: Sequence[Target], access: Access) -> str:
         load(text, "redkeep.yaml")
     except SpecError as error:
         raise UsageError(
-            f"the file cannot say this: {error.what}", where=", ".join(map(str, targets)), next=error.next
+            f"a deployment file cannot describe these servers: {error.what}",
+            where=", ".join(map(str, targets)),
+            next=error.next,
         ) from None
     return text
 
 
-def _refuse_ours(checkup: Checkup) -> None:
-    """Raises ``RefusedError`` for servers that Redkeep made: the application's password does not show their settings, and a
-    file without them would change them."""
+def _refuse_managed(checkup: Checkup) -> None:
+    """Raises ``RefusedError`` for servers that Redkeep deployed. The application's user cannot read their settings,
+    and applying a file without those settings would change them.
+    """
     for node, view in checkup.seen:
         if name := deployment_of(view.info.get("config_file", "")):
             raise RefusedError(
@@ -98,7 +101,7 @@ def render(checkup: Checkup) -> str:
     parts = [
         _HEAD.format(when=f"{checkup.time:%Y-%m-%d}", seen=len(checkup.seen)),
         _ADOPTED,
-        *map(str, _shape(checkup, mode)),
+        *map(str, _topology(checkup, mode)),
         "",
         *map(str, _settings(checkup)),
         *map(str, _timing(checkup, mode)),
@@ -113,14 +116,14 @@ _HEAD = """\
 # The password is not in here: set REDKEEP_PASSWORD, or you are asked for it.
 """
 
-#: One line: ``apply`` removes it.
+#: Must be a single line, because ``apply`` removes it.
 _ADOPTED = (
     "adopted: true    # Redkeep did not make it. redkeep plan shows what apply would do to take it over\n"
 )
 
 
-def _shape(checkup: Checkup, mode: str) -> Iterable[_Line]:
-    watched = groups(checkup)
+def _topology(checkup: Checkup, mode: str) -> Iterable[_Line]:
+    watched = sentinel_groups(checkup)
     name = next((g.name for g in watched if _NAME.fullmatch(g.name)), "main")
     yield _Line("name", scalar(name))
     yield _Line("mode", mode)
@@ -128,7 +131,7 @@ def _shape(checkup: Checkup, mode: str) -> Iterable[_Line]:
     if mode == "cluster":
         shards = [n for n, v in checkup.primaries if v.cluster and v.cluster.me.slots]
         yield _Line("shards", str(max(1, len(shards))))
-    counts = [_replicas(checkup, n, v) for n, v in checkup.primaries] or [0]
+    counts = [_replica_count(checkup, n, v) for n, v in checkup.primaries] or [0]
     uneven = f"not the same everywhere: {min(counts)} to {max(counts)}" if len(set(counts)) > 1 else ""
     yield _Line("replicas", str(max(counts)), uneven or "of each primary")
     yield _ports("port", [n.address.port for n, _ in checkup.servers])
@@ -139,8 +142,8 @@ def _shape(checkup: Checkup, mode: str) -> Iterable[_Line]:
             yield _Line("sentinel_auth", "none", "applications send them no password")
 
 
-def _replicas(checkup: Checkup, node: Node, view: NodeView) -> int:
-    """Its list may have one replica twice: by the address that it announced before, and by a new one."""
+def _replica_count(checkup: Checkup, node: Node, view: NodeView) -> int:
+    """Counts the replicas. The primary may list one twice, under its old and its new announced address."""
     listed = {(checkup.at(line.address) or line).address for line in view.replicas}
     return max(len(list(checkup.replicas_of(node))), len(listed))
 
@@ -153,20 +156,20 @@ def _ports(key: str, ports: list[int]) -> _Line:
 
 
 def _engine(checkup: Checkup) -> _Line:
-    """The engine of most servers; with its package, if the host shows it, else with the path of its program."""
-    seen = checkup.servers or checkup.seen
-    engines = Counter((v.engine.flavor, str(v.engine.version)) for _, v in seen)
+    """Returns the line for the most common engine, with its package if known, else with the path of its binary."""
+    nodes = checkup.servers or checkup.seen
+    engines = Counter((v.engine.flavor, str(v.engine.version)) for _, v in nodes)
     (flavor, version), _ = engines.most_common(1)[0]
     others = ", ".join(f"{f} {v}" for f, v in engines if (f, v) != (flavor, version))
-    package = next((n.process.package for n, _ in seen if n.process and n.process.package), None)
-    program = next((v.info.get("executable", "") for _, v in seen if v.info.get("executable")), "")
+    package = next((n.process.package for n, _ in nodes if n.process and n.process.package), None)
+    program = next((v.info.get("executable", "") for _, v in nodes if v.info.get("executable")), "")
     more = f"; also {others}" if others else ""
     if package is None and program.startswith("/") and not program.startswith("/usr/bin/"):
         value = f"{{flavor: {flavor}, source: binary, version: {scalar(version)}, path: {scalar(program)}}}"
-        return _Line("engine", value, f"the program as the servers name it{more}")
-    told = f"{package.name} {package.version}" if package else version
+        return _Line("engine", value, f"the binary that the servers report{more}")
+    label = f"{package.name} {package.version}" if package else version
     value = f"{{flavor: {flavor}, source: package}}"
-    return _Line("engine", value, f"{told}{more}")
+    return _Line("engine", value, f"{label}{more}")
 
 
 def _settings(checkup: Checkup) -> Iterable[_Line]:
@@ -174,12 +177,12 @@ def _settings(checkup: Checkup) -> Iterable[_Line]:
     if number(memory) >= 1024**2:
         yield _Line("maxmemory", str(number(memory)), "bytes, of each node")
     else:
-        yield _Line("maxmemory", comment=_different(checkup, "maxmemory", "no limit is set"))
+        yield _Line("maxmemory", comment=_why_unset(checkup, "maxmemory", "no limit is set"))
     eviction = _common(checkup, "maxmemory-policy")
     if eviction in get_args(Eviction):
         yield _Line("eviction", str(eviction))
     else:
-        yield _Line("eviction", comment=_different(checkup, "maxmemory-policy", _UNREAD))
+        yield _Line("eviction", comment=_why_unset(checkup, "maxmemory-policy", _UNREAD))
     yield _persistence(checkup)
     fsync = _common(checkup, "appendfsync")
     if fsync in ("everysec", "always", "no"):
@@ -193,29 +196,29 @@ def _settings(checkup: Checkup) -> Iterable[_Line]:
 
 
 def _common(checkup: Checkup, setting: str) -> str | None:
-    """The value that all servers have; ``None`` where they differ, or none was read."""
+    """Returns the value that all servers share; ``None`` if they differ or it is unknown."""
     values = {n.setting(setting) for n, _ in checkup.servers}
     return values.pop() if len(values) == 1 else None
 
 
-def _different(checkup: Checkup, setting: str, otherwise: str) -> str:
-    found = {n.setting(setting) for n, _ in checkup.servers}
-    values = sorted(value for value in found if value is not None)
+def _why_unset(checkup: Checkup, setting: str, otherwise: str) -> str:
+    settings = {n.setting(setting) for n, _ in checkup.servers}
+    values = sorted(value for value in settings if value is not None)
     if len(values) > 1:
         return f"it differs: {', '.join(values[:4])}"
-    return _UNREAD if None in found or not found else otherwise
+    return _UNREAD if None in settings or not settings else otherwise
 
 
 def _persistence(checkup: Checkup) -> _Line:
-    found = Counter(
+    counts = Counter(
         "+".join(filter(None, ("rdb" * bool(n.setting("save")), "aof" * (n.setting("appendonly") == "yes"))))
         or "none"
         for n, _ in checkup.servers
         if n.setting("appendonly") is not None
     )
-    if not found:
+    if not counts:
         return _Line("persistence", comment=_UNREAD)
-    (most, _), *others = found.most_common()
+    (most, _), *others = counts.most_common()
     return _Line("persistence", most, f"some have {', '.join(o for o, _ in others)}" if others else "")
 
 
@@ -250,23 +253,23 @@ def _hosts(checkup: Checkup) -> Iterable[str]:
     yield "# Correct ssh: where apply logs in, as root or with sudo. zone: CLOUD/ZONE tells which hosts may fail together."
     yield "hosts:"
     for index, address in enumerate(others, start=1):
-        yield f"  - {{name: h{index}, {_place(address)}}}"
+        yield f"  - {{name: h{index}, {_host_fields(address)}}}"
     for node in checkup.nodes:
         if isinstance(node.view, Unreachable):
             visit = checkup.visit(node)
             reason = (visit.login_detail if visit else "") or node.view.reason
             yield f"  # {one_line(node.name)} was not asked: {one_line(reason)}"
-    elsewhere: dict[str, dict[str, None]] = {}
+    unreachable: dict[str, dict[str, None]] = {}
     for known, name in checkup.known_as.items():
         node, visit = next(n for n in checkup.nodes if n.name == name), checkup.visits.get(known)
         if not (visit and visit.connects):
-            elsewhere.setdefault(node.host, {})[known.host] = None
-    for host, its in elsewhere.items():
-        text = f"{host} also announces {' and '.join(its)}: check this; it cannot be reached from here"
+            unreachable.setdefault(node.host, {})[known.host] = None
+    for host, announced in unreachable.items():
+        text = f"{host} also announces {' and '.join(announced)}: check this; it cannot be reached from here"
         yield f"  # {one_line(text)}"
 
 
-def _place(address: str) -> str:
+def _host_fields(address: str) -> str:
     try:
         ipaddress.ip_address(address)
     except ValueError:

@@ -14,14 +14,14 @@ from typing import Any, Final
 from redkeep.errors import UsageError
 from redkeep.model.values import Value
 
-#: The languages there are, with what a page in English says when it stands in for them.
+#: Supported languages, each with the note shown when a page falls back to English.
 LANGUAGES: Final = {"en": "", "zh": "本页暂无中文译文，以下为英文原文。"}
 _ENGLISH = "en"
 _LOCALE_VARIABLES = ("LC_ALL", "LC_MESSAGES", "LANG")
 
 
 class Page(Value):
-    """``lang`` is the language that the text is in; ``note`` says why it is not the one asked for."""
+    """One page. ``lang``: the language of ``text``. ``note``: set if that is not the requested language."""
 
     topic: str
     lang: str
@@ -45,13 +45,13 @@ class Page(Value):
 
 
 def explain(topic: str, lang: str = _ENGLISH) -> str:
-    """The page as Markdown text, under its note if it has one."""
-    found = page(topic, lang)
-    return f"{found.note}\n\n{found.text}" if found.note else found.text
+    """Returns the page as Markdown, preceded by its note, if any."""
+    result = page(topic, lang)
+    return f"{result.note}\n\n{result.text}" if result.note else result.text
 
 
 def page(topic: str, lang: str = _ENGLISH) -> Page:
-    """Raises ``UsageError`` for an unknown topic, with the nearest one where one is near."""
+    """Returns a page. Raises ``UsageError`` for an unknown topic, and suggests similar ones."""
     known = topics()
     wanted = topic.strip().lower().replace("_", "-")
     if wanted not in known:
@@ -62,18 +62,18 @@ def page(topic: str, lang: str = _ENGLISH) -> Page:
 
 
 def pages(lang: str = _ENGLISH) -> list[Page]:
-    """All of them, by topic."""
+    """Returns all pages, sorted by topic."""
     return [_page(topic, lang) for topic in topics()]
 
 
 def topics() -> list[str]:
-    """What there are pages on, in alphabetical order."""
+    """Returns all topics in alphabetical order."""
     names = (entry.name for entry in files("redkeep").joinpath("pages", _ENGLISH).iterdir())
     return sorted(name.removesuffix(".md") for name in names if name.endswith(".md"))
 
 
 def language(wanted: str | None, environment: Mapping[str, str]) -> str:
-    """``wanted``, by default the language of the locale."""
+    """Returns ``wanted``, or by default the language of the locale."""
     if wanted is not None:
         if wanted not in LANGUAGES:
             raise UsageError(
@@ -87,7 +87,7 @@ def language(wanted: str | None, environment: Mapping[str, str]) -> str:
 
 
 def join_lines(lines: list[str]) -> str:
-    """The lines of a paragraph as one: with a blank between words, and none beside Chinese punctuation."""
+    """Joins lines with a space, except next to Chinese characters and punctuation."""
     joined = ""
     for line in filter(None, (line.strip() for line in lines)):
         joined += (" " if joined and not (_wide(joined[-1]) or _wide(line[0])) else "") + line

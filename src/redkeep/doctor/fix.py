@@ -9,11 +9,11 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import field
 from typing import TYPE_CHECKING, Any
 
-from redkeep.doctor.check import Source
+from redkeep.doctor.check import CheckSource
 from redkeep.doctor.repairs import Case, MachineRepair, Repair, Secret, machine_repairs, repairs, steps
-from redkeep.doctor.repairs.base import Command
-from redkeep.doctor.rules import Checked
-from redkeep.doctor.rules.logins import Login
+from redkeep.doctor.repairs.base import ServerCommand
+from redkeep.doctor.rules import CheckResult
+from redkeep.doctor.rules.logins import ReplicaLogin
 from redkeep.errors import EngineError, RefusedError, ReplyError, StuckError, WireError
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
@@ -23,7 +23,7 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.model.values import Value
 from redkeep.observe.visits import Visitor
-from redkeep.run.converge import Done, Look, converge
+from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.journal import Journal
 from redkeep.wire.client import Client
 from redkeep.wire.observe import observe
@@ -33,10 +33,10 @@ if TYPE_CHECKING:
     from redkeep.hosts.base import Host
     from redkeep.model.checkup import Checkup
 
-#: Seconds that an effect may take, and between two checks of it.
+#: Timeout and polling interval, in seconds, for a repair to take effect.
 SETTLE_LIMIT, POLL = 45.0, 0.25
 
-_REWRITE: Command = ("CONFIG", "REWRITE")
+_REWRITE: ServerCommand = ("CONFIG", "REWRITE")
 
 
 class RepairContext(Value):
@@ -47,47 +47,49 @@ class RepairContext(Value):
     repairs: Mapping[str, Repair | MachineRepair]
     emit: Emit
     limit: float = SETTLE_LIMIT
-    #: sessions with the machines whose logins the user gave, by name
+    #: SSH sessions for the logins that the user gave, by name
     machines: Mapping[str, Host] = field(default_factory=dict)
 
 
 async def repair(context: RepairContext, step: Step) -> None:
     """Raises ``EngineError`` if a guard does not hold, the server refuses, or the repair has no effect."""
-    wanted = context.repairs[step.id]
-    assert isinstance(wanted, Repair)
-    node = context.case.nodes[wanted.node]
-    if wanted.sensitive and not context.case.may_see(node):
+    planned = context.repairs[step.id]
+    assert isinstance(planned, Repair)
+    node = context.case.nodes[planned.node]
+    if planned.sensitive and not context.case.trusts(node):
         raise RefusedError(
-            "this node may not be shown a password", where=node.name, next="name it as a target"
+            "this node is not trusted with a password", where=node.name, next="name it as a target"
         )
-    async with _at(context, node) as client:
-        for command, answer in wanted.guards:
-            if text(await client.call(*_words(context, command))) != answer:
+    async with _connect(context, node) as client:
+        for command, answer in planned.guards:
+            if text(await client.call(*_resolve_secrets(context, command))) != answer:
                 raise EngineError(
-                    f"{_shown(command)} does not say {answer} any more: somebody is at work there",
+                    f"{_redacted(command)} no longer returns {answer}: another client is changing this node",
                     where=node.name,
                     next="wait until it ends, then check again",
                 )
         try:
-            await _say(context, node, client, wanted.commands)
+            await _send(context, node, client, planned.commands)
         except EngineError:
             with contextlib.suppress(EngineError, WireError):
-                await _say(context, node, client, wanted.undo)
+                await _send(context, node, client, planned.undo)
             raise
-    if wanted.settled is not None:
-        settled, silent = await _settles(context, wanted)
+    if planned.settled is not None:
+        settled, unreachable = await _wait_for_effect(context, planned)
         if not settled:
-            await _take_back(context, node, wanted, silent)
+            await _roll_back(context, node, planned, unreachable)
 
 
-async def _say(context: RepairContext, node: Node, client: Client, commands: Sequence[Command]) -> None:
-    """All commands in one write, so that the server gets all of them even if this process is killed."""
-    answers = await client.pipeline([_words(context, command) for command in commands])
+async def _send(
+    context: RepairContext, node: Node, client: Client, commands: Sequence[ServerCommand]
+) -> None:
+    """Sends all commands in one write, so that the server gets all of them even if this process is killed."""
+    answers = await client.pipeline([_resolve_secrets(context, command) for command in commands])
     for command, answer in zip(commands, answers, strict=True):
-        said = answer.what.lower() if isinstance(answer, ReplyError) else ""
+        error = answer.what.lower() if isinstance(answer, ReplyError) else ""
         # the node is forgotten already, or the name is not watched any more
-        done = ("unknown node" in said and command[1] == "FORGET") or (
-            "no such master" in said and command[1] == "REMOVE"
+        done = ("unknown node" in error and command[1] == "FORGET") or (
+            "no such master" in error and command[1] == "REMOVE"
         )
         if not isinstance(answer, ReplyError) or done:
             continue
@@ -103,44 +105,44 @@ async def _say(context: RepairContext, node: Node, client: Client, commands: Seq
             )
             continue
         raise EngineError(
-            f"the server refuses {_shown(command)}: {refusal}", where=node.name, next="mend it by hand"
+            f"the server refuses {_redacted(command)}: {refusal}", where=node.name, next="fix it by hand"
         )
 
 
-def _words(context: RepairContext, command: Command) -> list[str]:
+def _resolve_secrets(context: RepairContext, command: ServerCommand) -> list[str]:
     return [context.case.resolve(w) if isinstance(w, Secret) else w for w in command]
 
 
-def _shown(command: Command) -> str:
+def _redacted(command: ServerCommand) -> str:
     return " ".join(map(str, command))
 
 
 @contextlib.asynccontextmanager
-async def _at(context: RepairContext, node: Node) -> AsyncIterator[Client]:
-    """A connection to the node, with the same login as in the check. Raises ``WireError`` if another server answers."""
-    seen = context.case.checkup.visit(node)
-    vouched = seen is not None and seen.login == "ok"
-    async with context.visitor.at(node.address, vouched) as met:
-        if met.client is None:
-            raise WireError(met.visit.detail or "no connection", where=node.name, next="check again")
-        known = node.seen.run_id if node.seen else ""
-        if met.visit.run_id and met.visit.run_id != known:
+async def _connect(context: RepairContext, node: Node) -> AsyncIterator[Client]:
+    """Connects to the node with the same login as the check. Raises ``WireError`` if another server answers."""
+    visit = context.case.checkup.visit(node)
+    vouched = visit is not None and visit.login == "ok"
+    async with context.visitor.at(node.address, vouched) as session:
+        if session.client is None:
+            raise WireError(session.visit.detail or "no connection", where=node.name, next="check again")
+        run_id = node.seen.run_id if node.seen else ""
+        if session.visit.run_id and session.visit.run_id != run_id:
             raise WireError("another server answers there now", where=node.name, next="check again")
-        yield met.client
+        yield session.client
 
 
-def _limit(context: RepairContext, wanted: Repair) -> float:
-    return min(context.limit, wanted.within or context.limit)
+def _timeout(context: RepairContext, planned: Repair) -> float:
+    return min(context.limit, planned.within or context.limit)
 
 
-async def _settles(context: RepairContext, wanted: Repair) -> tuple[bool, tuple[str, ...]]:
-    """Whether the repair had its effect in time, and the nodes that did not answer."""
-    assert wanted.settled is not None
-    deadline = asyncio.get_running_loop().time() + _limit(context, wanted)
+async def _wait_for_effect(context: RepairContext, planned: Repair) -> tuple[bool, tuple[str, ...]]:
+    """Waits for the repair to take effect. Returns whether it did, and the nodes that did not answer."""
+    assert planned.settled is not None
+    deadline = asyncio.get_running_loop().time() + _timeout(context, planned)
     while True:
-        names = wanted.settled.asks
+        names = planned.settled.nodes
         views = await asyncio.gather(*(_view(context, context.case.nodes[n]) for n in names))
-        if wanted.settled.holds({n: v for n, v in zip(names, views, strict=True) if v is not None}):
+        if planned.settled.holds({n: v for n, v in zip(names, views, strict=True) if v is not None}):
             return True, ()
         if asyncio.get_running_loop().time() > deadline:
             return False, tuple(n for n, v in zip(names, views, strict=True) if v is None)
@@ -149,49 +151,49 @@ async def _settles(context: RepairContext, wanted: Repair) -> tuple[bool, tuple[
 
 async def _view(context: RepairContext, node: Node) -> NodeView | None:
     try:
-        async with _at(context, node) as client:
+        async with _connect(context, node) as client:
             return await observe(client)
     except WireError:
         return None
 
 
-async def _take_back(context: RepairContext, node: Node, wanted: Repair, silent: Sequence[str]) -> None:
-    """Restores the old state, if that is possible, and raises ``EngineError`` in any case."""
-    if wanted.undo:
-        async with _at(context, node) as client:
-            await _say(context, node, client, wanted.undo)
-    state = "it was set back" if wanted.undo else "it was left so"
-    hint = "is that address reachable from the other nodes? mend it by hand"
-    if silent:
-        hint = f"{', '.join(silent)} does not answer: start it or let this machine through, then the same command again"
+async def _roll_back(context: RepairContext, node: Node, planned: Repair, unreachable: Sequence[str]) -> None:
+    """Restores the old state if possible. Always raises ``EngineError``."""
+    if planned.undo:
+        async with _connect(context, node) as client:
+            await _send(context, node, client, planned.undo)
+    state = "the change was reverted" if planned.undo else "the change was kept"
+    hint = "is that address reachable from the other nodes? fix it by hand"
+    if unreachable:
+        hint = f"{', '.join(unreachable)} does not answer: start it or let this machine through, then the same command again"
     raise EngineError(
-        f"no effect within {_limit(context, wanted):.0f} s ({wanted.rule}: {wanted.why}); {state}",
+        f"no effect within {_timeout(context, planned):.0f} s ({planned.rule}: {planned.why}); {state}",
         where=node.name,
         next=hint,
     )
 
 
 async def repair_machine(context: RepairContext, step: Step) -> None:
-    """Raises ``HostError`` where a command fails."""
-    wanted = context.repairs[step.id]
-    assert isinstance(wanted, MachineRepair)
-    host = context.machines[wanted.login] if wanted.login else LocalHost("local")
-    await host.run(wanted.script)
+    """Runs a host repair. Raises ``HostError`` if a command fails."""
+    planned = context.repairs[step.id]
+    assert isinstance(planned, MachineRepair)
+    host = context.machines[planned.login] if planned.login else LocalHost("local")
+    await host.run(planned.script)
 
 
 ACTIONS = {"repair": repair, "repair-machine": repair_machine}
 
 
-class Fixed(Value):
-    """What was done, and the check after it. ``by_apply``: Redkeep made the deployment."""
+class FixResult(Value):
+    """The completed repairs and the final check. ``by_apply``: Redkeep manages the deployment."""
 
-    checked: Checked
-    steps: tuple[Done, ...] = ()
+    checked: CheckResult
+    steps: tuple[StepResult, ...] = ()
     by_apply: bool = False
 
     @property
     def left(self) -> int:
-        """Number of findings that a person has to take care of."""
+        """Number of findings that need manual action."""
         return sum(f.severity != "info" for f in self.checked.report.findings)
 
     def as_json(self) -> dict[str, Any]:
@@ -199,47 +201,51 @@ class Fixed(Value):
         return {**self.checked.as_json(), "fix": fix | ({"next": "redkeep apply"} if self.by_apply else {})}
 
 
-def _planned(
-    checked: Checked, checkup: Checkup, visitor: Visitor, source: Source, emit: Emit
-) -> Look[RepairContext]:
+def _plan_repairs(
+    checked: CheckResult, checkup: Checkup, visitor: Visitor, source: CheckSource, emit: Emit
+) -> Round[RepairContext]:
     login, given = visitor.logins.get(None), None
     # with several logins, it is not known which one fits a node that was not named
     if login is not None and login.password and len(set(visitor.logins.values())) == 1:
-        given = Login("" if login.user == "default" else login.user, login.password)
+        given = ReplicaLogin("" if login.user == "default" else login.user, login.password)
     here = source.spec is not None and source.spec.is_local
     case = Case(
         checkup, checked.report.findings, given, visitor.policy, visitor.named, visitor.own_ca, is_here=here
     )
     plan, by_id = steps(case, [*repairs(case), *machine_repairs(case)])
-    return Look(plan, RepairContext(case, visitor, by_id, emit, machines=source.points.machines))
+    return Round(plan, RepairContext(case, visitor, by_id, emit, machines=source.points.machines))
 
 
 Show = Callable[[Sequence[Repair | MachineRepair]], None]
 
 
 async def fix(
-    source: AbstractAsyncContextManager[Source], approve: Approve, emit: Emit, show: Show = lambda _: None
-) -> Fixed:
-    """In a deployment that Redkeep made, only kernel settings of this machine are changed here: apply does the rest.
+    source: AbstractAsyncContextManager[CheckSource],
+    approve: Approve,
+    emit: Emit,
+    show: Show = lambda _: None,
+) -> FixResult:
+    """Runs the safe repairs. For a Redkeep deployment, it changes only local kernel settings: ``apply`` does the
+    rest.
 
-    ``show`` gets the repairs that wait for approval. Raises ``RefusedError`` if it was not approved, and what the check and
-    the repairs raise.
+    ``show`` receives the repairs that need approval. Raises ``RefusedError`` without approval, and passes on the
+    errors of the check and the repairs.
     """
-    async with source as found:
-        return await _fix(found, approve, emit, show)
+    async with source as opened:
+        return await _fix(opened, approve, emit, show)
 
 
-async def _fix(source: Source, approve: Approve, emit: Emit, show: Show) -> Fixed:
-    checked: Checked
+async def _fix(source: CheckSource, approve: Approve, emit: Emit, show: Show) -> FixResult:
+    checked: CheckResult
     approved: set[str] = set()
 
-    async def look(_: str = "") -> Look[RepairContext]:
-        """One repair can make another one possible: that one is asked about, too."""
+    async def replan(_: str = "") -> Round[RepairContext]:
+        """Checks and plans again. A repair can enable further repairs, which also need approval."""
         nonlocal checked
         checked, checkup, visitor = await source.check()
-        found = _planned(checked, checkup, visitor, source, emit)
-        if fresh := found.plan.ids - approved:
-            show([found.context.repairs[step.id] for step in found.plan if step.id in fresh])
+        current = _plan_repairs(checked, checkup, visitor, source, emit)
+        if fresh := current.plan.ids - approved:
+            show([current.context.repairs[step.id] for step in current.plan if step.id in fresh])
             if not await approve(
                 Approval("ordinary", f"carry out {len(fresh)} repair{'s' * (len(fresh) != 1)}?")
             ):
@@ -247,13 +253,13 @@ async def _fix(source: Source, approve: Approve, emit: Emit, show: Show) -> Fixe
                 hint = "redkeep check shows the findings, and changes nothing"
                 raise RefusedError(f"{done} not approved", next=hint)
             approved.update(fresh)
-        return found
+        return current
 
-    done: list[Done] = []
-    begin = await look()
+    done: list[StepResult] = []
+    initial = await replan()
     try:
-        await converge(begin, look, emit=emit, journal=Journal(None), done=done, actions=ACTIONS)
-    except StuckError as error:  # there is no journal of other people's deployments
+        await converge(initial, replan, emit=emit, journal=Journal(None), done=done, actions=ACTIONS)
+    except StuckError as error:  # unmanaged deployments have no journal to point to
         error.next = "another program there undoes or ignores it: repair it by hand, as redkeep check says"
         raise
-    return Fixed(checked, tuple(done), begin.context.case.checkup.spec is not None)
+    return FixResult(checked, tuple(done), initial.context.case.checkup.spec is not None)

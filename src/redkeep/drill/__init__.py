@@ -1,1 +1,1 @@
-"""What a drill breaks, and how that is caused and undone. Pure."""
+"""``redkeep drill`` and ``redkeep demo``: cause a fault, undo it, and measure its effect on clients."""

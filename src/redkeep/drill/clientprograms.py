@@ -1,6 +1,6 @@
-"""Programs of real client libraries, built with what ``redkeep client`` prints, where their runtime is here.
+"""Builds test programs for real client libraries, with the settings that ``redkeep client`` prints.
 
-What registries (Maven, npm, Go modules) send is kept in a cache folder; what is built lies in a folder of the caller's.
+Downloads (Maven, npm, Go modules) are cached. The build output goes into a folder that the caller provides.
 """
 
 from __future__ import annotations
@@ -20,44 +20,45 @@ from pathlib import Path
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.model.values import Value
 
-#: Seconds that a first download and build may take on a busy machine.
-PATIENCE = 900.0
+#: Long enough for the first download and build on a busy machine.
+BUILD_TIMEOUT_S = 900.0
 
 
 def cache() -> Path:
-    """Where downloads are kept, for this user."""
+    """Returns the user's download cache folder."""
     base = os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
     return Path(base) / "redkeep" / "clients"
 
 
-class Command(Value):
-    """How a program is started: ``argv`` and then ``settings`` or ``naive``. ``library``: its name and version."""
+class BuiltProgram(Value):
+    """A built program. Run ``argv`` plus ``settings`` or ``naive``. ``library``: the library's name and version."""
 
     argv: tuple[str, ...]
     folder: Path
     library: str = ""
 
 
-class Program(Value):
-    """``name`` as ``redkeep client`` knows it. ``tools`` must be on the PATH."""
+class ClientProgram(Value):
+    """The test program of a library. ``name``: as in ``redkeep client``. ``tools`` must be on the PATH."""
 
     name: str
     folder: str
     tools: tuple[str, ...]
 
     def missing(self) -> str:
-        """Why it cannot run here; empty where it can."""
-        lost = [tool for tool in self.tools if shutil.which(tool) is None]
-        return f"not here: {', '.join(lost)}" if lost else ""
+        """Returns a message that names the missing tools; empty if all are installed."""
+        absent = [tool for tool in self.tools if shutil.which(tool) is None]
+        return f"not installed: {', '.join(absent)}" if absent else ""
 
     @property
     def version(self) -> str:
-        """What runs here, where that is not what the program's own lock file names."""
+        """The installed library version, if no lock file pins it; else empty."""
         return f"redis-py {metadata.version('redis')}" if self.name == "redis-py" else ""
 
-    def build(self, settings: Mapping[str, str], folder: Path) -> Command:
-        """``settings`` are the printed files by name; ``folder`` is made. Raises ``RedkeepError`` where a download or
-        a compiler fails."""
+    def build(self, settings: Mapping[str, str], folder: Path) -> BuiltProgram:
+        """Creates ``folder`` and builds the program there. ``settings``: file name -> text from ``redkeep client``.
+        Raises ``RedkeepError`` if a download or the compiler fails.
+        """
         folder.mkdir(parents=True)
         for name, text in settings.items():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
@@ -70,118 +71,118 @@ class Program(Value):
 
 
 PROGRAMS = (
-    Program("lettuce", "lettuce", ("java", "mvn", "javac")),
-    Program("spring-boot", "spring-boot", ("java", "mvn", "javac")),
-    Program("spring-boot-2.1", "spring-boot-2.1", ("java", "mvn", "javac")),
-    Program("jedis", "jedis", ("java", "mvn", "javac")),
-    Program("go-redis", "go-redis", ("go",)),
-    Program("ioredis", "ioredis", ("npm", "node")),
-    Program("redis-py", "redis_py", ()),
+    ClientProgram("lettuce", "lettuce", ("java", "mvn", "javac")),
+    ClientProgram("spring-boot", "spring-boot", ("java", "mvn", "javac")),
+    ClientProgram("spring-boot-2.1", "spring-boot-2.1", ("java", "mvn", "javac")),
+    ClientProgram("jedis", "jedis", ("java", "mvn", "javac")),
+    ClientProgram("go-redis", "go-redis", ("go",)),
+    ClientProgram("ioredis", "ioredis", ("npm", "node")),
+    ClientProgram("redis-py", "redis_py", ()),
 )
 
 
-def of(name: str) -> Program:
-    """The program of a library by its full name. Raises ``RefusedError`` where its runtime is not here."""
-    found = next(p for p in PROGRAMS if p.name == name)
-    if reason := found.missing():
+def require_program(name: str) -> ClientProgram:
+    """Returns the program for a library's full name. Raises ``RefusedError`` if its tools are not installed."""
+    program = next(p for p in PROGRAMS if p.name == name)
+    if reason := program.missing():
         raise RefusedError(
             f"the program of {name} cannot run on this machine: {reason}",
             where="redkeep drill --client",
-            next=f"install {', '.join(found.tools)}, or drill without --client; nothing was broken",
+            next=f"install {', '.join(program.tools)}, or drill without --client; nothing was broken",
         )
-    return found
+    return program
 
 
-def _java(name: str, folder: Path) -> Command:
-    """Spring reads application.yml from the class path; old frameworks open what newer Java keeps closed."""
+def _build_java(name: str, folder: Path) -> BuiltProgram:
+    """Spring reads application.yml from the class path. Old frameworks need ``--add-opens`` on newer Java."""
     classes = f"{folder}:{folder}/src/main/resources:{class_path(name, folder)}"
     java = [str(p) for p in folder.rglob("*.java")]
     _run(["javac", "-nowarn", "-parameters", "-d", str(folder), "-cp", classes, *java], folder)
-    small = (
+    options = (
         "-Xmx256m",
         "-XX:TieredStopAtLevel=1",
         "-XX:+UseSerialGC",
         "--add-opens=java.base/java.lang=ALL-UNNAMED",
     )
-    return Command(("java", *small, "-cp", classes, "com.example.demo.Main"), folder)
+    return BuiltProgram(("java", *options, "-cp", classes, "com.example.demo.Main"), folder)
 
 
 def class_path(name: str, folder: Path) -> str:
     pom = (folder / "pom.xml").read_bytes()
-    known = cache() / f"{name}-{hashlib.sha256(pom).hexdigest()[:16]}.classpath"
-    with _alone("maven"):
-        if not known.exists() or not all(Path(p).exists() for p in known.read_text().split(":")):
-            work = cache() / f"{known.name}.work"
+    cached = cache() / f"{name}-{hashlib.sha256(pom).hexdigest()[:16]}.classpath"
+    with _tool_lock("maven"):
+        if not cached.exists() or not all(Path(p).exists() for p in cached.read_text().split(":")):
+            work = cache() / f"{cached.name}.work"
             work.mkdir(parents=True, exist_ok=True)
             (work / "pom.xml").write_bytes(pom)
-            made = work / "made"
-            build = ["mvn", "-B", "-ntp", "-q", "dependency:build-classpath", f"-Dmdep.outputFile={made}"]
+            output = work / "made"
+            build = ["mvn", "-B", "-ntp", "-q", "dependency:build-classpath", f"-Dmdep.outputFile={output}"]
             _run(build, work)
-            made.replace(known)
-    return known.read_text().strip()
+            output.replace(cached)
+    return cached.read_text().strip()
 
 
-def _go(_: str, folder: Path) -> Command:
-    with _alone("go"):
+def _build_go(_: str, folder: Path) -> BuiltProgram:
+    with _tool_lock("go"):
         _run(["go", "build", "-o", "load", "."], folder)
-    return Command((str(folder / "load"),), folder)
+    return BuiltProgram((str(folder / "load"),), folder)
 
 
-def _node(name: str, folder: Path) -> Command:
+def _build_node(name: str, folder: Path) -> BuiltProgram:
     lock = (folder / "package-lock.json").read_bytes()
-    kept = cache() / f"{name}-{hashlib.sha256(lock).hexdigest()[:16]}"
-    with _alone("npm"):
-        if not (kept / "complete").exists():
-            kept.mkdir(parents=True, exist_ok=True)
+    cached = cache() / f"{name}-{hashlib.sha256(lock).hexdigest()[:16]}"
+    with _tool_lock("npm"):
+        if not (cached / "complete").exists():
+            cached.mkdir(parents=True, exist_ok=True)
             for file in ("package.json", "package-lock.json"):
-                shutil.copy(folder / file, kept)
-            _run(["npm", "ci", "--no-audit", "--no-fund"], kept)
-            (kept / "complete").touch()
-    (folder / "node_modules").symlink_to(kept / "node_modules")
-    return Command(("node", "load.mjs"), folder)
+                shutil.copy(folder / file, cached)
+            _run(["npm", "ci", "--no-audit", "--no-fund"], cached)
+            (cached / "complete").touch()
+    (folder / "node_modules").symlink_to(cached / "node_modules")
+    return BuiltProgram(("node", "load.mjs"), folder)
 
 
-#: By the last tool that each needs.
-_BUILDERS: dict[str, Callable[[str, Path], Command]] = {
-    "javac": _java,
-    "go": _go,
-    "node": _node,
-    "": lambda name, folder: Command((sys.executable, "load.py"), folder),
+#: Keyed by the last entry of ``ClientProgram.tools``.
+_BUILDERS: dict[str, Callable[[str, Path], BuiltProgram]] = {
+    "javac": _build_java,
+    "go": _build_go,
+    "node": _build_node,
+    "": lambda name, folder: BuiltProgram((sys.executable, "load.py"), folder),
 }
 
 
 def _run(argv: Sequence[str], folder: Path) -> None:
-    """Its last lines are in the error where it fails."""
+    """Runs a build tool. On failure, raises ``RedkeepError`` with the last lines of output."""
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             argv,
             cwd=folder,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=PATIENCE,
+            timeout=BUILD_TIMEOUT_S,
             check=False,
         )
     except subprocess.TimeoutExpired:
         raise RedkeepError(
-            f"{' '.join(argv[:3])} took longer than {PATIENCE:.0f} s",
+            f"{' '.join(argv[:3])} took longer than {BUILD_TIMEOUT_S:.0f} s",
             where=str(folder),
             next="is its registry reachable from here? what was fetched is kept; try again",
         ) from None
-    if done.returncode:
-        said = [ln for ln in (done.stdout + done.stderr).splitlines() if ln.strip()]
+    if result.returncode:
+        lines = [ln for ln in (result.stdout + result.stderr).splitlines() if ln.strip()]
         raise RedkeepError(
-            f"{' '.join(argv[:3])} failed: {' | '.join(said[-4:])[:400]}",
+            f"{' '.join(argv[:3])} failed: {' | '.join(lines[-4:])[:400]}",
             where=str(folder),
             next="is its registry reachable from here? nothing was broken",
         )
 
 
 @contextmanager
-def _alone(what: str) -> Iterator[None]:
-    """One at a time: these tools share folders, and test processes run side by side."""
+def _tool_lock(tool: str) -> Iterator[None]:
+    """Locks a build tool's shared folders against other processes, such as parallel tests."""
     cache().mkdir(parents=True, exist_ok=True)
     cache().chmod(0o700)  # anyone who can open a lock file can lock it for ever
-    with (cache() / f"{what}.lock").open("w") as lock:
+    with (cache() / f"{tool}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield

@@ -1,4 +1,4 @@
-"""The program of a client library while it runs on this machine and writes to the shards, and what it saw of a fault."""
+"""Runs a client library's test program on this machine, and measures how a fault affects its writes."""
 
 from __future__ import annotations
 
@@ -15,33 +15,33 @@ from itertools import pairwise
 from typing import IO, TYPE_CHECKING
 
 from redkeep.clients import PASSWORD_VARIABLE
-from redkeep.drill.clientprograms import Command
+from redkeep.drill.clientprograms import BuiltProgram
 from redkeep.errors import RedkeepError
 from redkeep.meter.load import PREFIX
-from redkeep.model.drill import ClientFelt
+from redkeep.model.drill import ClientImpact
 from redkeep.model.values import Value
 from redkeep.run.measure import shard_name
 
 if TYPE_CHECKING:
-    from redkeep.meter.load import Access, Lane
-    from redkeep.model.drill import Target
+    from redkeep.meter.load import AppAccess, Lane
+    from redkeep.model.drill import FaultTarget
     from redkeep.wire.client import Client
 
-#: Milliseconds that one counter of a program stands for.
-BUCKET = 10
-#: A pause of this many milliseconds counts as an outage: writers of a tag come every 10 ms.
-PAUSE = 250
-#: Seconds that a program may take until it writes, and until it writes again after all nodes were well.
-START, BACK = 120.0, 30.0
-#: Writers of a program for each shard.
+#: The time span of one counter in a program's output.
+BUCKET_MS = 10
+#: A pause of this length counts as an outage. Each tag is normally written every 10 ms.
+OUTAGE_MS = 250
+#: Timeouts for a program's first writes, and for its writes to resume after all nodes are healthy again.
+START_S, RESUME_S = 120.0, 30.0
+#: Number of writers per shard.
 WORKERS = 2
 
 
-class Outage(Value):
-    """What one program saw. Milliseconds from the fault; ``back`` is ``None`` where writes never came back.
+class ClientOutage(Value):
+    """The outage that one program measured, in milliseconds.
 
-    ``back`` is the end of the longest pause of writes on a tag of the lost primary, ``pause`` its length. ``failed``
-    counts operations, with those of the other tags.
+    ``pause``: the longest gap in writes to the failed primary's tags. ``back``: the time from the fault to the end of
+    that gap; ``None`` if writes never resumed. ``failed``: the number of failed operations on all tags.
     """
 
     back: int | None
@@ -51,8 +51,8 @@ class Outage(Value):
 
 
 @dataclass
-class Watched:
-    """The counters of a program: tag -> milliseconds since the epoch -> operations."""
+class RunningClient:
+    """A running program. ``ok`` and ``failed``: tag -> milliseconds since the epoch -> number of operations."""
 
     name: str
     process: subprocess.Popen[str]
@@ -75,17 +75,17 @@ class Watched:
     def _count(self, rest: str) -> None:
         first, tag, *lists = rest.split(" ")
         for counters, listed in zip((self.ok, self.failed), lists, strict=True):
-            its = counters.setdefault(tag, Counter())
+            counter = counters.setdefault(tag, Counter())
             for i, number in enumerate(listed.split(",")):
                 if number not in ("", "0"):
-                    its[int(first) + i * BUCKET] += int(number)
-        self.seen_until = int(first) + len(lists[0].split(",")) * BUCKET
+                    counter[int(first) + i * BUCKET_MS] += int(number)
+        self.seen_until = int(first) + len(lists[0].split(",")) * BUCKET_MS
 
     def writes_since(self, tag: str, at: int) -> bool:
         return any(t >= at for t in list(self.ok.get(tag, ())))
 
-    def well(self, tags: tuple[str, ...], at: int) -> bool:
-        """Every tag was written in each of the last two seconds, all of them after ``at``, and nothing failed there."""
+    def is_healthy(self, tags: tuple[str, ...], at: int) -> bool:
+        """Whether every tag had writes and no errors in each of the last two seconds, both after ``at``."""
         now = self.seen_until
         if now - 2000 < at:
             return False
@@ -97,54 +97,60 @@ class Watched:
                 return False
         return True
 
-    def outage(self, lost: tuple[str, ...], at: int) -> Outage:
-        """Of a fault at ``at`` that took the primary of the tags ``lost``."""
+    def outage(self, lost: tuple[str, ...], at: int) -> ClientOutage:
+        """Returns the outage from a fault at ``at`` that hit the primary of the tags in ``lost``."""
         longest = 0
         back: int | None = 0
         for tag in lost:
             times = [at, *sorted(t for t in self.ok.get(tag, ()) if t > at), self.seen_until]
             gap, end = max((b - a, b) for a, b in pairwise(times))
             longest = max(longest, gap)
-            if end == self.seen_until and gap > 2 * PAUSE:
+            if end == self.seen_until and gap > 2 * OUTAGE_MS:
                 back = None
-            elif gap >= PAUSE and back is not None:
+            elif gap >= OUTAGE_MS and back is not None:
                 back = max(back, end - at)
-        failed = sum(n for its in self.failed.values() for t, n in its.items() if t >= at)
-        return Outage(back, longest, failed, tuple(self.errors))
+        failed = sum(n for counter in self.failed.values() for t, n in counter.items() if t >= at)
+        return ClientOutage(back, longest, failed, tuple(self.errors))
 
-    async def flowing(self, lanes: Sequence[Lane]) -> None:
-        """Waits until it writes to every shard. Raises ``RedkeepError`` after ``START`` seconds; no fault was caused yet."""
-        deadline = time.monotonic() + START
+    async def wait_for_writes(self, lanes: Sequence[Lane]) -> None:
+        """Waits until the program writes to every shard. Raises ``RedkeepError`` if it exits or times out."""
+        deadline = time.monotonic() + START_S
         while not all(self.writes_since(lane.tag, 0) for lane in lanes):
-            ended = self.process.poll()
-            if ended is not None or time.monotonic() > deadline:
-                said = " | ".join((self.errors or self.tail)[-3:])[:400]
+            status = self.process.poll()
+            if status is not None or time.monotonic() > deadline:
+                output = " | ".join((self.errors or self.tail)[-3:])[:400]
                 raise RedkeepError(
                     f"{self.name} cannot write to every shard from here"
-                    + (f": it ended with status {ended}" if ended is not None else f" within {START:.0f} s"),
-                    where=said or "it says nothing",
+                    + (
+                        f": it ended with status {status}"
+                        if status is not None
+                        else f" within {START_S:.0f} s"
+                    ),
+                    where=output or "no output",
                     next="run the drill from a machine that can reach the announced addresses; no fault was caused",
                 )
             await asyncio.sleep(0.1)
 
-    async def felt(self, lanes: Sequence[Lane], at: float, target: Target) -> ClientFelt:
-        """What it noticed of a fault at ``at`` (seconds, monotonic). Waits at most ``BACK`` seconds for its next writes."""
-        since, deadline = now(), time.monotonic() + BACK
+    async def impact(self, lanes: Sequence[Lane], at: float, target: FaultTarget) -> ClientImpact:
+        """Waits up to ``RESUME_S`` for writes to resume, and returns the impact of the fault at ``at`` (monotonic
+        seconds).
+        """
+        since, deadline = now(), time.monotonic() + RESUME_S
         epoch = since - int((time.monotonic() - at) * 1000)
-        every = tuple(lane.tag for lane in lanes)
-        while not self.well(every, since) and time.monotonic() < deadline:  # noqa: ASYNC110
+        tags = tuple(lane.tag for lane in lanes)
+        while not self.is_healthy(tags, since) and time.monotonic() < deadline:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
         shards = {shard_name(number) for number in target.shards}
-        outage = self.outage(tuple(lane.tag for lane in lanes if lane.shard in shards) or every, epoch)
+        outage = self.outage(tuple(lane.tag for lane in lanes if lane.shard in shards) or tags, epoch)
         errors = tuple(error.partition(" ")[2] for error in outage.errors)  # without the tag
-        return ClientFelt(self.name, outage.back, outage.failed, (time.monotonic() - at) * 1000, errors)
+        return ClientImpact(self.name, outage.back, outage.failed, (time.monotonic() - at) * 1000, errors)
 
 
 @asynccontextmanager
-async def writing(
-    command: Command | None, access: Access, lanes: Sequence[Lane]
-) -> AsyncIterator[Watched | None]:
-    """The program, when it writes. It also ends if this process is killed, because its standard input closes."""
+async def client_load(
+    command: BuiltProgram | None, access: AppAccess, lanes: Sequence[Lane]
+) -> AsyncIterator[RunningClient | None]:
+    """Starts the program and yields it once it writes. If this process is killed, it exits when its stdin closes."""
     if command is None:
         yield None
         return
@@ -158,8 +164,8 @@ async def writing(
         "LOAD_NODES": ",".join(f"{host}:{port}" for host, port in nodes),
         "LOAD_NAME": access.primary_name,
     }
-    with watching(command.library, command, "settings", environment) as program:
-        await program.flowing(lanes)
+    with run_client(command.library, command, "settings", environment) as program:
+        await program.wait_for_writes(lanes)
         yield program
 
 
@@ -171,8 +177,10 @@ async def remove_keys(clients: dict[str, Client], lanes: Sequence[Lane]) -> None
 
 
 @contextmanager
-def watching(name: str, command: Command, kind: str, environment: Mapping[str, str]) -> Iterator[Watched]:
-    """A running program. It ends with the block, in any case."""
+def run_client(
+    name: str, command: BuiltProgram, kind: str, environment: Mapping[str, str]
+) -> Iterator[RunningClient]:
+    """Runs the program, and kills it when the block ends."""
     process = subprocess.Popen(
         [*command.argv, kind],
         cwd=command.folder,
@@ -183,11 +191,11 @@ def watching(name: str, command: Command, kind: str, environment: Mapping[str, s
         text=True,
     )
     assert process.stdout is not None
-    found = Watched(name, process)
-    reader = threading.Thread(target=found.read, args=(process.stdout,), daemon=True)
+    client = RunningClient(name, process)
+    reader = threading.Thread(target=client.read, args=(process.stdout,), daemon=True)
     reader.start()
     try:
-        yield found
+        yield client
     finally:
         process.kill()
         process.wait()
@@ -198,5 +206,5 @@ def watching(name: str, command: Command, kind: str, environment: Mapping[str, s
 
 
 def now() -> int:
-    """Milliseconds since the epoch, as the programs count."""
+    """Returns milliseconds since the epoch, the clock that the programs use."""
     return int(time.time() * 1000)

@@ -1,4 +1,4 @@
-"""``redkeep demo``: a deployment on this machine and a drill. Nothing of it is left behind."""
+"""``redkeep demo``: runs a drill on a temporary local deployment."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
-from redkeep.drill.drill import Wanted, drill
+from redkeep.drill.drill import DrillOptions, drill
 from redkeep.errors import RedkeepError
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.ports import free_block
@@ -23,7 +23,7 @@ from redkeep.model.spec import Mode
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import APP
 from redkeep.run.engines import bundled
-from redkeep.run.opening import opened
+from redkeep.run.opening import open_deployment
 from redkeep.usecases.apply import apply
 
 
@@ -51,7 +51,7 @@ class Demo(Value):
 async def demo(mode: Mode, *, emit: Emit, ready: Callable[[Demo], Awaitable[None]]) -> None:
     """Starts a deployment, kills a primary and measures the outage. The deployment ends when ``ready`` returns."""
     await bundled.on_this_machine(lambda text: emit(Note(text)))
-    async with _playground() as folder:
+    async with _temporary_folder() as folder:
         file, base = folder / "redkeep.yaml", str(folder / "servers")
         first = free_block(23)
         file.write_text(
@@ -62,19 +62,19 @@ async def demo(mode: Mode, *, emit: Emit, ready: Callable[[Demo], Awaitable[None
         )
         spec = load(file.read_text(encoding="utf-8"), str(file))
         emit(Note(f"Starting a deployment on this machine: mode {mode}, ports from {spec.port}."))
-        begun = time.monotonic()
-        done = await apply(spec, file, approve=_yes, emit=ignore, base=base)
-        seconds = time.monotonic() - begun
-        if not done.ok:
+        started = time.monotonic()
+        applied = await apply(spec, file, approve=_yes, emit=ignore, base=base)
+        seconds = time.monotonic() - started
+        if not applied.ok:
             raise RedkeepError("the deployment did not become ready", where=base, next="run it again with -v")
         emit(Note(f"Ready after {seconds:.1f} s. A client writes to every shard, then a primary is killed."))
-        wanted = Wanted(("primary-kill",), rate=1000)
-        found = await drill(spec, file, wanted, approve=_yes, emit=ignore, base=base)
-        async with opened(spec, file, keep=False, approve=_yes, base=base) as deployment:
+        options = DrillOptions(("primary-kill",), rate=1000)
+        result = await drill(spec, file, options, approve=_yes, emit=ignore, base=base)
+        async with open_deployment(spec, file, keep=False, approve=_yes, base=base) as deployment:
             password = deployment.secrets.app
-        urls = tuple(f"redis://{APP}:{password}@{e.address}" for e in done.endpoints if e.kind == "server")
-        names = tuple(e.node for e in done.endpoints)
-        await ready(Demo(mode, found.engine, seconds, names, found, urls))
+        urls = tuple(f"redis://{APP}:{password}@{e.address}" for e in applied.endpoints if e.kind == "server")
+        names = tuple(e.node for e in applied.endpoints)
+        await ready(Demo(mode, result.engine, seconds, names, result, urls))
 
 
 async def _yes(approval: Approval) -> bool:
@@ -82,10 +82,11 @@ async def _yes(approval: Approval) -> bool:
 
 
 @contextlib.asynccontextmanager
-async def _playground() -> AsyncIterator[Path]:
-    """A folder that is removed in the end, with its servers, even if this process is killed.
+async def _temporary_folder() -> AsyncIterator[Path]:
+    """Yields a temporary folder. It is removed and its servers are stopped afterwards, even if this process is
+    killed.
 
-    Another process waits for the end of a pipe that only this one holds open, and then cleans up.
+    A helper process cleans up when a pipe closes that only this process holds open.
     """
     try:
         folder = Path(tempfile.mkdtemp(prefix="redkeep-demo-"))

@@ -16,35 +16,47 @@ from typing import TYPE_CHECKING, Any
 
 from redkeep.clients import find
 from redkeep.drill import clientprograms, drilling
-from redkeep.drill.clientprograms import Command
-from redkeep.drill.clientwatch import remove_keys, writing
-from redkeep.drill.faulting import Prepared, drop_connections, prepare
+from redkeep.drill.clientprograms import BuiltProgram
+from redkeep.drill.clientwatch import client_load, remove_keys
+from redkeep.drill.faulting import PreparedFault, drop_connections, prepare
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.meter.load import Lane, Load, audit
-from redkeep.model.drill import FAULTS, HELD, SLICE_MS, ClientFelt, Drill, Felt, Happened, Kind, Run, Target
+from redkeep.model.drill import (
+    FAULTS,
+    LASTING_FAULTS,
+    SLICE_MS,
+    ClientImpact,
+    Drill,
+    DrillRun,
+    FaultKind,
+    FaultTarget,
+    NodeEvent,
+    ShardImpact,
+)
 from redkeep.model.events import Approval, Approve, Emit, Note
 from redkeep.model.values import Value
 from redkeep.run import drillrecord, measure
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.opening import opened
-from redkeep.run.watching import Log, watching
+from redkeep.run.opening import open_deployment
+from redkeep.run.watching import EventLog, record_events
 from redkeep.usecases import client as settings
 
 if TYPE_CHECKING:
     from redkeep.model.spec import Spec
 
-#: Seconds of calm load before the fault and after everything is well again.
-CALM = 1.5
-#: Seconds between a shard's reads of what was acknowledged last.
+#: Duration of undisturbed load before the fault and after the recovery.
+BASELINE_S = 1.5
+#: Seconds between reads of a shard's last acknowledged write.
 READ_INTERVAL = 0.02
 
 
-class Wanted(Value):
-    """``target``: node, host or shard; by default the first that fits. ``rate``: writes a second to each shard.
-    ``keep``: the test keys stay until they expire. ``groups``: of a partition. ``client``: a client library that is
-    measured, too."""
+class DrillOptions(Value):
+    """``target``: node, host or shard; by default the first that fits. ``rate``: writes per second to each shard.
+    ``keep``: leave the test keys until they expire. ``groups``: the two sides of a partition. ``client``: a client
+    library to measure as well.
+    """
 
-    faults: tuple[Kind, ...]
+    faults: tuple[FaultKind, ...]
     target: str | None = None
     runs: int = 1
     hold: float | None = None
@@ -55,48 +67,55 @@ class Wanted(Value):
 
 
 async def drill(
-    spec: Spec, file: Path, wanted: Wanted, *, approve: Approve, emit: Emit, base: str | None = None
+    spec: Spec, file: Path, options: DrillOptions, *, approve: Approve, emit: Emit, base: str | None = None
 ) -> Drill:
-    """All runs, one after the other. Each begins and ends with a deployment without problems.
+    """Runs the drill. Each run starts and ends with a healthy deployment.
 
-    Raises ``RefusedError`` if drills are not allowed, or if the deployment has problems or would not recover.
+    Raises ``RefusedError`` if drills are not allowed, or if the deployment is unhealthy or would not recover.
     """
     drilling.check_allowed(spec, str(file))
-    if wanted.groups:
-        drilling.parse_groups(wanted.groups, [h.name for h in spec.hosts])
+    if options.groups:
+        drilling.parse_groups(options.groups, [h.name for h in spec.hosts])
     async with (
-        _client(spec, file, wanted.client, approve, emit) as client,
-        opened(spec, file, keep=False, approve=approve, base=base) as deployment,
+        _build_client(spec, file, options.client, approve, emit) as client,
+        open_deployment(spec, file, keep=False, approve=approve, base=base) as deployment,
     ):
         state = await deployment.look()
         deployment.require_all(state)
-        targets = [_target(deployment, state, kind, wanted) for kind in wanted.faults]
+        targets = [_target(deployment, state, kind, options) for kind in options.faults]
         for target in targets:  # all faults must be possible before the first one is caused
             prepare(deployment, state, target)
-        what = ", ".join(dict.fromkeys(wanted.faults)) + f" of {targets[0].subject}"
-        question = f"break {spec.name} on purpose: {what}{f', {wanted.runs} times' * (wanted.runs > 1)}?"
-        if not await approve(Approval("ordinary", question, FAULTS[wanted.faults[0]])):
+        what = ", ".join(dict.fromkeys(options.faults)) + f" of {targets[0].subject}"
+        question = f"break {spec.name} on purpose: {what}{f', {options.runs} times' * (options.runs > 1)}?"
+        if not await approve(Approval("ordinary", question, FAULTS[options.faults[0]])):
             raise RefusedError("nothing was broken", next="redkeep drill asks again")
-        runs: list[Run] = []
+        runs: list[DrillRun] = []
         began = datetime.now(UTC)
         try:
             async with deployment.locked("drill"), _crashes_allowed(deployment):
-                await _runs(deployment, state, wanted, emit, client, runs)
+                await _run_all(deployment, state, options, emit, client, runs)
         except BaseException:
             if runs:
-                kept = _kept(deployment, state, wanted, runs, began)
-                emit(Note(f"cut short; what {len(runs)} of the runs measured is in {kept.report}"))
+                saved = _save_record(deployment, state, options, runs, began)
+                emit(Note(f"cut short; the results of {len(runs)} of the runs are in {saved.report}"))
             raise
-        return _kept(deployment, state, wanted, runs, began)
+        return _save_record(deployment, state, options, runs, began)
 
 
-async def _runs(
-    deployment: Deployment, state: State, wanted: Wanted, emit: Emit, client: Command | None, done: list[Run]
+async def _run_all(
+    deployment: Deployment,
+    state: State,
+    options: DrillOptions,
+    emit: Emit,
+    client: BuiltProgram | None,
+    done: list[DrillRun],
 ) -> None:
-    """One after the other; each is added to ``done``."""
-    for kind in wanted.faults * wanted.runs:
+    """Runs the faults in order, and appends each result to ``done``."""
+    for kind in options.faults * options.runs:
         if done:
-            await measure.until(partial(measure.whole, deployment, state), "the deployment is not whole")
+            await measure.until(
+                partial(measure.is_healthy, deployment, state), "the deployment is not healthy"
+            )
             # A primary votes once in two node timeouts for the same lost primary, and Sentinels wait, too (Redis and
             # Valkey, cluster_legacy.c: clusterSendFailoverAuthIfNeeded). A faster run would measure that pause.
             timing = deployment.spec.timing
@@ -105,34 +124,34 @@ async def _runs(
             )
             await asyncio.sleep(pause / 1000 + 1.0)
             state = await deployment.look()
-        emit(Note(f"run {len(done) + 1} of {wanted.runs * len(wanted.faults)}: {kind}"))
-        target = _target(deployment, state, kind, wanted)
-        done.append(await _run(deployment, state, target, wanted, emit, client))
+        emit(Note(f"run {len(done) + 1} of {options.runs * len(options.faults)}: {kind}"))
+        target = _target(deployment, state, kind, options)
+        done.append(await _run(deployment, state, target, options, emit, client))
         deployment.journal("drill").note(
             f"{kind} of {done[-1].subject}: {done[-1].window_ms:.0f} ms, {done[-1].lost} lost"
         )
 
 
-def _kept(
-    deployment: Deployment, state: State, wanted: Wanted, runs: Sequence[Run], began: datetime
+def _save_record(
+    deployment: Deployment, state: State, options: DrillOptions, runs: Sequence[DrillRun], began: datetime
 ) -> Drill:
-    found = Drill(
+    result = Drill(
         name=deployment.spec.name,
         mode=deployment.spec.mode,
         engine=str(deployment.expected),
         began=f"{began:%Y-%m-%dT%H:%M:%SZ}",
-        fault=wanted.faults[0] if len(wanted.faults) == 1 else "sequence",
+        fault=options.faults[0] if len(options.faults) == 1 else "sequence",
         settings={
             "detection_ms": deployment.spec.timing.detection_ms,
-            "rate": wanted.rate,
-            "target": wanted.target,
-            "hold_seconds": wanted.hold,
+            "rate": options.rate,
+            "target": options.target,
+            "hold_seconds": options.hold,
             "clients": measure.connector(deployment, state)[1],
-            "client": wanted.client,
+            "client": options.client,
         },
         runs=tuple(runs),
     )
-    return drillrecord.keep(deployment.vault.folder, found, began)
+    return drillrecord.save_drill(deployment.vault.folder, result, began)
 
 
 @contextlib.asynccontextmanager
@@ -147,30 +166,34 @@ async def _crashes_allowed(deployment: Deployment) -> AsyncIterator[None]:
         await asyncio.shield(asyncio.gather(*(h.run(f"rm -f {path}") for h in hosts), return_exceptions=True))
 
 
-def _target(deployment: Deployment, state: State, kind: Kind, wanted: Wanted) -> Target:
-    """Chosen anew for each run: a failover moves the primary, and ``--target shard 1`` means its current primary."""
-    if kind == "partition" and wanted.groups:
-        groups = drilling.parse_groups(wanted.groups, [h.name for h in deployment.spec.hosts])
-        target = drilling.part(groups, state.desired, state.observed, deployment.placement, hold=wanted.hold)
+def _target(deployment: Deployment, state: State, kind: FaultKind, options: DrillOptions) -> FaultTarget:
+    """Chooses the target for one run. ``--target shard 1`` means the current primary, which a failover changes."""
+    if kind == "partition" and options.groups:
+        groups = drilling.parse_groups(options.groups, [h.name for h in deployment.spec.hosts])
+        target = drilling.partition_target(
+            groups, state.desired, state.observed, deployment.placement, hold=options.hold
+        )
     else:
-        target = drilling.choose(kind, state.desired, state.observed, wanted=wanted.target, hold=wanted.hold)
+        target = drilling.choose_target(
+            kind, state.desired, state.observed, wanted=options.target, hold=options.hold
+        )
     drilling.check_survivable(target, state.desired, state.observed, deployment.placement)
     return target
 
 
 @contextlib.asynccontextmanager
-async def _client(
+async def _build_client(
     spec: Spec, file: Path, name: str | None, approve: Approve, emit: Emit
-) -> AsyncIterator[Command | None]:
-    """The program of the user's client library, with the settings that ``redkeep client`` prints."""
+) -> AsyncIterator[BuiltProgram | None]:
+    """Builds the test program for a client library, with the settings that ``redkeep client`` prints."""
     if name is None:
         yield None
         return
     library = find(name)
-    program = clientprograms.of(library.name)
+    program = clientprograms.require_program(library.name)
     printed = await settings.client(spec, file, library, approve=approve)
     with tempfile.TemporaryDirectory(prefix="redkeep-client-") as folder:
-        emit(Note(f"building a program with {library.title}; the first time its registry is asked"))
+        emit(Note(f"building a program with {library.title}; the first build downloads it"))
         texts = {f.name: f.text for f in printed.files}
         command = await asyncio.to_thread(program.build, texts, Path(folder) / "program")
         yield replace(command, library=program.version or library.proven)
@@ -179,11 +202,11 @@ async def _client(
 async def _run(
     deployment: Deployment,
     state: State,
-    target: Target,
-    wanted: Wanted,
+    target: FaultTarget,
+    options: DrillOptions,
     emit: Emit,
-    client: Command | None = None,
-) -> Run:
+    client: BuiltProgram | None = None,
+) -> DrillRun:
     """Writes, causes one fault, waits for the recovery, and reads everything back."""
     fault = prepare(deployment, state, target)
     shards = await measure.primaries(deployment, state)
@@ -191,38 +214,38 @@ async def _run(
     load = Load(
         connect,
         measure.tags({name: slot for name, (_, slot) in shards.items()}),
-        interval=1 / wanted.rate,
+        interval=1 / options.rate,
         read_interval=READ_INTERVAL,
     )
-    felt_by: ClientFelt | None = None
+    client_impact: ClientImpact | None = None
     async with (
-        measure.swept(deployment, state, load.lanes, keep=wanted.keep),
-        watching(deployment, state) as log,
-        writing(client, measure.access(deployment, state), load.lanes) as program,
+        measure.cleanup_on_error(deployment, state, load.lanes, keep=options.keep),
+        record_events(deployment, state) as log,
+        client_load(client, measure.access(deployment, state), load.lanes) as program,
     ):
         await load.start()
         try:
-            await load.flowing()
-            await asyncio.sleep(CALM)
+            await load.wait_for_writes()
+            await asyncio.sleep(BASELINE_S)
             emit(Note(f"{target.fault}: {target.subject}"))
-            at, redundant = await _break(deployment, state, target, fault, load, log)
-            felt_by = await program.felt(load.lanes, at, target) if program else None
-            await asyncio.sleep(CALM)
+            at, recovery_s = await _inject(deployment, state, target, fault, load, log)
+            client_impact = await program.impact(load.lanes, at, target) if program else None
+            await asyncio.sleep(BASELINE_S)
         finally:
             await load.stop()
-    async with measure.owners(deployment, state) as clients:
-        felt = [await _felt(lane, at, clients) for lane in load.lanes]
-        if not wanted.keep:
+    async with measure.primary_clients(deployment, state) as clients:
+        impacts = [await _shard_impact(lane, at, clients) for lane in load.lanes]
+        if not options.keep:
             await measure.remove(clients, load.lanes)
         if client:
             await remove_keys(clients, load.lanes)
-    return replace(_result(target, load.lanes, felt, log, at, redundant), client=felt_by)
+    return replace(_result(target, load.lanes, impacts, log, at, recovery_s), client=client_impact)
 
 
-async def _break(
-    deployment: Deployment, state: State, target: Target, fault: Prepared, load: Load, log: Log
+async def _inject(
+    deployment: Deployment, state: State, target: FaultTarget, fault: PreparedFault, load: Load, log: EventLog
 ) -> tuple[float, float]:
-    """The time of the fault, and the seconds until the recovery. The fault is undone in any case."""
+    """Causes the fault and always undoes it. Returns its start time and the seconds until recovery."""
     hit = [lane for lane in load.lanes if lane.shard in {measure.shard_name(s) for s in target.shards}]
     at = time.monotonic()
     try:
@@ -231,32 +254,34 @@ async def _break(
         await drop_connections(deployment, state, target)
         if target.fault in ("full-disk", "slow-disk"):
             await _snapshot(deployment, state, target)
-        if target.fault in HELD:
+        if target.fault in LASTING_FAULTS:
             await asyncio.sleep(max(0.0, target.hold - (time.monotonic() - at)))
     finally:
         await asyncio.shield(fault.undo())
-    if target.fault in HELD:
+    if target.fault in LASTING_FAULTS:
         log.add(target.subject, "undone")
         await drop_connections(deployment, state, target)
     if target.fault == "full-disk":
         await _snapshot(deployment, state, target)
     else:
         for lane in hit:
-            await measure.until(partial(_through, lane, at), f"writes to {lane.shard} did not come back")
-    await measure.until(lambda: measure.whole(deployment, state), "the deployment is not whole again")
+            await measure.until(
+                partial(_writes_resumed, lane, at), f"writes to {lane.shard} did not come back"
+            )
+    await measure.until(lambda: measure.is_healthy(deployment, state), "the deployment did not recover")
     return at, time.monotonic() - at
 
 
-async def _through(lane: Lane, at: float) -> bool:
-    """Writes are acknowledged again, or were never interrupted."""
+async def _writes_resumed(lane: Lane, at: float) -> bool:
+    """Whether writes are acknowledged again, or were never interrupted."""
     now = time.monotonic()
     failed = [t for t, _ in lane.errors if t >= at]
     last = lane.times[-1] if lane.times else 0.0
     return last > (failed[-1] if failed else at) and now - last < 0.5 and now - at > 1.0
 
 
-async def _snapshot(deployment: Deployment, state: State, target: Target) -> None:
-    """A full disk has its effect at the next snapshot. The next successful snapshot ends it."""
+async def _snapshot(deployment: Deployment, state: State, target: FaultTarget) -> None:
+    """Starts a snapshot. A server notices a full disk only when a snapshot fails, and recovers when one succeeds."""
     for name in target.nodes:
         node = state.desired.node(name)
         if node.sentinel or not deployment.spec.rdb:
@@ -269,9 +294,9 @@ async def _snapshot(deployment: Deployment, state: State, target: Target) -> Non
     await asyncio.sleep(1.0)
 
 
-async def _felt(lane: Lane, at: float, clients: dict[str, Any]) -> Felt:
+async def _shard_impact(lane: Lane, at: float, clients: dict[str, Any]) -> ShardImpact:
     counted = await audit([lane], partial(measure.read, clients))
-    return Felt(
+    return ShardImpact(
         shard=lane.shard,
         window_ms=lane.window(at) * 1000,
         longest_gap_ms=lane.longest_gap(at) * 1000,
@@ -299,21 +324,26 @@ def _series(lane: Lane, at: float) -> tuple[tuple[float, int, float, int], ...]:
 
 
 def _result(
-    target: Target, lanes: Sequence[Lane], felt: Sequence[Felt], log: Log, at: float, redundant: float
-) -> Run:
+    target: FaultTarget,
+    lanes: Sequence[Lane],
+    felt: Sequence[ShardImpact],
+    log: EventLog,
+    at: float,
+    recovery_s: float,
+) -> DrillRun:
     hit = {measure.shard_name(s) for s in target.shards}
     windows = [f.window_ms for f in felt if f.shard in hit] or [f.window_ms for f in felt]
-    happened = tuple(Happened((when - at) * 1000, node, what) for when, node, what in log.seen)
+    happened = tuple(NodeEvent((when - at) * 1000, node, what) for when, node, what in log.seen)
     voted = [
         h.at_ms for h in happened if h.at_ms > 0 and h.what == "is primary" and h.node not in target.nodes
     ]
-    return Run(
+    return DrillRun(
         fault=target.fault,
         subject=target.subject,
         felt=tuple(felt),
         window_ms=max(windows, default=0.0),
         voted_ms=min(voted) if voted else None,
-        redundant_again_ms=redundant * 1000,
+        redundant_again_ms=recovery_s * 1000,
         stale_reads=sum(lane.stale for lane in lanes),
         reordered=sum(lane.reordered for lane in lanes),
         reads=sum(lane.reads for lane in lanes),

@@ -1,4 +1,4 @@
-"""Which node or host a drill breaks, and when it refuses to. Pure."""
+"""Chooses the node or host that a drill breaks, and refuses unsafe drills. No I/O."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from redkeep.errors import RefusedError, UsageError
-from redkeep.model.drill import HELD, OF_HOSTS, Kind, Target
+from redkeep.model.drill import HOST_FAULTS, LASTING_FAULTS, FaultKind, FaultTarget
 from redkeep.model.topology import NodeView, Role, Unreachable
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.placing.survival import after_loss
@@ -17,10 +17,10 @@ if TYPE_CHECKING:
     from redkeep.planning.desired import Desired, DesiredNode
     from redkeep.planning.placing.placement import Placement
 
-#: Share of the memory in use from which on there are no drills: their keys could replace those of the application.
-FULLEST = 0.8
-#: Seconds that a fault is held beyond what the deployment needs to notice it.
-_BEYOND = 5.0
+#: Drills are refused above this fraction of memory in use: their keys could evict those of the application.
+MAX_MEMORY_USE = 0.8
+#: Margin added to the default duration of a fault.
+_MARGIN_S = 5.0
 
 
 def check_allowed(spec: Spec, file: str) -> None:
@@ -34,14 +34,14 @@ def check_allowed(spec: Spec, file: str) -> None:
 
 
 def hold_seconds(spec: Spec, wanted: float | None) -> float:
-    """How long a fault lasts that must be undone: by default, long enough to be detected three times."""
-    return wanted if wanted is not None else 3 * spec.timing.detection_ms / 1000 + _BEYOND
+    """Returns how long to hold a fault: by default, long enough to be detected three times."""
+    return wanted if wanted is not None else 3 * spec.timing.detection_ms / 1000 + _MARGIN_S
 
 
 def parse_groups(text: str, hosts: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """``a,b/c,d``: two groups of hosts; ``a,b`` alone stands against all the others.
+    """Parses ``a,b/c,d`` into two groups of hosts. With only ``a,b``, all other hosts are the second group.
 
-    Raises ``UsageError`` for a host that is not in the file, is in both, or where a group is empty.
+    Raises ``UsageError`` for an unknown host, a host in both groups, or an empty group.
     """
     halves = text.split("/")
     groups = [tuple(dict.fromkeys(n.strip() for n in half.split(",") if n.strip())) for half in halves]
@@ -67,49 +67,61 @@ def parse_groups(text: str, hosts: Sequence[str]) -> tuple[tuple[str, ...], tupl
     return groups[0], groups[1]
 
 
-def choose(
-    kind: Kind, desired: Desired, observed: Observed, *, wanted: str | None, hold: float | None
-) -> Target:
-    """The target of one run. ``wanted`` is a node, a host, or a shard as it is shown (``shard 1``, or ``1``).
+def choose_target(
+    kind: FaultKind, desired: Desired, observed: Observed, *, wanted: str | None, hold: float | None
+) -> FaultTarget:
+    """Returns the target of one run. ``wanted`` is a node, a host, or a shard (``shard 1`` or ``1``).
 
-    Raises ``UsageError`` where there is nothing of the kind.
+    Raises ``UsageError`` if nothing matches.
     """
     node = _pick(kind, desired, observed, wanted)
-    lasting = hold_seconds(desired.spec, hold) if kind in HELD else 0.0
-    nodes = desired.on(node.host) if kind in OF_HOSTS else (node,)
-    apart = tuple(h for h in desired.hosts if h != node.host) if kind == "partition" else ()
-    return Target(kind, tuple(n.name for n in nodes), (node.host,), _led_by(nodes, observed), lasting, apart)
+    seconds = hold_seconds(desired.spec, hold) if kind in LASTING_FAULTS else 0.0
+    nodes = desired.on(node.host) if kind in HOST_FAULTS else (node,)
+    other_hosts = tuple(h for h in desired.hosts if h != node.host) if kind == "partition" else ()
+    return FaultTarget(
+        kind,
+        tuple(n.name for n in nodes),
+        (node.host,),
+        _primary_shards(nodes, observed),
+        seconds,
+        other_hosts,
+    )
 
 
-def part(
+def partition_target(
     groups: tuple[tuple[str, ...], tuple[str, ...]],
     desired: Desired,
     observed: Observed,
     placement: Placement,
     *,
     hold: float | None,
-) -> Target:
-    """A partition between two groups. The fault is caused on the hosts of the group without which the deployment goes on.
+) -> FaultTarget:
+    """Returns the target for a partition: the group of hosts whose loss the deployment survives.
 
     Raises ``RefusedError`` if there is no such group.
     """
     sides = sorted(groups, key=lambda g: sum(len(desired.on(h)) for h in g))
     roles = _roles(observed)
     losses = [after_loss(desired.spec, placement, side, roles) for side in sides]
-    able = [i for i, loss in enumerate(losses) if loss.writes and loss.data]
-    chosen = able[0] if able else 0
+    survivable = [i for i, loss in enumerate(losses) if loss.writes and loss.data]
+    chosen = survivable[0] if survivable else 0
     side, rest = sides[chosen], sides[1 - chosen]
     nodes = [n for host in side for n in desired.on(host)]
-    lasting = hold_seconds(desired.spec, hold)
-    target = Target(
-        "partition", tuple(n.name for n in nodes), side, _led_by(nodes, observed), lasting, tuple(rest)
+    seconds = hold_seconds(desired.spec, hold)
+    target = FaultTarget(
+        "partition",
+        tuple(n.name for n in nodes),
+        side,
+        _primary_shards(nodes, observed),
+        seconds,
+        tuple(rest),
     )
-    if not able:
-        raise _too_much(target, f"neither side can go on alone: {losses[0].why}; {losses[1].why}")
+    if not survivable:
+        raise _unsafe_error(target, f"neither side can go on alone: {losses[0].why}; {losses[1].why}")
     return target
 
 
-def _led_by(nodes: Iterable[DesiredNode], observed: Observed) -> tuple[int, ...]:
+def _primary_shards(nodes: Iterable[DesiredNode], observed: Observed) -> tuple[int, ...]:
     return tuple(sorted({n.shard for n in nodes if not n.sentinel and _role(observed, n) == "primary"}))
 
 
@@ -117,23 +129,23 @@ def _roles(observed: Observed) -> dict[str, Role]:
     return {n: v.role for n, v in observed.views.items()}
 
 
-def _pick(kind: Kind, desired: Desired, observed: Observed, wanted: str | None) -> DesiredNode:
+def _pick(kind: FaultKind, desired: Desired, observed: Observed, wanted: str | None) -> DesiredNode:
     role: Role = "sentinel" if kind == "sentinel-kill" else "replica" if kind == "replica-kill" else "primary"
-    fitting = [n for n in desired.nodes if _role(observed, n) == role]
+    candidates = [n for n in desired.nodes if _role(observed, n) == role]
     if wanted is None:
-        found = fitting
-    elif kind in OF_HOSTS:
-        found = [n for n in desired.nodes if wanted in (n.host, n.name)]
-        found = found or [n for n in fitting if _is_shard(n, wanted)]
+        matches = candidates
+    elif kind in HOST_FAULTS:
+        matches = [n for n in desired.nodes if wanted in (n.host, n.name)]
+        matches = matches or [n for n in candidates if _is_shard(n, wanted)]
     else:
-        found = [n for n in fitting if wanted in (n.name, n.host) or _is_shard(n, wanted)]
-    if found:
-        return found[0]
-    have = ", ".join(n.name for n in fitting[:6]) or "none"
+        matches = [n for n in candidates if wanted in (n.name, n.host) or _is_shard(n, wanted)]
+    if matches:
+        return matches[0]
+    available = ", ".join(n.name for n in candidates[:6]) or "none"
     raise UsageError(
         f"no such {role}: {wanted}" if wanted else f"this deployment has no {role}",
         where=f"redkeep drill {kind}",
-        next=f"there are: {have}",
+        next=f"there are: {available}",
     )
 
 
@@ -146,27 +158,27 @@ def _role(observed: Observed, node: DesiredNode) -> str:
     return view.role if view else "unreachable"
 
 
-def check_survivable(target: Target, desired: Desired, observed: Observed, placement: Placement) -> None:
+def check_survivable(target: FaultTarget, desired: Desired, observed: Observed, placement: Placement) -> None:
     """Raises ``RefusedError`` if the deployment has problems, is nearly full, or would not recover by itself."""
-    _check_well(observed)
-    _check_room(desired, observed)
+    _check_healthy(observed)
+    _check_memory(desired, observed)
     if target.fault in ("host-loss", "partition"):
         if len(desired.hosts) < 2:
-            raise _too_much(target, "all of the deployment is on this one host")
+            raise _unsafe_error(target, "all of the deployment is on this one host")
         loss = after_loss(desired.spec, placement, target.hosts, _roles(observed))
         if not (loss.writes and loss.data):
-            raise _too_much(target, loss.why)
+            raise _unsafe_error(target, loss.why)
     elif target.fault in ("primary-kill", "primary-hang"):
         _check_primary(target, desired, observed)
     elif target.fault == "sentinel-kill":
         total = len(desired.sentinels)
         if total - 1 < majority(total):
-            raise _too_much(
+            raise _unsafe_error(
                 target, f"{total - 1} of {total} Sentinels would be left, {majority(total)} must agree"
             )
 
 
-def _check_well(observed: Observed) -> None:
+def _check_healthy(observed: Observed) -> None:
     for name, view in observed.nodes.items():
         if isinstance(view, Unreachable):
             reason = view.reason
@@ -183,7 +195,7 @@ def _check_well(observed: Observed) -> None:
         )
 
 
-def _check_room(desired: Desired, observed: Observed) -> None:
+def _check_memory(desired: Desired, observed: Observed) -> None:
     used_on: dict[str, int] = {}
     for node in desired.servers:
         view = observed.views.get(node.name)
@@ -191,15 +203,15 @@ def _check_room(desired: Desired, observed: Observed) -> None:
             continue
         used_on[node.host] = used_on.get(node.host, 0) + view.memory
         limit = int(view.info.get("maxmemory", "0") or 0)
-        if limit and view.memory > FULLEST * limit:
-            raise _full(node.name, f"{view.memory / limit:.0%} of maxmemory is in use")
+        if limit and view.memory > MAX_MEMORY_USE * limit:
+            raise _memory_error(node.name, f"{view.memory / limit:.0%} of maxmemory is in use")
     for host, used in used_on.items():
         facts = observed.facts.get(host)
-        if facts and facts.memory and used > FULLEST * facts.memory:
-            raise _full(host, f"its servers use {used / facts.memory:.0%} of its memory")
+        if facts and facts.memory and used > MAX_MEMORY_USE * facts.memory:
+            raise _memory_error(host, f"its servers use {used / facts.memory:.0%} of its memory")
 
 
-def _full(where: str, reason: str) -> RefusedError:
+def _memory_error(where: str, reason: str) -> RefusedError:
     return RefusedError(
         "too little memory is left for the keys that a drill writes",
         where=f"{where}: {reason}",
@@ -207,15 +219,15 @@ def _full(where: str, reason: str) -> RefusedError:
     )
 
 
-def _check_primary(target: Target, desired: Desired, observed: Observed) -> None:
+def _check_primary(target: FaultTarget, desired: Desired, observed: Observed) -> None:
     spec, node = desired.spec, desired.node(target.nodes[0])
     if spec.mode == "standalone":
         if target.fault == "primary-hang":
             return  # it continues afterwards
         if spec.replicas:
-            raise _too_much(target, "in plain replication no replica is promoted automatically")
+            raise _unsafe_error(target, "in plain replication no replica is promoted automatically")
         if not spec.aof:
-            raise _too_much(
+            raise _unsafe_error(
                 target, f"with persistence: {spec.persistence} a killed process loses acknowledged writes"
             )
         return
@@ -225,16 +237,18 @@ def _check_primary(target: Target, desired: Desired, observed: Observed) -> None
         if n.shard == node.shard and n.name != node.name and _role(observed, n) == "replica"
     ]
     if not successors:
-        raise _too_much(target, "its shard has no replica")
+        raise _unsafe_error(target, "its shard has no replica")
     views = [observed.nodes.get(n.name) for n in desired.servers]
     voters = sum(isinstance(v, NodeView) and bool(v.cluster and v.cluster.me.slots) for v in views)
     voters = len(desired.sentinels) if spec.mode == "sentinel" else voters
     left = voters if spec.mode == "sentinel" else voters - 1
     if left < majority(voters):
-        raise _too_much(target, f"{left} of {voters} primaries would be left, {majority(voters)} must agree")
+        raise _unsafe_error(
+            target, f"{left} of {voters} primaries would be left, {majority(voters)} must agree"
+        )
 
 
-def _too_much(target: Target, why: str) -> RefusedError:
+def _unsafe_error(target: FaultTarget, why: str) -> RefusedError:
     return RefusedError(
         f"the deployment would not survive {target.fault} of {target.subject} by itself",
         where=f"{target.subject}: {why}",

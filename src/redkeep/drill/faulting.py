@@ -16,24 +16,24 @@ from redkeep.model.topology import BUS_OFFSET, NodeView
 from redkeep.model.values import Value
 
 if TYPE_CHECKING:
-    from redkeep.model.drill import Target
+    from redkeep.model.drill import FaultTarget
     from redkeep.run.deployment import Deployment, State
 
 _SSH_PORT = 22
 
 
-class Prepared(Value):
+class PreparedFault(Value):
     """A fault that is ready to be caused, on one host or at once on several."""
 
     deployment: Deployment
     faults: Mapping[str, Fault]
     name: str
     seconds: float
-    #: hosts on which the script that causes it has ended, well or not
-    over: set[str] = field(default_factory=set)
+    #: hosts on which the fault script has finished, successfully or not
+    finished: set[str] = field(default_factory=set)
 
     async def cause(self) -> None:
-        """Everywhere or nowhere. Raises ``RefusedError`` where a host cannot do it, ``HostError`` where it failed."""
+        """Causes the fault on all hosts or none. Raises ``RefusedError`` if unsupported, ``HostError`` if it fails."""
         done = await asyncio.gather(*map(self._cause_on, self.faults), return_exceptions=True)
         failed = next((e for e in done if isinstance(e, BaseException)), None)
         if failed is not None:
@@ -41,7 +41,7 @@ class Prepared(Value):
             raise failed
 
     async def _cause_on(self, host: str) -> None:
-        script = faults.armed(
+        script = faults.cause_script(
             self.faults[host],
             name=self.name,
             seconds=self.seconds,
@@ -50,26 +50,26 @@ class Prepared(Value):
         )
         try:
             await self.deployment.fleet.hosts[host].run(script, timeout=120.0)
-            self.over.add(host)
+            self.finished.add(host)
         except CommandFailed as error:
-            self.over.add(host)
-            said = error.output or error.what
-            if faults.REFUSED in said:
+            self.finished.add(host)
+            output = error.output or error.what
+            if faults.REFUSED in output:
                 raise RefusedError(
-                    said.rpartition(faults.REFUSED)[2],
+                    output.rpartition(faults.REFUSED)[2],
                     where=host,
                     next="nothing is broken; drill this fault on hosts that can do it",
                 ) from error
             raise HostError(
-                f"the fault could not be caused: {said}",
+                f"the fault could not be caused: {output}",
                 where=host,
-                next="nothing stays broken; see what the host says, then drill again",
+                next="nothing stays broken; fix this error, then repeat the drill",
             ) from error
 
     async def undo(self) -> None:
-        """On all hosts. If one cannot be reached, its timer does it.
+        """Undoes the fault on all hosts.
 
-        If the drill was interrupted while the script caused the fault, the script may still run: then the timer undoes it.
+        A host's timer undoes it if the host is unreachable, or if the fault script still runs after an interruption.
         """
         done = await asyncio.gather(*map(self._undo_on, self.faults), return_exceptions=True)
         for error in done:
@@ -79,21 +79,21 @@ class Prepared(Value):
     async def _undo_on(self, host: str) -> None:
         if not self.faults[host].undo:
             return
-        script = faults.undone(
+        script = faults.undo_script(
             self.faults[host],
             name=self.name,
             systemd=self.deployment.systemd,
             folder=self.deployment.layout.base,
-            over=host in self.over,
+            finished=host in self.finished,
         )
         await self.deployment.fleet.hosts[host].run(script, timeout=60.0)
 
 
-def prepare(deployment: Deployment, state: State, target: Target) -> Prepared:
-    """Raises ``RefusedError`` where a tool is missing on the host, or the fault makes no sense there."""
+def prepare(deployment: Deployment, state: State, target: FaultTarget) -> PreparedFault:
+    """Builds the fault's scripts. Raises ``RefusedError`` if a host lacks a tool or the fault does not apply there."""
     name = f"redkeep-drill-{random.token_hex(4)}"
-    found = {host: _fault(deployment, state, target, host, name) for host in target.hosts}
-    for host, fault in found.items():
+    by_host = {host: _fault(deployment, state, target, host, name) for host in target.hosts}
+    for host, fault in by_host.items():
         facts = state.observed.facts.get(host)
         if "nft" in fault.tools and facts and "nft" not in facts.commands:
             raise RefusedError(
@@ -101,16 +101,16 @@ def prepare(deployment: Deployment, state: State, target: Target) -> Prepared:
                 where=host,
                 next="apt-get install nftables (or dnf install nftables) there",
             )
-    return Prepared(deployment, found, name, target.hold)
+    return PreparedFault(deployment, by_host, name, target.hold)
 
 
-def _fault(deployment: Deployment, state: State, target: Target, host: str, name: str) -> Fault:
+def _fault(deployment: Deployment, state: State, target: FaultTarget, host: str, name: str) -> Fault:
     desired = state.desired
     processes = []
-    for name_ in target.nodes:
-        view = state.observed.nodes[name_]
+    for node_name in target.nodes:
+        view = state.observed.nodes[node_name]
         assert isinstance(view, NodeView)  # a deployment with problems was refused
-        processes.append(Process(int(view.info["process_id"]), desired.node(name_).paths.data))
+        processes.append(Process(int(view.info["process_id"]), desired.node(node_name).paths.data))
     match target.fault:
         case "primary-kill" | "replica-kill" | "sentinel-kill":
             return faults.kill(processes)
@@ -118,7 +118,7 @@ def _fault(deployment: Deployment, state: State, target: Target, host: str, name
             return faults.hang(processes[0])
         case "host-loss":
             port = deployment.spec.host(host).ssh_port or _SSH_PORT
-            return faults.cut_off(processes, name=name, ssh_port=port)
+            return faults.host_loss(processes, name=name, ssh_port=port)
         case "partition":
             others = _addresses(state, target.apart) - _addresses(state, target.hosts)
             ports = {n.port for n in desired.nodes}
@@ -144,16 +144,16 @@ def _fault(deployment: Deployment, state: State, target: Target, host: str, name
 
 def _addresses(state: State, hosts: Iterable[str]) -> set[str]:
     """All addresses of these hosts."""
-    found: set[str] = set()
+    addresses: set[str] = set()
     for host in hosts:
         plan, facts = state.addresses[host], state.observed.facts.get(host)
-        found |= {a for a in (plan.announce, plan.client_announce, plan.private, plan.public) if a}
+        addresses |= {a for a in (plan.announce, plan.client_announce, plan.private, plan.public) if a}
         if facts:
-            found |= {a for a in facts.addresses if ":" not in a or not a.startswith("fe80")}
-    return found
+            addresses |= {a for a in facts.addresses if ":" not in a or not a.startswith("fe80")}
+    return addresses
 
 
-async def drop_connections(deployment: Deployment, state: State, target: Target) -> None:
+async def drop_connections(deployment: Deployment, state: State, target: FaultTarget) -> None:
     """Closes our connections to the broken servers: the next check opens new ones."""
     for name in target.nodes:
         deployment.fleet.drop(state.desired.node(name))

@@ -1,6 +1,6 @@
-"""Faults as shell scripts: how each is caused, how it is undone, and the timer on the host that undoes it in any case.
+"""Shell scripts that cause and undo faults. The longer ones are in ``faults.sh``.
 
-The timer is set before the fault is caused, so that neither a killed tool nor a lost connection leaves anything broken.
+An undo timer is set on the host first, so a fault ends even if Redkeep is killed or loses its connection.
 """
 
 from __future__ import annotations
@@ -12,23 +12,23 @@ from importlib.resources import files
 
 from redkeep.model.values import Value
 
-#: Seconds after which the host undoes a fault by itself, beyond the time that the drill holds it.
-GRACE = 15
+#: Delay between the planned end of a fault and the host's undo timer.
+GRACE_S = 15
 
 
 class Fault(Value):
-    """``cause`` fails where it did not take hold. An empty ``undo``: it is over at once. ``tools``: needed on the host."""
+    """``cause`` fails if it has no effect. ``undo`` is empty for a one-time fault. ``tools``: required on the host."""
 
     cause: str
     undo: str = ""
     tools: tuple[str, ...] = ()
 
 
-def armed(fault: Fault, *, name: str, seconds: float, systemd: bool, folder: str) -> str:
-    """Sets the timer, then causes the fault. ``name`` is the timer's, unique; ``folder`` is ours on the host."""
+def cause_script(fault: Fault, *, name: str, seconds: float, systemd: bool, folder: str) -> str:
+    """Sets the undo timer, then causes the fault. ``name``: a unique timer name. ``folder``: Redkeep's base folder."""
     if not fault.undo:
         return f"set -e\n{fault.cause}"
-    wait = int(seconds) + GRACE
+    wait = int(seconds) + GRACE_S
     if systemd:
         timer = (
             f"systemd-run --quiet --collect --unit={name} --on-active={wait} --timer-property=AccuracySec=100ms "
@@ -40,12 +40,12 @@ def armed(fault: Fault, *, name: str, seconds: float, systemd: bool, folder: str
     return f"set -e\n{timer}\n{fault.cause}"
 
 
-def undone(fault: Fault, *, name: str, systemd: bool, folder: str, over: bool = True) -> str:
-    """Undoes the fault now, and takes the timer away. Twice in a row is fine.
+def undo_script(fault: Fault, *, name: str, systemd: bool, folder: str, finished: bool = True) -> str:
+    """Undoes the fault and cancels the timer. The script is idempotent.
 
-    ``over``: the script that causes it is known to have ended. Where it may still run, the timer stays and undoes it again.
+    ``finished``: the fault script is known to have ended. Otherwise the timer stays, and undoes the fault again.
     """
-    if not over:
+    if not finished:
         return fault.undo
     pid_file = _pid_file(folder, name)
     disarm = (
@@ -61,7 +61,7 @@ def _pid_file(folder: str, name: str) -> str:
 
 
 class Process(Value):
-    """A server's process on its host: known by its folder too, since numbers are used again."""
+    """A server process, identified by PID and working directory, because PIDs are reused."""
 
     pid: int
     folder: str
@@ -72,10 +72,10 @@ class Process(Value):
 
 
 def kill(processes: Iterable[Process]) -> Fault:
-    """kill -9 of all of them at once."""
-    every = list(processes)
-    checks = "\n".join(p.check for p in every)
-    return Fault(f"{checks}\nkill -KILL {' '.join(str(p.pid) for p in every)}")
+    """Sends SIGKILL to all processes at once."""
+    targets = list(processes)
+    checks = "\n".join(p.check for p in targets)
+    return Fault(f"{checks}\nkill -KILL {' '.join(str(p.pid) for p in targets)}")
 
 
 def hang(process: Process) -> Fault:
@@ -84,45 +84,47 @@ def hang(process: Process) -> Fault:
 
 
 def _call(*words: object) -> str:
-    """A function of ``faults.sh``."""
+    """Returns a script that calls a function of ``faults.sh``."""
     script = files("redkeep.drill").joinpath("faults.sh").read_text(encoding="utf-8")
     return f"{script}\n{shlex.join(map(str, words))}"
 
 
-def cut_off(processes: Iterable[Process], *, name: str, ssh_port: int) -> Fault:
-    """A lost host: no network but SSH, and its servers are killed once the others cannot notice it."""
+def host_loss(processes: Iterable[Process], *, name: str, ssh_port: int) -> Fault:
+    """Simulates a lost host: blocks all traffic except SSH, then kills the servers, so that peers get no notice."""
     table = name.replace("-", "_")
-    return Fault(f"{_call('cut_off', table, ssh_port)}\n{kill(processes).cause}", _unload(table), ("nft",))
+    return Fault(
+        f"{_call('cut_off', table, ssh_port)}\n{kill(processes).cause}", _delete_table(table), ("nft",)
+    )
 
 
 def partition(others: Iterable[str], ports: Iterable[int], *, name: str) -> Fault:
-    """Our servers on this host, and those on ``others`` (addresses), do not hear each other."""
+    """Blocks traffic between the servers on this host and those at the addresses in ``others``."""
     table = name.replace("-", "_")
     families: dict[str, list[str]] = {}
     for address in sorted(map(ipaddress.ip_address, others), key=str):
         families.setdefault("ip" if address.version == 4 else "ip6", []).append(str(address))
-    words = [word for family, every in families.items() for word in (family, ", ".join(every))]
+    words = [word for family, addresses in families.items() for word in (family, ", ".join(addresses))]
     numbers = ", ".join(map(str, sorted(set(ports))))
-    return Fault(_call("partition", table, numbers, *words), _unload(table), ("nft",))
+    return Fault(_call("partition", table, numbers, *words), _delete_table(table), ("nft",))
 
 
-def _unload(table: str) -> str:
+def _delete_table(table: str) -> str:
     return f"nft delete table inet {table} 2>/dev/null || true"
 
 
 def full_disk(folder: str, *, name: str, user: str) -> Fault:
-    """All that is free under ``folder`` (a data folder) for ``user``, the servers' own."""
+    """Fills all space that the servers' ``user`` can use in the data ``folder``."""
     file = f"{folder}/{name}.fill"
     path = shlex.quote(file)
     return Fault(_call("full_disk", folder, file, user), f"rm -f {path} {path}.rest", ("fallocate",))
 
 
-#: Writes a second that a slow disk still does for the servers on it.
+#: Writes per second that the slow disk allows.
 SLOW_WRITES = 10
-#: What a script says first where the host cannot do it at all.
+#: Prefix of a script's message if the host does not support the fault.
 REFUSED = "refused: "
-#: Without ``$`` and a brace behind it, which systemd-run would take for its own.
-_FAST = """for group in $(find /sys/fs/cgroup -type d -name {name} 2>/dev/null); do
+#: Must not contain ``$`` followed by a brace, which systemd-run would expand itself.
+_UNDO_SLOW_DISK = """for group in $(find /sys/fs/cgroup -type d -name {name} 2>/dev/null); do
     tries=0
     until rmdir "$group" 2>/dev/null || [ $tries = 50 ]; do
         for pid in $(cat "$group/cgroup.procs"); do echo "$pid" >"$group/../cgroup.procs" 2>/dev/null || true; done
@@ -140,9 +142,9 @@ done"""
 
 
 def slow_disk(processes: Sequence[Process], units: Sequence[str], folder: str, *, name: str) -> Fault:
-    """``units`` is empty without systemd."""
+    """Limits the servers' disk writes. ``units`` is empty without systemd."""
     pids = " ".join(str(p.pid) for p in processes)
     slow = _call("slow_disk", name, SLOW_WRITES, folder, pids, " ".join(units))
-    undo = _FAST.format(name=name, units=" ".join(map(shlex.quote, units)))
+    undo = _UNDO_SLOW_DISK.format(name=name, units=" ".join(map(shlex.quote, units)))
     checks = "\n".join(p.check for p in processes)
     return Fault(f"{checks}\n{slow}", undo, ("findmnt",))

@@ -1,6 +1,6 @@
-# Functions that cause the faults of a drill on a host. faults.py calls one of them, below set -e.
+# Functions that cause the faults of a drill on a host. faults.py calls one of them, with set -e.
 
-# The rules of a table that comes before those of the host.
+# Prints the nft commands for a table whose chains run before those of the host.
 chains() { # TABLE
     echo "add table inet $1"
     for chain in input output; do
@@ -8,8 +8,8 @@ chains() { # TABLE
     done
 }
 
-# SSH as the file has it may be forwarded, or named by an alias: the session that we came by tells the host's own port
-# (sshd(8), SSH_CONNECTION), also above sudo, which clears the environment.
+# The SSH port in the deployment file may be forwarded or hidden by an alias. SSH_CONNECTION (sshd(8)) has the real
+# port. It is also read from parent processes, because sudo clears the environment.
 ssh_ports() { # PORT
     echo "$1"
     pid=$$
@@ -22,7 +22,7 @@ ssh_ports() { # PORT
     done
 }
 
-# No network but SSH.
+# Blocks all traffic except SSH.
 cut_off() { # TABLE SSH_PORT
     {
         chains "$1"
@@ -39,7 +39,7 @@ cut_off() { # TABLE SSH_PORT
     } | nft -f -
 }
 
-# Drops what these ports here say to those addresses, and hear from them. SSH through one of these hosts goes on.
+# Drops traffic on these ports to and from these addresses. SSH through one of those hosts keeps working.
 partition() { # TABLE PORTS FAMILY ADDRESSES [FAMILY ADDRESSES]; lists have commas
     table=$1 ports=$2
     shift 2
@@ -55,18 +55,18 @@ partition() { # TABLE PORTS FAMILY ADDRESSES [FAMILY ADDRESSES]; lists have comm
     } | nft -f -
 }
 
-# All that is free for this user; root's reserve stays. Without fallocate (some network disks) it fails, and fills nothing.
+# Fills the space available to this user, but not root's reserve. Fails without fallocate (some network disks).
 full_disk() { # FOLDER FILE [USER]
     ${3:+runuser -u "$3" --} sh -c 'set -e
         free=$(df --output=avail -B1 "$1" | tail -n 1)
         fallocate -l "$free" "$2" || fallocate -l $((free - 4194304)) "$2"
-        # what is left in single blocks
+        # fill the remaining blocks
         dd if=/dev/zero of="$2.rest" bs=4096 2>/dev/null || true' sh "$1" "$2"
 }
 
-# For these servers only: the limit is one of their control group, so nothing else on the host is slow. By systemd's
-# IOWriteIOPSMax (systemd.resource-control(5)) with cgroup v2, by blkio.throttle.write_iops_device
-# (Documentation/admin-guide/cgroup-v1/blkio-controller.rst) with v1.
+# Limits the writes of these servers' control group only. Uses systemd's IOWriteIOPSMax (systemd.resource-control(5))
+# with cgroup v2, and blkio.throttle.write_iops_device (Documentation/admin-guide/cgroup-v1/blkio-controller.rst) with
+# v1.
 slow_disk() { # NAME WRITES FOLDER PIDS UNITS; no units without systemd
     dev=$(findmnt -n -o MAJ:MIN -T "$3" | head -n 1 | tr -d ' ')
     if [ ! -e "/sys/dev/block/$dev" ]; then

@@ -1,7 +1,7 @@
-"""What Redkeep needs of a machine: run a command, put files there, open a connection from there.
+"""The ``Host`` interface: run commands on a machine, write files there, and open connections from there.
 
-``LocalHost`` and ``SshHost`` say only how a script gets to the machine; everything above sees a ``Host``. Needed there: sh,
-tar and the coreutils (``mv -T``, ``sync FILE``, ``sha256sum``, ``timeout``).
+``LocalHost`` and ``SshHost`` implement only the transport. A host needs sh, tar and the coreutils (``mv -T``, ``sync
+FILE``, ``sha256sum``, ``timeout``).
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from redkeep.hosts.shell import FUNCTIONS, GRACE, advice, as_user, sha256, unpac
 from redkeep.model.files import RemoteFile
 from redkeep.model.values import Value
 
-#: Seconds that a remote command may take when its caller names no limit.
+#: Default timeout of a command, in seconds.
 DEFAULT_TIMEOUT = 30.0
 #: Exit status of our own scripts for "there is no such file" (EX_NOINPUT of sysexits.h).
 _MISSING = 66
 
 
 class Result(Value):
-    """How a command ended: its exit status, and all it printed. ``expired``: it was ended because its time was over."""
+    """A command's exit status and output. ``expired``: the command timed out."""
 
     status: int
     output: bytes = b""
@@ -47,16 +47,16 @@ class Result(Value):
 
 
 class Session:
-    """A command that goes on, with both of its ends open. It is ended with the connection it came from.
+    """A long-running command with open stdin and stdout. It ends when the connection to its host closes.
 
-    ``process`` is asyncio's or asyncssh's: both have stdin, stdout, wait and terminate.
+    ``process`` is from asyncio or asyncssh: both have stdin, stdout, wait and terminate.
     """
 
     def __init__(self, process: Any) -> None:
         self._process = process
 
     async def line(self, *, timeout: float) -> str:
-        """The next line it prints; an empty text when it has ended or said nothing in time."""
+        """Returns the next line of output, or an empty string if the command has ended or the timeout expires."""
         try:
             async with asyncio.timeout(timeout):
                 line: bytes = await self._process.stdout.readline()
@@ -65,22 +65,22 @@ class Session:
         return line.decode(errors="replace").rstrip("\n")
 
     async def send(self, data: bytes) -> None:
-        """Raises ``OSError`` where the command has ended."""
+        """Raises ``OSError`` if the command has ended."""
         self._process.stdin.write(data)
         await self._process.stdin.drain()
 
     @property
     def streams(self) -> tuple[Any, Any]:
-        """What it prints and what it reads, with the methods of asyncio's ``StreamReader`` and ``StreamWriter``."""
+        """(stdout, stdin), compatible with asyncio's ``StreamReader`` and ``StreamWriter``."""
         return self._process.stdout, self._process.stdin
 
     @property
     def alive(self) -> bool:
-        """It has not ended, as far as is known here."""
+        """True until an exit status is received."""
         return self._process.returncode is None
 
     async def close(self) -> None:
-        """Closes its input, waits a moment, and ends it."""
+        """Closes stdin, and terminates the command if it does not exit within ``GRACE``."""
         try:
             self._process.stdin.close()
             async with asyncio.timeout(GRACE):
@@ -97,7 +97,7 @@ class Host(ABC):
 
     @property
     def peer(self) -> str:
-        """The IP address that an SSH session leads to; empty where there is none."""
+        """The remote IP address of the SSH session, or an empty string without a session."""
         return ""
 
     async def open(self) -> object:
@@ -112,18 +112,18 @@ class Host(ABC):
     async def connect(
         self, address: str, port: int, *, timeout: float
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """A TCP connection that starts on this host: for a remote one, a channel through its SSH session.
+        """Opens a TCP connection from this host. For a remote host, this is a channel in its SSH session.
 
         Raises ``OSError`` as a socket does: refused, no route, or ``TimeoutError`` after ``timeout`` seconds.
         """
 
     @abstractmethod
     async def session(self, script: str) -> Session:
-        """Starts a script (as root) that stays; it must end by itself when its input ends."""
+        """Starts a long-running script as root. The script must exit when its stdin closes."""
 
     @abstractmethod
     async def close(self) -> None:
-        """Ends the connection with the machine."""
+        """Closes the connection to the host."""
 
     async def run(
         self,
@@ -134,21 +134,21 @@ class Host(ABC):
         check: bool = True,
         root: bool = True,
     ) -> Result:
-        """Runs a POSIX shell script (``sh -c``), as root by default (sudo where the login is not root).
+        """Runs a POSIX shell script (``sh -c``), as root by default (with sudo if the login is not root).
 
-        ``stdin`` is what the script reads; secrets go there. ``check`` turns a status other than 0 into
-        ``CommandFailed``. Seconds in ``timeout``; past it the command is ended and ``CommandFailed`` raised.
+        Pass secrets in ``stdin``. With ``check``, a non-zero status raises ``CommandFailed``. After ``timeout``
+        seconds, the command is terminated and ``CommandFailed`` is raised.
         """
-        return await self._finished(script, script, stdin=stdin, timeout=timeout, check=check, root=root)
+        return await self._run_checked(script, script, stdin=stdin, timeout=timeout, check=check, root=root)
 
     async def write(
         self, files: Sequence[RemoteFile], *, user: str = "", timeout: float = DEFAULT_TIMEOUT
     ) -> None:
-        """Writes all files in one round trip. Each is replaced at once: killed in between, it is the old one or the new one.
+        """Writes all files in one round trip. Each file is replaced atomically.
 
-        Files in a folder that belongs to another user than root are written as that ``user``. New folders are 0750 and
-        belong to the user that writes. Owners are set only where we are root. A file is never readable by more than its mode
-        says, not even for a moment.
+        If the folder does not belong to root, pass its owner as ``user``. New folders have mode 0750 and belong to
+        the writing user. Owners are set only if we are root. A file never has wider permissions than its mode, not
+        even temporarily.
         """
         if not files:
             return
@@ -156,20 +156,20 @@ class Host(ABC):
         if user:
             script = f"{as_user(user)}sh -c {shlex.quote(script)}"
         title = f"writing {files[0].path}" + (f" and {len(files) - 1} more" if len(files) > 1 else "")
-        await self._finished(script, title, stdin=archive, timeout=timeout, check=True, root=True)
+        await self._run_checked(script, title, stdin=archive, timeout=timeout, check=True, root=True)
 
     async def read(self, path: str, *, timeout: float = DEFAULT_TIMEOUT) -> bytes | None:
-        """A file's bytes, or ``None`` where there is none. Raises ``CommandFailed`` for a file that may not be read."""
+        """Returns a file's content, or ``None`` if it does not exist. Raises ``CommandFailed`` if it is unreadable."""
         quoted = shlex.quote(path)
         script = f"[ -e {quoted} ] || exit {_MISSING}; exec cat -- {quoted}"
         title = f"reading {path}"
-        result = await self._finished(script, title, stdin=b"", timeout=timeout, check=False, root=True)
+        result = await self._run_checked(script, title, stdin=b"", timeout=timeout, check=False, root=True)
         if result.status not in (0, _MISSING):
             raise self._failure(title, result, timeout)
         return result.output if result.ok else None
 
     async def upload(self, source: str, path: str, *, mode: int = 0o755, timeout: float = 600.0) -> None:
-        """Copies a local file (of any size) to the host. Its SHA-256 is verified there before it takes the file's place."""
+        """Copies a local file of any size to the host. Verifies its SHA-256 there before moving it into place."""
         digest = await asyncio.to_thread(sha256, Path(source))
         folder = shlex.quote(str(Path(path).parent))
         part = shlex.quote(f"{Path(path).parent}/.redkeep-{os.urandom(4).hex()}")
@@ -182,9 +182,9 @@ class Host(ABC):
             f"chmod {mode:o} {part}\nsync {part}\nmv -fT -- {part} {shlex.quote(path)}\n"
         )
         title = f"copying {Path(source).name} to {path}"
-        await self._finished(script, title, stdin=Path(source), timeout=timeout, check=True, root=True)
+        await self._run_checked(script, title, stdin=Path(source), timeout=timeout, check=True, root=True)
 
-    async def _finished(
+    async def _run_checked(
         self, script: str, title: str, *, stdin: bytes | Path, timeout: float, check: bool, root: bool
     ) -> Result:
         result = await self._execute(script, stdin=stdin, timeout=timeout, root=root)

@@ -1,4 +1,4 @@
-"""Who is connected with a port, as the host's kernel tells: the server that listens there need not answer."""
+"""Lists TCP connections from the host's kernel. This works even if the server does not answer."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ from redkeep.model.values import Value
 _OPEN = ("ESTAB", "CLOSE-WAIT")
 
 
-class Connection(Value):
-    """``own`` and ``port`` are at this end, ``address`` and ``peer_port`` at the other. ``pids``: the processes here that
-    have it open, where they were asked for and may be seen."""
+class TcpConnection(Value):
+    """``own`` and ``port`` are the local end; ``address`` and ``peer_port`` the remote end.
+    ``pids``: local processes that have the connection open, if requested and visible.
+    """
 
     port: int
     address: str
@@ -25,7 +26,7 @@ class Connection(Value):
     own: str = ""
 
 
-async def connections(host: Host, condition: str, *, owners: bool = False) -> list[Connection]:
+async def connections(host: Host, condition: str, *, owners: bool = False) -> list[TcpConnection]:
     """``condition``: a filter of ``ss``, such as ``sport = :6379``. Raises ``HostError``."""
     options = "-Htnp" if owners else "-Htn"
     result = await host.run(f"ss {options} {shlex.quote(condition)} 2>/dev/null", check=False)
@@ -35,19 +36,19 @@ async def connections(host: Host, condition: str, *, owners: bool = False) -> li
         raise HostError(f"unexpected output of ss: {error}", where=host.name) from error
 
 
-def parse(output: str) -> list[Connection]:
-    found = []
+def parse(output: str) -> list[TcpConnection]:
+    result = []
     for line in output.splitlines():
-        state, _, _, here, there, *rest = line.split()
+        state, _, _, local, remote, *rest = line.split()
         if state in _OPEN:
-            (own, port), (address, peer_port) = _parts(here), _parts(there)
+            (own, port), (address, peer_port) = _split_address(local), _split_address(remote)
             pids = frozenset(map(int, re.findall(r"pid=(\d+)", " ".join(rest))))
-            found.append(Connection(port, address, peer_port, pids, own))
-    return found
+            result.append(TcpConnection(port, address, peer_port, pids, own))
+    return result
 
 
-def _parts(text: str) -> tuple[str, int]:
+def _split_address(text: str) -> tuple[str, int]:
     address, _, port = text.rpartition(":")
     address = address.partition("%")[0].strip("[]")
-    ipaddress.ip_address(address)  # it gets into commands: a host may say anything
+    ipaddress.ip_address(address)  # validate: this untrusted value is used in commands
     return address, int(port)

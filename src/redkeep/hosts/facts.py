@@ -1,7 +1,7 @@
-"""Reads everything that a plan wants to know of a machine in one round trip, and changes nothing there.
+"""Gathers all facts about a host that planning needs, in one read-only round trip.
 
-The script asks for POSIX sh and the tools that every Linux server has; what is missing leaves its section empty. Where
-the shell itself can read a file no process is started: that is most of what a look costs a small host.
+The script needs POSIX sh and standard Linux tools; a missing tool leaves its section empty. It reads files with shell
+builtins where possible, because starting processes is the main cost on a small host.
 """
 
 from __future__ import annotations
@@ -14,23 +14,23 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
-from redkeep.hosts.shell import filled, sections
+from redkeep.hosts.shell import fill_script, sections
 from redkeep.model.topology import HostFacts, Listener
 from redkeep.model.values import Value
 
-#: What the servers' own logs warn about or fail for, and where it is read.
+#: Kernel settings that cause server warnings or failures, and their paths.
 KERNEL = {
     "vm.overcommit_memory": "/proc/sys/vm/overcommit_memory",
     "vm.swappiness": "/proc/sys/vm/swappiness",
     "net.core.somaxconn": "/proc/sys/net/core/somaxconn",
     "transparent_hugepage": "/sys/kernel/mm/transparent_hugepage/enabled",
-    # which ports outgoing connections take, and which of them never
+    # the port range for outgoing connections, and the ports excluded from it
     "net.ipv4.ip_local_port_range": "/proc/sys/net/ipv4/ip_local_port_range",
     "net.ipv4.ip_local_reserved_ports": "/proc/sys/net/ipv4/ip_local_reserved_ports",
 }
 
-#: Tools whose presence decides what can be done on a host. ``nft`` counts only where the kernel lets it in, which it does
-#: not in some containers.
+#: Tools that decide what can be done on a host. ``nft`` is tested separately, because some containers have the program
+#: but may not use it.
 TOOLS = (
     "systemctl",
     "gcc",
@@ -47,11 +47,11 @@ TOOLS = (
     "sudo",
 )
 
-#: Below the base folder: the operator that changes the deployment now. Only its owner can open it, from the moment it is
-#: created: a user that can open a file can lock it for ever.
+#: File in the base folder that names the operator who is changing the deployment. It is created accessible to its
+#: owner only, because any user who can open a file can lock it forever.
 OPERATOR_LOCK = "operator.lock"
 
-#: TCP_LISTEN in ``/proc/net/tcp``, and how its words are turned round.
+#: TCP_LISTEN in ``/proc/net/tcp``, and the slice step that reverses the bytes of an address word.
 _LISTENING, _ORDER = "0A", -1
 
 _BRIDGES = ("lo", "docker", "br-", "virbr", "veth", "cni", "flannel", "cali", "podman", "lxc", "kube")
@@ -90,7 +90,7 @@ echo @foreign; for d in BASE/*/data; do
   ls -A "$d" 2>/dev/null | grep -vxE 'lost\+found|\.redkeep-.*' | head -n 3 | sed "s|^|$d/|"
 done
 echo @identity; show BASE/identity
-# what the file says counts only while its writer holds the lock; trying to take it would hinder others
+# the file is valid only while it is locked; read /proc/locks, because taking the lock would block others
 echo @operator; l=BASE/OPERATOR_LOCK; [ -s "$l" ] && grep -qs ":$(stat -c %i "$l") " /proc/locks && cat "$l" && echo
 echo @users; grep -sH '^user ' BASE/*/conf/users.acl
 echo @certificates; show BASE/tls/ca.crt; show BASE/tls/node.crt
@@ -100,15 +100,16 @@ echo @services; if [ $manager = systemd ]; then UNITS; else FOLDERS; fi
 _SYSTEMD = "systemctl show -p Id,ActiveState,SubState,UnitFileState {units}"
 _SUPERVISED = (
     'for n in {folders}; do p=$(cat "$n/data/supervisor.pid" 2>/dev/null) && '
-    # a zombie does not supervise
+    # ignore zombie processes
     's=$(cat "/proc/$p/stat" 2>/dev/null) && [ "${{s##*) Z }}" = "$s" ] && echo "supervised $n"; done'
 )
 
 
-class Look(Value):
-    """What to look for: the base folder, digests of ``files``, existence of ``present``, state of ``units`` or of
-    the supervised ``folders``. ``systemd`` allows its use where it runs and we are root; ``owners`` are those of the
-    listening ports, which takes longer than all the rest where many processes run."""
+class FactsQuery(Value):
+    """What to gather: the base folder, digests of ``files``, existence of ``present``, and the state of ``units`` or
+    supervised ``folders``. ``systemd``: use systemd if it runs and we are root. ``owners``: find the processes of
+    listening ports, which is the slowest part on a host with many processes.
+    """
 
     base: str
     files: Sequence[str] = ()
@@ -121,7 +122,7 @@ class Look(Value):
     def script(self) -> str:
         systemd = _SYSTEMD.format(units=shlex.join(self.units)) if self.units else ":"
         supervised = _SUPERVISED.format(folders=shlex.join(self.folders)) if self.folders else ":"
-        return filled(
+        return fill_script(
             _SCRIPT,
             KERNEL_FILES=shlex.join(KERNEL.values()),
             TOOL_NAMES=" ".join(TOOLS),
@@ -136,8 +137,8 @@ class Look(Value):
         )
 
 
-async def look(host: Host, wanted: Look, *, root: bool = True) -> HostFacts:
-    """Raises ``HostUnreachable`` or, where the answer makes no sense, ``HostError``."""
+async def gather_facts(host: Host, wanted: FactsQuery, *, root: bool = True) -> HostFacts:
+    """Raises ``HostUnreachable``, or ``HostError`` if the output cannot be parsed."""
     before = time.time()
     result = await host.run(wanted.script(), check=False, root=root)
     return parse(result.stdout, host.name, asked=(before, time.time()))
@@ -150,7 +151,7 @@ async def listeners(host: Host) -> tuple[Listener, ...]:
 
 
 def parse(output: str, name: str, *, asked: tuple[float, float]) -> HostFacts:
-    """The script's output as facts. ``asked``: our own clock before and after, to tell the host's skew from its delay."""
+    """Parses the script's output. ``asked``: our time before and after the script, to separate clock skew from delay."""
     try:
         return _facts(sections(output, _SCRIPT), asked=asked)
     except (ValueError, KeyError, IndexError) as error:
@@ -174,7 +175,7 @@ def _facts(parts: Mapping[str, list[str]], *, asked: tuple[float, float]) -> Hos
         key = next((k for k, p in KERNEL.items() if p == path), "")
         if not key:
             continue
-        # always [madvise] never is how the kernel shows a choice; the chosen word counts
+        # the kernel puts the active choice in brackets: always [madvise] never
         match = re.search(r"\[(\w+)\]", value)
         kernel[key] = match[1] if match else value.strip()
         if path not in parts["writable"]:
@@ -212,7 +213,7 @@ def _facts(parts: Mapping[str, list[str]], *, asked: tuple[float, float]) -> Hos
         identity="".join(parts["identity"][:1]),
         operator="".join(parts["operator"][:1]),
         set_up=frozenset(parts["set"]),
-        follows=_follows(parts),
+        follows=_configured_primaries(parts),
         alone=frozenset(line.split("/")[-3] for line in parts["waits"]),
         foreign=tuple(parts["foreign"]),
         boot_id=parts["machine"][2],
@@ -221,18 +222,18 @@ def _facts(parts: Mapping[str, list[str]], *, asked: tuple[float, float]) -> Hos
     )
 
 
-def _follows(parts: Mapping[str, list[str]]) -> dict[str, str]:
-    """By node folder; the last line of a file counts."""
-    found = {name: "" for name in parts["set"] if not name.startswith("sentinel-")}
+def _configured_primaries(parts: Mapping[str, list[str]]) -> dict[str, str]:
+    """Returns the configured primary of each node folder. The last ``replicaof`` line in a file wins."""
+    primaries = {name: "" for name in parts["set"] if not name.startswith("sentinel-")}
     for line in parts["follows"]:
-        path, _, said = line.partition("/data/node.conf:")
-        primary = " ".join(said.split()[1:])
-        found[path.rpartition("/")[2]] = "" if primary.lower() == "no one" else primary
-    return found
+        path, _, directive = line.partition("/data/node.conf:")
+        primary = " ".join(directive.split()[1:])
+        primaries[path.rpartition("/")[2]] = "" if primary.lower() == "no one" else primary
+    return primaries
 
 
 def _clock(line: str) -> tuple[float, float]:
-    """Seconds, and by how much they may be wrong: BusyBox knows no fractions and prints the letter instead."""
+    """Returns (time, maximum error) in seconds. BusyBox's ``date`` does not support ``%N``."""
     match = re.match(r"(\d+)(\.\d+)?", line)
     if match is None:
         raise ValueError(f"not a time: {line[:40]!r}")
@@ -248,12 +249,12 @@ def _libc(lines: list[str]) -> str:
 
 def _versions(lines: list[str]) -> dict[str, tuple[int, int]]:
     """From ``systemd 252 (252.38-1)`` and ``GNU bash, version 5.2.15(1)-release (x86_64-pc-linux-gnu)``."""
-    found = (re.match(r"(?:GNU )?(systemd|bash)\D* (\d+)(?:\.(\d+))?", line) for line in lines)
-    return {match[1]: (int(match[2]), int(match[3] or 0)) for match in found if match}
+    matches = (re.match(r"(?:GNU )?(systemd|bash)\D* (\d+)(?:\.(\d+))?", line) for line in lines)
+    return {match[1]: (int(match[2]), int(match[3] or 0)) for match in matches if match}
 
 
 def _addresses(lines: list[str]) -> list[str]:
-    found = []
+    addresses = []
     for line in lines:
         words = line.split()
         if (
@@ -262,19 +263,19 @@ def _addresses(lines: list[str]) -> list[str]:
             and not words[1].startswith(_BRIDGES)
             and "link" not in words
         ):
-            found.append(words[3].split("/")[0])
-    return found
+            addresses.append(words[3].split("/")[0])
+    return addresses
 
 
 def _listeners(lines: list[str]) -> list[Listener]:
-    found = []
+    result = []
     for line in lines:
         words = line.split()
         if len(words) < 4:
             continue
         address, _, port = words[3].rpartition(":")
         owner = re.search(r'\(\("([^"]+)",pid=(\d+)', line)
-        found.append(
+        result.append(
             Listener(
                 address.split("%")[0].strip("[]"),
                 int(port),
@@ -282,11 +283,11 @@ def _listeners(lines: list[str]) -> list[Listener]:
                 int(owner[2]) if owner else 0,
             )
         )
-    return found
+    return result
 
 
 def _sockets(lines: list[str]) -> Iterator[Listener]:
-    """The kernel's own table, where ``ss`` is not installed: addresses as words of the machine's byte order, in hex."""
+    """Parses ``/proc/net/tcp``, for hosts without ``ss``. Addresses are hex words in the machine's byte order."""
     for line in lines:
         words = line.split()
         if len(words) < 4 or words[3] != _LISTENING:
@@ -297,7 +298,7 @@ def _sockets(lines: list[str]) -> Iterator[Listener]:
 
 
 def _services(lines: list[str], *, systemd: bool) -> tuple[dict[str, str], frozenset[str]]:
-    """State by unit (or by node folder where there is no systemd); and those that start at boot."""
+    """Returns the state of each unit (without systemd: node folder), and the units that start at boot."""
     if not systemd:
         folders = [line.split(" ", 1)[1] for line in lines if line.startswith("supervised ")]
         return dict.fromkeys(folders, "active"), frozenset(folders)

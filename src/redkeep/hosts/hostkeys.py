@@ -1,8 +1,8 @@
-"""Which SSH host keys are trusted: the policy, without any SSH in it.
+"""The trust policy for SSH host keys, independent of the SSH library.
 
-A key is trusted because it stands in a ``known_hosts`` file, because the deployment file names its fingerprint,
-or because the operator accepted it on first use; the last is remembered beside the deployment. A key that differs
-from the one on record is never accepted here, not even by asking.
+A key is trusted if it is in a ``known_hosts`` file, if the deployment file has its fingerprint, or if the operator
+accepted it on first use. Accepted keys are stored with the deployment. A changed key is always refused, without a
+prompt.
 """
 
 from __future__ import annotations
@@ -15,19 +15,19 @@ from pathlib import Path
 
 from redkeep.errors import RefusedError
 
-#: Asks for a first use: hosts as the operator knows them -> ``SHA256:...``; true to trust and remember all of them.
+#: Prompt on first use. Takes host name -> ``SHA256:...``; returns true to trust and store all these keys.
 Accept = Callable[[Mapping[str, str]], Awaitable[bool]]
-#: Seconds in which the other hosts of a deployment may show their keys too, so that one question is enough.
-_GATHER = 0.5
+#: Seconds to wait for the keys of other hosts, so that one prompt covers all of them.
+_BATCH_SECONDS = 0.5
 
 
 async def refuse(keys: Mapping[str, str]) -> bool:
-    """The answer where no person can be asked."""
+    """An ``Accept`` for non-interactive use."""
     return False
 
 
 def ssh_options(own: Path) -> tuple[str, ...]:
-    """With these, ``ssh`` trusts the keys in this file, too. The user's own file counts as always."""
+    """Returns options that make ``ssh`` trust the keys in this file, in addition to the user's ``known_hosts``."""
     if not own.exists():
         return ()
     return "-o", f"GlobalKnownHostsFile={min(os.path.relpath(own), str(own), key=len)}"
@@ -41,47 +41,47 @@ class HostKeys:
     accept: Accept = refuse
     user: Path = field(default_factory=lambda: Path("~/.ssh/known_hosts").expanduser())
     _asking: asyncio.Lock = field(default_factory=asyncio.Lock, repr=False)
-    #: known_hosts line -> host and fingerprint, until they were asked about
+    #: known_hosts line -> (host, fingerprint), for keys that wait for the prompt
     _unknown: dict[str, tuple[str, str]] = field(default_factory=dict, repr=False)
     _rejected: set[str] = field(default_factory=set, repr=False)
 
     def lines(self) -> list[str]:
         """The lines of both files, in the format of ``known_hosts``; missing files are empty."""
-        found: list[str] = []
+        entries: list[str] = []
         for path in (self.user, self.own):
             try:
-                found += path.read_text(errors="replace").splitlines()
+                entries += path.read_text(errors="replace").splitlines()
             except FileNotFoundError:
                 continue
-        return found
+        return entries
 
     async def first_use(self, host: str, label: str, key: str, fingerprint: str) -> bool:
-        """Asks for an unknown key, together with those of other hosts that are being opened, and remembers accepted ones.
+        """Prompts for an unknown key, together with those of other connecting hosts, and stores accepted keys.
 
-        ``label`` is the host as ``known_hosts`` spells it (``[name]:port`` off port 22), ``key`` its public key in
-        OpenSSH's format.
+        ``label`` is the host in ``known_hosts`` format (``[name]:port`` unless the port is 22). ``key`` is its public
+        key in OpenSSH format.
         """
         line = f"{label} {' '.join(key.split()[:2])}"
         if line in self.lines():
             return True
         self._unknown[line] = host, fingerprint
         async with self._asking:
-            if line in self._unknown:  # else it was in the question for another host
-                await asyncio.sleep(_GATHER)
-                together = dict(self._unknown)
+            if line in self._unknown:  # otherwise another host's prompt included it
+                await asyncio.sleep(_BATCH_SECONDS)
+                batch = dict(self._unknown)
                 try:
-                    accepted = await self.accept(dict(together.values()))
+                    accepted = await self.accept(dict(batch.values()))
                 except RefusedError:
                     del self._unknown[line]
                     await self.accept({host: fingerprint})  # raises the error for this host alone
                     raise
-                for one in together:
-                    del self._unknown[one]
+                for entry in batch:
+                    del self._unknown[entry]
                     if accepted:
                         self.own.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
                         self.own.touch(mode=0o600)
                         with self.own.open("a") as stream:
-                            stream.write(one + "\n")
+                            stream.write(entry + "\n")
                     else:
-                        self._rejected.add(one)
+                        self._rejected.add(entry)
         return line not in self._rejected

@@ -1,4 +1,4 @@
-"""This machine as a host: commands run as child processes, without SSH and, where need be, without root."""
+"""This machine as a host. Commands run as child processes, without SSH; root is optional."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ from typing import IO, Any
 
 from redkeep.errors import ForeignListener
 from redkeep.hosts.base import Host, Result, Session
-from redkeep.hosts.shell import GRACE, limited, ran_out
+from redkeep.hosts.shell import GRACE, timed_out, with_timeout
 
 
 class LocalHost(Host):
-    """Runs each command in a session of its own, so that its end takes its children along.
+    """Runs each command in its own session, so that its children can be terminated with it.
 
-    ``root=True`` means sudo only where we are not root and sudo asks for no password. Without ``sudo`` everything runs
-    as the current user: a deployment on one's own machine needs no root, and its servers have to read its files.
+    ``root=True`` uses sudo only if we are not root and sudo needs no password. With ``sudo=False`` everything runs as
+    the current user: a local deployment needs no root, and its servers must be able to read its files.
 
-    ``servers``: the system user of a deployment's servers (``""``: none of its own). Then connections are made to servers
-    of that user, of root and of the current user only.
+    ``servers`` is the system user of the deployment's servers (``""``: no dedicated user). Unless it is ``None``,
+    ``connect`` accepts only listeners that belong to that user, root or the current user.
     """
 
     is_local = True
@@ -44,13 +44,13 @@ class LocalHost(Host):
         """See ``Host.connect``; raises ``ForeignListener`` as well."""
         async with asyncio.timeout(timeout):
             reader, writer = await asyncio.open_connection(address, port)
-        there, here = writer.get_extra_info("peername"), writer.get_extra_info("sockname")
-        if self.servers is not None and there:  # else it has ended already
+        peer, local = writer.get_extra_info("peername"), writer.get_extra_info("sockname")
+        if self.servers is not None and peer:  # no peer: the connection is already closed
             ours = {0, os.geteuid(), *(u.pw_uid for u in pwd.getpwall() if u.pw_name == self.servers)}
-            if strangers := owners(there, here) - ours:
+            if others := owners(peer, local) - ours:
                 writer.close()
                 raise ForeignListener(
-                    f"another user of this machine (ID {min(strangers)}) listens on port {port}"
+                    f"another user of this machine (ID {min(others)}) listens on port {port}"
                 )
         return reader, writer
 
@@ -66,17 +66,17 @@ class LocalHost(Host):
         if root and self._sudo is None:
             self._sudo = (await _spawn(["sudo", "-n", "true"], stdin=b"", timeout=10.0)).status == 0
         if root and self._sudo:
-            # Root's processes cannot be ended by us, so the time limit goes along.
+            # We cannot kill root's processes, so the timeout must run under sudo too.
             started = time.monotonic()
-            command = ["sudo", "-n", *limited(script, timeout)]
+            command = ["sudo", "-n", *with_timeout(script, timeout)]
             result = await _spawn(command, stdin=stdin, timeout=timeout + 2 * GRACE)
-            expired = result.expired or ran_out(result.status, time.monotonic() - started, timeout)
+            expired = result.expired or timed_out(result.status, time.monotonic() - started, timeout)
             return replace(result, expired=expired)
         return await _spawn(["sh", "-c", script], stdin=stdin, timeout=timeout)
 
 
 async def _spawn(command: list[str], *, stdin: bytes | Path, timeout: float) -> Result:
-    """One child process with its own process group, which does not outlive the call when that is cut short."""
+    """Runs a command in its own process group, and terminates the group on timeout or cancellation."""
     if isinstance(stdin, Path):
         with stdin.open("rb") as stream:
             child = await _child(command, stdin=stream, stderr=PIPE)
@@ -88,10 +88,10 @@ async def _spawn(command: list[str], *, stdin: bytes | Path, timeout: float) -> 
         async with asyncio.timeout(timeout):
             stdout, stderr = await child.communicate(content)
     except TimeoutError:
-        await _end(child)
+        await _terminate(child)
         return Result(124, expired=True)
     except asyncio.CancelledError:
-        await _end(child)
+        await _terminate(child)
         raise
     return Result(child.returncode if child.returncode is not None else -1, stdout, stderr)
 
@@ -99,25 +99,25 @@ async def _spawn(command: list[str], *, stdin: bytes | Path, timeout: float) -> 
 async def _child(
     command: Sequence[str], *, stdin: IO[bytes] | int, stderr: int
 ) -> asyncio.subprocess.Process:
-    """A new process in a session of its own.
+    """Starts a process in its own session.
 
-    Cut short while it is being made, it is made all the same and then ended: asyncio waits for ever for a process whose
-    pipes it had not connected when it was cancelled (seen with Python 3.11.7: Ctrl-C at the start of a stage hung).
+    If cancelled, finishes starting the process and then terminates it. Otherwise asyncio waits forever for a process
+    whose pipes were not connected yet (seen with Python 3.11.7: Ctrl-C at the start of a stage hung).
     """
-    making = asyncio.ensure_future(
+    starting = asyncio.ensure_future(
         asyncio.create_subprocess_exec(
             *command, stdin=stdin, stdout=PIPE, stderr=stderr, start_new_session=True
         )
     )
     try:
-        return await asyncio.shield(making)
+        return await asyncio.shield(starting)
     except asyncio.CancelledError:
-        await _end(await making)
+        await _terminate(await starting)
         raise
 
 
-async def _end(child: asyncio.subprocess.Process) -> None:
-    """Ends the process group: politely, then by force. Its output is read to the end, or its pipes would stay open."""
+async def _terminate(child: asyncio.subprocess.Process) -> None:
+    """Sends SIGTERM and then SIGKILL to the process group. Drains the output, so that the pipes close."""
     with suppress(ProcessLookupError, PermissionError):
         os.killpg(child.pid, signal.SIGTERM)
         with suppress(TimeoutError):
@@ -130,8 +130,10 @@ async def _end(child: asyncio.subprocess.Process) -> None:
 
 
 def owners(there: tuple[Any, ...], here: tuple[Any, ...]) -> set[int]:
-    """User IDs of the socket at the address ``there`` that is connected with ours (``here``), and of the one that listens
-    there (``0A`` in /proc/net/tcp): the first has no owner before the program accepts the connection, and shows 0."""
+    """Returns the user IDs of the connected socket and the listening socket (state ``0A``) at ``there``.
+
+    ``here`` is our end. The connected socket alone is not enough: it shows user 0 until it is accepted.
+    """
     family = socket.AF_INET6 if ":" in there[0] else socket.AF_INET
     packed = socket.inet_pton(family, there[0].partition("%")[0])
     address = b"".join(packed[i : i + 4][::-1] for i in range(0, len(packed), 4)).hex().upper()
@@ -145,7 +147,7 @@ def owners(there: tuple[Any, ...], here: tuple[Any, ...]) -> set[int]:
 
 
 def _sockets() -> Iterator[tuple[str, int, int, str, int]]:
-    """Local address as the kernel writes it, local port, remote port, state and user ID; listening ones come first."""
+    """Yields (local address in hex, local port, remote port, state, user ID). Listening sockets come first."""
     for table in ("/proc/net/tcp", "/proc/net/tcp6"):
         path = Path(table)
         for line in path.read_text().splitlines()[1:] if path.exists() else ():

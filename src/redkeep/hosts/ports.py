@@ -1,4 +1,4 @@
-"""Free ports of this machine, for servers that stand side by side."""
+"""Finds free ports for several servers on this machine."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from redkeep.model.topology import BUS_OFFSET
 
 
 def free_block(count: int, *, bus: bool = True) -> int:
-    """The first of ``count`` free neighbouring ports whose bus ports are free too.
+    """Returns the first of ``count`` consecutive free ports whose bus ports are also free.
 
-    All are below 32768, where Linux takes the ports of outgoing connections from.
+    All are below 32768, where Linux's ephemeral port range starts.
     """
     for _ in range(500):
         first = random.randrange(11_000, 22_000)

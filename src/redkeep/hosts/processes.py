@@ -1,8 +1,7 @@
-"""Reads what a host shows of running servers: limits, supervision, files and package. Writes nothing.
+"""Reads the limits, supervision, files and package of running servers from their host. Writes nothing.
 
-One script for all servers of a host. Each tool is started once for all of them, since a machine may run hundreds, and the
-shell does itself what it can: starting a tool costs more than all that it reads. What we may not read, or what is not
-installed, is left out of the answer.
+One script covers all servers of a host, which may run hundreds. Starting processes is the main cost, so the script
+runs each tool once and prefers shell builtins. Data that is unreadable or needs a missing tool is omitted.
 """
 
 from __future__ import annotations
@@ -14,14 +13,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field
 
 from redkeep.hosts.base import Host
-from redkeep.hosts.configfiles import Files, read_settings
-from redkeep.hosts.shell import filled, sections
+from redkeep.hosts.configfiles import ConfigFiles, read_settings
+from redkeep.hosts.shell import fill_script, sections
 from redkeep.model.process import Disk, Package, ProcessFacts
 from redkeep.model.values import Value
 
 
 class ServerProcess(Value):
-    """As the server's INFO says it. ``more``: further files that its settings stand in; ``folder``: its ``dir``."""
+    """A process as the server's INFO reports it. ``more``: additional configuration files. ``folder``: its ``dir``."""
 
     pid: int
     config_file: str
@@ -30,8 +29,8 @@ class ServerProcess(Value):
     folder: str = ""
 
 
-#: Prints the configuration files of one user's servers (its arguments) with all that they include. It runs as that user: a
-#: server that was taken over may have put a link there to a file that root alone may read.
+#: Prints the configuration files (the arguments) of one user's servers, with their includes. Runs as that user,
+#: because a compromised server could have created a link to a file that only root may read.
 _READ = r"""
 set -f
 for f; do shift; [ -f "$f" ] && [ -r "$f" ] && set -- "$@" "$f"; done
@@ -57,17 +56,17 @@ set -f
 set -- PIDS
 proc=
 for p; do proc="$proc /proc/$p/limits /proc/$p/status /proc/$p/cgroup"; done
-told=$(grep -sHE '^(Max open files|(Name|PPid|Uid|Gid|VmSwap|THP_enabled):|[0-9]+:)' $proc)
+info=$(grep -sHE '^(Max open files|(Name|PPid|Uid|Gid|VmSwap|THP_enabled):|[0-9]+:)' $proc)
 parents= units= users= servers=
 IFS='
 '
-for l in $told; do
+for l in $info; do
   case $l in
     */status:PPid:*) p=/proc/${l##*[!0-9]}/cmdline; case "$parents " in *" $p "*) ;; *) parents="$parents $p" ;; esac ;;
     */status:Name:*) name=${l##*:} ;;
     */status:Uid:*) uid=${l##*[!0-9]} ;;
     */status:Gid:*)
-      # which process it is, a server tells itself: it must not name one of root's that is no server
+      # the PID comes from the server and is untrusted: ignore root processes that are not servers
       case $uid:$name in
         [1-9]*|*redis*|*valkey*|*keydb*)
           p=${l#/proc/} u=$uid:${l##*[!0-9]}
@@ -78,7 +77,7 @@ for l in $told; do
   esac
 done
 unset IFS
-echo @processes; printf '%s\n' "$told"; [ -z "$parents" ] || grep -saH '' $parents | tr '\0' ' '
+echo @processes; printf '%s\n' "$info"; [ -z "$parents" ] || grep -saH '' $parents | tr '\0' ' '
 echo @units; [ -z "$units" ] ||
   systemctl show -p Id,MainPID,Restart,RestartUSec,UnitFileState,ExecStart,ExecStartPre $units 2>/dev/null
 me=$(id -u)
@@ -121,14 +120,14 @@ echo @end
 
 #: Where packages put programs; other places do not belong to packages.
 _SYSTEM = ("/usr/bin/", "/usr/sbin/", "/bin/", "/sbin/")
-#: Names of a user's own services that are about a server; others belong to a terminal or desktop.
-_OURS = re.compile("redis|valkey|keydb|sentinel")
+#: Matches user-level services that run a server. Other user-level services belong to a terminal or desktop.
+_SERVER_NAME = re.compile("redis|valkey|keydb|sentinel")
 
 
 async def processes(
     host: Host, wanted: Sequence[ServerProcess], *, root: bool = True
 ) -> dict[int, ProcessFacts]:
-    """By process ID. Raises ``HostError``; processes that are not there, or are no such servers, are left out."""
+    """Returns facts by process ID, omitting processes that do not exist or are not servers. Raises ``HostError``."""
     result = await host.run(script(wanted), check=False, root=root)
     return parse(result.stdout, wanted)
 
@@ -138,7 +137,7 @@ def script(wanted: Sequence[ServerProcess]) -> str:
         f'case $servers in *" {w.pid}:$u "*) set -- "$@" {shlex.join(_unique((w.config_file, *w.more)))} ;; esac'
         for w in wanted
     )
-    return filled(
+    return fill_script(
         _SCRIPT,
         PIDS=" ".join(str(w.pid) for w in wanted),
         FILES="\n  ".join(files),
@@ -154,27 +153,27 @@ def _unique(values: Iterable[str]) -> list[str]:
 
 def parse(output: str, wanted: Sequence[ServerProcess]) -> dict[int, ProcessFacts]:
     parts = sections(output, _SCRIPT + _READ)
-    host = _HostParts(
+    host = _Sections(
         _proc(parts["processes"]),
         _units(parts["units"]),
-        Files.read(parts["readable"], parts["files"], parts["changed"]),
+        ConfigFiles.read(parts["readable"], parts["files"], parts["changed"]),
         {line.partition(" ")[2]: line.partition(" ")[0] for line in parts["folders"]},
         _disks(parts["disks"]),
         _packages(parts["packages"]),
-        _killed(parts["killed"]),
+        _oom_kills(parts["killed"]),
     )
     return {w.pid: facts for w in wanted if (facts := _facts(w, host)) is not None}
 
 
-class _HostParts(Value):
-    """The script's sections, by process ID and file of /proc, unit, folder or executable.
+class _Sections(Value):
+    """The parsed sections of the script's output.
 
-    ``folders``: by name, what tells whether two of them are one.
+    ``proc`` is keyed by process ID and file name. ``folders`` maps a path to ``device:inode``.
     """
 
     proc: Mapping[tuple[int, str], list[str]]
     units: Mapping[str, Mapping[str, str]]
-    files: Files = field(repr=False)
+    files: ConfigFiles = field(repr=False)
     folders: Mapping[str, str]
     disks: Mapping[str, Disk]
     packages: Mapping[str, Package]
@@ -183,20 +182,20 @@ class _HostParts(Value):
 
 def _proc(lines: Iterable[str]) -> dict[tuple[int, str], list[str]]:
     """``/proc/PID/file:text``, as grep -H prints it."""
-    found: dict[tuple[int, str], list[str]] = defaultdict(list)
+    files: dict[tuple[int, str], list[str]] = defaultdict(list)
     for line in lines:
         path, _, text = line.partition(":")
         words = path.split("/")
         if len(words) == 4 and words[1] == "proc" and words[2].isdecimal():
-            found[int(words[2]), words[3]].append(text)
-    return found
+            files[int(words[2]), words[3]].append(text)
+    return files
 
 
-def _facts(server: ServerProcess, host: _HostParts) -> ProcessFacts | None:
+def _facts(server: ServerProcess, host: _Sections) -> ProcessFacts | None:
     status = dict(line.split(":", 1) for line in host.proc.get((server.pid, "status"), ()) if ":" in line)
     name = status.get("Name", "").strip()
     if not name or (server.executable and not server.executable.rpartition("/")[2].startswith(name)):
-        return None  # gone, or its number is that of another process here: it runs in a container
+        return None  # it exited, or it runs in a container and the host uses its PID for another process
     parent = " ".join(host.proc.get((int(status.get("PPid", "0")), "cmdline"), ()))
     groups = "\n".join(host.proc.get((server.pid, "cgroup"), ()))
     unit = _unit(server.pid, groups, host.units)
@@ -234,7 +233,7 @@ def _facts(server: ServerProcess, host: _HostParts) -> ProcessFacts | None:
 def _with_real_folder(
     settings: Mapping[str, tuple[str, ...]], folder: str, known: Mapping[str, str]
 ) -> Mapping[str, tuple[str, ...]]:
-    """A server shows the folder that it is in, and its file may name the same one by another way (a symbolic link)."""
+    """Replaces ``dir`` with the path that the server reports, if both are the same folder (through a symbolic link)."""
     written = settings.get("dir", ("",))[-1]
     if not (written and folder in known and known.get(written) == known[folder]):
         return settings
@@ -242,20 +241,20 @@ def _with_real_folder(
 
 
 def _unit(pid: int, groups: str, units: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
-    """The service whose main process it is; not one that only happened to start it, such as that of a login."""
+    """Returns the service whose main process is ``pid``. Ignores services that only started it, such as a login."""
     for name in re.findall(r"([^/\n]+\.service)$", groups, re.MULTILINE):
         unit = units.get(name, {})
         if unit.get("MainPID") == str(pid):
             return unit
-        if re.search(rf"/user@\d+\.service/.*{re.escape(name)}$", groups, re.MULTILINE) and _OURS.search(
-            name
-        ):
+        if re.search(
+            rf"/user@\d+\.service/.*{re.escape(name)}$", groups, re.MULTILINE
+        ) and _SERVER_NAME.search(name):
             return {"Id": f"{name} of a user"}
     return {}
 
 
 def _other_supervisor(groups: str, parent: str, parent_pid: int) -> str:
-    """A container, or a simple supervisor that started it; empty for a process without a supervisor."""
+    """Returns ``container``, the name of a supervisor other than systemd, or an empty string."""
     if re.search(r"docker|containerd|kubepods|libpod|lxc", groups) or parent_pid == 0:
         return "container"
     known = re.search(r"bin/supervise\b|supervisord|\brunsv\b|s6-supervise|\bmonit\b|circusd|\bpm2\b", parent)
@@ -263,7 +262,7 @@ def _other_supervisor(groups: str, parent: str, parent_pid: int) -> str:
 
 
 def _gate(unit: Mapping[str, str], supervisor: str, parent: str) -> str:
-    """Redkeep's start gate, where it stands before every start of this server; as it was found."""
+    """Returns how Redkeep's start gate is run before each start of this server, or an empty string if it is not."""
     if match := re.search(r"path=(\S+/bin/gate) ", unit.get("ExecStartPre", "")):
         return f"ExecStartPre={match[1]}"
     if supervisor == "bin/supervise":
@@ -272,58 +271,60 @@ def _gate(unit: Mapping[str, str], supervisor: str, parent: str) -> str:
 
 
 def _units(lines: Sequence[str]) -> dict[str, dict[str, str]]:
-    found = {}
+    units = {}
     for block in "\n".join(lines).split("\n\n"):
         unit: dict[str, str] = {}
         for line in block.splitlines():
             name, _, value = line.partition("=")
             unit[name] = f"{unit[name]}\n{value}" if name in unit else value
         if unit.get("Id"):
-            found[unit["Id"]] = unit
-    return found
+            units[unit["Id"]] = unit
+    return units
 
 
 _SPANS = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0, "w": 604800.0}
 
 
 def seconds(text: str) -> float | None:
-    """A time span as systemd shows it: ``100ms``, ``1min 30s``; ``None`` for one that never ends, or none."""
+    """Parses a systemd time span (``100ms``, ``1min 30s``). Returns ``None`` if it is infinite or missing."""
     parts = re.findall(r"([\d.]+)(us|ms|s|min|h|d|w)\b", text)
     return sum(float(number) * _SPANS[unit] for number, unit in parts) if parts else None
 
 
 def _disks(lines: Sequence[str]) -> dict[str, Disk]:
-    found = {}
+    disks = {}
     for line in lines:
         words = line.split(" ", 4)
         if len(words) == 5 and all(w.isdigit() for w in words[1:4]):
             free, size, block = (int(w) for w in words[1:4])
-            found[words[4]] = Disk(words[0], words[4], size * block, free * block)
-    return found
+            disks[words[4]] = Disk(words[0], words[4], size * block, free * block)
+    return disks
 
 
-def _killed(lines: Sequence[str]) -> dict[str, float]:
-    """Control group -> seconds since the kernel killed a server in it. First comes the host's uptime; each line of the
-    kernel begins with the uptime of its moment."""
-    told = re.findall(r"^\[ *([\d.]+)\].*,task_memcg=(/.+),task=", "\n".join(lines), re.MULTILINE)
-    return {group: float(lines[0]) - float(at) for at, group in told}
+def _oom_kills(lines: Sequence[str]) -> dict[str, float]:
+    """Returns control group -> seconds since the last OOM kill of a server in it.
+
+    The first line is the host's uptime. Each kernel message begins with the uptime at which it was logged.
+    """
+    kills = re.findall(r"^\[ *([\d.]+)\].*,task_memcg=(/.+),task=", "\n".join(lines), re.MULTILINE)
+    return {group: float(lines[0]) - float(at) for at, group in kills}
 
 
 def _packages(lines: Sequence[str]) -> dict[str, Package]:
-    found: dict[str, Package] = {}
+    packages: dict[str, Package] = {}
     executable, fixes, listing = "", set[str](), False
     for line in [*lines, "@package "]:
         if line.startswith("@package "):
             if executable:
-                known = found[executable]
+                known = packages[executable]
                 kept = frozenset(fixes) if listing else None
-                found[executable] = Package(known.name, known.version, known.vendor, kept)
+                packages[executable] = Package(known.name, known.version, known.vendor, kept)
             words = line.removeprefix("@package ").split("\t")
             executable, fixes, listing = words[0], set(), False
             if len(words) == 4:
-                found[executable] = Package(words[1], words[2], words[3])
+                packages[executable] = Package(words[1], words[2], words[3])
         elif line == "@fixes":
             listing = True
         elif listing:
             fixes.add(line.strip())
-    return found
+    return packages

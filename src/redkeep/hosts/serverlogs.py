@@ -1,4 +1,4 @@
-"""Reads what servers wrote into their logs, and the units of those that do not run. Changes nothing."""
+"""Reads server logs, and the systemd units of stopped servers. Changes nothing."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from collections.abc import Mapping, Sequence
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
-from redkeep.hosts.shell import filled
+from redkeep.hosts.shell import fill_script
 from redkeep.model.checkup import ServerLog
 
-#: Bytes and lines of a log that are looked at.
+#: Maximum bytes and lines to read from the end of a log.
 _BYTES, _LINES = 60_000, 60
 
-#: A unit's last start is one invocation. Its file tells which port it would have, and where else it logs.
+#: InvocationID selects the journal of a unit's last start. The configuration file gives its port and log file.
 _SCRIPT = r"""
 export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
 for f in FILES; do
@@ -27,14 +27,14 @@ names=$(
   grep -E 'redis|valkey|keydb|sentinel|^redkeep-.*-[0-9]+\.service' |
   awk '$1 !~ /@\.service/ && ($2 != "masked" || /^redkeep-/) && $2 != "alias" { print $1 }' | sort -u)
 for u in $names; do
-  told=$(systemctl show -p Id,LoadState,ActiveState,SubState,Result,ExecMainStatus,User,Type,InvocationID,ExecStart "$u")
-  case $told in *ActiveState=active*) continue ;; esac
-  echo "@unit"; echo "$told"
-  config=$(echo "$told" | grep -oE 'argv\[\]=[^;]*' | grep -oE '/[^ ]+\.conf' | head -n 1)
+  info=$(systemctl show -p Id,LoadState,ActiveState,SubState,Result,ExecMainStatus,User,Type,InvocationID,ExecStart "$u")
+  case $info in *ActiveState=active*) continue ;; esac
+  echo "@unit"; echo "$info"
+  config=$(echo "$info" | grep -oE 'argv\[\]=[^;]*' | grep -oE '/[^ ]+\.conf' | head -n 1)
   echo "@config $config"
   [ -z "$config" ] || grep -siE '^ *((tls-)?port|logfile|dir|bind|user|append(dir|file)name|cluster-config-file) ' "$config"
   echo "@journal"
-  id=$(echo "$told" | sed -n 's/^InvocationID=//p')
+  id=$(echo "$info" | sed -n 's/^InvocationID=//p')
   if [ -n "$id" ]; then journalctl -q -o cat --no-pager -n LINES "_SYSTEMD_INVOCATION_ID=$id"; fi 2>/dev/null
   log=$(grep -siE '^ *logfile ' "$config" /dev/null | tail -n 1 | awk '{ print $2 }' | tr -d "\"'")
   echo "@log"
@@ -45,18 +45,18 @@ exit 0
 
 
 async def running_logs(host: Host, files: Sequence[str]) -> dict[str, ServerLog]:
-    """By the file. What we may not read is left out."""
-    told = await _run(host, files, units=False)
+    """Returns the logs by path, omitting unreadable files."""
+    parts = await _run(host, files, units=False)
     return {
         name: ServerLog(file=name, lines=tuple(lines))
-        for head, lines in told
+        for head, lines in parts
         if (name := head.removeprefix("@file ")) != head
     }
 
 
 async def stopped_units(host: Host) -> list[ServerLog]:
-    """Of services that look like a server and are not active."""
-    found: list[ServerLog] = []
+    """Returns the logs of inactive services that look like servers."""
+    logs: list[ServerLog] = []
     unit: Mapping[str, str] = {}
     config, settings, journal = "", dict[str, str](), list[str]()
     for head, lines in await _run(host, (), units=True):
@@ -71,7 +71,7 @@ async def stopped_units(host: Host) -> list[ServerLog]:
         elif head == "@log":
             starts = [i for i, line in enumerate(lines) if re.search(r"oO0O|is starting", line)]
             last = lines[starts[-1] :] if starts else lines
-            found.append(
+            logs.append(
                 ServerLog(
                     file=settings.get("logfile", ""),
                     lines=tuple(last),
@@ -82,14 +82,16 @@ async def stopped_units(host: Host) -> list[ServerLog]:
                     journal=tuple(journal),
                 )
             )
-    return found
+    return logs
 
 
 async def _run(host: Host, files: Sequence[str], *, units: bool) -> list[tuple[str, list[str]]]:
-    """As root; where that is not possible, as the login itself. Clients can write lines of their own into a server's log,
-    so what begins a part cannot be guessed."""
+    """Runs the script as root, or as the login user if that fails.
+
+    The section marker is random, because clients can inject lines into a server's log.
+    """
     mark = secrets.token_hex(8)
-    script = filled(
+    script = fill_script(
         _SCRIPT.replace('echo "@', f'echo "{mark}@'),
         FILES=shlex.join(files) or "''",
         UNITS="true" if units else "false",
@@ -102,12 +104,12 @@ async def _run(host: Host, files: Sequence[str], *, units: bool) -> list[tuple[s
         except HostError:
             continue
         if result.ok:
-            return parts_of(result.stdout, mark)
+            return split_at_marks(result.stdout, mark)
     return []
 
 
-def parts_of(text: str, mark: str) -> list[tuple[str, list[str]]]:
-    """Each line that begins with the mark, without it, and the lines below."""
+def split_at_marks(text: str, mark: str) -> list[tuple[str, list[str]]]:
+    """Splits the text at lines that begin with ``mark``. Returns (rest of that line, following lines) for each part."""
     parts: list[tuple[str, list[str]]] = []
     for line in text.splitlines():
         if line.startswith(mark):

@@ -1,6 +1,6 @@
-"""Sessions with all hosts of a deployment, opened at the same time.
+"""Opens sessions to all hosts of a deployment concurrently.
 
-Little is imported here, so that hosts can be greeted while the rest of the program is still being loaded.
+This module has few imports, so that connecting can start while the rest of the program is still loading.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Sessions:
 
     hosts: dict[str, Host] = field(default_factory=dict)
     failed: dict[str, RedkeepError] = field(default_factory=dict)
-    #: when the first host was called; monotonic
+    #: monotonic time when connecting began
     begun: float = field(default_factory=time.monotonic)
 
     async def close(self) -> None:
@@ -40,18 +40,18 @@ def refuse_adopted(spec: Spec, file: Path) -> None:
         raise RefusedError(
             "not done: Redkeep does not operate this deployment, or not all of it (adopted: true)",
             where=str(file),
-            next="redkeep apply takes it over, or goes on with that if it was interrupted; redkeep status and redkeep check "
+            next="redkeep apply takes it over, or continues an interrupted takeover; redkeep status and redkeep check "
             "work as it is",
         )
 
 
 async def connect(spec: Spec, folder: Path, accept: Accept) -> Sessions:
-    """``folder`` is the deployment's own, where accepted host keys are kept."""
+    """Connects to all hosts. ``folder`` is the deployment's local folder, which stores accepted host keys."""
     return await open_hosts(_logins(spec.hosts), HostKeys(folder / "known_hosts", accept))
 
 
-async def reach(entries: Mapping[str, Mapping[str, Any]], folder: Path) -> Sessions:
-    """Hosts that the file does not name any more, from the hosts' records. Unknown host keys are refused."""
+async def connect_removed(entries: Mapping[str, Mapping[str, Any]], folder: Path) -> Sessions:
+    """Connects to hosts that were removed from the deployment file, using the hosts' records. Refuses unknown keys."""
     hosts = [HostSpec.model_validate(e["entry"]) for e in entries.values() if e.get("entry")]
     return await open_hosts(_logins(hosts), HostKeys(folder / "known_hosts", refuse))
 
@@ -63,16 +63,17 @@ def _logins(hosts: Sequence[HostSpec]) -> dict[str, tuple[str, str | None]]:
 async def open_hosts(
     logins: Mapping[str, tuple[str, str | None]], keys: HostKeys, *, ours: bool = True
 ) -> Sessions:
-    """``logins``: name -> where to log in, and the fingerprint of the host's key if known. ``ours``: Redkeep made the
-    deployment, which needs no more rights on this machine than its user has."""
+    """``logins`` maps a name to (SSH destination, host key fingerprint if known).
+    ``ours``: Redkeep created the deployment, so it needs no sudo on this machine.
+    """
     sessions = Sessions()
     bastions: dict[str, Any] = {}
 
-    async def one(name: str, login: str, fingerprint: str | None) -> None:
+    async def open_host(name: str, login: str, fingerprint: str | None) -> None:
         if login == LOCAL:
             sessions.hosts[name] = LocalHost(name, sudo=not ours, servers="" if ours else None)
             return
-        from redkeep.hosts.ssh import SshHost  # only here: it is slow to load
+        from redkeep.hosts.ssh import SshHost  # slow to import
 
         sessions.hosts[name] = SshHost(name, login, keys, fingerprint=fingerprint, bastions=bastions)
         try:
@@ -81,7 +82,7 @@ async def open_hosts(
             sessions.failed[name] = error
 
     try:
-        await asyncio.gather(*(one(name, *login) for name, login in logins.items()))
+        await asyncio.gather(*(open_host(name, *login) for name, login in logins.items()))
     except BaseException:
         await sessions.close()
         raise
@@ -89,16 +90,16 @@ async def open_hosts(
 
 
 def key_question(approve: Approve) -> Accept:
-    """Asks for host keys at their first use; ``--yes`` does not answer that."""
+    """Returns the prompt for unknown host keys. ``--yes`` does not answer it."""
 
     async def accept(keys: Mapping[str, str]) -> bool:
         host, fingerprint = next(iter(keys.items()))
-        whose = f"{host}: trust its SSH key" if len(keys) == 1 else "these hosts: trust their SSH keys"
+        subject = f"{host}: trust its SSH key" if len(keys) == 1 else "these hosts: trust their SSH keys"
         lines = [f"{h}  {key}" for h, key in sorted(keys.items(), key=lambda k: (len(k[0]), k))]  # h2, h10
         return await approve(
             Approval(
                 "host-key",
-                f"first contact with {whose} from now on?",
+                f"first contact with {subject} from now on?",
                 "\n".join(lines),
                 "check it on the host (ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub), then write "
                 f'fingerprint: "{fingerprint}" into the file',

@@ -13,13 +13,14 @@ from pathlib import Path
 
 from redkeep.model.files import RemoteFile
 
-#: Seconds between the polite end of a command that took too long and the forced one.
+#: Seconds between SIGTERM and SIGKILL for a command that timed out.
 GRACE = 2.0
 
-#: ``folder PATH`` makes what is missing of PATH, mode 0750; ``own OWNER FILE...`` gives files away, as root only.
+#: ``folder PATH`` creates PATH and its parents with mode 0750. ``own OWNER FILE...`` changes the owner, if we are
+#: root.
 #:
-#: Root writes into no folder of another user. That user could replace the temporary folder by a link while root works in it,
-#: and so get files that root alone may read. ``as_user`` writes there.
+#: Root never writes into another user's folder. That user could replace the temporary folder with a link while root
+#: works in it, and so get files that only root may read. Use ``as_user`` for such folders.
 FUNCTIONS = """\
 set -eu
 trap 'exit 130' HUP INT TERM
@@ -32,32 +33,32 @@ folder() {
 """
 
 
-def filled(script: str, **words: str) -> str:
-    """The script with these words, which stand in it in capitals, replaced."""
+def fill_script(script: str, **words: str) -> str:
+    """Returns the script with its upper-case placeholders replaced."""
     return re.sub("|".join(words), lambda word: words[word[0]], script)
 
 
 def sections(output: str, script: str) -> dict[str, list[str]]:
-    """What the script printed after each of its ``echo @NAME``, in lines."""
-    found: dict[str, list[str]] = {name: [] for name in re.findall(r"echo @([a-z]+)", script)}
+    """Returns the lines of output that follow each ``echo @NAME`` of the script, by name."""
+    parts: dict[str, list[str]] = {name: [] for name in re.findall(r"echo @([a-z]+)", script)}
     current: list[str] = []
     for line in output.splitlines():
-        if line[:1] == "@" and line[1:] in found:
-            current = found[line[1:]]
+        if line[:1] == "@" and line[1:] in parts:
+            current = parts[line[1:]]
         else:
             current.append(line)
-    return found
+    return parts
 
 
-def limited(script: str, timeout: float) -> list[str]:
-    """The command for a script whose time limit (seconds) holds on the machine itself, for its children too."""
+def with_timeout(script: str, timeout: float) -> list[str]:
+    """Returns a command that enforces the timeout (seconds) on the host, for the script and its children."""
     return ["timeout", "-k", f"{GRACE:g}", f"{timeout:g}", "sh", "-c", script]
 
 
 def as_user(user: str) -> str:
-    """What stands before a command that root runs as ``user``; nothing for an empty name.
+    """Returns the prefix with which root runs a command as ``user``; empty if ``user`` is empty.
 
-    Everything in a folder that ``user`` can write to is done so, reading too: there may be a link to a file of root's.
+    Use it for all access to folders that ``user`` can write to, even reads: they may contain links to root's files.
     """
     if not user:
         return ""
@@ -65,22 +66,22 @@ def as_user(user: str) -> str:
     return f'setpriv --reuid="$(id -u {name})" --regid="$(id -g {name})" --clear-groups '
 
 
-def ran_out(status: int, seconds: float, timeout: float) -> bool:
-    """Whether ``timeout`` ended it: 124, or 137 where that took force; a script may end so by itself, but earlier."""
+def timed_out(status: int, seconds: float, timeout: float) -> bool:
+    """Whether ``timeout`` stopped the command (124, or 137 after SIGKILL). An earlier exit is the script's own."""
     return status in (124, 137) and seconds >= timeout
 
 
 def advice(output: str) -> str:
-    """What to do about an error text of the system."""
+    """Returns the next step for a system error message."""
     if "No space left on device" in output or "Disk quota exceeded" in output:
         return "free space on the host's disk, then run it again: it goes on where it stopped"
     if "Read-only file system" in output:
         return "the host's disk is mounted read-only: look for disk errors with dmesg"
-    if found := re.search(r"^(/.*) does not belong to root$", output, re.MULTILINE):
-        return f"give it back to root on that host: chown root: {shlex.quote(found[1])}"
+    if match := re.search(r"^(/.*) does not belong to root$", output, re.MULTILINE):
+        return f"give it back to root on that host: chown root: {shlex.quote(match[1])}"
     if "Permission denied" in output or "Operation not permitted" in output:
         return "log in as root, or as a user that may use sudo without a password"
-    return "mend what it says, then run it again: it goes on where it stopped"
+    return "fix this error, then run it again: it goes on where it stopped"
 
 
 def sha256(path: Path) -> str:
@@ -89,11 +90,11 @@ def sha256(path: Path) -> str:
 
 
 def unpack(files: Sequence[RemoteFile]) -> tuple[str, bytes]:
-    """A script, and the tar stream that it reads: all files into a folder of their own beside their targets.
+    """Returns a script that installs the files, and the tar stream that the script reads.
 
-    That folder is 0700 and on the targets' file system, so the move is atomic; one ``mv`` serves a whole folder.
+    Files are extracted into a temporary folder (0700) next to their targets, so that moving them is atomic.
     """
-    import tarfile  # only here: looking needs none, and it is slow to load
+    import tarfile  # slow to import, and read-only commands do not need it
 
     stage = f".redkeep-{os.urandom(4).hex()}"
     owned: dict[str, list[str]] = {}

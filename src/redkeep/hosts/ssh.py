@@ -1,7 +1,7 @@
-"""A host over SSH: one session, many commands at once. The only importer of asyncssh, and only when it connects.
+"""A host over SSH, with concurrent commands on one session. This is the only module that imports asyncssh.
 
-What people have set up for ``ssh`` counts: ``~/.ssh/config`` with its aliases and ProxyJump, ssh-agent, keys.
-Only public keys log in; nothing here asks for a password.
+It uses the user's SSH setup: ``~/.ssh/config`` with aliases and ProxyJump, ssh-agent, and keys. Only public key
+authentication is supported.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from redkeep.errors import HostError, HostUnreachable, NotForwarded
 from redkeep.hosts import sshproblems as problems
 from redkeep.hosts.base import Host, Result, Session
 from redkeep.hosts.hostkeys import HostKeys
-from redkeep.hosts.shell import GRACE, limited, ran_out
+from redkeep.hosts.shell import GRACE, timed_out, with_timeout
 
-# asyncssh searches for liboqs with a linker and a compiler, which takes longer than a command on a host. Hosts that offer
-# post-quantum key exchange offer others as well. Its import also names algorithms that newer versions of cryptography call
-# deprecated, in 20 lines of warnings.
+# Skip asyncssh's search for liboqs, which runs a linker and a compiler and takes longer than a remote command. Hosts
+# that offer post-quantum key exchange also offer other methods. Also hide 20 lines of deprecation warnings that the
+# import causes with newer versions of cryptography.
 _search = ctypes.util.find_library
 ctypes.util.find_library = lambda name: None if "oqs" in name else _search(name)
 try:
@@ -39,18 +39,18 @@ finally:
 
 #: Seconds until a host counts as unreachable, from the first packet to the login.
 CONNECT_TIMEOUT = 10.0
-#: A peer that answers nothing for this many seconds, this many times, is dead.
+#: Keepalive interval, and the number of unanswered keepalives after which the session counts as lost.
 KEEPALIVE_SECONDS, KEEPALIVE_COUNT = 5, 3
-#: Bytes that a command may print. The longest answers, of hosts with many servers, have some MB.
+#: Maximum output of a command in bytes. Hosts with many servers print a few MB.
 OUTPUT_LIMIT = 64 << 20
-#: Commands at once on one session; sshd's MaxSessions is 10 by default.
+#: Maximum concurrent commands on one session; sshd's MaxSessions is 10 by default.
 SESSIONS = 8
-#: Kinds of host keys to ask a server for, to find the one whose fingerprint the deployment file names.
+#: Host key types to try, to find the key that matches the fingerprint in the deployment file.
 _KEY_KINDS = ["ssh-ed25519", "ecdsa-sha2-nistp256", "rsa-sha2-512"]
-#: No keys, no CA's, none revoked, ...: as asyncssh takes the content of ``known_hosts``.
-_NOTHING = ((),) * 7
-#: What a connection ends with where the two sides do not agree on a host key; which side hangs up first is a race.
-_REFUSALS = (
+#: An empty ``known_hosts`` in asyncssh's format: no keys, no CAs, no revoked keys, ...
+_NO_KNOWN_HOSTS = ((),) * 7
+#: Errors that a host key mismatch can cause, depending on which side disconnects first.
+_HOST_KEY_ERRORS = (
     asyncssh.HostKeyNotVerifiable,
     asyncssh.KeyExchangeFailed,
     asyncssh.ConnectionLost,
@@ -60,10 +60,10 @@ _LOGIN = re.compile(r"(?:(?P<user>[^@]+)@)?(?:\[(?P<six>[^]]+)]|(?P<host>[^:\[\]
 
 
 class SshHost(Host):
-    """Connects on first use, and again after its session was lost.
+    """Connects on first use, and reconnects after the session was lost.
 
-    ``login`` is ``[user@]host[:port]``, or an alias of ``~/.ssh/config``. ``fingerprint`` (``SHA256:...``), where
-    given, is the only host key accepted. ``bastions`` is shared by hosts that jump through the same ones.
+    ``login`` is ``[user@]host[:port]``, or an alias in ``~/.ssh/config``. If ``fingerprint`` (``SHA256:...``) is
+    given, no other host key is accepted. ``bastions`` lets several hosts share their jump host sessions.
     """
 
     is_local = False
@@ -89,11 +89,11 @@ class SshHost(Host):
             )
         self.name = name
         self._login = login
-        self._wanted: dict[str, Any] = {
+        self._options: dict[str, Any] = {
             "host": match["six"] or match["host"],
             **({"username": match["user"]} if match["user"] else {}),
             **({"port": int(match["port"])} if match["port"] else {}),
-            # said aloud, since the first look at the options reads no file by itself (asyncssh 2.24)
+            # explicit, because constructing the options reads no file by default (asyncssh 2.24)
             "config": list(map(str, files)),
         }
         self._keys = keys
@@ -101,7 +101,7 @@ class SshHost(Host):
         self._config = config
         self._bastions = {} if bastions is None else bastions
         self._bastion: SshHost | None = None
-        self._guests: set[SshHost] = set()
+        self._dependents: set[SshHost] = set()
         self._connection: asyncssh.SSHClientConnection | None = None
         self._opening = asyncio.Lock()
         self._slots = asyncio.Semaphore(SESSIONS)
@@ -114,7 +114,7 @@ class SshHost(Host):
         return str(name[0]) if name else ""
 
     async def open(self) -> asyncssh.SSHClientConnection:
-        """The session, made where there is none; ``HostUnreachable`` after ``CONNECT_TIMEOUT`` at the latest."""
+        """Returns the session, connecting if needed. Raises ``HostUnreachable`` within ``CONNECT_TIMEOUT``."""
         async with self._opening:
             if self._connection is None or self._connection.is_closed():
                 self._connection = await self._connect()
@@ -123,10 +123,7 @@ class SshHost(Host):
     async def connect(
         self, address: str, port: int, *, timeout: float
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """See ``Host.connect``. Raises ``OSError`` as a socket would: refused, no route, or ``TimeoutError``.
-
-        ``NotForwarded`` where sshd forbids it (RFC 4254, 5.1: administratively prohibited).
-        """
+        """See ``Host.connect``. Raises ``NotForwarded`` if sshd prohibits forwarding (RFC 4254, 5.1)."""
         try:
             async with asyncio.timeout(timeout):
                 connection = await self.open()
@@ -135,17 +132,17 @@ class SshHost(Host):
             if error.code == asyncssh.OPEN_ADMINISTRATIVELY_PROHIBITED:
                 raise NotForwarded(f"sshd of {self.name} forwards nothing (AllowTcpForwarding)") from None
             kind = ConnectionRefusedError if "refused" in error.reason.lower() else OSError
-            # so sshd says where the connection failed at once, whatever the reason
+            # sshd reports this for every immediate failure, whatever the cause
             vague = error.reason == "open failed"
             reason = "no way there (no route, or refused)" if vague else error.reason
             raise kind(reason) from None
         except asyncssh.DisconnectError as error:
             raise problems.lost(self.name, self._login, error) from error
-        # The channel's ends do what StreamReader and StreamWriter do.
+        # The channel's streams are compatible with StreamReader and StreamWriter.
         return cast(asyncio.StreamReader, reader), cast(asyncio.StreamWriter, writer)
 
     async def session(self, script: str) -> Session:
-        """See ``Host.session``. It takes none of the slots for short commands."""
+        """See ``Host.session``. It does not count towards the ``SESSIONS`` limit."""
         try:
             connection = await self.open()
             sudo = "" if self._user == "root" else "sudo -n "
@@ -155,23 +152,23 @@ class SshHost(Host):
         return Session(process)
 
     async def close(self) -> None:
-        """Ends the session, and the bastion's with its last guest."""
+        """Closes the session, and the bastion's session if no other host uses it."""
         if self._connection is not None:
             connection, self._connection = self._connection, None
             connection.close()
             try:
                 async with asyncio.timeout(GRACE):
                     await connection.wait_closed()
-            except TimeoutError:  # a dead peer does not take the goodbye
+            except TimeoutError:  # a dead peer never acknowledges the close
                 connection.abort()
         if self._bastion is not None:
-            self._bastion._guests.discard(self)
-            if not self._bastion._guests:
+            self._bastion._dependents.discard(self)
+            if not self._bastion._dependents:
                 await self._bastion.close()
 
     async def _execute(self, script: str, *, stdin: bytes | Path, timeout: float, root: bool) -> Result:
-        # The limit holds on the host too, where the command would outlive a lost session.
-        command = shlex.join(limited(script, timeout))
+        # Enforce the timeout on the host too, or the command would outlive a lost session.
+        command = shlex.join(with_timeout(script, timeout))
         async with self._slots:
             connection = await self.open()
             sudo = root and self._user != "root"
@@ -207,10 +204,10 @@ class SshHost(Host):
         status = process.returncode
         if status is None or (status < 0 and process.exit_signal is None):
             raise problems.lost(self.name, self._login, None)
-        return Result(status, stdout, stderr, expired=ran_out(status, time.monotonic() - started, timeout))
+        return Result(status, stdout, stderr, expired=timed_out(status, time.monotonic() - started, timeout))
 
     async def _output(self, stream: asyncssh.SSHReader[bytes]) -> bytes:
-        """Root on a host decides what its programs print: without a limit, that could fill our memory."""
+        """Reads a stream up to ``OUTPUT_LIMIT``, so that a compromised host cannot exhaust our memory."""
         parts, size = [], 0
         while part := await stream.read(1 << 16):
             parts.append(part)
@@ -226,15 +223,15 @@ class SshHost(Host):
     async def _connect(self) -> asyncssh.SSHClientConnection:
         self._sudo_works = False
         try:
-            # A first look at the configuration, without loading keys: user, port and bastion.
-            options = await asyncssh.SSHClientConnectionOptions.construct(**self._wanted, client_keys=None)
+            # Resolve user, port and bastion from the configuration, without loading keys.
+            options = await asyncssh.SSHClientConnectionOptions.construct(**self._options, client_keys=None)
             self._user = options.username
-            tunnel = await self._through(cast("str | None", options.tunnel))
+            tunnel = await self._open_bastion(cast("str | None", options.tunnel))
             name = options.host_key_alias or options.host
             label = name if options.port == 22 else f"[{name}]:{options.port}"
             if self._fingerprint:
-                return await self._named(label, self._fingerprint, tunnel)
-            return await self._known(label, tunnel)
+                return await self._connect_pinned(label, self._fingerprint, tunnel)
+            return await self._connect_known(label, tunnel)
         except asyncssh.PermissionDenied as error:
             raise problems.login_refused(self.name, self._login) from error
         except asyncssh.KeyImportError as error:
@@ -242,62 +239,64 @@ class SshHost(Host):
         except (asyncssh.Error, OSError, ValueError) as error:
             raise problems.no_session(self.name, self._login, error) from error
 
-    async def _through(self, jump: str | None) -> asyncssh.SSHClientConnection | None:
+    async def _open_bastion(self, jump: str | None) -> asyncssh.SSHClientConnection | None:
         """The session of the (last) bastion that ``ProxyJump`` names."""
         if not jump or jump.lower() == "none":
             return None
         before, _, last = jump.rpartition(",")
         if jump not in self._bastions:
             host = SshHost(f"bastion {last}", last, self._keys, config=self._config, bastions=self._bastions)
-            host._wanted |= {"tunnel": before} if before else {}
+            host._options |= {"tunnel": before} if before else {}
             self._bastions[jump] = host
         self._bastion = self._bastions[jump]
-        self._bastion._guests.add(self)
+        self._bastion._dependents.add(self)
         return await self._bastion.open()
 
-    async def _known(self, label: str, tunnel: Any) -> asyncssh.SSHClientConnection:
-        """Connects to a host that is in ``known_hosts``; where it is not, asks, and connects again."""
+    async def _connect_known(self, label: str, tunnel: Any) -> asyncssh.SSHClientConnection:
+        """Connects using ``known_hosts``. For an unknown host, prompts the user and connects again."""
         while True:
             trusted = _trusted(self._keys.lines(), label)
-            gate = _Gate(None)
+            checker = _KeyChecker(None)
             try:
-                return await self._attempt(tunnel, gate, known_hosts=trusted)
-            except _REFUSALS:
-                if gate.offered is None and trusted[0]:  # perhaps it has only keys of another kind
-                    with suppress(*_REFUSALS):
+                return await self._attempt(tunnel, checker, known_hosts=trusted)
+            except _HOST_KEY_ERRORS:
+                if checker.offered is None and trusted[0]:  # perhaps it has only keys of another kind
+                    with suppress(*_HOST_KEY_ERRORS):
                         await self._attempt(
-                            tunnel, gate, known_hosts=_NOTHING, server_host_key_algs=_KEY_KINDS
+                            tunnel, checker, known_hosts=_NO_KNOWN_HOSTS, server_host_key_algs=_KEY_KINDS
                         )
-                if gate.offered is None:
+                if checker.offered is None:
                     raise
-            found = gate.offered.get_fingerprint()
+            fingerprint = checker.offered.get_fingerprint()
             if trusted[0]:
                 raise problems.key_changed(
-                    self.name, label, {key.get_fingerprint() for key in trusted[0]}, {found}
+                    self.name, label, {key.get_fingerprint() for key in trusted[0]}, {fingerprint}
                 )
-            key = gate.offered.export_public_key("openssh").decode()
-            if not await self._keys.first_use(f"{self.name} ({label})", label, key, found):
-                raise problems.key_unknown(self.name, label, found)
+            key = checker.offered.export_public_key("openssh").decode()
+            if not await self._keys.first_use(f"{self.name} ({label})", label, key, fingerprint):
+                raise problems.key_unknown(self.name, label, fingerprint)
 
-    async def _named(self, label: str, fingerprint: str, tunnel: Any) -> asyncssh.SSHClientConnection:
-        """Connects to a host with the key of this fingerprint, whichever of the server's keys that is."""
-        found: set[str] = set()
+    async def _connect_pinned(
+        self, label: str, fingerprint: str, tunnel: Any
+    ) -> asyncssh.SSHClientConnection:
+        """Connects if any of the host's keys has this fingerprint."""
+        offered: set[str] = set()
         for kinds in ({}, *({"server_host_key_algs": [kind]} for kind in _KEY_KINDS)):
-            gate = _Gate(fingerprint)
+            checker = _KeyChecker(fingerprint)
             try:
-                return await self._attempt(tunnel, gate, known_hosts=_NOTHING, **kinds)
-            except _REFUSALS:
-                if gate.offered is not None:
-                    found.add(gate.offered.get_fingerprint())
+                return await self._attempt(tunnel, checker, known_hosts=_NO_KNOWN_HOSTS, **kinds)
+            except _HOST_KEY_ERRORS:
+                if checker.offered is not None:
+                    offered.add(checker.offered.get_fingerprint())
                 elif not kinds:
                     raise
-        raise problems.key_changed(self.name, label, {fingerprint}, found)
+        raise problems.key_changed(self.name, label, {fingerprint}, offered)
 
-    async def _attempt(self, tunnel: Any, gate: Any, **settings: Any) -> asyncssh.SSHClientConnection:
+    async def _attempt(self, tunnel: Any, checker: Any, **settings: Any) -> asyncssh.SSHClientConnection:
         async with asyncio.timeout(CONNECT_TIMEOUT):
             return await asyncssh.connect(
-                **self._wanted | {"tunnel": tunnel},
-                client_factory=lambda: gate,
+                **self._options | {"tunnel": tunnel},
+                client_factory=lambda: checker,
                 preferred_auth="publickey",
                 keepalive_interval=KEEPALIVE_SECONDS,
                 keepalive_count_max=KEEPALIVE_COUNT,
@@ -305,8 +304,8 @@ class SshHost(Host):
             )
 
 
-class _Gate(asyncssh.SSHClient):
-    """Notes the key that a server offers, and trusts it only where it has this fingerprint."""
+class _KeyChecker(asyncssh.SSHClient):
+    """Records the key that a server offers, and trusts it only if it has this fingerprint."""
 
     def __init__(self, fingerprint: str | None) -> None:
         self.offered: asyncssh.SSHKey | None = None
@@ -318,7 +317,7 @@ class _Gate(asyncssh.SSHClient):
 
 
 def _trusted(lines: Sequence[str], label: str) -> Any:
-    """What ``known_hosts`` says of a host: its keys, its CA's keys, revoked ones, and so on, as asyncssh takes it."""
+    """Returns a host's ``known_hosts`` entries (keys, CA keys, revoked keys, ...) in asyncssh's format."""
     known = SSHKnownHosts()
     for line in lines:
         with suppress(ValueError):  # a line that OpenSSH would skip as well

@@ -1,4 +1,4 @@
-"""What can be wrong with an SSH session, each as three lines: what, where, what to do next."""
+"""Error messages for SSH sessions."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def lost(host: str, login: str, error: Exception | None) -> HostUnreachable:
     return HostUnreachable(
         f"the SSH session with {host} was lost: {reason or type(error).__name__}",
         where=f"host {host} ({login})",
-        next="look whether the host is up and reachable, then run it again: it goes on where it stopped",
+        next="check that the host is up and reachable, then run it again: it goes on where it stopped",
     )
 
 
@@ -50,7 +50,7 @@ def no_sudo(host: str, user: str, output: str) -> HostUnreachable:
 
 def login_refused(host: str, login: str) -> HostUnreachable:
     return HostUnreachable(
-        f"{host} does not accept this login: no key of ours fits",
+        f"{host} does not accept this login: it rejected all SSH keys",
         where=f"host {host} ({login})",
         next="check the user's name, put your public key there (ssh-copy-id), or load it: ssh-add",
     )
@@ -65,12 +65,12 @@ def key_unusable(host: str, login: str, reason: str) -> HostUnreachable:
 
 
 def no_session(host: str, login: str, error: Exception) -> HostUnreachable:
-    """From the error of a connection that could not be made."""
+    """Returns the error for a failed connection attempt."""
     text = str(error).strip() or type(error).__name__
     match error:
         case TimeoutError():
             what = f"{host} did not answer in time"
-            advice = "start it, or let your address in on its SSH port (security group), then run this again"
+            advice = "start it, or allow your address on its SSH port (security group), then run this again"
         case socket.gaierror():
             what = f"the name of {host} could not be resolved"
             advice = "check the ssh address in the deployment file, or the alias in ~/.ssh/config"

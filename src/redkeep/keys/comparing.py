@@ -1,7 +1,7 @@
 """Compares two deployments key by key, by value and expiry.
 
-Most values are compared by digests that the servers make (``digests.py``). The others, all large ones, and all where scripts
-are not allowed, are read and compared here in a form that no version changes (``values.py``).
+Most values are compared by digests that the servers compute (``digests.py``). The rest, including large values and
+those on servers that forbid scripts, are read and compared here in a version-independent form (``values.py``).
 """
 
 from __future__ import annotations
@@ -11,21 +11,22 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from redkeep.keys.digests import same_expiry, unequal
-from redkeep.keys.primaries import Node, Primaries
-from redkeep.keys.scanning import each_batch, pairs, portions
-from redkeep.keys.values import Form, Head, Value, heads, values
+from redkeep.keys.digests import digest_mismatches, same_expiry
+from redkeep.keys.primaries import Primaries, Primary
+from redkeep.keys.scanning import each_batch, map_databases, split_by_size
+from redkeep.keys.values import KeyInfo, Value, ValueFeatures, key_infos, values
 from redkeep.model.engine import Capability
 from redkeep.model.events import Emit, ignore
-from redkeep.run.progress import Pace
+from redkeep.run.progress import ProgressMeter
 
-_MOST_NAMED = 1000
+_MAX_LISTED = 1000
 
 
 @dataclass(frozen=True)
 class Difference:
-    """``database``: of the source. ``what``: ``missing``, ``another value``, ``another expiry``, ``only in the target``, or
-    ``a list instead of a hash``."""
+    """``database`` is the source database. ``what`` is ``missing``, ``another value``, ``another expiry``, ``only in
+    the target``, or a text such as ``a list instead of a hash``.
+    """
 
     database: int
     key: bytes
@@ -33,9 +34,10 @@ class Difference:
 
 
 @dataclass
-class Compared:
-    """Numbers of keys. ``gone``: they expired, or were deleted at the source, while they were compared. ``differences``: the
-    first 1,000."""
+class CompareResult:
+    """Key counts. ``gone``: keys that expired or were deleted at the source during the comparison. ``differences``
+    holds the first 1,000 differences.
+    """
 
     equal: int = 0
     different: int = 0
@@ -52,113 +54,118 @@ async def compare(
     extra: bool = True,
     each: Callable[[Difference], object] = lambda difference: None,
     emit: Emit = ignore,
-) -> Compared:
-    """Whether the target has every key of the source with the same value and the same expiry.
+) -> CompareResult:
+    """Checks that the target has every key of the source, with the same value and expiry.
 
-    ``match``: only keys of this pattern (as KEYS takes it). ``databases``: source database -> target database; None: all,
-    under their own numbers. ``extra``: also look for keys that only the target has. ``each`` is called with every
-    difference. Keys that are written while this runs may be named as different: hold writes, or compare these again.
+    ``match``: a KEYS pattern. ``databases``: source database -> target database (default: all, same numbers).
+    ``extra``: also report keys that only the target has. ``each`` is called with every difference. Keys written
+    during the comparison may be reported as different: pause writes, or compare those keys again.
 
     Raises ``WireError`` and ``RefusedError``.
     """
-    chosen = await pairs(source, target, databases)
-    total = sum(source.databases.get(d, 0) for d in chosen)
-    pace = Pace("comparing", total, emit, keys=True)
-    found = Compared()
-    form = common_form(source, target)
+    mapping = await map_databases(source, target, databases)
+    total = sum(source.databases.get(d, 0) for d in mapping)
+    progress = ProgressMeter("comparing", total, emit, keys=True)
+    result = CompareResult()
+    features = common_features(source, target)
 
-    def note(database: int, differing: Mapping[bytes, str]) -> None:
+    def record(database: int, differing: Mapping[bytes, str]) -> None:
         for key, what in differing.items():
             difference = Difference(database, key, what)
             each(difference)
-            found.different += 1
-            if len(found.differences) < _MOST_NAMED:
-                found.differences.append(difference)
+            result.different += 1
+            if len(result.differences) < _MAX_LISTED:
+                result.differences.append(difference)
 
-    for database, into in chosen.items():
+    for database, into in mapping.items():
         await source.select(database)
         await target.select(into)
 
-        async def judge(node: Node, keys: list[bytes], database: int = database) -> None:
-            suspects = await unequal(node, target, keys, form)
-            found.equal += len(keys) - len(suspects)
-            differing = await _differing(node, target, suspects, form)
-            for _ in range(3):  # what expires or is written just now is on one side only, for a moment
-                if not differing or found.different >= _MOST_NAMED:
+        async def compare_batch(node: Primary, keys: list[bytes], database: int = database) -> None:
+            suspects = await digest_mismatches(node, target, keys, features)
+            result.equal += len(keys) - len(suspects)
+            differing = await _differing(node, target, suspects, features)
+            for _ in range(3):  # a key that is expiring or being written may briefly exist on one side only
+                if not differing or result.different >= _MAX_LISTED:
                     break
                 await asyncio.sleep(0.05)
-                differing = await _differing(node, target, list(differing), form)
+                differing = await _differing(node, target, list(differing), features)
             gone = [key for key, what in differing.items() if what == "gone"]
             for key in gone:
                 del differing[key]
-            found.gone += len(gone)
-            found.equal += len(suspects) - len(gone) - len(differing)
-            note(database, differing)
-            pace.add(len(keys))
+            result.gone += len(gone)
+            result.equal += len(suspects) - len(gone) - len(differing)
+            record(database, differing)
+            progress.add(len(keys))
 
-        async def look_back(node: Node, keys: list[bytes], database: int = database) -> None:
+        async def find_extra(node: Primary, keys: list[bytes], database: int = database) -> None:
             missing = await _missing(source, keys)
-            note(database, dict.fromkeys(missing, "only in the target"))
+            record(database, dict.fromkeys(missing, "only in the target"))
 
-        await each_batch(source, judge, match)
+        await each_batch(source, compare_batch, match)
         if extra:
-            await each_batch(target, look_back, match)
-    pace.end()
-    return found
+            await each_batch(target, find_extra, match)
+    progress.end()
+    return result
 
 
-def common_form(source: Primaries, target: Primaries) -> Form:
-    """What both know."""
+def common_features(source: Primaries, target: Primaries) -> ValueFeatures:
+    """Returns the value features that both sides support."""
     fields = all(p.supports(Capability.FIELD_TTL) for p in (source, target))
     counts = all(p.supports(Capability.EXPIRETIME) for p in (source, target))  # both came with 7.0
-    return Form(fields and (source.fields_expire or target.fields_expire), counts)
+    return ValueFeatures(fields and (source.fields_expire or target.fields_expire), counts)
 
 
-async def _differing(node: Node, target: Primaries, keys: list[bytes], form: Form) -> dict[bytes, str]:
-    """Key -> what differs. ``gone``: the source has it no more."""
+async def _differing(
+    node: Primary, target: Primaries, keys: list[bytes], features: ValueFeatures
+) -> dict[bytes, str]:
+    """Returns key -> difference, or ``gone`` if the source no longer has the key."""
     if not keys:
         return {}
-    found = await heads(node, keys)
-    differing = {key: "gone" for key, head in zip(keys, found, strict=True) if head is None}
-    for portion in portions(found):
-        told = await differences(node, target, portion, form)
-        differing |= {head.key: what for head, what in zip(portion, told, strict=True) if what}
+    infos = await key_infos(node, keys)
+    differing = {key: "gone" for key, head in zip(keys, infos, strict=True) if head is None}
+    for portion in split_by_size(infos):
+        results = await differences(node, target, portion, features)
+        differing |= {head.key: what for head, what in zip(portion, results, strict=True) if what}
     return differing
 
 
-async def differences(node: Node, target: Primaries, found: Sequence[Head], form: Form) -> list[str]:
-    """For each key of the node: nothing where the target has the same, else what differs, in the words of ``Difference``;
-    ``gone`` where the source has it no more."""
+async def differences(
+    node: Primary, target: Primaries, infos: Sequence[KeyInfo], features: ValueFeatures
+) -> list[str]:
+    """Returns a ``Difference.what`` for each key: empty if equal, ``gone`` if the source no longer has the key."""
 
-    async def theirs_of(their: Node, some: list[int]) -> list[tuple[Head | None, Any]]:
-        others = await heads(their, [found[i].key for i in some])
-        # read in pieces where ours is: one plan for both
+    async def read_node(owner: Primary, indexes: list[int]) -> list[tuple[KeyInfo | None, Any]]:
+        others = await key_infos(owner, [infos[i].key for i in indexes])
+        # Use the source's size, so that both sides read the same keys in pieces.
         same = [
-            Head(other.key, other.kind, other.expires, found[i].memory)
-            for i, other in zip(some, others, strict=True)
-            if other and other.kind == found[i].kind
+            KeyInfo(other.key, other.kind, other.expires, infos[i].memory)
+            for i, other in zip(indexes, others, strict=True)
+            if other and other.kind == infos[i].kind
         ]
-        read = dict(zip((h.key for h in same), await values(their.client, same, form), strict=True))
+        read = dict(zip((h.key for h in same), await values(owner.client, same, features), strict=True))
         return [(other, read.get(other.key) if other else None) for other in others]
 
-    async def read_theirs() -> list[tuple[Node, int, Head | None, Any]]:
-        by_node = target.by_node([head.key for head in found])
-        answers = await asyncio.gather(*(theirs_of(n, some) for n, some in by_node))
+    async def read_target() -> list[tuple[Primary, int, KeyInfo | None, Any]]:
+        by_node = target.by_node([head.key for head in infos])
+        answers = await asyncio.gather(*(read_node(n, indexes) for n, indexes in by_node))
         return [
-            (n, i, *one)
-            for (n, some), answer in zip(by_node, answers, strict=True)
-            for i, one in zip(some, answer, strict=True)
+            (n, i, *pair)
+            for (n, indexes), answer in zip(by_node, answers, strict=True)
+            for i, pair in zip(indexes, answer, strict=True)
         ]
 
-    ours, theirs = await asyncio.gather(values(node.client, found, form), target.settled(read_theirs))
-    told = [""] * len(found)
-    for their, i, other, value in theirs:
-        exact = node.exact_expiry and their.exact_expiry
-        told[i] = _difference(found[i], ours[i], other, value, exact=exact)
-    return told
+    ours, theirs = await asyncio.gather(
+        values(node.client, infos, features), target.retry_redirects(read_target)
+    )
+    results = [""] * len(infos)
+    for owner, i, other, value in theirs:
+        exact = node.exact_expiry and owner.exact_expiry
+        results[i] = _difference(infos[i], ours[i], other, value, exact=exact)
+    return results
 
 
-def _difference(head: Head, ours: Any, other: Head | None, theirs: Any, *, exact: bool) -> str:
+def _difference(head: KeyInfo, ours: Any, other: KeyInfo | None, theirs: Any, *, exact: bool) -> str:
     if not isinstance(ours, Value):
         return "gone"
     if other is None:
@@ -171,16 +178,16 @@ def _difference(head: Head, ours: Any, other: Head | None, theirs: Any, *, exact
 
 
 async def _missing(source: Primaries, keys: list[bytes]) -> list[bytes]:
-    """Those that the source does not have."""
+    """Returns the keys that the source does not have."""
 
     async def ask() -> list[bytes]:
         missing = []
-        for node, some in source.by_node(keys):
-            mine = [keys[i] for i in some]
-            if not source.cluster and await node.client.call("EXISTS", *mine) == len(mine):
+        for node, indexes in source.by_node(keys):
+            node_keys = [keys[i] for i in indexes]
+            if not source.cluster and await node.client.call("EXISTS", *node_keys) == len(node_keys):
                 continue
-            answers = await node.client.all([("EXISTS", key) for key in mine])
-            missing += [key for key, there in zip(mine, answers, strict=True) if not there]
+            answers = await node.client.all([("EXISTS", key) for key in node_keys])
+            missing += [key for key, exists in zip(node_keys, answers, strict=True) if not exists]
         return missing
 
-    return await source.settled(ask)
+    return await source.retry_redirects(ask)

@@ -1,10 +1,12 @@
-"""Becomes a server that can do nothing but serve its directory: no root, no network, few system calls, bounded memory.
+"""Executes a server in confinement: no root, no network, few system calls, limited memory.
 
-It ends with whoever started it. A process of its own, because a multi-threaded one cannot change itself safely:
+The server exits with its parent. This is a separate process, because a multi-threaded one cannot confine itself
+safely:
 
     python -m redkeep.keys.confine PARENT UID MEMORY SERVER-DESCRIPTOR NAME ARGUMENT...
 
-The server is an open file, and the directory is the one that we are in: the way to both may be closed to that user.
+The binary is passed as an open file and runs in the current directory, because UID may not have access to their
+paths.
 """
 
 from __future__ import annotations
@@ -27,9 +29,9 @@ def main(parent: int, user: int, memory: int, server: int, command: list[str]) -
     linux = sys.platform.startswith("linux")
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     resource.setrlimit(resource.RLIMIT_AS, (memory, memory))
-    _first_to_be_killed()
+    _raise_oom_score()
     if user:
-        if linux and libc.unshare(_CLONE_NEWNET):  # some containers do not let even root
+        if linux and libc.unshare(_CLONE_NEWNET):  # some containers forbid this even to root
             sys.stderr.write("no network namespace of its own; it listens on nothing but its socket\n")
         os.setgroups([])
         os.setresgid(user, user, user)
@@ -41,13 +43,13 @@ def main(parent: int, user: int, memory: int, server: int, command: list[str]) -
             return
         if program := syscalls.program():
             steps = ctypes.create_string_buffer(program)
-            about = struct.pack("HP", len(program) // 8, ctypes.addressof(steps))  # struct sock_fprog
-            libc.prctl(_PR_SET_SECCOMP, 2, about, 0, 0)
+            fprog = struct.pack("HP", len(program) // 8, ctypes.addressof(steps))  # struct sock_fprog
+            libc.prctl(_PR_SET_SECCOMP, 2, fprog, 0, 0)
     os.execve(server, command, {"LC_ALL": "C", "PATH": "/usr/bin:/bin"})  # noqa: S606
 
 
-def _first_to_be_killed() -> None:
-    """Where memory runs out, the kernel is to take this, and not the host's own services."""
+def _raise_oom_score() -> None:
+    """Makes the kernel kill this process before the host's services when memory runs out."""
     try:
         with open("/proc/self/oom_score_adj", "w", encoding="ascii") as file:  # noqa: PTH123
             file.write("1000")

@@ -1,7 +1,7 @@
-"""Digests of small values that the servers make themselves: 500 keys a command, and no value goes over the network.
+"""Server-side digests of small values: 500 keys per command, and no value crosses the network.
 
-Equal payloads (DUMP) are equal values. Payloads may differ though values are equal: then digests of the sorted elements are
-compared.
+Equal DUMP payloads mean equal values. Equal values may have different payloads, so after a mismatch the digests of
+the sorted elements are compared.
 """
 
 from __future__ import annotations
@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from redkeep.keys.primaries import Node, Primaries
-from redkeep.keys.values import LARGE, Form, expiry_of, run_script
+from redkeep.keys.primaries import Primaries, Primary
+from redkeep.keys.values import LARGE, ValueFeatures, expiry_command, run_script
 
-#: Servers that tell only how long a key still lives: milliseconds by which two answers may differ.
-_INEXACT = 2000
-#: For each key a digest and its expiry. False for a key that is gone, and for a large one, which is compared in pieces.
+#: Allowed difference in expiry, for servers that report only the remaining TTL.
+_TTL_TOLERANCE_MS = 2000
+#: Returns digest and expiry per key. The digest is false for missing keys, and for large ones (compared in pieces).
 _SCRIPT = f"""
 local function digest(key)
   local memory = redis.call('MEMORY', 'USAGE', key, 'SAMPLES', 1)
@@ -29,12 +29,12 @@ for i, key in ipairs(ARGV) do
   found[2 * i] = redis.call('EXPIRY', key)
 end
 return found"""
-#: Of the payload without its version and checksum. A string's payload may be compressed, in more than one way.
-_OF_PAYLOAD = """
+#: Hashes the payload without version and checksum. Strings use GET, because their compression can vary.
+_PAYLOAD_DIGEST = """
   if kind == 'string' then return redis.sha1hex(redis.call('GET', key)) end
   return redis.sha1hex(string.sub(redis.call('DUMP', key), 1, -11))"""
-#: Of the elements in order, where payloads differ: other versions store the same small collections in other ways.
-_OF_ELEMENTS = """
+#: Hashes the ordered elements, because versions encode the same small collection differently.
+_ELEMENTS_DIGEST = """
   local parts, all = {}, {}
   if kind == 'set' then
     parts = redis.call('SMEMBERS', key)
@@ -66,40 +66,41 @@ _OF_ELEMENTS = """
   return redis.sha1hex(kind .. table.concat(parts))"""
 
 
-async def unequal(node: Node, target: Primaries, keys: list[bytes], form: Form) -> list[bytes]:
-    """Keys of the node whose digest or expiry differs in the target, or that have no digest. The others are equal."""
-    suspects = await _unequal(node, target, keys, _SCRIPT.replace("DIGEST", _OF_PAYLOAD))
+async def digest_mismatches(
+    node: Primary, target: Primaries, keys: list[bytes], features: ValueFeatures
+) -> list[bytes]:
+    """Returns the keys whose digest or expiry differs in the target, or that have no digest."""
+    suspects = await _mismatches(node, target, keys, _SCRIPT.replace("DIGEST", _PAYLOAD_DIGEST))
     # elements do not show which fields of a hash expire
-    of_elements = _OF_ELEMENTS.replace("FIELDS", "false" if form.fields_expire else "true")
-    of_elements = of_elements.replace("COUNTS", "true" if form.counts else "false")
-    return await _unequal(node, target, suspects, _SCRIPT.replace("DIGEST", of_elements))
+    of_elements = _ELEMENTS_DIGEST.replace("FIELDS", "false" if features.fields_expire else "true")
+    of_elements = of_elements.replace("COUNTS", "true" if features.counts else "false")
+    return await _mismatches(node, target, suspects, _SCRIPT.replace("DIGEST", of_elements))
 
 
-async def _unequal(node: Node, target: Primaries, keys: list[bytes], script: str) -> list[bytes]:
-    """Those whose digests differ, or that have none."""
+async def _mismatches(node: Primary, target: Primaries, keys: list[bytes], script: str) -> list[bytes]:
     by_node = target.by_node(keys)
     if not keys or not all(n.scripts for n in (node, *(n for n, _ in by_node))):
         return keys
-    asked = [_digests(n, [keys[i] for i in some], script) for n, some in by_node]
-    ours, *theirs = await asyncio.gather(_digests(node, keys, script), *asked)
+    requests = [_digests(n, [keys[i] for i in indexes], script) for n, indexes in by_node]
+    ours, *theirs = await asyncio.gather(_digests(node, keys, script), *requests)
     if ours is None:
         return keys
-    told: list[Any] = [None] * len(keys)
-    for (_, some), answer in zip(by_node, theirs, strict=True):
+    results: list[Any] = [None] * len(keys)
+    for (_, indexes), answer in zip(by_node, theirs, strict=True):
         if answer is None:
             return keys
-        for i, one in zip(some, answer, strict=True):
-            told[i] = one
+        for i, result in zip(indexes, answer, strict=True):
+            results[i] = result
     exact = node.exact_expiry and all(n.exact_expiry for n, _ in by_node)
     return [
         key
-        for key, (digest, expires), (other, until) in zip(keys, ours, told, strict=True)
-        if digest is None or digest != other or not same_expiry(expires, until, exact=exact)
+        for key, (digest, expires), (other, other_expires) in zip(keys, ours, results, strict=True)
+        if digest is None or digest != other or not same_expiry(expires, other_expires, exact=exact)
     ]
 
 
-async def _digests(node: Node, keys: list[bytes], script: str) -> list[tuple[bytes | None, int]] | None:
-    command, now = await expiry_of(node)
+async def _digests(node: Primary, keys: list[bytes], script: str) -> list[tuple[bytes | None, int]] | None:
+    command, now = await expiry_command(node)
     answer = await run_script(node, script.replace("EXPIRY", command), keys)
     if answer is None:
         return None
@@ -110,4 +111,4 @@ async def _digests(node: Node, keys: list[bytes], script: str) -> list[tuple[byt
 
 
 def same_expiry(one: int, other: int, *, exact: bool) -> bool:
-    return one == other or (not exact and min(one, other) >= 0 and abs(one - other) <= _INEXACT)
+    return one == other or (not exact and min(one, other) >= 0 and abs(one - other) <= _TTL_TOLERANCE_MS)

@@ -1,6 +1,6 @@
-"""A clean engine for data that nobody trusts: unprivileged, on a Unix socket only, without the victim's configuration.
+"""A clean engine for untrusted data: unprivileged, on a Unix socket only, without the victim's configuration.
 
-Its directory is its own, so what lies there is looked at as something that it may have forged: links are not followed.
+The engine can write to its directory, so files there are untrusted too: links are not followed.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from redkeep.errors import EngineError, EvidenceError, NodeUnreachable, RedkeepError, ReplyError
-from redkeep.keys.enginelog import last_words, stopped_at
-from redkeep.keys.primaries import Primaries, of_client
+from redkeep.keys.enginelog import error_offset, failure_reason
+from redkeep.keys.primaries import Primaries, primaries_of_client
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.events import Emit, Note, Progress
 from redkeep.run.engines import bundled
@@ -31,30 +31,28 @@ if TYPE_CHECKING:
     from redkeep.wire.client import Opener
 
 _SOCKET, _LOG = "engine.sock", "log"
-#: Seconds for one answer: SAVE of a large data set is one.
-_PATIENCE = 6 * 3600.0
+#: Reply timeout in seconds, long enough for SAVE of a large data set.
+_TIMEOUT = 6 * 3600.0
 _MIB = 1 << 20
 
 
 @dataclass(frozen=True)
 class Binary:
-    """A server program of this machine."""
+    """A server binary on this machine."""
 
     path: Path
     engine: Engine
 
 
 async def binary_at(path: Path | None, emit: Emit) -> Binary:
-    """The newest Valkey, which may be downloaded first, or the one that the user names. Raises ``EngineError``."""
+    """Returns the binary at ``path``, or else the newest Valkey, downloaded if needed. Raises ``EngineError``."""
     if path is None:
-        found = await bundled.on_this_machine(lambda text: emit(Note(text)))
-        return Binary(Path(found.server), found.engine)
-    # not resolved: what it is follows from its name (redis-check-rdb)
+        build = await bundled.on_this_machine(lambda text: emit(Note(text)))
+        return Binary(Path(build.server), build.engine)
+    # Do not resolve links: the binary chooses its mode by its name (redis-check-rdb).
     path = path.expanduser().absolute()  # noqa: ASYNC240
     if not path.is_file() or not os.access(path, os.X_OK):
-        raise EngineError(
-            "no program there that can be run", where=str(path), next="--server PATH of a redis-server"
-        )
+        raise EngineError("not an executable file", where=str(path), next="--server PATH of a redis-server")
     try:
         process = await asyncio.create_subprocess_exec(
             *(str(path), "--version"),
@@ -63,8 +61,8 @@ async def binary_at(path: Path | None, emit: Emit) -> Binary:
             stderr=asyncio.subprocess.STDOUT,
         )
         async with asyncio.timeout(20):
-            told, _ = await process.communicate()
-        return Binary(path, Engine.from_banner(told.decode(errors="replace")))
+            banner, _ = await process.communicate()
+        return Binary(path, Engine.from_banner(banner.decode(errors="replace")))
     except (OSError, TimeoutError) as error:
         raise EngineError(f"it does not run: {error}", where=str(path), next="name another") from None
     except EngineError as error:
@@ -72,12 +70,11 @@ async def binary_at(path: Path | None, emit: Emit) -> Binary:
 
 
 @dataclass(frozen=True)
-class Load:
-    """How the data in the engine's folder is to be loaded: ``dump.rdb``, or with ``aof`` what ``appendonlydir`` or
-    ``appendonly.aof`` hold.
+class LoadOptions:
+    """How to load the engine's folder: ``dump.rdb``, or with ``aof`` either ``appendonlydir`` or ``appendonly.aof``.
 
-    ``relaxed``: although its version is a later one. ``proof``: for comparing DEBUG DIGEST with the source; the command
-    is allowed, and keys stay that have expired since. ``settings``: further lines of its configuration.
+    ``relaxed``: accept a newer RDB version. ``proof``: allow DEBUG DIGEST and keep expired keys, to compare the
+    digest with the source. ``settings``: extra configuration lines.
     """
 
     aof: bool = False
@@ -89,11 +86,11 @@ class Load:
 
 
 class ReadingFailed(EvidenceError):
-    """The engine gave up on the data. ``offset``: where in its file, as far as it says; ``told``: its last words."""
+    """The engine failed to load the data. ``offset``: position in the file, if logged; ``reason``: from its log."""
 
-    def __init__(self, what: str, *, where: str, next: str, offset: int | None, told: str) -> None:
+    def __init__(self, what: str, *, where: str, next: str, offset: int | None, reason: str) -> None:
         super().__init__(what, where=where, next=next)
-        self.offset, self.told = offset, told
+        self.offset, self.reason = offset, reason
 
 
 @dataclass
@@ -108,13 +105,13 @@ class CleanEngine:
     logged_before: int = 0
 
     async def client(self) -> Client:
-        """A connection of its own; closed with the engine."""
-        found = await Client.open(self._opener(), where="the clean engine", timeout=_PATIENCE)
-        self.clients.append(found)
-        return found
+        """Opens a new connection, which is closed with the engine."""
+        client = await Client.open(self._opener(), where="the clean engine", timeout=_TIMEOUT)
+        self.clients.append(client)
+        return client
 
     def _opener(self) -> Opener:
-        # by the descriptor: the path may be longer than a socket's address can be
+        # Use the descriptor, because the path may be too long for a socket address.
         path = f"/proc/self/fd/{self.descriptor}/{_SOCKET}" if sys.platform.startswith("linux") else ""
 
         async def open_() -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -123,23 +120,23 @@ class CleanEngine:
         return open_
 
     async def primaries(self) -> Primaries:
-        """As the source or target of ``copy`` and ``compare``."""
-        return await of_client("the clean engine", await self.client())
+        """Returns the engine as a source or target for ``copy`` and ``compare``."""
+        return await primaries_of_client("the clean engine", await self.client())
 
     async def save(self, into: Path) -> None:
-        """Writes everything to a new RDB file, for its owner only. Raises ``RedkeepError``."""
+        """Saves the data to a new RDB file that only its owner can read. Raises ``RedkeepError``."""
         try:
             await (await self.client()).call("SAVE")
         except ReplyError as error:
-            hint = "is there room on the disk? its log, beside, says more"
+            hint = "check the free disk space, and the file `log` in that folder"
             what = f"the clean engine cannot save: {error.what}"
             raise RedkeepError(what, where=str(self.folder), next=hint) from None
         path = self.folder / "dump.rdb"
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
         try:
-            found = os.fstat(descriptor)
-            if not stat.S_ISREG(found.st_mode) or found.st_nlink != 1:
-                what = "the engine left something else than a file of its own"
+            info = os.fstat(descriptor)
+            if not stat.S_ISREG(info.st_mode) or info.st_nlink != 1:
+                what = "the engine's output is a link or a special file"
                 raise EvidenceError(what, where=str(path), next="run it again")
             if os.geteuid() == 0:
                 os.fchown(descriptor, 0, 0)
@@ -151,7 +148,7 @@ class CleanEngine:
 
     @property
     def log(self) -> str:
-        """The last of what it said; an engine before it may have written to the same file."""
+        """The tail of the log, without the lines that earlier engines wrote to the same file."""
         try:
             with os.fdopen(os.open(self.folder / _LOG, os.O_RDONLY | os.O_NOFOLLOW), "rb") as file:
                 file.seek(max(self.logged_before, file.seek(0, os.SEEK_END) - 20_000))
@@ -160,36 +157,38 @@ class CleanEngine:
             return ""
 
     def died(self) -> ReadingFailed:
-        """Why, in its own words. Where it crashed, its report of the crash is in the log."""
+        """Returns an error with the reason from the log. Any crash report stays in the log."""
         log = self.log
         status = self.process.returncode or 0
-        words = last_words(log)
+        reason = failure_reason(log)
         if status < 0:
-            what = f"the engine died of {signal.Signals(-status).name}: {words}"
+            what = f"the engine died of {signal.Signals(-status).name}: {reason}"
         elif "Out Of Memory" in log:
-            what = f"the engine needed more memory than this machine has free: {words}"
+            what = f"the engine needed more memory than this machine has free: {reason}"
         else:
-            what = f"the engine refused the data: {words}"
+            what = f"the engine refused the data: {reason}"
         hint = "another copy or version of the data, or another engine (--server PATH)"
         return ReadingFailed(
             what,
             where=f"{self.binary.engine}, log in {self.folder / _LOG}",
             next=hint,
-            offset=stopped_at(log),
-            told=words,
+            offset=error_offset(log),
+            reason=reason,
         )
 
 
 @contextlib.asynccontextmanager
-async def loaded(folder: Path, binary: Binary, load: Load, emit: Emit) -> AsyncIterator[CleanEngine]:
-    """A server with the data in ``folder``, once everything is loaded. The folder is its own from then on: give it a copy.
+async def run_engine(
+    folder: Path, binary: Binary, load: LoadOptions, emit: Emit
+) -> AsyncIterator[CleanEngine]:
+    """Starts a server on ``folder`` and waits for the data to load. The server takes over the folder, so pass a copy.
 
-    Raises ``ReadingFailed`` where it gives up on them, ``EngineError`` where it does not start at all.
+    Raises ``ReadingFailed`` if it cannot load the data, and ``EngineError`` if it does not start at all.
     """
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         user = _user()
-        _hand_over(folder, user)
+        _chown_folder(folder, user)
         logged = (folder / _LOG).lstat().st_size if (folder / _LOG).exists() else 0
         process = await _start(folder, binary, user, _configuration(binary.engine, load))
         engine = CleanEngine(folder, binary, process, descriptor, [], logged)
@@ -209,7 +208,7 @@ async def loaded(folder: Path, binary: Binary, load: Load, emit: Emit) -> AsyncI
 
 
 def _user() -> int:
-    """Whom the engine runs as: nobody, where we are root; else ourselves (0 stands for that)."""
+    """Returns the UID for the engine: that of ``nobody`` when run as root, else 0 for "keep the current user"."""
     if os.geteuid() != 0:
         return 0
     try:
@@ -218,7 +217,7 @@ def _user() -> int:
         return 65534
 
 
-def _configuration(engine: Engine, load: Load) -> str:
+def _configuration(engine: Engine, load: LoadOptions) -> str:
     lines = [
         "port 0",
         f"unixsocket ./{_SOCKET}",
@@ -245,12 +244,12 @@ def _configuration(engine: Engine, load: Load) -> str:
     if load.relaxed and engine.supports(Capability.RELAXED_RDB):
         lines.append("rdb-version-check relaxed")
     if load.proof:
-        lines.append("replicaof 127.0.0.1 1")  # a replica leaves it to its primary to remove what has expired
+        lines.append("replicaof 127.0.0.1 1")  # a replica does not delete expired keys by itself
     return "\n".join([*lines, *load.settings]) + "\n"
 
 
-def _hand_over(folder: Path, user: int) -> None:
-    """The engine's directory is its user's, who cannot leave it: what is above it is ours alone."""
+def _chown_folder(folder: Path, user: int) -> None:
+    """Gives the folder to the engine's user. Its parent stays private, so the engine cannot leave the folder."""
     (folder / _SOCKET).unlink(missing_ok=True)
     if not user:
         return
@@ -260,7 +259,7 @@ def _hand_over(folder: Path, user: int) -> None:
 
 
 async def _start(folder: Path, binary: Binary, user: int, configuration: str) -> asyncio.subprocess.Process:
-    """The configuration goes in as standard input: the path to a file of it may be closed to that user."""
+    """Starts the engine with its configuration on standard input, since its user may not have access to a file."""
     program = os.open(binary.path, os.O_RDONLY)
     try:
         log = os.open(folder / _LOG, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW, 0o600)
@@ -274,7 +273,7 @@ async def _start(folder: Path, binary: Binary, user: int, configuration: str) ->
                 stdout=log,
                 stderr=log,
                 pass_fds=(program,),
-                start_new_session=True,  # Ctrl-C is for us, who end it
+                start_new_session=True,  # Ctrl-C goes to Redkeep, which then stops the engine
             )
             assert process.stdin is not None
             process.stdin.write(configuration.encode())
@@ -287,7 +286,7 @@ async def _start(folder: Path, binary: Binary, user: int, configuration: str) ->
 
 
 def free_memory() -> int:
-    """Bytes that are free now. An engine gets no more, so that forged data cannot take the host with it."""
+    """Returns the free memory in bytes. It is the engine's limit, so that forged data cannot bring the host down."""
     try:
         text = Path("/proc/meminfo").read_text(encoding="ascii")
     except OSError:
@@ -303,14 +302,14 @@ async def _until_loaded(engine: CleanEngine, emit: Emit) -> None:
         try:
             client = await engine.client()
             info = replies.info(await client.call("INFO"))
-        except (NodeUnreachable, ReplyError):  # not there yet, or gone
+        except (NodeUnreachable, ReplyError):  # not listening yet, or exited
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(0.02):
                     await engine.process.wait()
             continue
         try:
             while info.get("loading") == "1" or info.get("async_loading") == "1":
-                _tell(info, emit)
+                _emit_progress(info, emit)
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(0.1):
                         await engine.process.wait()
@@ -320,7 +319,7 @@ async def _until_loaded(engine: CleanEngine, emit: Emit) -> None:
             await engine.process.wait()
 
 
-def _tell(info: dict[str, str], emit: Emit) -> None:
+def _emit_progress(info: dict[str, str], emit: Emit) -> None:
     with contextlib.suppress(ValueError):
         done, total = int(info["loading_loaded_bytes"]), int(info["loading_total_bytes"])
         seconds = int(info.get("loading_eta_seconds", "0"))

@@ -1,4 +1,4 @@
-"""Connections to all primaries of a deployment of any shape: where keys are read from, and where they are written to."""
+"""Connections to all primaries of a deployment, as a source or target of keys."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from redkeep.model.engine import Capability, Engine
 from redkeep.model.slots import SLOTS, key_slot
 from redkeep.model.targets import Access, Target, parse_target
 from redkeep.model.topology import Address, ClusterNode, NodeView
-from redkeep.observe.visits import Visitor, Way, visitor_for
-from redkeep.run.opening import opened
+from redkeep.observe.visits import Route, Visitor, visitor_for
+from redkeep.run.opening import open_deployment
 from redkeep.wire import replies
 from redkeep.wire.client import direct
 
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from redkeep.run.deployment import State
     from redkeep.wire.client import Client
 
-#: Seconds for the answers to one batch of commands.
+#: Timeout in seconds for one batch of commands.
 _TIMEOUT = 60.0
-#: How a node answers where a key is not its own, or not yet.
+#: Error codes of a node that does not own the key, or not yet.
 REDIRECTED = frozenset({"MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN"})
 #: How many times a command is sent while its slot moves, and the seconds in between.
 _TRIES, _PAUSE = 100, 0.1
@@ -40,8 +40,8 @@ class LoginError(WireError):
 
 
 @dataclass
-class Node:
-    """One primary. ``info``: INFO, as of the last ``refresh``. ``scripts``: EVAL is allowed, as far as is known."""
+class Primary:
+    """One primary. ``info``: INFO at the last ``refresh``. ``scripts``: true until the node refuses EVAL."""
 
     name: str
     client: Client
@@ -56,33 +56,34 @@ class Node:
 
     @property
     def exact_expiry(self) -> bool:
-        """PEXPIRETIME tells expiry as a point in time, else PTTL the milliseconds that are left."""
+        """Whether the node has PEXPIRETIME (absolute time), and not only PTTL (remaining time)."""
         return self.engine.supports(Capability.EXPIRETIME)
 
     @property
     def keyspace(self) -> dict[int, dict[str, int]]:
-        """Database -> ``keys``, ``expires``, and what else the server counts there."""
-        found = {}
+        """Database -> ``keys``, ``expires`` and the other counters of INFO keyspace."""
+        counts = {}
         for name, value in self.info.items():
             if name.startswith("db") and name[2:].isdigit():
                 pairs = (part.partition("=") for part in value.split(","))
-                found[int(name[2:])] = {k: int(v) for k, _, v in pairs if v.isdigit()}
-        return found
+                counts[int(name[2:])] = {k: int(v) for k, _, v in pairs if v.isdigit()}
+        return counts
 
 
-#: Connects to a node of a Cluster that another one names.
-Reach = Callable[[ClusterNode], Awaitable[Node]]
+#: Connects to a node listed in CLUSTER NODES.
+ConnectPeer = Callable[[ClusterNode], Awaitable[Primary]]
 
 
 @dataclass
 class Primaries:
-    """Made by ``at_url``, ``of_file`` or ``CleanEngine.primaries``. ``slots``: number of the node for each hash slot; empty
-    where there is no Cluster."""
+    """Created by ``primaries_at_url``, ``primaries_of_file`` or ``CleanEngine.primaries``. ``slots``: index into
+    ``nodes`` for each hash slot; empty without a Cluster.
+    """
 
     title: str
-    nodes: list[Node]
+    nodes: list[Primary]
     slots: list[int] = field(default_factory=list)
-    reach: Reach | None = None
+    reach: ConnectPeer | None = None
 
     @property
     def cluster(self) -> bool:
@@ -91,15 +92,15 @@ class Primaries:
     @property
     def databases(self) -> dict[int, int]:
         """Database -> number of keys, as of the last ``refresh``."""
-        found: dict[int, int] = {}
+        totals: dict[int, int] = {}
         for node in self.nodes:
             for database, counts in node.keyspace.items():
-                found[database] = found.get(database, 0) + counts["keys"]
-        return found
+                totals[database] = totals.get(database, 0) + counts["keys"]
+        return totals
 
     @property
     def fields_expire(self) -> bool:
-        """Whether there are hashes with fields that expire, as Valkey and Redis count them."""
+        """Whether any hash has expiring fields. Valkey and Redis name the counter differently."""
         counts = [c for node in self.nodes for c in node.keyspace.values()]
         return any(c.get("keys_with_volatile_items") or c.get("subexpiry") for c in counts)
 
@@ -112,24 +113,24 @@ class Primaries:
     def supports(self, capability: Capability) -> bool:
         return all(node.engine.supports(capability) for node in self.nodes)
 
-    def node_of(self, key: bytes) -> Node:
+    def node_of(self, key: bytes) -> Primary:
         return self.nodes[self.slots[key_slot(key)]] if self.slots else self.nodes[0]
 
-    def by_node(self, keys: Sequence[bytes]) -> list[tuple[Node, list[int]]]:
+    def by_node(self, keys: Sequence[bytes]) -> list[tuple[Primary, list[int]]]:
         """The positions of these keys, grouped by the node that has them."""
         if not self.slots:
             return [(self.nodes[0], list(range(len(keys))))]
-        found: dict[int, list[int]] = {}
+        groups: dict[int, list[int]] = {}
         for i, key in enumerate(keys):
-            found.setdefault(self.slots[key_slot(key)], []).append(i)
-        return [(self.nodes[number], some) for number, some in found.items()]
+            groups.setdefault(self.slots[key_slot(key)], []).append(i)
+        return [(self.nodes[number], indexes) for number, indexes in groups.items()]
 
     async def refresh(self) -> None:
         for node in self.nodes:
             node.info = replies.info(await node.client.call("INFO"))
 
     async def select(self, database: int) -> None:
-        """Raises ``RefusedError`` where there is no such database."""
+        """Selects the database on every node. Raises ``RefusedError`` if it does not exist."""
         for node in self.nodes:
             if node.database == database:
                 continue
@@ -139,8 +140,8 @@ class Primaries:
                 raise _no_database(node, database, error, cluster=self.cluster) from None
             node.database = database
 
-    async def settled(self, work: Callable[[], Awaitable[T]]) -> T:
-        """What ``work`` returns; it is done again as long as slots move under it."""
+    async def retry_redirects(self, work: Callable[[], Awaitable[T]]) -> T:
+        """Returns the result of ``work``, retrying while hash slots move."""
         for _ in range(_TRIES):
             try:
                 return await work()
@@ -149,15 +150,15 @@ class Primaries:
                     raise
                 refused = error
             await asyncio.sleep(_PAUSE)
-            await self.look_again()
+            await self.reload_slots()
         raise WireError(
-            f"its hash slots move all the time: {refused.what}",
+            f"its hash slots keep moving: {refused.what}",
             where=self.title,
             next="run it again when that has ended",
         )
 
-    async def look_again(self) -> None:
-        """Who owns which slot now: after a redirection. Connections that are there stay."""
+    async def reload_slots(self) -> None:
+        """Reloads the hash slot owners after a redirection. Keeps existing connections."""
         seed = next((n for n in self.nodes if not n.client.closed), None)
         if seed is None or self.reach is None:
             return
@@ -167,12 +168,12 @@ class Primaries:
 
 
 @contextlib.asynccontextmanager
-async def at_url(
-    url: str, access: Access, *, write: bool = False, way: Way = direct
+async def primaries_at_url(
+    url: str, access: Access, *, write: bool = False, way: Route = direct
 ) -> AsyncIterator[Primaries]:
-    """The deployment that a URL names: its server, one node of a Cluster, or a Sentinel.
+    """Connects to the deployment at a URL: a single server, any node of a Cluster, or a Sentinel.
 
-    ``write``: a replica is refused. ``way``: how to connect, if not from here.
+    ``write``: refuse a replica. ``way``: how to connect (default: directly from this machine).
 
     Raises ``UsageError``, ``WireError`` and ``RefusedError``.
     """
@@ -181,31 +182,33 @@ async def at_url(
     visitor.way = way
     async with contextlib.AsyncExitStack() as stack:
 
-        async def enter(address: Address) -> Node:
-            met = await stack.enter_async_context(visitor.at(address, vouched=True))
-            visit, name = met.visit, str(address)
-            if met.client is None:
+        async def connect(address: Address) -> Primary:
+            session = await stack.enter_async_context(visitor.at(address, vouched=True))
+            visit, name = session.visit, str(address)
+            if session.client is None:
                 raise WireError(visit.detail, where=name, next="is the server running, and is that its port?")
             if visit.login == "withheld":
-                hint = "name the option, if that is acceptable"
+                hint = "pass that option if you accept the risk"
                 raise RefusedError(visit.login_detail, where=name, next=hint)
             if visit.tls and not (visit.certificate and visit.certificate.trusted):
                 hint = "--ca FILE names the CA that signed it"
                 raise RefusedError("its certificate is not trusted", where=name, next=hint)
             if target.tls and not visit.tls:
-                raise RefusedError("no TLS there, where TLS was named", where=name, next="write redis://")
+                raise RefusedError(
+                    "the URL asks for TLS, but the server does not use it", where=name, next="write redis://"
+                )
             if visit.login == "refused":
-                raise _not_let_in(visit.login_detail, name)
-            return await _node(met.client, name)
+                raise _login_error(visit.login_detail, name)
+            return await _node(session.client, name)
 
-        async def reach(node: ClusterNode) -> Node:
-            return await enter(Address(node.address.host or target.address.host, node.address.port))
+        async def connect_peer(node: ClusterNode) -> Primary:
+            return await connect(Address(node.address.host or target.address.host, node.address.port))
 
         address = target.address
         if target.sentinel:
             address = await _primary_of_sentinel(visitor, target)
             visitor.named |= {address}
-        first = await enter(address)
+        first = await connect(address)
         if write and first.info.get("role") == "slave" and first.info.get("cluster_enabled") != "1":
             host, port = first.info.get("master_host", "?"), first.info.get("master_port", "?")
             raise UsageError(
@@ -213,68 +216,70 @@ async def at_url(
                 where=str(target.address),
                 next=f"name its primary, {host}:{port}",
             )
-        yield await _all(str(target), first, reach)
+        yield await _connect_all(str(target), first, connect_peer)
 
 
 @contextlib.asynccontextmanager
-async def of_file(spec: Spec, file: Path, approve: Approve) -> AsyncIterator[Primaries]:
-    """A deployment that Redkeep made, through the sessions with its hosts.
+async def primaries_of_file(spec: Spec, file: Path, approve: Approve) -> AsyncIterator[Primaries]:
+    """Connects to the deployment of a deployment file, through the sessions with its hosts.
 
-    Raises ``UsageError`` where nothing of it runs yet, and what opening a deployment raises.
+    Raises ``UsageError`` if no primary is running, and any error from opening the deployment.
     """
     async with contextlib.AsyncExitStack() as stack:
-        deployment = await stack.enter_async_context(opened(spec, file, keep=False, approve=approve))
+        deployment = await stack.enter_async_context(open_deployment(spec, file, keep=False, approve=approve))
 
-        async def enter(node: DesiredNode) -> Node:
-            client = await deployment.fleet.another(node, timeout=_TIMEOUT)
+        async def connect(node: DesiredNode) -> Primary:
+            client = await deployment.fleet.new_client(node, timeout=_TIMEOUT)
             return await _node(stack.enter_context(contextlib.closing(client)), node.name)
 
         state = await deployment.look()
         deployment.require_all(state)
         primaries = primaries_of(state)
         if not primaries:
-            hint = "redkeep apply, then this again"
+            hint = "run redkeep apply, then try again"
             raise UsageError("no primary of this deployment runs", where=str(file), next=hint)
         by_id = {view.cluster.my_id: node for node, view in _running(state) if view.cluster}
 
-        async def reach(node: ClusterNode) -> Node:
+        async def connect_peer(node: ClusterNode) -> Primary:
             if node.id not in by_id:
-                what = "a node of the Cluster is not of this deployment"
+                what = "a node of the Cluster does not belong to this deployment"
                 raise WireError(what, where=str(node.address), next="redkeep check")
-            return await enter(by_id[node.id])
+            return await connect(by_id[node.id])
 
-        yield await _all(str(file), await enter(primaries[0]), reach)
+        yield await _connect_all(str(file), await connect(primaries[0]), connect_peer)
 
 
 def primaries_of(state: State) -> list[DesiredNode]:
-    """Raises ``RefusedError`` where there are two without a Cluster: one of them was cut off, and has old values."""
-    found = [(node, view) for node, view in _running(state) if view.role == "primary"]
-    if len(found) > 1 and not any(view.cluster for _, view in found):
+    """Returns the primaries. Raises ``RefusedError`` for two without a Cluster: one was cut off and has stale data."""
+    primaries = [(node, view) for node, view in _running(state) if view.role == "primary"]
+    if len(primaries) > 1 and not any(view.cluster for _, view in primaries):
         raise RefusedError(
             "two servers are primaries, and only one of them can have the present keys",
-            where=", ".join(node.name for node, _ in found),
+            where=", ".join(node.name for node, _ in primaries),
             next="redkeep apply makes one of them a replica",
         )
-    return [node for node, _ in found]
+    return [node for node, _ in primaries]
 
 
 def _running(state: State) -> list[tuple[DesiredNode, NodeView]]:
     views = state.observed.views
-    return [(node, views[node.name]) for node in state.desired.everyone if node.name in views]
+    return [(node, views[node.name]) for node in state.desired.all_nodes if node.name in views]
 
 
-async def of_client(title: str, client: Client) -> Primaries:
-    """One server, over a connection that is there."""
+async def primaries_of_client(title: str, client: Client) -> Primaries:
+    """Wraps an existing connection to a single server."""
     return Primaries(title, [await _node(client, title)])
 
 
 async def _primary_of_sentinel(visitor: Visitor, target: Target) -> Address:
-    async with visitor.at(target.address, vouched=True) as met:
-        if met.client is None:
+    async with visitor.at(target.address, vouched=True) as session:
+        if session.client is None:
             hint = "name the primary itself"
-            raise WireError(f"the Sentinel does not answer: {met.visit.detail}", where=str(target), next=hint)
+            raise WireError(
+                f"the Sentinel does not answer: {session.visit.detail}", where=str(target), next=hint
+            )
         try:
-            found = await met.client.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", target.name)
+            address = await session.client.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", target.name)
         except ReplyError as error:
             what = f"the Sentinel says: {error.what}"
             login = error.code in ("NOAUTH", "WRONGPASS")
@@ -282,32 +287,32 @@ async def _primary_of_sentinel(visitor: Visitor, target: Target) -> Address:
             raise WireError(
                 what, where=str(target), next=hint if login else "name the primary itself"
             ) from None
-    if not found:
+    if not address:
         raise UsageError(f"no Sentinel watches {target.name}", where=str(target), next="correct the name")
-    return Address(replies.text(found[0]), int(found[1]))
+    return Address(replies.text(address[0]), int(address[1]))
 
 
-async def _node(client: Client, name: str) -> Node:
+async def _node(client: Client, name: str) -> Primary:
     client.timeout, client.limit = max(client.timeout, _TIMEOUT), 0
     try:
-        return Node(name, client, replies.info(await client.call("INFO")))
+        return Primary(name, client, replies.info(await client.call("INFO")))
     except ReplyError as error:
-        raise _not_let_in(error.what, name) from None
+        raise _login_error(error.what, name) from None
 
 
-def _not_let_in(what: str, name: str) -> LoginError:
+def _login_error(what: str, name: str) -> LoginError:
     hint = "redis://USER:PASSWORD@HOST, the variable REDKEEP_PASSWORD, or --password-file"
     if what.startswith("NOPERM"):
-        hint = "a user with the rights to read and write all keys, and INFO: --user"
-    return LoginError(f"not let in: {what}", where=name, next=hint)
+        hint = "use an account that may read and write all keys and run INFO: --user"
+    return LoginError(f"authentication failed: {what}", where=name, next=hint)
 
 
-def _no_database(node: Node, database: int, error: ReplyError, *, cluster: bool) -> RedkeepError:
+def _no_database(node: Primary, database: int, error: ReplyError, *, cluster: bool) -> RedkeepError:
     if cluster:
         return RefusedError(
             f"there are keys in database {database}, and this Cluster has only database 0",
             where=node.name,
-            next="--db N takes one database, into database 0; once for each, where their keys' names do not meet",
+            next="--db N copies one database into database 0; repeat it for each one if their key names do not overlap",
         )
     return RefusedError(
         f"there are keys in database {database}, which is not there: {error.what}",
@@ -316,16 +321,18 @@ def _no_database(node: Node, database: int, error: ReplyError, *, cluster: bool)
     )
 
 
-async def _all(title: str, first: Node, reach: Reach) -> Primaries:
-    """All primaries of a Cluster, or the one server."""
+async def _connect_all(title: str, first: Primary, reach: ConnectPeer) -> Primaries:
+    """Connects to the other primaries if ``first`` is in a Cluster."""
     if first.info.get("cluster_enabled") != "1":
         return Primaries(title, [first])
     nodes, slots = await _owners(first, reach, [])
     return Primaries(title, nodes, slots, reach)
 
 
-async def _owners(seed: Node, reach: Reach, before: Sequence[Node]) -> tuple[list[Node], list[int]]:
-    """The nodes that own slots, and the number of the one for each slot."""
+async def _owners(
+    seed: Primary, reach: ConnectPeer, before: Sequence[Primary]
+) -> tuple[list[Primary], list[int]]:
+    """Returns the nodes that own hash slots, and the owner's index for each slot."""
     answers: list[Any] = await seed.client.all([("CLUSTER", "NODES"), ("CLUSTER", "INFO")])
     view = replies.cluster_view(*answers)
     owners = [n for n in view.nodes if n.slots]
@@ -333,15 +340,15 @@ async def _owners(seed: Node, reach: Reach, before: Sequence[Node]) -> tuple[lis
     if missing or not view.state_ok:
         what = f"{missing} slots have no owner" if missing else "cluster_state is not ok"
         hint = "redkeep check says what is wrong with it"
-        raise WireError(f"the Cluster is not whole: {what}", where=seed.name, next=hint)
+        raise WireError(f"the Cluster is not healthy: {what}", where=seed.name, next=hint)
     seed.id = view.my_id
-    known: Mapping[str, Node] = {n.id: n for n in (*before, seed) if not n.client.closed}
+    known: Mapping[str, Primary] = {n.id: n for n in (*before, seed) if not n.client.closed}
     slots = [0] * SLOTS
-    nodes: list[Node] = []
+    nodes: list[Primary] = []
     for number, node in enumerate(owners):
-        for one in node.slots:
-            slots[one.first : one.last + 1] = [number] * one.size
-        found = known.get(node.id) or await reach(node)
-        found.id = node.id
-        nodes.append(found)
+        for span in node.slots:
+            slots[span.first : span.last + 1] = [number] * span.size
+        primary = known.get(node.id) or await reach(node)
+        primary.id = node.id
+        nodes.append(primary)
     return nodes, slots

@@ -1,38 +1,38 @@
-"""Every key of a database, in batches of a bounded size, several at the same time."""
+"""Scans all keys of a database in concurrent batches of limited size."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
-from redkeep.keys.primaries import Node, Primaries
-from redkeep.keys.values import Head
+from redkeep.keys.primaries import Primaries, Primary
+from redkeep.keys.values import KeyInfo
 
-#: Keys, and bytes in memory, that are read and written together.
+#: Batch size, in keys and in bytes of memory.
 BATCH_KEYS, BATCH_BYTES = 500, 4 << 20
-#: Batches of one node at the same time: one server works while the other's answers are read.
-_AHEAD = 3
+#: Concurrent batches per node, so that one server works while the other's replies are read.
+_CONCURRENCY = 3
 
 
 async def each_batch(
-    source: Primaries, work: Callable[[Node, list[bytes]], Awaitable[None]], match: str = "*"
+    source: Primaries, work: Callable[[Primary, list[bytes]], Awaitable[None]], match: str = "*"
 ) -> None:
-    """Calls ``work`` with every key of the selected database that matches, and with the node that has it.
+    """Calls ``work`` with each batch of matching keys in the selected database, and the node that has them.
 
-    A key comes once, unless it is written meanwhile. SCAN repeats keys when the server shrinks its table, but only those of
-    the place where it is (dict.c: dictScan), so it is enough to remember the last ones.
+    A key appears once, unless it is written during the scan. SCAN repeats keys when the server shrinks its table, but
+    only those at the cursor (dict.c: dictScan), so it is enough to remember recent keys.
     """
     # the server looks through ten thousand keys in about a millisecond, and sends those that match
     options = ("COUNT", BATCH_KEYS) if match == "*" else ("MATCH", match, "COUNT", 10_000)
 
-    async def one(node: Node, keys: list[bytes], room: asyncio.Semaphore) -> None:
+    async def process(node: Primary, keys: list[bytes], semaphore: asyncio.Semaphore) -> None:
         try:
             await work(node, keys)
         finally:
-            room.release()
+            semaphore.release()
 
-    async def scan(node: Node) -> None:
-        room, recent = asyncio.Semaphore(_AHEAD), dict[bytes, None]()
+    async def scan(node: Primary) -> None:
+        semaphore, recent = asyncio.Semaphore(_CONCURRENCY), dict[bytes, None]()
         cursor, batch = b"0", list[bytes]()
         while True:
             cursor, keys = await node.client.call("SCAN", cursor, *options)
@@ -42,8 +42,8 @@ async def each_batch(
                 recent = dict.fromkeys(list(recent)[-2 * BATCH_KEYS :])
             batch += fresh
             while batch and (len(batch) >= BATCH_KEYS or cursor == b"0"):
-                await room.acquire()
-                tasks.create_task(one(node, batch[: 2 * BATCH_KEYS], room))
+                await semaphore.acquire()
+                tasks.create_task(process(node, batch[: 2 * BATCH_KEYS], semaphore))
                 batch = batch[2 * BATCH_KEYS :]
             if cursor == b"0":
                 return
@@ -56,11 +56,11 @@ async def each_batch(
         raise failed.exceptions[0] from None
 
 
-def portions(found: Sequence[Head | None]) -> Iterator[list[Head]]:
-    """Keys that are still there, in pieces that fit into memory."""
-    portion: list[Head] = []
+def split_by_size(infos: Sequence[KeyInfo | None]) -> Iterator[list[KeyInfo]]:
+    """Yields the keys that still exist, in groups that fit into memory."""
+    portion: list[KeyInfo] = []
     size = 0
-    for head in filter(None, found):
+    for head in filter(None, infos):
         if portion and size + head.memory > BATCH_BYTES:
             yield portion
             portion, size = [], 0
@@ -70,14 +70,16 @@ def portions(found: Sequence[Head | None]) -> Iterator[list[Head]]:
         yield portion
 
 
-async def pairs(source: Primaries, target: Primaries, databases: Mapping[int, int] | None) -> dict[int, int]:
-    """Which database goes into which: as requested, else all that have keys into their own numbers.
+async def map_databases(
+    source: Primaries, target: Primaries, databases: Mapping[int, int] | None
+) -> dict[int, int]:
+    """Returns source database -> target database. By default, every non-empty database maps to the same number.
 
-    Raises ``RefusedError`` where the target lacks one of them.
+    Raises ``RefusedError`` if the target lacks one of them.
     """
     await source.refresh()
     await target.refresh()
-    found = dict(databases) if databases is not None else {d: d for d in sorted(source.databases)}
-    for database in found.values():
+    mapping = dict(databases) if databases is not None else {d: d for d in sorted(source.databases)}
+    for database in mapping.values():
         await target.select(database)
-    return found
+    return mapping

@@ -1,7 +1,7 @@
-"""Streams: entries, IDs, groups, consumers and what these have not acknowledged; read and written without DUMP.
+"""Reads and writes streams without DUMP: entries, IDs, groups, consumers and pending entries.
 
-When an entry was last delivered is carried to the millisecond or two (XPENDING tells how long ago); it is not compared. A
-pending entry that was deleted from its stream cannot be made again by any command; those are counted.
+An entry's last delivery time is copied to within about 2 ms (XPENDING reports idle time) and is not compared. No
+command can recreate a pending entry that was deleted from its stream, so such entries are only counted.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class GroupState:
 
 @dataclass
 class StreamState:
-    """A stream but its entries and what is pending. Counts are None on servers before 7.0."""
+    """A stream's metadata, without entries and pending entries. The counters are None before 7.0."""
 
     length: int
     last: bytes
@@ -46,7 +46,7 @@ class StreamState:
 
 async def state_of(client: Client, key: bytes) -> StreamState | None:
     try:
-        about = _pairs(await client.call("XINFO", "STREAM", key))
+        info = _pairs(await client.call("XINFO", "STREAM", key))
     except ReplyError as error:
         if "no such key" in error.what:
             return None
@@ -61,10 +61,10 @@ async def state_of(client: Client, key: bytes) -> StreamState | None:
             GroupState(name, entry[b"last-delivered-id"], entry.get(b"entries-read"), sorted(consumers))
         )
     return StreamState(
-        about[b"length"],
-        about[b"last-generated-id"],
-        about.get(b"entries-added"),
-        about.get(b"max-deleted-entry-id"),
+        info[b"length"],
+        info[b"last-generated-id"],
+        info.get(b"entries-added"),
+        info.get(b"max-deleted-entry-id"),
         groups,
     )
 
@@ -79,7 +79,7 @@ async def entries(client: Client, key: bytes) -> AsyncIterator[list[tuple[bytes,
         yield [(e[0], e[1] or []) for e in answer]
         if len(answer) < _ENTRIES:
             return
-        begin = _after(answer[-1][0])
+        begin = _next_id(answer[-1][0])
 
 
 async def pending(client: Client, key: bytes, group: bytes) -> AsyncIterator[list[Pending]]:
@@ -88,11 +88,11 @@ async def pending(client: Client, key: bytes, group: bytes) -> AsyncIterator[lis
         yield [Pending(*entry) for entry in answer]
         if len(answer) < _PENDING:
             return
-        begin = _after(answer[-1][0])
+        begin = _next_id(answer[-1][0])
 
 
-def _after(entry: bytes) -> bytes:
-    """The smallest ID behind this one; ranges that leave out their begin are younger than 6.2."""
+def _next_id(entry: bytes) -> bytes:
+    """Returns the next possible ID. Exclusive ranges are not available before 6.2."""
     time, _, number = entry.partition(b"-")
     if int(number) == (1 << 64) - 1:
         return b"%d-0" % (int(time) + 1)
@@ -100,44 +100,44 @@ def _after(entry: bytes) -> bytes:
 
 
 async def stream_digest(client: Client, key: bytes, *, counts: bool) -> tuple[bytes, int] | None:
-    """The digest of everything that is compared, and how many entries; None where there is no such key.
+    """Returns the stream's digest and length, or None if the key does not exist.
 
-    ``counts``: with what servers count since 7.0.
+    ``counts``: include the counters added in 7.0.
     """
     state = await state_of(client, key)
     if state is None:
         return None
-    found = hashlib.sha256(b"stream")
+    digest = hashlib.sha256(b"stream")
 
     def add(*parts: Any) -> None:
-        found.update(repr(parts).encode())
+        digest.update(repr(parts).encode())
 
-    async for some in entries(client, key):
-        for entry, fields in some:
+    async for page in entries(client, key):
+        for entry, fields in page:
             add(entry, fields)
     add(state.length, state.last, state.added if counts else None, state.deleted if counts else None)
     for group in state.groups:
         add(group.name, group.last, group.read if counts else None, group.consumers)
         async for batch in pending(client, key, group.name):
-            for one in batch:
-                add(one.entry, one.consumer, one.deliveries)
-    return found.digest(), state.length
+            for item in batch:
+                add(item.entry, item.consumer, item.deliveries)
+    return digest.digest(), state.length
 
 
 async def copy_stream(source: Client, target: Client, key: bytes, new: bytes, *, counts: bool) -> int:
-    """Builds the stream as ``new``; returns how many pending entries could not be made again."""
+    """Copies the stream to the key ``new``. Returns the number of pending entries that could not be recreated."""
     state = await state_of(source, key)
     if state is None:
         return 0
     if state.length == 0:
         await target.call("XADD", new, "0-1", "x", "x")
         await target.call("XTRIM", new, "MAXLEN", 0)
-    async for some in entries(source, key):
-        await target.all([("XADD", new, entry, *fields) for entry, fields in some])
-    settle: list[Any] = ["XSETID", new, state.last]
+    async for page in entries(source, key):
+        await target.all([("XADD", new, entry, *fields) for entry, fields in page])
+    set_id: list[Any] = ["XSETID", new, state.last]
     if counts and state.added is not None and state.deleted is not None:
-        settle += ["ENTRIESADDED", state.added, "MAXDELETEDID", state.deleted]
-    await target.call(*settle)
+        set_id += ["ENTRIESADDED", state.added, "MAXDELETEDID", state.deleted]
+    await target.call(*set_id)
     lost = 0
     for group in state.groups:
         create: list[Any] = ["XGROUP", "CREATE", new, group.name, group.last]
@@ -151,7 +151,7 @@ async def copy_stream(source: Client, target: Client, key: bytes, new: bytes, *,
 
 
 async def _claim(target: Client, new: bytes, group: bytes, batch: list[Pending]) -> int:
-    made = await target.all(
+    claimed = await target.all(
         [
             (
                 *("XCLAIM", new, group, p.consumer, 0, p.entry),
@@ -160,4 +160,4 @@ async def _claim(target: Client, new: bytes, group: bytes, batch: list[Pending])
             for p in batch
         ],
     )
-    return sum(not ids for ids in made)
+    return sum(not ids for ids in claimed)

@@ -1,6 +1,6 @@
-"""Filter of system calls for database servers that read hostile data. It leaves out what only attacks on the kernel need.
+"""A system call filter for database servers that read hostile data. It denies calls that only kernel attacks need.
 
-``program`` is classic BPF for ``bwrap --seccomp`` and prctl(2); see seccomp(2).
+``program`` returns classic BPF for ``bwrap --seccomp`` and prctl(2); see seccomp(2).
 """
 
 from __future__ import annotations
@@ -9,9 +9,9 @@ import errno
 import platform
 import struct
 
-#: Column of the numbers below, and the machine as the kernel writes it (linux/audit.h).
+#: Architecture -> its column in ``_DENIED``, and its AUDIT_ARCH value (linux/audit.h).
 _MACHINES = {"x86_64": (1, 0xC000003E), "aarch64": (2, 0xC00000B7)}
-#: Number on x86_64 and on aarch64 (asm/unistd.h)
+#: Name, number on x86_64, number on aarch64 (asm/unistd.h).
 _DENIED = """
 ptrace 101 117, process_vm_readv 310 270, process_vm_writev 311 271, pidfd_getfd 438 438, kcmp 312 272,
 mount 165 40, umount2 166 39, pivot_root 155 41, chroot 161 51, unshare 272 97, setns 308 268, open_tree 428 428,
@@ -21,13 +21,13 @@ perf_event_open 298 241, io_uring_setup 425 425, init_module 175 105, finit_modu
 kexec_load 246 104, kexec_file_load 320 294, reboot 169 142, acct 163 89, syslog 103 116, swapon 167 224,
 swapoff 168 225, quotactl 179 60"""
 _NAMESPACES = 0x7E020000  # CLONE_NEW*
-_UNIX, _INET, _INET6 = 1, 2, 10  # families of sockets
-_TIOCSTI, _TIOCLINUX = 0x5412, 0x541C  # they type into the terminal that started the program
+_UNIX, _INET, _INET6 = 1, 2, 10  # socket families
+_TIOCSTI, _TIOCLINUX = 0x5412, 0x541C  # these inject input into the controlling terminal
 _LOAD, _EQUAL, _AT_LEAST, _ANY_BIT, _RETURN = 0x20, 0x15, 0x35, 0x45, 0x06  # linux/filter.h
 
 
 def program() -> bytes:
-    """Empty for other machines."""
+    """Returns the filter, or no bytes on an unsupported architecture."""
     if platform.machine() not in _MACHINES:
         return b""
     column, machine = _MACHINES[platform.machine()]
@@ -52,7 +52,7 @@ def program() -> bytes:
             *(step(_LOAD, 4), step(_EQUAL, machine, yes=1), refused, step(_LOAD, 0)),
             when(_AT_LEAST, 1 << 30, refused),  # other numbers for the same calls (x32)
             *(call(one, refused) for one in _DENIED.split(",")),
-            # The flags of clone3 cannot be seen from here. Without it, the C library uses clone.
+            # seccomp cannot inspect the flags of clone3. On ENOSYS the C library falls back to clone.
             call("clone3 435 435", answer(errno.ENOSYS)),
             call("clone 56 220", first, when(_ANY_BIT, _NAMESPACES, refused), allowed),
             call(

@@ -1,4 +1,4 @@
-"""The commands that make a value: RESTORE with its payload, or those of its kind, under a temporary name first."""
+"""Commands that write a value: RESTORE, or the commands of its type applied to a temporary key."""
 
 from __future__ import annotations
 
@@ -8,21 +8,22 @@ from functools import cache
 from typing import Any
 
 from redkeep.errors import WireError
-from redkeep.keys.values import SMALL, Head, Value, field_ends, pieces
+from redkeep.keys.values import READ_COMMANDS, KeyInfo, Value, field_expiries, pieces
 from redkeep.model.slots import hash_tag, key_slot
 from redkeep.wire.client import Client
 
 _MARK = b":redkeep-copy:"
 
 
-def restoring(head: Head, payload: bytes, *more: str) -> tuple[Any, ...]:
+def restore_command(head: KeyInfo, payload: bytes, *more: str) -> tuple[Any, ...]:
     expiry = ("ABSTTL",) if head.expires >= 0 else ()
     return ("RESTORE", head.key, max(0, head.expires), payload, *expiry, *more)
 
 
-def of_version(payload: bytes, version: int) -> bytes:
-    """The payload under another version of its format. It ends in 2 bytes of version and 8 of checksum (cluster.c:
-    createDumpPayload). CRC-64 is linear, so the checksum changes by that of the changed bits."""
+def with_rdb_version(payload: bytes, version: int) -> bytes:
+    """Returns the payload with another RDB version. A payload ends in 2 bytes of version and 8 of checksum
+    (cluster.c: createDumpPayload). CRC-64 is linear, so the checksum changes by the CRC of the changed bits.
+    """
     before = int.from_bytes(payload[-10:-8], "little")
     checksum = int.from_bytes(payload[-8:], "little") ^ _crc64(before ^ version)
     return payload[:-10] + version.to_bytes(2, "little") + checksum.to_bytes(8, "little")
@@ -30,26 +31,26 @@ def of_version(payload: bytes, version: int) -> bytes:
 
 @cache
 def _crc64(two_bytes: int) -> int:
-    """Of the last two bytes of a message of zeros (crc64.c: Jones)."""
+    """Returns the CRC-64 of a message that is all zeros except its last two bytes (crc64.c: Jones)."""
     checksum = two_bytes
     for _ in range(16):
         checksum = checksum >> 1 ^ (0x95AC9329AC4BC9B5 if checksum & 1 else 0)
     return checksum
 
 
-def making(head: Head, value: Value) -> list[tuple[Any, ...]]:
-    """SET with PXAT (6.2) is one step; others are made under another name first, so that what is there stays."""
+def write_commands(head: KeyInfo, value: Value) -> list[tuple[Any, ...]]:
+    """Strings need one SET with PXAT (6.2). Other types use a temporary key, so that an existing key is kept."""
     if head.kind == "string":
         return [
             ("SET", head.key, value.texts[0], "NX", *(("PXAT", head.expires) if head.expires >= 0 else ()))
         ]
-    new = temporary(head.key)
-    steps = [("UNLINK", new), (*_words(head.kind, new), *_arguments(head.kind, value.texts))]
+    new = temporary_key(head.key)
+    steps = [("UNLINK", new), (*_add_command(head.kind, new), *_arguments(head.kind, value.texts))]
     steps += [("PEXPIREAT", new, head.expires)] if head.expires >= 0 else []
     return [*steps, ("RENAMENX", new, head.key)]
 
 
-def _words(kind: str, key: bytes) -> tuple[Any, ...]:
+def _add_command(kind: str, key: bytes) -> tuple[Any, ...]:
     return {
         "string": ("APPEND", key),
         "list": ("RPUSH", key),
@@ -65,8 +66,8 @@ def _arguments(kind: str, piece: Sequence[bytes]) -> Iterable[bytes]:
     return [word for i in range(0, len(piece), 2) for word in (piece[i + 1], piece[i])]
 
 
-def temporary(key: bytes) -> bytes:
-    """A name in the same hash slot, the same for the same key: what a kill left behind is found again."""
+def temporary_key(key: bytes) -> bytes:
+    """Returns a name in the same hash slot. It depends only on the key, so a rerun finds leftovers of a killed run."""
     mark = _MARK + hashlib.sha256(key).hexdigest()[:24].encode()
     begin = key.find(b"{")
     end = key.find(b"}", begin + 1) if begin >= 0 else -1
@@ -78,18 +79,18 @@ def temporary(key: bytes) -> bytes:
 
 
 async def write_pieces(
-    source: Client, target: Client, head: Head, new: bytes, *, fields_expire: bool
+    source: Client, target: Client, head: KeyInfo, new: bytes, *, fields_expire: bool
 ) -> None:
     """Builds a large value as ``new``, piece by piece."""
-    if head.kind not in SMALL:
+    if head.kind not in READ_COMMANDS:
         raise WireError(
             f"the key {head.key[:60]!r} is of the kind {head.kind}, and the target does not take it",
             where="the target",
             next="it needs the same module, in a version that is not older",
         )
     async for piece in pieces(source, head):
-        await target.all([(*_words(head.kind, new), *_arguments(head.kind, piece))])
+        await target.all([(*_add_command(head.kind, new), *_arguments(head.kind, piece))])
         if head.kind == "hash" and fields_expire:
-            ends = await field_ends(source, head.key, piece)
+            ends = await field_expiries(source, head.key, piece)
             timed = [(name, end) for name, end in zip(piece[::2], ends, strict=False) if end > 0]
             await target.all([("HPEXPIREAT", new, end, "FIELDS", 1, name) for name, end in timed])

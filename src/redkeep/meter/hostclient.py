@@ -1,8 +1,7 @@
-"""A small client of the drills' own, for where no client library can be: it connects from one of the hosts.
+"""A small client that connects from one of the hosts, for servers that this computer cannot reach directly.
 
-Applications inside the hosts' network cannot be measured from outside it. This one finds its primary as a client library
-does (Cluster: CLUSTER SLOTS of any node; Sentinel: the first that answers; plain replication: the server whose ROLE is
-master) and gives up a connection at the first error, so that the next call looks again.
+It finds the primary as a client library does (Cluster: CLUSTER SLOTS on any node; Sentinel: the first Sentinel that
+answers; plain replication: the server whose ROLE is master). After an error, ``Load`` makes a new client.
 """
 
 from __future__ import annotations
@@ -14,21 +13,21 @@ from typing import Any
 
 from redkeep.errors import NodeUnreachable, RedkeepError, ReplyError
 from redkeep.hosts.base import Host
-from redkeep.meter.load import Access, Lane
+from redkeep.meter.load import AppAccess, Lane
 from redkeep.model.slots import key_slot
 from redkeep.wire.client import Client, Login
 
-#: Seconds, as the drills' other client has them.
+#: Seconds; the same as for redis-py in ``load.py``.
 TIMEOUT = 1.0
 
 
-class Follower:
-    """One connection to the primary of one shard, and to where it redirects. Make it with ``follow``."""
+class HostClient:
+    """A connection to the primary of one shard that follows ASK redirects. Created by ``connect_from_host``."""
 
-    def __init__(self, client: Client, reach: Callable[[str, int], Awaitable[Client]]) -> None:
+    def __init__(self, client: Client, connect: Callable[[str, int], Awaitable[Client]]) -> None:
         self._client = client
-        self._reach = reach
-        self._asked: dict[tuple[str, int], Client] = {}
+        self._connect = connect
+        self._redirects: dict[tuple[str, int], Client] = {}
 
     async def set(self, key: str, value: str, *, ex: int) -> None:
         command = ("SET", key, value, "EX", ex)
@@ -39,23 +38,25 @@ class Follower:
                 raise
             host, _, port = error.what.split(" ")[2].rpartition(":")
             address = host, int(port)
-            if address not in self._asked:
-                self._asked[address] = await self._reach(*address)
-            await self._asked[address].all([("ASKING",), command])
+            if address not in self._redirects:
+                self._redirects[address] = await self._connect(*address)
+            await self._redirects[address].all([("ASKING",), command])
 
     async def mget(self, keys: Sequence[str]) -> list[Any]:
         return list(await self._client.call("MGET", *keys))
 
     async def aclose(self) -> None:
-        for client in (self._client, *self._asked.values()):
+        for client in (self._client, *self._redirects.values()):
             client.close()
 
 
-async def follow(lane: Lane, *, access: Access, vantage: Host, tls: ssl.SSLContext | None) -> Follower:
+async def connect_from_host(
+    lane: Lane, *, access: AppAccess, vantage: Host, tls: ssl.SSLContext | None
+) -> HostClient:
     """Raises ``RedkeepError`` while no primary can be found or reached."""
     login = Login("default", access.password or "")
 
-    async def opened(host: str, port: int) -> Client:
+    async def open_client(host: str, port: int) -> Client:
         return await Client.open(
             lambda: vantage.connect(host, port, timeout=TIMEOUT),
             where=f"{host}:{port}",
@@ -64,33 +65,35 @@ async def follow(lane: Lane, *, access: Access, vantage: Host, tls: ssl.SSLConte
             timeout=TIMEOUT,
         )
 
-    async def asked(addresses: Sequence[tuple[str, int]], *command: str) -> Any:
-        last: RedkeepError = NodeUnreachable("no server to ask")
+    async def ask_any(addresses: Sequence[tuple[str, int]], *command: str) -> Any:
+        last_error: RedkeepError = NodeUnreachable("no server to ask")
         for host, port in addresses:
             try:
-                async with await opened(host, port) as client:
+                async with await open_client(host, port) as client:
                     reply = await client.call(*command)
             except (RedkeepError, OSError) as error:
-                last = error if isinstance(error, RedkeepError) else NodeUnreachable(str(error), where=host)
+                last_error = (
+                    error if isinstance(error, RedkeepError) else NodeUnreachable(str(error), where=host)
+                )
                 continue
             if reply is not None:
                 return reply
-        raise last
+        raise last_error
 
     if access.mode == "cluster":
         slot = key_slot(lane.tag.encode())
-        ranges = await asked(access.servers, "CLUSTER", "SLOTS")
+        ranges = await ask_any(access.servers, "CLUSTER", "SLOTS")
         owner = next((r[2] for r in ranges if r[0] <= slot <= r[1]), None)
         if owner is None:
             raise ReplyError(f"no server has slot {slot}")
-        return Follower(await opened(owner[0].decode(), int(owner[1])), opened)
+        return HostClient(await open_client(owner[0].decode(), int(owner[1])), open_client)
     if access.mode == "sentinel":
-        found = await asked(access.sentinels, "SENTINEL", "get-master-addr-by-name", access.primary_name)
-        return Follower(await opened(found[0].decode(), int(found[1])), opened)
+        primary = await ask_any(access.sentinels, "SENTINEL", "get-master-addr-by-name", access.primary_name)
+        return HostClient(await open_client(primary[0].decode(), int(primary[1])), open_client)
     for address in access.servers[1:] and access.servers:
         with contextlib.suppress(RedkeepError, OSError):
-            client = await opened(*address)
+            client = await open_client(*address)
             if (await client.call("ROLE"))[0] == b"master":
-                return Follower(client, opened)
+                return HostClient(client, open_client)
             client.close()
-    return Follower(await opened(*access.servers[0]), opened)
+    return HostClient(await open_client(*access.servers[0]), open_client)

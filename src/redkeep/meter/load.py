@@ -1,7 +1,6 @@
-"""A client that writes all the time through a real client library, and a reader that counts what is missing after.
+"""Writes continuously through a real client library, then counts the lost writes.
 
-What the drills and the demo see of a failure is what this client sees: redis-py, without retries of its own, so
-that an outage is not hidden (``Retry(NoBackoff(), 0)``).
+Drills and the demo measure with redis-py. Its retries are off, so that they do not hide an outage.
 """
 
 from __future__ import annotations
@@ -16,14 +15,14 @@ from typing import Any
 from redkeep.errors import RedkeepError
 from redkeep.model.values import Value
 
-#: Values that Redkeep writes to measure; removed at the end, and expiring by themselves should it be killed.
+#: Prefix of the test keys. They are removed at the end, and expire if Redkeep is killed.
 PREFIX = "redkeep:drill"
 EXPIRY = 3600
 #: Seconds for the first acknowledged write.
 FIRST_WRITE_LIMIT = 30.0
 
 
-class Access(Value):
+class AppAccess(Value):
     """How an application reaches the deployment."""
 
     mode: str
@@ -45,8 +44,8 @@ class Lane:
     latencies: list[float] = field(default_factory=list)
     errors: list[tuple[float, str]] = field(default_factory=list)
     sent: int = 0
-    #: what the reader found: reads that were answered, those without a write that had been acknowledged before the read
-    #: began, and those without a value that an earlier read had shown
+    #: Numbers of reads: all that were answered; those that missed a write acknowledged before the read began; those
+    #: that missed a value that an earlier read had returned.
     reads: int = 0
     stale: int = 0
     reordered: int = 0
@@ -55,14 +54,13 @@ class Lane:
         return f"{PREFIX}:{{{self.tag}}}:{number}"
 
     def value(self, number: int) -> str:
-        """Numbered and checksummed: a wrong value cannot pass for the right one."""
+        """Returns the value to write, with a checksum to detect wrong values."""
         return f"{number}:{hashlib.sha256(self.key(number).encode()).hexdigest()[:16]}"
 
     def window(self, since: float) -> float:
-        """Seconds from ``since`` to the first write acknowledged again after the first failure, or 0.0.
+        """Returns the seconds from ``since`` to the first acknowledged write after the first error.
 
-        The pause counts from the last write acknowledged before it where that is later than ``since``: a failure
-        is felt when the next write does not come through.
+        Without errors, returns the longest gap between writes, or 0.0 if no gap exceeds 50 ms.
         """
         failed = [at for at, _ in self.errors if at >= since]
         after = [at for at in self.times if at >= since]
@@ -73,7 +71,7 @@ class Lane:
         return (again[0] if again else time.monotonic()) - since
 
     def longest_gap(self, since: float) -> float:
-        """Seconds, the longest between two acknowledged writes since then."""
+        """Returns the longest time in seconds between two acknowledged writes after ``since``."""
         before = [at for at in self.times if at < since][-1:] or [since]
         after = [at for at in self.times if at >= since]
         return max((b - a for a, b in zip([*before, *after], after, strict=False)), default=0.0)
@@ -84,8 +82,9 @@ Connect = Callable[[Lane], Awaitable[Any]]
 
 
 class Load:
-    """Writers on every shard, each with a connection that finds its primary anew after an error; and readers where
-    ``read_interval`` (seconds) is given, each with a connection of its own."""
+    """One writer per shard, which looks up the primary again after an error. With ``read_interval`` (seconds), also
+    one reader per shard on a separate connection.
+    """
 
     def __init__(
         self,
@@ -96,7 +95,7 @@ class Load:
         read_interval: float | None = None,
         limit: float = 1.0,
     ) -> None:
-        """``limit``: seconds for one command, with whatever the client retries by itself."""
+        """``limit``: timeout in seconds for one command, including the client's own retries."""
         self.lanes = [Lane(shard, tag) for shard, tag in tags.items()]
         self._connect = connect
         self._interval = interval
@@ -106,13 +105,13 @@ class Load:
         self._tasks: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
-        asyncio.get_running_loop().set_exception_handler(_told)
+        asyncio.get_running_loop().set_exception_handler(_ignore_unclosed)
         self._tasks = [asyncio.create_task(self._write(lane)) for lane in self.lanes]
         if self._read_interval is not None:
             self._tasks += [asyncio.create_task(self._read(lane, self._read_interval)) for lane in self.lanes]
 
-    async def flowing(self) -> None:
-        """Waits until writes to every shard are acknowledged: what fails before a fault says nothing about it."""
+    async def wait_for_writes(self) -> None:
+        """Waits until every shard acknowledges writes, so that later errors can be attributed to the fault."""
         deadline = time.monotonic() + FIRST_WRITE_LIMIT
         while lane := next((lane for lane in self.lanes if len(lane.times) < 10), None):
             if time.monotonic() > deadline:
@@ -128,7 +127,7 @@ class Load:
         await asyncio.gather(*self._tasks)
 
     async def _write(self, lane: Lane) -> None:
-        """A write each interval, whatever happens; an error is noted and the next write looks for the primary."""
+        """Writes once per interval. Records each error, and reconnects for the next write."""
         client: Any = None
         while not self._stopping.is_set():
             began = time.monotonic()
@@ -153,7 +152,7 @@ class Load:
         await _discard(client)
 
     async def _read(self, lane: Lane, interval: float) -> None:
-        """Asks for the newest acknowledged value and for the newest that it has seen; an outage is no stale read."""
+        """Reads the newest acknowledged key and the newest key read so far. An error does not count as a stale read."""
         client: Any = None
         seen = -1
         while not self._stopping.is_set():
@@ -165,27 +164,26 @@ class Load:
                 if client is None:
                     client = await self._connect(lane)
                 async with asyncio.timeout(self._limit):
-                    found = await client.mget([lane.key(newest), lane.key(max(seen, 0))])
-            except Exception:  # the writer notes outages
+                    values = await client.mget([lane.key(newest), lane.key(max(seen, 0))])
+            except Exception:  # the writer records outages
                 await _discard(client)
                 client = None
                 continue
             lane.reads += 1
-            lane.stale += found[0] is None
-            lane.reordered += seen >= 0 and found[1] is None
-            if found[0] is not None:
+            lane.stale += values[0] is None
+            lane.reordered += seen >= 0 and values[1] is None
+            if values[0] is not None:
                 seen = max(seen, newest)
         await _discard(client)
 
 
-def _told(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """redis-py reports connections that it left to the garbage collector after a failure; users can do nothing about
-    that."""
+def _ignore_unclosed(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Hides redis-py's warnings about unclosed connections after a failure: users cannot act on them."""
     if not str(context.get("message", "")).startswith("Unclosed"):
         loop.default_exception_handler(context)
 
 
-async def connect(access: Access) -> Any:
+async def connect(access: AppAccess) -> Any:
     """A redis-py client for the mode, with short timeouts and no retries of its own."""
     from redis.asyncio import Redis, RedisCluster
     from redis.asyncio.cluster import ClusterNode
@@ -200,18 +198,20 @@ async def connect(access: Access) -> Any:
     }
     if access.ca:
         common |= {"ssl": True, "ssl_ca_certs": access.ca}
-    once = Retry(NoBackoff(), 0)
+    no_retry = Retry(NoBackoff(), 0)
     if access.mode == "cluster":
         nodes = [ClusterNode(h, p) for h, p in access.servers]
-        return RedisCluster(startup_nodes=nodes, retry=once, **common)
+        return RedisCluster(startup_nodes=nodes, retry=no_retry, **common)
     if access.mode == "sentinel":
-        sentinel: Any = Sentinel(list(access.sentinels), sentinel_kwargs=dict(common), **common, retry=once)
-        return sentinel.master_for(access.primary_name, retry=once)
+        sentinel: Any = Sentinel(
+            list(access.sentinels), sentinel_kwargs=dict(common), **common, retry=no_retry
+        )
+        return sentinel.master_for(access.primary_name, retry=no_retry)
     if len(access.servers) == 1:
         host, port = access.servers[0]
-        return Redis(host=host, port=port, retry=once, **common)
+        return Redis(host=host, port=port, retry=no_retry, **common)
     for host, port in access.servers:  # plain replication: the present primary
-        client: Any = Redis(host=host, port=port, retry=once, **common)
+        client: Any = Redis(host=host, port=port, retry=no_retry, **common)
         try:
             if (await client.role())[0] in (b"master", "master"):
                 return client
@@ -230,14 +230,14 @@ async def _discard(client: Any) -> None:
 
 
 class Audit(Value):
-    """What an independent reader found of the acknowledged writes."""
+    """The numbers of acknowledged and lost writes."""
 
     acknowledged: int
     lost: int
 
 
 async def audit(lanes: list[Lane], read: Callable[[Lane, list[str]], Awaitable[list[Any]]]) -> Audit:
-    """Reads every acknowledged key again (``read`` asks the lane's primary) and counts what is gone or wrong."""
+    """Reads every acknowledged key from the lane's primary with ``read``, and counts missing or wrong values."""
     acknowledged = lost = 0
     for lane in lanes:
         for start in range(0, len(lane.acknowledged), 500):

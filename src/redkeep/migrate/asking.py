@@ -1,20 +1,22 @@
-"""What is asked before the primary changes: what applications need for it."""
+"""The confirmation before a cutover or a rollback."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 from redkeep.errors import RefusedError
-from redkeep.migrate.wayback import obstacle, reads_copies
+from redkeep.migrate.wayback import can_full_sync, rollback_obstacle
 from redkeep.model.events import question
 
 if TYPE_CHECKING:
-    from redkeep.migrate.migration import Both
+    from redkeep.migrate.migration import Sides
 
 
-async def agreed(sides: Both, text: str, *, seconds: float = 0) -> None:
-    """Applications have the address of one side in their settings. ``seconds``: that the last copy takes."""
-    detail = "Writes fail for a moment, and none is lost. The other server then follows, and refuses writes."
+async def confirm_cutover(sides: Sides, text: str, *, seconds: float = 0) -> None:
+    """Lists what applications must change, and asks. Raises ``RefusedError``. ``seconds``: duration of the final
+    copy.
+    """
+    detail = "Writes fail for a moment, and none is lost. The other server becomes a read-only replica."
     changes = [
         "they must use the new primary: have their new settings ready, and restart them right after this"
     ]
@@ -22,18 +24,20 @@ async def agreed(sides: Both, text: str, *, seconds: float = 0) -> None:
         detail = f"Writes fail for about {max(1, round(seconds))} s, until the last changes are copied, too."
         changes.append("they cannot return to the old server, which does not get their new writes")
     elif sides.migration.phase == "following":
-        if reason := await obstacle(sides):
+        if reason := await rollback_obstacle(sides):
             changes.append(f"they cannot return to the old server: {reason}")
-        elif not reads_copies(sides):
+        elif not can_full_sync(sides):
             detail += (
                 f" {sides.old.engine.name} cannot read a full copy by {sides.new.engine.name}:"
-                " once its connection was broken for long, there is no way back."
+                " after a long disconnection, there is no way back."
             )
     if sides.cluster and not sides.source.cluster:
         changes.append("they must use a Cluster client")
         if sides.migration.several_keys:
-            some = ", ".join(sides.migration.several_keys[:5])
-            changes.append(f"all keys of one command must have the same {{hash tag}}; they have used {some}")
+            commands = ", ".join(sides.migration.several_keys[:5])
+            changes.append(
+                f"all keys of one command must have the same {{hash tag}}; they have used {commands}"
+            )
     if not await sides.approve(question(text, detail, applications=changes)):
         raise not_confirmed()
 

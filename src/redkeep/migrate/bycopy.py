@@ -1,6 +1,6 @@
-"""Where the deployment cannot follow the old server: a Cluster, another version, or a managed service.
+"""Migration without replication: from a Cluster, an incompatible version, or a managed service.
 
-Its keys are copied while applications write, and ``--cut-over`` stops the writes until the last changes are copied too.
+Keys are copied while applications write. ``--cut-over`` stops writes until the last changes are copied too.
 """
 
 from __future__ import annotations
@@ -11,130 +11,130 @@ from collections.abc import AsyncIterator, Mapping
 from typing import TYPE_CHECKING
 
 from redkeep.errors import RefusedError, ReplyError
-from redkeep.keys.comparing import Compared, Difference, compare
+from redkeep.keys.comparing import CompareResult, Difference, compare
 from redkeep.keys.copying import copy, copy_functions, copy_keys
-from redkeep.keys.primaries import Primaries, of_file
+from redkeep.keys.primaries import Primaries, primaries_of_file
 from redkeep.keys.scanning import BATCH_KEYS
 from redkeep.migrate.migration import NO_WRITES
-from redkeep.migrate.proof import differing
+from redkeep.migrate.proof import diff_keys
 from redkeep.model.events import Note
 from redkeep.wire import replies
 
 if TYPE_CHECKING:
-    from redkeep.migrate.migration import Both
+    from redkeep.migrate.migration import Sides
 
-#: The lag has to be set for the number to count.
+#: min-replicas-to-write has no effect unless the maximum lag is set.
 _FENCE = {"min-replicas-max-lag": "10", "min-replicas-to-write": str(NO_WRITES)}
-#: Comparisons of all keys while writes are stopped: one that is interrupted by a write does not count.
+#: Maximum number of final comparisons. A comparison is repeated if a write happened during it.
 _TRIES = 3
 
 
 @contextlib.asynccontextmanager
-async def _target(both: Both) -> AsyncIterator[Primaries]:
+async def _open_target(sides: Sides) -> AsyncIterator[Primaries]:
     """All primaries of the deployment."""
-    async with of_file(both.deployment.spec, both.deployment.file, both.approve) as found:
-        yield found
+    async with primaries_of_file(sides.deployment.spec, sides.deployment.file, sides.approve) as primaries:
+        yield primaries
 
 
-async def copy_all(both: Both) -> tuple[Compared, float]:
-    """Every key, as far as it is not there yet. Returns the seconds too that a comparison takes."""
-    async with _target(both) as target:
-        there, here = (sum(side.databases.values()) for side in (both.source, target))
-        if here < there / 2:  # else an earlier run has copied most of them
-            await copy(both.source, target, emit=both.emit)
-        begun = time.monotonic()
-        found = await _renewed(both, target)
-        return found, time.monotonic() - begun
+async def copy_all(sides: Sides) -> tuple[CompareResult, float]:
+    """Copies all missing or changed keys. Returns the comparison and its duration in seconds."""
+    async with _open_target(sides) as target:
+        source_keys, target_keys = (sum(side.databases.values()) for side in (sides.source, target))
+        if target_keys < source_keys / 2:  # else an earlier run has copied most of them
+            await copy(sides.source, target, emit=sides.emit)
+        started = time.monotonic()
+        result = await _sync_differences(sides, target)
+        return result, time.monotonic() - started
 
 
-async def copy_last(both: Both) -> tuple[Compared, int]:
-    """Stops writes to the old server, and copies what has changed. Returns the milliseconds too for which writes stopped.
+async def copy_last(sides: Sides) -> tuple[CompareResult, int]:
+    """Stops writes to the old server and copies the changes. Returns the comparison and the pause in milliseconds.
 
-    Raises ``RefusedError`` where keys still differ, or applications write all the same. The old server accepts writes then.
+    Raises ``RefusedError``, and allows writes again, if keys still differ or writes could not be stopped.
     """
-    begun = time.monotonic()
-    await _stop_writes(both)
-    async with _target(both) as target:
+    started = time.monotonic()
+    await _stop_writes(sides)
+    async with _open_target(sides) as target:
         for _ in range(_TRIES):
-            before = await _changes(both.source)
-            found = await _renewed(both, target)
-            if before == await _changes(both.source):
+            before = await _write_counters(sides.source)
+            result = await _sync_differences(sides, target)
+            if before == await _write_counters(sides.source):
                 break
         else:
-            await allow_writes(both)
+            await allow_writes(sides)
             raise RefusedError(
-                "applications still write to the old server, and it cannot be told to refuse that",
-                where=both.old.name,
-                next="stop your applications, then the same again",
+                "applications still write to the old server, and Redkeep cannot block those writes",
+                where=sides.old.name,
+                next="stop your applications, then try again",
             )
-    if found.different:
-        await allow_writes(both)
-        some = "; ".join(f"{d.key.decode(errors='replace')}: {d.what}" for d in found.differences[:10])
+    if result.different:
+        await allow_writes(sides)
+        examples = "; ".join(f"{d.key.decode(errors='replace')}: {d.what}" for d in result.differences[:10])
         raise RefusedError(
-            f"{found.different:,} keys cannot be copied exactly",
-            where=some,
-            next="write them anew on the old server, or delete them, then the same again",
+            f"{result.different:,} keys cannot be copied exactly",
+            where=examples,
+            next="rewrite them on the old server, or delete them, then try again",
         )
-    return found, int((time.monotonic() - begun) * 1000)
+    return result, int((time.monotonic() - started) * 1000)
 
 
-async def delete_copy(both: Both) -> None:
-    async with _target(both) as target:
+async def delete_copy(sides: Sides) -> None:
+    async with _open_target(sides) as target:
         for node in target.nodes:
             await node.client.call("FLUSHALL")
             with contextlib.suppress(ReplyError):  # Redis 6.2 has no functions
                 await node.client.call("FUNCTION", "FLUSH")
 
 
-async def _renewed(both: Both, target: Primaries) -> Compared:
-    """Compares all keys, and copies those that differ. Returns what differs even then."""
-    source, stale, left = both.source, list[Difference](), list[Difference]()
+async def _sync_differences(sides: Sides, target: Primaries) -> CompareResult:
+    """Compares all keys, and copies those that differ. Returns the remaining differences."""
+    source, stale, remaining = sides.source, list[Difference](), list[Difference]()
     for name, refused in (await copy_functions(source, target, replace=True)).items():
         if refused:
-            both.emit(Note(f"functions that the new servers do not take: {name}: {refused}"))
-    found = await compare(source, target, each=stale.append, emit=both.emit)
+            sides.emit(Note(f"functions that the new servers do not take: {name}: {refused}"))
+    result = await compare(source, target, each=stale.append, emit=sides.emit)
     for database in {d.database for d in stale}:
         await source.select(database)
         await target.select(database)
         keys = [d.key for d in stale if d.database == database]
         for first in range(0, len(keys), BATCH_KEYS):
-            some = keys[first : first + BATCH_KEYS]
-            for node, mine in target.by_node(some):
-                await node.client.all([("UNLINK", some[i]) for i in mine])
-            for node, mine in source.by_node(some):
-                await copy_keys(source, target, node, [some[i] for i in mine])
-            told = await differing(source, target, some)
-            left += [Difference(database, key, what) for key, what in told.items()]
-    return Compared(found.equal + len(stale) - len(left), len(left), found.gone, left)
+            batch = keys[first : first + BATCH_KEYS]
+            for node, indexes in target.by_node(batch):
+                await node.client.all([("UNLINK", batch[i]) for i in indexes])
+            for node, indexes in source.by_node(batch):
+                await copy_keys(source, target, node, [batch[i] for i in indexes])
+            reasons = await diff_keys(source, target, batch)
+            remaining += [Difference(database, key, what) for key, what in reasons.items()]
+    return CompareResult(result.equal + len(stale) - len(remaining), len(remaining), result.gone, remaining)
 
 
-async def _changes(source: Primaries) -> list[tuple[str | None, ...]]:
-    """The same as before if nothing was written meanwhile."""
+async def _write_counters(source: Primaries) -> list[tuple[str | None, ...]]:
+    """Returns counters that change with every write."""
     infos = [replies.info(await node.client.call("INFO", "persistence")) for node in source.nodes]
     return [(i.get("rdb_changes_since_last_save"), i.get("rdb_last_save_time")) for i in infos]
 
 
-async def _stop_writes(both: Both) -> None:
-    """Where the old server allows it: managed services do not, and Redis 4 does not know these settings."""
-    if not both.migration.settings:
+async def _stop_writes(sides: Sides) -> None:
+    """Makes the old server refuse writes, if it has the settings: managed services and Redis 4 do not."""
+    if not sides.migration.settings:
         before: dict[str, str] = {}
         with contextlib.suppress(ReplyError):
             for name in _FENCE:
-                before |= replies.flat_map(await both.old.client.call("CONFIG", "GET", name))
+                before |= replies.flat_map(await sides.old.client.call("CONFIG", "GET", name))
         if not before:
             return
-        await both.store(settings=before)
-    await _set(both, _FENCE)
+        await sides.store(settings=before)
+    await _set(sides, _FENCE)
 
 
-async def allow_writes(both: Both) -> None:
-    """The old server is the primary as before."""
-    await _set(both, both.migration.settings)
-    await both.store(phase="following", settings={})
+async def allow_writes(sides: Sides) -> None:
+    """Restores the old server's settings, so that it accepts writes again."""
+    await _set(sides, sides.migration.settings)
+    await sides.store(phase="following", settings={})
 
 
-async def _set(both: Both, settings: Mapping[str, str]) -> None:
-    """Also after a restart, if there is a file for settings."""
-    for node in both.source.nodes if settings else ():
+async def _set(sides: Sides, settings: Mapping[str, str]) -> None:
+    """Applies settings to all source nodes, and saves them if there is a configuration file."""
+    for node in sides.source.nodes if settings else ():
         await node.client.all([("CONFIG", "SET", name, value) for name, value in settings.items()])
         await node.client.pipeline([("CONFIG", "REWRITE")])

@@ -1,18 +1,21 @@
 #!/usr/bin/env bash
-# cutover: the role of the primary goes from one server (FROM) to its replica (TO). No acknowledged write is lost, and two
-# servers never accept writes, whoever dies. It runs on a host of the deployment, and ends also if nobody waits for it.
+# cutover: moves the primary role from a server (FROM) to its replica (TO). Whichever process dies, no acknowledged
+# write is lost, and at most one server accepts writes. Runs on a host of the deployment, and finishes even if Redkeep
+# disconnects.
 #
-# 1. FROM becomes a replica of an address where nothing listens. It refuses writes, also after a restart, and still sends its
-#    replicas what they lack.
-# 2. When TO has every byte, TO becomes the primary. If that takes longer than a second, FROM goes on as the primary.
-# 3. FROM follows TO.
+# 1. FROM becomes a replica of an unused address. It refuses writes, even after a restart, but still feeds its
+# replicas.
+# 2. When TO has caught up, TO becomes the primary. If that takes over a second, FROM becomes the primary again.
+# 3. FROM replicates from TO.
 #
-# CLUSTER names the server that is in a Cluster, if one is. There, REPLICAOF is refused. So in step 1 no number of replicas is
-# enough for it to accept writes, and in step 2 it takes over all hash slots; step 3 needs a restart, which cutover.py does.
+# CLUSTER names the server that is in cluster mode, if any. That server refuses REPLICAOF. So step 1 sets an
+# impossible min-replicas-to-write, step 2 takes over all hash slots, and step 3 needs a restart, which cutover.py
+# does.
 #
-# MIN_REPLICAS is set if FROM is older than Redis 6.2, which cannot hold writes: it refuses them, and has this number afterwards.
+# MIN_REPLICAS is set if FROM is older than Redis 6.2 and cannot pause writes. FROM then refuses them instead, and
+# min-replicas-to-write is reset to this value afterwards.
 #
-# Reads KEY='value' lines (cutover.py writes them). Its last line: `moved MILLISECONDS`, `back WHY`, or `unsure WHY`.
+# Input: KEY='value' lines from cutover.py. Last line of output: `moved MILLISECONDS`, `back WHY`, or `unsure WHY`.
 set -u
 export LC_ALL=C
 
@@ -20,12 +23,12 @@ export LC_ALL=C
 
 IFS= read -r -d '' settings
 eval "$settings"
-[ "${COMPLETE-}" = yes ] || exit 1 # the connection broke before it had begun
+[ "${COMPLETE-}" = yes ] || exit 1 # the input was truncated
 trap '' HUP INT PIPE TERM
-exec 9>>"$LOCK" 2>/dev/null # what bash says about connections is of no use
+exec 9>>"$LOCK" 2>/dev/null # hide bash's connection errors
 flock 9
 
-# tell FROM|TO COMMAND...: the answer as REPLY, empty where there is none. Connections stay open: writers wait meanwhile.
+# tell FROM|TO COMMAND...: sets REPLY (empty without an answer). Connections are reused, to keep the pause short.
 declare -A OPEN
 tell() {
     local server=$1 fd=${OPEN[$1]-} REQUESTS=''
@@ -52,10 +55,10 @@ hang_up() {
     REPLY=
 }
 
-done_so() { [[ $REPLY == +OK* ]]; }
+reply_ok() { [[ $REPLY == +OK* ]]; }
 
-# look FROM|TO: sets ROLE (empty where it does not answer) and OFFSET.
-look() {
+# read_role FROM|TO: sets ROLE (empty without an answer) and OFFSET.
+read_role() {
     ROLE='' OFFSET=''
     tell "$1" INFO replication
     [[ $REPLY =~ $'\n'role:([a-z]+) ]] && ROLE=${BASH_REMATCH[1]}
@@ -71,7 +74,7 @@ refuse_writes() {
     tell FROM CONFIG SET min-replicas-to-write "$NO_WRITES"
 }
 
-# hold, release: writes to FROM wait for a moment.
+# hold, release: pause and resume writes to FROM.
 hold() {
     if [ "$MIN_REPLICAS" ]; then refuse_writes; else tell FROM CLIENT PAUSE 1000 WRITE; fi
 }
@@ -92,8 +95,8 @@ fence() {
     fi
 }
 
-# lead FROM|TO: it becomes the primary, or is that again.
-lead() {
+# promote FROM|TO: makes the server the primary.
+promote() {
     case $CLUSTER,$1 in
         FROM,FROM) tell FROM CONFIG SET min-replicas-to-write 0 ;;
         TO,TO) tell TO CLUSTER FAILOVER TAKEOVER ;;
@@ -103,47 +106,47 @@ lead() {
 
 # go_back WHY: TO was not promoted, so FROM may accept writes again.
 go_back() {
-    lead FROM
-    done_so || { echo "unsure $1" && exit; }
+    promote FROM
+    reply_ok || { echo "unsure $1" && exit; }
     tell FROM CONFIG REWRITE
     echo "back $1"
     exit
 }
 
 begun=${EPOCHREALTIME/./}
-look FROM
+read_role FROM
 before=$ROLE
-look TO
+read_role TO
 [ "$before$ROLE" != mastermaster ] || { echo "unsure both servers accept writes" && exit; }
-if [ "$ROLE" != master ]; then # else an earlier run came as far as that
+if [ "$ROLE" != master ]; then # otherwise an earlier run already promoted TO
     [ "$ROLE" = slave ] || { echo "unsure the new primary does not answer" && exit; }
     # Redis 6.2 disconnects its replicas when it becomes one itself. So TO gets the last writes before that.
     hold
     while [ $((${EPOCHREALTIME/./} - begun)) -lt 500000 ]; do
-        look FROM
+        read_role FROM
         sent=$OFFSET
-        look TO
+        read_role TO
         [ "$OFFSET" != "$sent" ] || break
     done
     fence
     why=$REPLY
     [[ $why != -* ]] || { release && echo "back the old primary refuses to become a replica: $why" && exit; }
-    done_so || { echo "unsure the old primary does not answer" && exit; }
+    reply_ok || { echo "unsure the old primary does not answer" && exit; }
     release
     tell FROM CONFIG REWRITE
-    done_so || [[ $REPLY == *"without a config file"* ]] || go_back "the old primary cannot save its role: $REPLY"
+    reply_ok || [[ $REPLY == *"without a config file"* ]] || go_back "the old primary cannot save its role: $REPLY"
     while :; do
-        look FROM
+        read_role FROM
         [ "$ROLE" = slave ] || { echo "unsure the old primary was restarted, or does not answer" && exit; }
         sent=$OFFSET
-        look TO
+        read_role TO
         [ "$ROLE" = slave ] && [ "$OFFSET" = "$sent" ] && break
         [ $((${EPOCHREALTIME/./} - begun)) -lt 1000000 ] || go_back "the new primary did not get the last writes within a second"
     done
     # Without an answer it may have been promoted or not.
-    lead TO
-    until done_so; do
-        look TO
+    promote TO
+    until reply_ok; do
+        read_role TO
         [ "$ROLE" != master ] || break
         [ "$ROLE" != slave ] || go_back "the new primary was restarted"
         [ $((${EPOCHREALTIME/./} - begun)) -lt 30000000 ] || { echo "unsure the new primary does not answer" && exit; }

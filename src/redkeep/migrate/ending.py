@@ -1,4 +1,4 @@
-"""``redkeep migrate --finish`` and ``--cancel``: the migration ends, with the new deployment or with the old server."""
+"""``redkeep migrate --finish`` keeps the new deployment; ``--cancel`` keeps the old server."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 from redkeep.errors import RefusedError, ReplyError
 from redkeep.migrate.asking import not_confirmed
 from redkeep.migrate.bycopy import delete_copy
-from redkeep.migrate.cutover import restore_old, settle_new
-from redkeep.migrate.following import Migrated, become_replica, lead
-from redkeep.migrate.migration import Both, both, replication
-from redkeep.migrate.oldsentinels import dismiss, let_go
+from redkeep.migrate.cutover import restore_new, restore_old
+from redkeep.migrate.following import MigrationResult, become_replica, promote
+from redkeep.migrate.migration import Sides, open_sides, replication
+from redkeep.migrate.oldsentinels import enable_failover, remove_monitor
 from redkeep.migrate.tls import close_tunnels
 from redkeep.model.events import Approve, Emit, question
 from redkeep.model.plan import Step
@@ -23,9 +23,9 @@ if TYPE_CHECKING:
     from redkeep.model.spec import Spec
 
 
-async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Migrated:
+async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> MigrationResult:
     """Ends the migration: there is no way back after it."""
-    async with both(spec, file, approve, emit, gone=True) as sides:
+    async with open_sides(spec, file, approve, emit, gone=True) as sides:
         source, alive = sides.migration.source, bool(sides.source.nodes)
         if sides.migration.phase == "moved":
             detail = "It keeps its data and refuses writes. There is no way back to it after this."
@@ -35,9 +35,9 @@ async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
             if alive and not copied:
                 await become_replica(sides.old, NOWHERE.host, NOWHERE.port)
                 await restore_old(sides)
-                await dismiss(sides)
-            # they would make it follow again
-            for node in () if copied else sides.sight.desired.sentinels:
+                await remove_monitor(sides)
+            # Otherwise our Sentinels would attach the old server as a replica again.
+            for node in () if copied else sides.state.desired.sentinels:
                 await sides.act(Step("reset", "reset-sentinel", node.host, node.name))
         elif alive and sides.migration.phase == "following":
             raise RefusedError(
@@ -51,7 +51,7 @@ async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
                 where=source,
                 next="redkeep migrate --cut-over completes it; redkeep migrate --back undoes it",
             )
-        else:  # where a change of roles was interrupted, neither --cut-over nor --back can go on
+        else:  # without the old server, neither --cut-over nor --back can resume
             detail = "The old server does not answer. The deployment accepts writes from then on."
             if not await approve(
                 question(f"end the migration from {source}, and keep its keys here?", detail)
@@ -59,15 +59,15 @@ async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
                 raise not_confirmed()
             if not sides.migration.copied:
                 if (await replication(sides.new))["role"] == "slave":
-                    await lead(sides, sides.new)
-                await settle_new(sides)
+                    await promote(sides, sides.new)
+                await restore_new(sides)
         await _end(sides)
-        return Migrated("finished", source, copied=sides.migration.copied)
+        return MigrationResult("finished", source, copied=sides.migration.copied)
 
 
-async def cancel(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Migrated:
-    """Gives the migration up. The old server stays the primary, and the deployment is empty again."""
-    async with both(spec, file, approve, emit, gone=True) as sides:
+async def cancel(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> MigrationResult:
+    """Cancels the migration. The old server stays the primary, and the deployment is emptied."""
+    async with open_sides(spec, file, approve, emit, gone=True) as sides:
         source = sides.migration.source
         if not sides.source.nodes:
             raise RefusedError(
@@ -89,19 +89,19 @@ async def cancel(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
             await delete_copy(sides)
         else:
             await restore_old(sides)
-            await let_go(sides)
+            await enable_failover(sides)
             if (await replication(sides.new))["role"] == "slave":  # else applications may have written here
-                await lead(sides, sides.new)
+                await promote(sides, sides.new)
                 await sides.new.client.call("FLUSHALL")
                 with suppress(ReplyError):  # Redis 6.2 has no functions
                     await sides.new.client.call("FUNCTION", "FLUSH")
-                if sides.cluster:  # apply assigns the hash slots anew
+                if sides.cluster:  # apply reassigns the hash slots
                     await sides.new.client.call("CLUSTER", "RESET", "HARD")
-            await settle_new(sides)
+            await restore_new(sides)
         await _end(sides)
-        return Migrated("cancelled", source, copied=sides.migration.copied)
+        return MigrationResult("cancelled", source, copied=sides.migration.copied)
 
 
-async def _end(sides: Both) -> None:
+async def _end(sides: Sides) -> None:
     await sides.deployment.unfinished.put(MIGRATE, None)
     await close_tunnels(sides)

@@ -10,30 +10,33 @@ from typing import TYPE_CHECKING, Any
 from redkeep.errors import RefusedError, ReplyError, WireError
 from redkeep.keys.comparing import Difference
 from redkeep.migrate.bycopy import copy_all
-from redkeep.migrate.checks import check, check_empty, several_keys
-from redkeep.migrate.intocluster import follow_from_cluster, lead_cluster
-from redkeep.migrate.migration import Both, both, replication
-from redkeep.migrate.proof import caught_up, proven
-from redkeep.migrate.tls import from_here, open_tunnels
+from redkeep.migrate.checks import check, check_empty, multi_key_commands
+from redkeep.migrate.intocluster import promote_in_cluster, replicate_in_cluster
+from redkeep.migrate.migration import Sides, open_sides, replication
+from redkeep.migrate.proof import compare_live, wait_for_offset
+from redkeep.migrate.tls import local_addresses, open_tunnels
 from redkeep.model.events import Approve, Emit, Progress, question
 from redkeep.model.values import Value
 from redkeep.wire import replies
 
 if TYPE_CHECKING:
-    from redkeep.keys.primaries import Node
+    from redkeep.keys.primaries import Primary
     from redkeep.model.spec import Spec
     from redkeep.model.targets import Access
 
-#: Seconds without any progress after which a replica that has no link is given up.
-_PATIENCE = 30.0
+#: Seconds without progress after which the initial synchronization fails.
+_STALL_SECONDS = 30.0
 _POLL = 0.2
 
 
-class Migrated(Value):
-    """``phase``: ``following``, ``cut-over`` (the deployment is the primary), ``back`` or ``finished``. ``writes_held_ms``:
-    during the change of roles. ``clients``: connections that the old server still has, as ADDRESS or ADDRESS (NAME).
-    ``way_back``: after the cut-over, the old server follows the new one. ``copied``: the keys were copied one by one, and
-    ``behind_ms`` is the time that the last copy takes."""
+class MigrationResult(Value):
+    """The result of a migrate command.
+
+    ``phase``: ``following``, ``cut-over`` (the deployment is the primary), ``back``, ``finished`` or ``cancelled``.
+    ``writes_held_ms``: the pause during the role swap. ``clients``: remaining connections to the old server, as
+    ADDRESS or ADDRESS (NAME). ``way_back``: the old server replicates from the new one. ``copied``: keys were copied
+    instead of replicated; ``behind_ms`` is then the expected duration of the final copy.
+    """
 
     phase: str
     source: str
@@ -64,9 +67,9 @@ class Migrated(Value):
 
 async def migrate(
     spec: Spec, file: Path, url: str, access: Access, *, approve: Approve, emit: Emit
-) -> Migrated:
-    """Again: goes on where it was. Raises ``RefusedError`` before anything is changed where it would fail."""
-    async with both(spec, file, approve, emit, url=url, given=access) as sides:
+) -> MigrationResult:
+    """Starts or resumes a migration. Raises ``RefusedError`` before any change if it cannot work."""
+    async with open_sides(spec, file, approve, emit, url=url, given=access) as sides:
         migration = sides.migration
         if migration.phase != "following":
             await sides.store()  # the password may be a new one
@@ -77,15 +80,15 @@ async def migrate(
             )
         if not sides.begun:
             reason = await check(sides)
-            # now, since comparing keys uses EVAL
-            commands = await several_keys(sides.old) if sides.cluster else ()
+            # Read the statistics first: comparing keys uses EVAL.
+            commands = await multi_key_commands(sides.old) if sides.cluster else ()
             sides.migration = replace(migration, copied=bool(reason), several_keys=commands)
             count = sum(sides.source.databases.values())
-            text = f"copy {count:,} keys from {migration.source}, and follow it?"
+            text = f"copy {count:,} keys from {migration.source}, and keep the copy up to date?"
             detail = "Applications go on as before. The old server sends one full copy, as to any replica."
             if reason:
                 detail = (
-                    f"Applications go on as before. The old server cannot be followed: {reason}. "
+                    f"Applications go on as before. Replication from the old server is not possible: {reason}. "
                     "So --cut-over stops writes until the last changes are copied."
                 )
             if not await approve(question(text, detail)):
@@ -94,57 +97,57 @@ async def migrate(
                 )
         if sides.migration.copied:
             await sides.store()
-            found, seconds = await copy_all(sides)
-            count = found.equal + found.different
-            return Migrated(
-                "following", migration.source, count, count, found.different, seconds * 1000, copied=True
+            result, seconds = await copy_all(sides)
+            count = result.equal + result.different
+            return MigrationResult(
+                "following", migration.source, count, count, result.different, seconds * 1000, copied=True
             )
-        await open_tunnels(sides, anew=True)
-        await follow(sides)
-        return await compared(sides)
+        await open_tunnels(sides, restart=True)
+        await replicate_from_old(sides)
+        return await compare_sides(sides)
 
 
-async def compared(sides: Both) -> Migrated:
-    found = await proven(sides.source, sides.target, sides.emit)
-    behind = await caught_up(sides.old, sides.new)
-    count = found.equal + found.different
-    return Migrated(
+async def compare_sides(sides: Sides) -> MigrationResult:
+    result = await compare_live(sides.source, sides.target, sides.emit)
+    behind = await wait_for_offset(sides.old, sides.new)
+    count = result.equal + result.different
+    return MigrationResult(
         "following",
         sides.migration.source,
         count,
         count,
-        found.different,
+        result.different,
         behind,
-        differences=found.differences,
+        differences=result.differences,
     )
 
 
-async def follow(sides: Both) -> None:
-    """The deployment's primary becomes a replica of the old server, if it is none yet, and gets a copy."""
+async def replicate_from_old(sides: Sides) -> None:
+    """Makes the deployment's primary a replica of the old server, and waits until it is synchronized."""
     await sides.store()
-    await unwatch(sides)
-    info, (address, _) = await replication(sides.new), from_here(sides)
-    await log_in_at_old(sides)
-    if info["role"] == "master":  # applications may have begun to use it since the first look
+    await stop_monitoring(sides)
+    info, (address, _) = await replication(sides.new), local_addresses(sides)
+    await set_source_login(sides)
+    if info["role"] == "master":  # applications may have written to it since the first check
         await sides.target.refresh()
         await check_empty(sides)
     if (info.get("master_host"), info.get("master_port")) != (address.host, str(address.port)):
         if sides.cluster:
-            await follow_from_cluster(sides, empty=info["role"] == "master")
+            await replicate_in_cluster(sides, empty=info["role"] == "master")
         else:
             await become_replica(sides.new, address.host, address.port)
-    await linked(sides.new, sides.emit)
+    await wait_for_sync(sides.new, sides.emit)
 
 
-async def log_in_at_old(sides: Both) -> None:
-    """The new server's settings for that."""
-    login = sides.migration.login | ({"tls-replication": "no"} if sides.sight.tls.on else {})
+async def set_source_login(sides: Sides) -> None:
+    """Configures the new server to authenticate to the old one."""
+    login = sides.migration.login | ({"tls-replication": "no"} if sides.state.tls.on else {})
     await sides.new.client.all([("CONFIG", "SET", *pair) for pair in login.items()])
 
 
-async def unwatch(sides: Both) -> None:
-    """The deployment's Sentinels would take a primary that became a replica for dead, and promote another server."""
-    for sentinel in sides.sight.desired.sentinels:
+async def stop_monitoring(sides: Sides) -> None:
+    """Stops Sentinel monitoring: the Sentinels would treat a primary that became a replica as down, and fail over."""
+    for sentinel in sides.state.desired.sentinels:
         try:
             await sides.deployment.fleet.call(sentinel, "SENTINEL", "REMOVE", sides.deployment.spec.name)
         except ReplyError as error:
@@ -152,26 +155,26 @@ async def unwatch(sides: Both) -> None:
                 raise
 
 
-async def become_replica(node: Node, host: str, port: int | str) -> None:
-    """Also after a restart."""
+async def become_replica(node: Primary, host: str, port: int | str) -> None:
+    """Runs REPLICAOF, and saves the role if the server has a configuration file."""
     answers = await node.client.all([("MULTI",), ("REPLICAOF", host, port), ("CONFIG", "REWRITE"), ("EXEC",)])
     for answer in answers[-1]:
         if isinstance(answer, ReplyError) and "without a config file" not in answer.what:
             raise answer
 
 
-async def lead(sides: Both, node: Node) -> None:
-    """It accepts writes from now on, also after a restart."""
+async def promote(sides: Sides, node: Primary) -> None:
+    """Makes the node a primary, also after a restart."""
     if sides.cluster and node is sides.new:
-        await lead_cluster(sides)
+        await promote_in_cluster(sides)
     else:
         await become_replica(node, "NO", "ONE")
 
 
-async def linked(node: Node, emit: Emit) -> None:
-    """Waits for the copy, and tells how far it is."""
+async def wait_for_sync(node: Primary, emit: Emit) -> None:
+    """Waits until the replication link is up, and reports progress."""
     loop = asyncio.get_running_loop()
-    moved, before = loop.time(), ""
+    last_progress, before = loop.time(), ""
     while (info := await replication(node)).get("master_link_status") != "up":
         done, total = (int(info.get(f"master_sync_{k}_bytes") or 0) for k in ("read", "total"))
         if info.get("master_sync_in_progress") == "1":
@@ -179,8 +182,8 @@ async def linked(node: Node, emit: Emit) -> None:
         state = f"{done} {info.get('master_sync_in_progress')}"
         persistence = replies.info(await node.client.call("INFO", "persistence"))
         if state != before or persistence.get("loading") == "1":
-            moved, before = loop.time(), state
-        if loop.time() - moved > _PATIENCE:
+            last_progress, before = loop.time(), state
+        if loop.time() - last_progress > _STALL_SECONDS:
             raise WireError(
                 f"{node.name} gets no copy from {info.get('master_host')}:{info.get('master_port')}",
                 where=node.name,

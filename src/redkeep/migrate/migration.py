@@ -1,4 +1,4 @@
-"""A migration that is under way: what the deployment's hosts store of it, and both sides opened for work."""
+"""The stored state of a migration, and the connections to its source and target."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from redkeep.errors import RefusedError, UsageError, WireError
-from redkeep.keys.primaries import LoginError, Node, Primaries, at_url, of_client
+from redkeep.keys.primaries import LoginError, Primaries, Primary, primaries_at_url, primaries_of_client
 from redkeep.model.events import Approve, Emit
 from redkeep.model.plan import Step
 from redkeep.model.targets import Access, parse_target
@@ -19,7 +19,7 @@ from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.planning.evidence.trust import is_loopback
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.opening import opened
+from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_majority
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.unfinished import MIGRATE
@@ -29,25 +29,26 @@ from redkeep.wire.client import direct
 if TYPE_CHECKING:
     from redkeep.hosts.base import Host
     from redkeep.model.spec import Spec
-    from redkeep.observe.visits import Way
+    from redkeep.observe.visits import Route
     from redkeep.planning.desired import DesiredNode
     from redkeep.wire.client import Opener
 
 _TIMEOUT = 5.0
-#: Fields of ``Access``: files that prove the old server to us, and us to it.
+#: The fields of ``Access`` that name TLS files.
 CERTIFICATES = ("ca", "cert", "key")
 #: ``min-replicas-to-write`` of a Cluster's primary that must not accept writes.
 NO_WRITES = 1_000_000_000
 
 
 class Migration(Value):
-    """``source``: its URL without a password. ``node``: the deployment's server that follows it.
+    """The state stored on the hosts. ``source``: its URL without a password. ``node``: the server that replicates
+    from it.
 
-    ``phase``: ``following`` (the source is the primary), ``cut-over`` or ``back`` (the roles are changing), ``moved`` (the
-    deployment is the primary). ``settings``: what the source had before it followed. ``sentinels``: those that watch the
-    source, with their former ``down-after-milliseconds``. ``certificates``: the CA of the source, and what it is shown.
-    ``copied``: the deployment does not follow the source (``bycopy.py``). ``several_keys``: commands that a Cluster may
-    refuse, as the source had counted them before this began.
+    ``phase``: ``following`` (the source is the primary), ``cut-over`` or ``back`` (the roles are changing), ``moved``
+    (the deployment is the primary). ``settings``: the source's original settings. ``sentinels``: the source's
+    Sentinels, with their original ``down-after-milliseconds`` and quorum. ``certificates``: the source's CA, and the
+    client certificate and key. ``copied``: keys are copied instead of replicated (``bycopy.py``). ``several_keys``:
+    multi-key commands used on the source before the migration.
     """
 
     source: str
@@ -65,7 +66,7 @@ class Migration(Value):
 
     @property
     def url(self) -> str:
-        """With the password of the Sentinels, if they have their own."""
+        """The source URL, with the Sentinels' password if they have their own."""
         login = f"://:{quote(self.sentinel_password, safe='')}@" if self.sentinel_password else "://"
         return self.source.replace("://", login, 1)
 
@@ -76,37 +77,40 @@ class Migration(Value):
 
 
 def new_migration(url: str, access: Access, node: str) -> Migration:
-    """The credentials are those of the URL, else those beside it. If both are there, the URL of a Sentinel has the
-    Sentinels' password. Raises ``UsageError``."""
+    """Creates the initial state. Raises ``UsageError``.
+
+    Credentials in the URL override ``access``. If both have a password, that of a sentinel:// URL is for the
+    Sentinels.
+    """
     target = parse_target(url)
     sentinels = target.password if target.sentinel and access.password else ""
-    its = target if target.password and not sentinels else access
+    credentials = target if target.password and not sentinels else access
     return Migration(
         str(target),
         node,
-        its.user,
-        its.password,
+        credentials.user,
+        credentials.password,
         access.allow_clear_text,
         sentinel_password=sentinels,
-        certificates=_texts(access),
+        certificates=_read_certificates(access),
     )
 
 
-def _texts(access: Access) -> dict[str, str]:
-    """The certificates' contents, so that any computer can go on."""
-    found = {}
+def _read_certificates(access: Access) -> dict[str, str]:
+    """Reads the TLS files. Their contents are stored, so that another computer can resume."""
+    contents = {}
     for name in CERTIFICATES:
         if path := getattr(access, name):
             try:
-                found[name] = path.read_text(encoding="ascii")
+                contents[name] = path.read_text(encoding="ascii")
             except (OSError, ValueError) as error:
                 what = f"cannot read it: {error}"
                 raise UsageError(what, where=str(path), next="a file in PEM form") from None
-    return found
+    return contents
 
 
 def _access(migration: Migration, folder: Path) -> Access:
-    """``folder``: for files that end with this command."""
+    """Returns the credentials for the source, and writes its TLS files to the temporary ``folder``."""
     for name, text in migration.certificates.items():
         (folder / name).write_text(text, encoding="ascii")
     ca, cert, key = (folder / name if name in migration.certificates else None for name in CERTIFICATES)
@@ -115,12 +119,14 @@ def _access(migration: Migration, folder: Path) -> Access:
 
 
 @dataclass
-class Both:
-    """``node`` is the deployment's primary, or was until it followed the source; ``target``: its keys. ``begun``: the hosts
-    have stored this migration. ``access``: to the source."""
+class Sides:
+    """Both sides of a migration. ``node``: the deployment's primary, or the server that replicates from the source.
+    ``target``: the connection to it. ``begun``: the migration is already stored. ``access``: credentials for the
+    source.
+    """
 
     deployment: Deployment
-    sight: State
+    state: State
     node: DesiredNode
     migration: Migration
     access: Access
@@ -142,11 +148,11 @@ class Both:
         return parse_target(self.migration.source).tls
 
     @property
-    def old(self) -> Node:
+    def old(self) -> Primary:
         return self.source.nodes[0]
 
     @property
-    def new(self) -> Node:
+    def new(self) -> Primary:
         return self.target.nodes[0]
 
     @property
@@ -155,26 +161,28 @@ class Both:
         return Address(host.strip("[]"), int(port))
 
     async def store(self, **changes: Any) -> None:
-        """On the hosts, so that any computer can go on."""
+        """Updates the state on the hosts, so that another computer can resume."""
         self.migration = replace(self.migration, **changes)
         await self.deployment.unfinished.put(MIGRATE, asdict(self.migration))
 
     def context(self) -> Context:
         passwords = {"sentinel": self.deployment.secrets.sentinel}
-        its = self.sight
-        return Context(self.deployment.fleet, its.desired, its.observed, self.approve, self.emit, passwords)
+        state = self.state
+        return Context(
+            self.deployment.fleet, state.desired, state.observed, self.approve, self.emit, passwords
+        )
 
     async def act(self, step: Step) -> None:
-        """A step as ``apply`` does it."""
+        """Runs one plan step, as ``apply`` would."""
         await ACTIONS[step.action](self.context(), step)
 
     async def connect(self) -> None:
-        """Again, after a restart."""
-        self.target = await _target(self.deployment, self.node, self.stack)
+        """Reconnects to the new server after a restart."""
+        self.target = await _connect_target(self.deployment, self.node, self.stack)
 
 
 @contextlib.asynccontextmanager
-async def both(
+async def open_sides(
     spec: Spec,
     file: Path,
     approve: Approve,
@@ -183,16 +191,16 @@ async def both(
     url: str = "",
     given: Access | None = None,
     gone: bool = False,
-) -> AsyncIterator[Both]:
-    """Opens the deployment, under its lock, and the source. ``url`` begins a migration, or names the one that is there.
-    ``gone``: the source may be off; then it has no nodes.
+) -> AsyncIterator[Sides]:
+    """Locks the deployment, and connects to it and to the source. ``url`` starts a migration, or names the current
+    one. ``gone``: tolerate an unreachable source, which then has no nodes.
 
-    Raises ``UsageError`` where there is none, and what opening either side raises.
+    Raises ``UsageError`` if there is neither a migration nor a ``url``.
     """
-    async with opened(spec, file, keep=True, approve=approve) as deployment:
-        sight = await deployment.look()
-        deployment.require_all(sight)
-        require_majority(deployment, sight, migrating=True)
+    async with open_deployment(spec, file, keep=True, approve=approve) as deployment:
+        state = await deployment.look()
+        deployment.require_all(state)
+        require_majority(deployment, state, migrating=True)
         async with deployment.locked("migrate"):
             stored = deployment.unfinished.requests.get(MIGRATE)
             known = Migration(**stored) if stored else None
@@ -201,7 +209,7 @@ async def both(
                 raise UsageError("no migration is under way", where=str(file), next=hint)
             moving = known is not None and known.phase != "moved"
             fixed = known and (moving or spec.mode == "cluster")
-            if known and fixed and known.node not in {n.name for n in sight.desired.servers}:
+            if known and fixed and known.node not in {n.name for n in state.desired.servers}:
                 if gone:
                     await deployment.unfinished.put(MIGRATE, None)
                 raise RefusedError(
@@ -211,7 +219,7 @@ async def both(
                     if gone
                     else "redkeep migrate --cancel gives the migration up",
                 )
-            node = sight.desired.node(known.node) if known and fixed else _primary(sight, file)
+            node = state.desired.node(known.node) if known and fixed else _primary(state, file)
             migration = new_migration(url, given or Access(), node.name) if url else known
             assert migration is not None
             if known and migration.source != known.source:
@@ -220,7 +228,7 @@ async def both(
                     where=str(file),
                     next="redkeep migrate --finish ends it; before --cut-over: redkeep migrate --cancel",
                 )
-            if known:  # with the credentials of now
+            if known:  # newly given credentials replace the stored ones
                 login = migration if migration.password else known
                 certificates = migration.certificates or known.certificates
                 migration = replace(
@@ -233,32 +241,34 @@ async def both(
             async with contextlib.AsyncExitStack() as stack:
                 access = _access(migration, Path(stack.enter_context(TemporaryDirectory())))
                 try:
-                    way = way_from(deployment.fleet.hosts[node.host])
-                    source = await stack.enter_async_context(at_url(migration.url, access, way=way))
+                    way = route_via(deployment.fleet.hosts[node.host])
+                    source = await stack.enter_async_context(primaries_at_url(migration.url, access, way=way))
                 except WireError as error:
-                    # one that refuses the password may accept writes, and then this deployment must not
+                    # A source that refuses the password may still accept writes, so do not treat it as down.
                     if not gone or (isinstance(error, LoginError) and migration.phase != "moved"):
                         raise
                     source = Primaries(migration.source, [])
-                if node.name not in sight.observed.views:  # stopped, and then interrupted
-                    context = Context(deployment.fleet, sight.desired, sight.observed, approve, emit)
+                if node.name not in state.observed.views:  # an interrupted run left it stopped
+                    context = Context(deployment.fleet, state.desired, state.observed, approve, emit)
                     await ACTIONS["start"](context, Step("start", "start", node.host, node.name))
-                target = await _target(deployment, node, stack)
+                target = await _connect_target(deployment, node, stack)
                 begun = known is not None
-                yield Both(
-                    deployment, sight, node, migration, access, begun, source, target, approve, emit, stack
+                yield Sides(
+                    deployment, state, node, migration, access, begun, source, target, approve, emit, stack
                 )
 
 
-async def _target(deployment: Deployment, node: DesiredNode, stack: contextlib.AsyncExitStack) -> Primaries:
-    client = stack.enter_context(contextlib.closing(await deployment.fleet.another(node, timeout=60.0)))
+async def _connect_target(
+    deployment: Deployment, node: DesiredNode, stack: contextlib.AsyncExitStack
+) -> Primaries:
+    client = stack.enter_context(contextlib.closing(await deployment.fleet.new_client(node, timeout=60.0)))
     if deployment.spec.mode == "cluster":
-        await client.call("READONLY")  # a replica answers then
-    return await of_client(node.name, client)
+        await client.call("READONLY")  # allows reads from a replica
+    return await primaries_of_client(node.name, client)
 
 
-def way_from(host: Host) -> Way:
-    """To the old server from the new one's host: a private address may not be reached from here."""
+def route_via(host: Host) -> Route:
+    """Connects to the old server through the new server's host: a private address may be unreachable from here."""
 
     def way(ip: str, port: int) -> Opener:
         if host.is_local:
@@ -274,21 +284,21 @@ def way_from(host: Host) -> Way:
     return way
 
 
-def _primary(sight: State, file: Path) -> DesiredNode:
-    for node in sight.desired.servers:
-        view = sight.observed.views.get(node.name)
+def _primary(state: State, file: Path) -> DesiredNode:
+    for node in state.desired.servers:
+        view = state.observed.views.get(node.name)
         if view and view.role == "primary":
             return node
     raise UsageError(
-        "no primary of this deployment runs", where=str(file), next="redkeep apply, then this again"
+        "no primary of this deployment runs", where=str(file), next="redkeep apply, then try again"
     )
 
 
-async def replication(node: Node) -> dict[str, str]:
-    """INFO replication, as of now. A Cluster's primary that refuses writes (``cutover.sh``) counts as a replica."""
+async def replication(node: Primary) -> dict[str, str]:
+    """Returns INFO replication. A Cluster primary that ``cutover.sh`` has fenced is reported as a replica."""
     info = replies.info(await node.client.call("INFO", "replication"))
     if node.info.get("cluster_enabled") == "1" and info["role"] == "master":
-        found = replies.flat_map(await node.client.call("CONFIG", "GET", "min-replicas-to-write"))
-        if int(found["min-replicas-to-write"]) >= NO_WRITES:
+        config = replies.flat_map(await node.client.call("CONFIG", "GET", "min-replicas-to-write"))
+        if int(config["min-replicas-to-write"]) >= NO_WRITES:
             info["role"] = "slave"
     return info

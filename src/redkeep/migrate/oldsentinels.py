@@ -1,8 +1,7 @@
-"""The Sentinels of the old server, if it has some.
+"""Keeps the old server's Sentinels from failing over during a migration.
 
-A primary that reports the role of a replica is down for them after ``down-after-milliseconds``, and they would promote one
-of its old replicas: a second primary. So that time is made long while the old server follows the new one, and the quorum
-impossible.
+After ``down-after-milliseconds``, they treat a primary that reports the replica role as down, and would promote a
+second primary. So this timeout and the quorum are raised while the old server replicates from the new one.
 """
 
 from __future__ import annotations
@@ -12,75 +11,79 @@ from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
 from redkeep.errors import ReplyError, WireError
-from redkeep.migrate.migration import way_from
+from redkeep.migrate.migration import route_via
 from redkeep.model.targets import parse_target
 from redkeep.model.topology import Address
 from redkeep.observe.visits import visitor_for
 from redkeep.wire import replies
 
 if TYPE_CHECKING:
-    from redkeep.migrate.migration import Both
+    from redkeep.migrate.migration import Sides
     from redkeep.wire.client import Client
 
 #: Milliseconds: 23 days. Sentinels read it from their file as an ``int``.
-_LONG = 2_000_000_000
-#: More Sentinels than there can be.
-_IMPOSSIBLE = 1_000_000
+_DOWN_AFTER_MS = 2_000_000_000
+#: A quorum that can never be reached.
+_QUORUM = 1_000_000
 
 
-async def hold(both: Both) -> None:
-    """Raises ``WireError`` where one does not answer: it could be the one that promotes."""
-    target = parse_target(both.migration.url)
+async def disable_failover(sides: Sides) -> None:
+    """Disables failover on all Sentinels. Raises ``WireError`` if one is unreachable: it could still start a
+    failover.
+    """
+    target = parse_target(sides.migration.url)
     if not target.sentinel:
         return
     name, before = target.name, {}
-    async for address, client in _all(both):
-        said = replies.flat_map(await client.call("SENTINEL", "MASTER", name))
-        before[str(address)] = f"{said['down-after-milliseconds']} {said['quorum']}"
-    await both.store(sentinels={**before, **both.migration.sentinels})
-    async for _, client in _all(both):
-        await client.call("SENTINEL", "SET", name, "down-after-milliseconds", _LONG, "quorum", _IMPOSSIBLE)
+    async for address, client in _each_sentinel(sides):
+        config = replies.flat_map(await client.call("SENTINEL", "MASTER", name))
+        before[str(address)] = f"{config['down-after-milliseconds']} {config['quorum']}"
+    await sides.store(sentinels={**before, **sides.migration.sentinels})
+    async for _, client in _each_sentinel(sides):
+        await client.call(
+            "SENTINEL", "SET", name, "down-after-milliseconds", _DOWN_AFTER_MS, "quorum", _QUORUM
+        )
 
 
-async def let_go(both: Both) -> None:
-    """They watch the old server as before."""
-    if not both.migration.sentinels:
+async def enable_failover(sides: Sides) -> None:
+    """Restores the Sentinels' original timeout and quorum."""
+    if not sides.migration.sentinels:
         return
-    name = parse_target(both.migration.url).name
-    async for address, client in _all(both):
-        before = both.migration.sentinels.get(str(address))
+    name = parse_target(sides.migration.url).name
+    async for address, client in _each_sentinel(sides):
+        before = sides.migration.sentinels.get(str(address))
         if before:
             time, quorum = before.split()
             await client.call("SENTINEL", "SET", name, "down-after-milliseconds", time, "quorum", quorum)
-    await both.store(sentinels={})
+    await sides.store(sentinels={})
 
 
-async def dismiss(both: Both) -> None:
-    """They forget the old server for good."""
-    if not both.migration.sentinels:
+async def remove_monitor(sides: Sides) -> None:
+    """Removes the old server from its Sentinels."""
+    if not sides.migration.sentinels:
         return
-    async for _, client in _all(both):
-        with contextlib.suppress(ReplyError):  # it has forgotten it already
-            await client.call("SENTINEL", "REMOVE", parse_target(both.migration.url).name)
+    async for _, client in _each_sentinel(sides):
+        with contextlib.suppress(ReplyError):  # already removed
+            await client.call("SENTINEL", "REMOVE", parse_target(sides.migration.url).name)
 
 
-async def _all(both: Both) -> AsyncIterator[tuple[Address, Client]]:
-    """The one that was named, and those that it knows."""
-    target = parse_target(both.migration.url)
-    visitor = visitor_for([target], both.access)
-    visitor.way = way_from(both.deployment.fleet.hosts[both.node.host])
+async def _each_sentinel(sides: Sides) -> AsyncIterator[tuple[Address, Client]]:
+    """Yields a connection to the Sentinel of the URL, and to each peer that it reports."""
+    target = parse_target(sides.migration.url)
+    visitor = visitor_for([target], sides.access)
+    visitor.way = route_via(sides.deployment.fleet.hosts[sides.node.host])
     addresses = [target.address]
     for address in addresses:
         visitor.named |= {address}
-        async with visitor.at(address, vouched=True) as met:
-            if met.client is None or met.visit.login in ("refused", "withheld"):
+        async with visitor.at(address, vouched=True) as contact:
+            if contact.client is None or contact.visit.login in ("refused", "withheld"):
                 raise WireError(
-                    f"a Sentinel of the old server does not answer: {met.visit.detail or met.visit.login_detail}",
+                    f"a Sentinel of the old server does not answer: {contact.visit.detail or contact.visit.login_detail}",
                     where=str(address),
-                    next="start it, or let the others forget it (SENTINEL RESET), then the same again",
+                    next="start it, or let the others forget it (SENTINEL RESET), then try again",
                 )
             if address == target.address:
-                others = await met.client.call("SENTINEL", "SENTINELS", target.name)
-                found = map(replies.flat_map, others)
-                addresses += [Address(one["ip"], int(one["port"])) for one in found]
-            yield address, met.client
+                others = await contact.client.call("SENTINEL", "SENTINELS", target.name)
+                peers = map(replies.flat_map, others)
+                addresses += [Address(peer["ip"], int(peer["port"])) for peer in peers]
+            yield address, contact.client

@@ -20,46 +20,48 @@ from redkeep.model.topology import Address
 from redkeep.run.steps.context import until
 
 if TYPE_CHECKING:
-    from redkeep.migrate.migration import Both
+    from redkeep.migrate.migration import Sides
 
-#: Added to the port of the deployment's server.
+#: Tunnel ports, as offsets from the new server's port.
 _OLD, _NEW = 3000, 2000
-#: Seconds for the program to start.
-_LIMIT = 10.0
+#: Seconds for the tunnel to start or stop.
+_TIMEOUT = 10.0
 _START = """python=$(command -v python3 || command -v /usr/libexec/platform-python) || {
   echo "TLS needs Python 3 on this host" >&2; exit 1; }
 """
 
 
-def from_here(both: Both) -> tuple[Address, Address]:
-    """The addresses of the old server and of the new one for ``cutover.sh`` and for the new server."""
-    port = both.node.port
-    old = Address("127.0.0.1", port + _OLD) if both.tls else both.old_address
-    return old, Address("127.0.0.1", port + _NEW if both.sight.tls.on else port)
+def local_addresses(sides: Sides) -> tuple[Address, Address]:
+    """Returns the addresses of the old and the new server, as used on the new server's host."""
+    port = sides.node.port
+    old = Address("127.0.0.1", port + _OLD) if sides.tls else sides.old_address
+    return old, Address("127.0.0.1", port + _NEW if sides.state.tls.on else port)
 
 
-def from_old(both: Both) -> Address:
-    """The new server's address for the old one."""
-    host, port = both.node.announced
-    return Address(host, port + _NEW if both.sight.tls.on and not both.tls else port)
+def new_address(sides: Sides) -> Address:
+    """Returns the address at which the old server reaches the new one."""
+    host, port = sides.node.announced
+    return Address(host, port + _NEW if sides.state.tls.on and not sides.tls else port)
 
 
-async def open_tunnels(both: Both, *, anew: bool) -> None:
-    """Starts the program, if a side has TLS and it does not run. ``anew``: certificates may be others than before."""
-    layout, host = both.deployment.layout, both.deployment.fleet.hosts[both.node.host]
+async def open_tunnels(sides: Sides, *, restart: bool) -> None:
+    """Starts the tunnel if either side has TLS. ``restart``: even if it is running, since certificates may have
+    changed.
+    """
+    layout, host = sides.deployment.layout, sides.deployment.fleet.hosts[sides.node.host]
     folder = f"{layout.base}/tunnel"
     ports: list[dict[str, Any]] = []
-    nothing = dict.fromkeys((*CERTIFICATES, "allowed"), "")
-    old, new = from_here(both)
-    if both.tls:
-        its = {name: f"{folder}/{name}" for name in both.migration.certificates}
-        there = both.old_address
-        ports.append({**nothing, **its, "listen": [old.host, old.port], "to": [there.host, there.port]})
-    if both.sight.tls.on:
-        away = {} if both.tls else {"allowed": both.old_address.host}
-        listen = [None if away else new.host, new.port]
+    defaults = dict.fromkeys((*CERTIFICATES, "allowed"), "")
+    old, new = local_addresses(sides)
+    if sides.tls:
+        paths = {name: f"{folder}/{name}" for name in sides.migration.certificates}
+        source = sides.old_address
+        ports.append({**defaults, **paths, "listen": [old.host, old.port], "to": [source.host, source.port]})
+    if sides.state.tls.on:
+        remote = {} if sides.tls else {"allowed": sides.old_address.host}
+        listen = [None if remote else new.host, new.port]
         ports.append(
-            {**nothing, **away, "ca": layout.ca, "listen": listen, "to": ["127.0.0.1", both.node.port]}
+            {**defaults, **remote, "ca": layout.ca, "listen": listen, "to": ["127.0.0.1", sides.node.port]}
         )
     if not ports:
         return
@@ -76,33 +78,33 @@ async def open_tunnels(both: Both, *, anew: bool) -> None:
     async def free() -> bool:
         return not await listens()
 
-    if not anew and await listens():
+    if not restart and await listens():
         return
-    await close_tunnels(both)
+    await close_tunnels(sides)
     numbers = " and ".join(str(port["listen"][1]) for port in ports)
-    taken = EngineError(
-        f"port {numbers} is in use", where=both.node.host, next="migrate needs it: end the program there"
+    port_in_use = EngineError(
+        f"port {numbers} is in use", where=sides.node.host, next="migrate needs it: end the program there"
     )
-    await until(free, seconds=_LIMIT, failure=taken)
-    texts = {**both.migration.certificates, "ports": json.dumps(ports)}
+    await until(free, seconds=_TIMEOUT, failure=port_in_use)
+    texts = {**sides.migration.certificates, "ports": json.dumps(ports)}
     texts["program"] = files("redkeep.migrate").joinpath("tunnel.py").read_text(encoding="utf-8")
     await host.write([RemoteFile(f"{folder}/{name}", text.encode(), 0o600) for name, text in texts.items()])
     command = f'"$python" {folder}/program {folder}/ports'
-    if both.sight.desired.hosts[both.node.host].systemd:
+    if sides.state.desired.hosts[sides.node.host].systemd:
         settings = "-p Restart=on-failure -p RestartSec=1 -p ProtectSystem=strict -p NoNewPrivileges=yes"
         start = f"systemd-run --quiet --collect {settings} {command}"
     else:
         start = f"setsid {command} </dev/null >/dev/null 2>{folder}/log &"
     await host.run(_START + start)
-    silent = EngineError(
-        f"the program for TLS does not listen on port {numbers}",
-        where=both.node.host,
+    not_listening = EngineError(
+        f"the TLS tunnel does not listen on port {numbers}",
+        where=sides.node.host,
         next="journalctl -n 50 on that host says why",
     )
-    await until(listens, seconds=_LIMIT, failure=silent)
+    await until(listens, seconds=_TIMEOUT, failure=not_listening)
 
 
-async def close_tunnels(both: Both) -> None:
-    """The program ends when its configuration is gone. After a failover, another host may have one too."""
-    for host in both.deployment.fleet.answering.values():
-        await host.run(f"rm -rf {both.deployment.layout.base}/tunnel")
+async def close_tunnels(sides: Sides) -> None:
+    """Stops the tunnel by deleting its configuration, on all hosts: after a failover, another host may run one too."""
+    for host in sides.deployment.fleet.answering.values():
+        await host.run(f"rm -rf {sides.deployment.layout.base}/tunnel")

@@ -1,8 +1,8 @@
-"""Runs on a host of the deployment while a migration lasts: ports without TLS that lead to servers with TLS.
+"""A proxy from plain TCP ports to TLS servers. Runs on a host of the deployment during a migration.
 
-``tls.py`` sends it there as text, with its configuration: a JSON list with an object for each port. ``listen``: address
-and port. ``to``: name and port of the server. ``allowed``: the host that may connect, besides this one. ``ca``, ``cert``,
-``key``: files in PEM form, or empty. It ends when the configuration is gone. Python 3.6 or later.
+``tls.py`` installs it with its configuration: a JSON list with an object for each port. ``listen``: address and port.
+``to``: name and port of the server. ``allowed``: the host that may connect, besides this one. ``ca``, ``cert``,
+``key``: PEM files, or empty. It exits when the configuration is deleted. Python 3.6 or later.
 """
 
 import asyncio
@@ -18,13 +18,13 @@ PARTIAL_CHAIN = 0x80000
 
 
 def context(port: dict[str, Any]) -> ssl.SSLContext:
-    found = ssl.create_default_context(cafile=port["ca"] or None)
-    if port["ca"]:  # a CA that the user named vouches for every name
-        found.check_hostname = False
-        found.verify_flags |= PARTIAL_CHAIN
+    tls = ssl.create_default_context(cafile=port["ca"] or None)
+    if port["ca"]:  # a user's own CA is trusted for any name
+        tls.check_hostname = False
+        tls.verify_flags |= PARTIAL_CHAIN
     if port["cert"]:
-        found.load_cert_chain(port["cert"], port["key"] or None)
-    return found
+        tls.load_cert_chain(port["cert"], port["key"] or None)
+    return tls
 
 
 async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -48,18 +48,18 @@ async def listen(port: dict[str, Any]) -> None:
         peer = writer.get_extra_info("peername")[0].replace("::ffff:", "")
         allowed = {"127.0.0.1", "::1"}
         if peer not in allowed and port["allowed"]:
-            allowed |= {str(found[4][0]) for found in socket.getaddrinfo(port["allowed"], None)}
+            allowed |= {str(info[4][0]) for info in socket.getaddrinfo(port["allowed"], None)}
         if peer not in allowed:
             print("refused:", peer, file=sys.stderr, flush=True)
             writer.close()
             return
         try:
-            there, back = await asyncio.open_connection(*port["to"], ssl=tls)
+            server_reader, server_writer = await asyncio.open_connection(*port["to"], ssl=tls)
         except (OSError, ssl.CertificateError) as error:
             print(*port["to"], error, file=sys.stderr, flush=True)
             writer.close()
             return
-        await asyncio.gather(copy(reader, back), copy(there, writer))
+        await asyncio.gather(copy(reader, server_writer), copy(server_reader, writer))
 
     await asyncio.start_server(connected, *port["listen"])
 

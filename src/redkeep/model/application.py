@@ -1,7 +1,7 @@
-"""What the application's user may run on a server: everything to its data, nothing to the server.
+"""ACL rules of the application user: full access to the data, no control of the server.
 
-docs/applications.md has the reasons, command by command. ``application:`` in the deployment file adds to it and takes
-from it; what would hand the server over to a client with the application's password is refused there.
+docs/applications.md has the reasons for each command. ``application:`` in the deployment file allows or denies more
+commands, but cannot allow those that would let a client take over the server.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ from pydantic import AfterValidator, Field, StrictStr, model_validator
 from redkeep.errors import UsageError
 from redkeep.model.commands import allowed, commands, members
 from redkeep.model.engine import Capability, Engine
-from redkeep.model.hostspec import Values
+from redkeep.model.hostspec import SpecModel
 from redkeep.model.specfile import Problem
-from redkeep.model.specproblems import Bad, Conflicts, did_you_mean
+from redkeep.model.specproblems import BadValue, Conflicts, did_you_mean
 
-#: The servers call dangerous what is slow, erases data, or concerns the server. Given back is what works on the data
-#: only, and what client libraries ask to tell primary from replica and to list their workers.
+#: @dangerous covers commands that are slow, erase data, or manage the server. We allow those that only affect data,
+#: and those that client libraries use to find a node's role and to list their workers.
 _DEFAULT = (
     "+@all -@dangerous +flushall +flushdb +keys +restore +sort +sort_ro +swapdb "
     "+info +role +client|list +cluster|replicas +cluster|slaves -script|debug -memory +memory|usage"
 )
 
-#: Up to 6.2 no subcommand can be taken away, so that what is given back is listed.
+#: Redis 6.2 and older cannot deny a single subcommand, so the allowed subcommands are listed.
 _DEFAULT_6 = (
     "+@all -@admin -migrate -restore-asking "
     "+client|setname +client|getname +client|id +client|info +client|setinfo +client|reply +client|tracking "
@@ -36,33 +36,34 @@ _DEFAULT_6 = (
     "-script +script|load +script|exists +script|flush +script|kill +script|help -memory +memory|usage"
 )
 
-#: Further commands that the owner may allow: they can disturb a server, or show what others do on it, and no more.
-_ON_REQUEST = (
+#: More commands that ``allow`` accepts. At worst they disturb a server, or show what other clients do.
+_OPTIONAL = (
     "client|kill", "client|unblock", "client|no-evict", "slowlog", "commandlog", "latency", "memory", "monitor", "lastsave",
     "bgsave", "bgrewriteaof", "module|list", "cluster|count-failure-reports",
 )  # fmt: skip
 
-#: With these Redkeep tests as the application whether a deployment works.
-_TESTED_WITH = frozenset(("ping", "info", "set", "get", "del"))
+#: Redkeep runs these as the application user to test a deployment.
+_TEST_COMMANDS = frozenset(("ping", "info", "set", "get", "del"))
 
 
-def _known(word: str) -> str:
-    """As the rules have it: ``CLIENT KILL`` is ``client|kill``."""
+def _acl_name(word: str) -> str:
+    """Validates a command or category and returns its ACL spelling: ``CLIENT KILL`` becomes ``client|kill``."""
     name = "|".join(word.lower().split())
     if not members(name):
         categories = {f"@{c}" for of in commands().values() for c in of}
-        raise Bad(
+        raise BadValue(
             f"not a command: {word[:80]}", did_you_mean(name, categories if "@" in name else commands())
         )
     return name
 
 
-Rights = Annotated[tuple[Annotated[StrictStr, AfterValidator(_known)], ...], Field(default=())]
+Rights = Annotated[tuple[Annotated[StrictStr, AfterValidator(_acl_name)], ...], Field(default=())]
 
 
-class Application(Values):
-    """What the application's user may do, beyond using its data. The more precise word wins: a subcommand over its
-    command, a command over its category."""
+class Application(SpecModel):
+    """Permissions of the application user, beyond access to its data. The more specific entry wins: a subcommand over
+    its command, a command over its category.
+    """
 
     allow: Rights = Field(default=(), description="Further commands: client|kill, slowlog.")
     deny: Rights = Field(
@@ -86,8 +87,8 @@ class Application(Values):
                     f"refused: with {harmful[0]}{more} the application's password is enough to take over, stop or read "
                     "out the server"
                 )
-                yield Problem(where, what, instead_of(word))
-        if lost := sorted(_TESTED_WITH - allowed([*_DEFAULT.split(), *self._own()])):
+                yield Problem(where, what, alternative_to(word))
+        if lost := sorted(_TEST_COMMANDS - allowed([*_DEFAULT.split(), *self._own()])):
             yield Problem(
                 ("deny",),
                 f"Redkeep tests with {', '.join(lost)} whether applications can work",
@@ -99,7 +100,9 @@ class Application(Values):
         return sorted(rules, key=lambda rule: (rule[1] != "@", "|" in rule))
 
     def rules(self, engine: Engine) -> tuple[str, ...]:
-        """For an ACL, in their order. A command that this version does not have is left out: a server would refuse it."""
+        """Returns the ACL rules in order. Skips commands that this version lacks, because the server would reject
+        them.
+        """
         if engine.supports(Capability.ACL_SUBCOMMANDS):
             return (*_DEFAULT.split(), *(rule for rule in self._own() if members(rule[1:], engine)))
         if self.allow or self.deny:
@@ -113,11 +116,11 @@ class Application(Values):
 
 @cache
 def _harmless() -> frozenset[str]:
-    return allowed(_DEFAULT.split()).union(*map(members, _ON_REQUEST))
+    return allowed(_DEFAULT.split()).union(*map(members, _OPTIONAL))
 
 
-def instead_of(word: str) -> str:
-    """What to do instead of allowing this to an application; empty where it may be allowed."""
+def alternative_to(word: str) -> str:
+    """Returns advice for a command that applications must not run, or an empty string if it can be allowed."""
     if members(word) <= _harmless():
         return ""
     if word.startswith("config"):

@@ -1,7 +1,7 @@
-"""Everything that one look of the doctor found: what rules judge, and nothing that needs I/O.
+"""The doctor's observation of a deployment: the input of the rules. No I/O.
 
-Each node's own view stays its own. What could not be seen is said, never left out: a view is ``Unreachable`` with its
-reason, a setting that was refused is ``None``, a host that may not be looked at is not in ``hosts``.
+Views of different nodes are never merged. Missing data is explicit: a view is ``Unreachable`` with a reason, an
+unreadable setting is ``None``, and a host that we may not inspect is not in ``hosts``.
 """
 
 from __future__ import annotations
@@ -22,23 +22,23 @@ T = TypeVar("T")
 
 Outcome = Literal["open", "refused", "timeout", "unreachable", "untried"]
 
-#: How a login went: not required, accepted, refused, or not sent (``Visit.login_detail`` says why).
+#: Result of authentication: not required, accepted, refused, or not tried (``Visit.login_detail`` has the reason).
 LoginState = Literal["none", "ok", "refused", "withheld"]
 
 
-#: What a visit reports if the server, or another program on this port, does not answer.
+#: ``Visit.detail`` if the server, or another program on this port, does not answer.
 SILENT = "accepts connections and says nothing"
 #: Followed by a host name that cannot be resolved.
 UNKNOWN_NAME = "no address is known for the name"
-#: And of programs that answer, but not as a server does.
+#: ``Visit.detail`` if a program answers, but not like a server.
 BREAKS_OFF, NOT_THIS_PROTOCOL = "breaks off in the middle of its answers", "not this protocol"
-#: How both engines begin to say that `maxclients` is reached (acceptCommonHandler in networking.c), before they hang up.
-#: With TLS they hang up without a word.
+#: Start of the error that both engines send before they disconnect at `maxclients` (acceptCommonHandler in
+#: networking.c). With TLS they disconnect without an error.
 TOO_MANY_CLIENTS = "ERR max number of clients"
 
 
 class Certificate(Value):
-    """What a server presented. ``trusted``: a given CA, or the system's, vouches for it under the name we used."""
+    """A server's certificate. ``trusted``: the given CA or a system CA verifies it for the name that we used."""
 
     names: tuple[str, ...]
     not_after: datetime
@@ -48,10 +48,10 @@ class Certificate(Value):
 
 
 class Visit(Value):
-    """What came of connecting to an address from the vantage point, before and after a login.
+    """Result of connecting to an address from a vantage point.
 
-    ``ping`` and ``anonymous_info`` are a stranger's: the reply to PING without a password (``PONG``, or the error), and
-    whether INFO was answered. ``run_id`` is that of the server that answered; empty if it did not say.
+    ``ping`` (``PONG`` or the error) and ``anonymous_info`` (whether INFO succeeded) are from before authentication.
+    ``run_id`` is empty if the server did not report it.
     """
 
     outcome: Outcome
@@ -63,9 +63,9 @@ class Visit(Value):
     anonymous_info: bool = False
     login: LoginState = "none"
     login_detail: str = ""
-    #: what is weak about the password that was accepted here: ``6 characters long``
+    #: why the accepted password is weak: ``6 characters long``
     weakness: str = ""
-    #: the IP address that was connected to, where the node is known by a name
+    #: the resolved IP address, if the node has a host name
     ip: str = ""
 
     @property
@@ -77,14 +77,15 @@ class Visit(Value):
         return self.connects and self.detail == SILENT
 
     @property
-    def lets_strangers_in(self) -> bool:
-        """Whatever they may do then: PING may be renamed, or refused to a user without a password."""
+    def allows_anonymous(self) -> bool:
+        """Whether PING or INFO works without a password. PING alone is not enough: it may be renamed or denied."""
         return self.ping == "PONG" or self.anonymous_info
 
 
 class SlotOwner(Value):
-    """A server as CLUSTER SLOTS names it to clients. ``unnamed``: by nothing, because clients shall go on using the address
-    that they came by (``cluster-preferred-endpoint-type unknown-endpoint``)."""
+    """A server in CLUSTER SLOTS. ``unnamed``: it is listed without a host, so clients keep using the address that
+    they connected to (``cluster-preferred-endpoint-type unknown-endpoint``).
+    """
 
     address: Address
     node_id: str
@@ -92,22 +93,23 @@ class SlotOwner(Value):
 
 
 class Sample(Value):
-    """The beginning of a small string value that looks like something that does not belong into a database."""
+    """The beginning of a small string value that looks suspicious."""
 
     key: str
     text: str
 
 
-class Greeting(Value):
-    """What a Sentinel says of itself through a server that it watches (``__sentinel__:hello``)."""
+class SentinelHello(Value):
+    """A Sentinel's announcement on the ``__sentinel__:hello`` channel of a server that it monitors."""
 
     address: Address
     sentinel_id: str
 
 
-class Refusal(Value):
-    """What a server refused, as it noted (ACL LOG). ``reason``: ``auth`` (a login), ``command``, ``key`` or ``channel``;
-    ``client``: the name that the connection gave itself, and ``host`` where it came from."""
+class AclLogEntry(Value):
+    """An ACL LOG entry. ``reason`` is ``auth``, ``command``, ``key`` or ``channel``. ``client`` is the connection's
+    name, and ``host`` its source address.
+    """
 
     reason: str
     user: str
@@ -123,7 +125,7 @@ FLUSH = ("FLUSHALL", "FLUSHDB")
 
 
 class SlowCommand(Value):
-    """A command that took long, as the server noted (SLOWLOG)."""
+    """A SLOWLOG entry."""
 
     name: str
     host: str
@@ -132,43 +134,43 @@ class SlowCommand(Value):
 
 
 class Details(Value):
-    """What is asked beyond ``NodeView``. ``refused``: commands that we may not use here, with the server's words."""
+    """Data about a node in addition to ``NodeView``. ``refused`` maps denied commands to the server's error."""
 
     slot_owners: tuple[SlotOwner, ...] = ()
     modules: tuple[str, ...] = ()
     samples: tuple[Sample, ...] = ()
     sentinel_id: str = ""
-    #: of the commands that no application needs, those that exist here under their own name; ``None`` where unknown
+    #: commands that no application needs and that are not renamed or disabled; ``None`` if unknown
     commands: frozenset[str] | None = None
-    #: event -> the longest time in milliseconds that the server stood still for it, as it noted (LATENCY LATEST)
+    #: event -> longest stall in milliseconds (LATENCY LATEST)
     stalls: Mapping[str, int] = field(default_factory=dict)
     refused: Mapping[str, str] = field(default_factory=dict)
-    #: the users with which Sentinels are logged in here (CLIENT LIST)
+    #: users that connected Sentinels authenticate as (CLIENT LIST)
     sentinel_users: frozenset[str] = frozenset()
-    #: user of Sentinels -> rights that it needs and lacks, as the server says itself (ACL DRYRUN, since 7.0)
+    #: Sentinel user -> missing permissions (ACL DRYRUN, since 7.0)
     sentinels_lack: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     #: the newest first
-    refusals: tuple[Refusal, ...] = ()
+    refusals: tuple[AclLogEntry, ...] = ()
     slow: tuple[SlowCommand, ...] = ()
-    #: how often all keys were deleted since it started, and by which of the present clients (their last command)
+    #: number of flushes since the server started, and connected clients whose last command was a flush
     flushes: int = 0
     flushed: tuple[SlowCommand, ...] = ()
-    #: slot -> keys, of the slots that an own line of CLUSTER NODES shows as migrating or importing
+    #: slot -> number of keys, for slots that this node is migrating or importing
     open_keys: Mapping[int, int] = field(default_factory=dict)
-    #: INFO replication a moment later, and how many seconds later, for rates; empty where it was not asked.
+    #: a second INFO replication, taken ``seconds`` later, to compute rates; empty if not requested
     later: Mapping[str, str] = field(default_factory=dict)
     seconds: float = 0.0
-    #: programs that have queues of jobs here (``BullMQ``); only looked for where keys are evicted
+    #: job queue libraries in use (``BullMQ``); checked only if the server evicts keys
     queues: tuple[str, ...] = ()
-    #: of Sentinels, heard through this server; only asked for where no Sentinel was known
-    greetings: tuple[Greeting, ...] = ()
+    #: Sentinel announcements seen on this server; collected only if no Sentinel was known
+    greetings: tuple[SentinelHello, ...] = ()
 
 
 class ServerLog(Value):
-    """The last lines of a server's log. Of one that does not run also its unit, with what systemd shows of it
-    (``properties``), its configuration file with some ``settings``, and the ``journal`` of its last start.
-
-    ``container``: the tool that runs it (``docker``), where it is one and no unit."""
+    """The last lines of a server's log. For a stopped server also its unit, the unit's systemd ``properties``, its
+    configuration file with some ``settings``, and the ``journal`` of its last start.
+    ``container`` is the container tool (``docker``) if the server is in a container instead of a unit.
+    """
 
     file: str
     lines: tuple[str, ...] = ()
@@ -181,10 +183,10 @@ class ServerLog(Value):
 
 
 class Node(Value):
-    """One server or Sentinel. ``address`` is where it was asked, or where it is handed out to clients.
+    """One server or Sentinel. ``address`` is the address that we queried, or the one announced to clients.
 
-    ``name`` is for people: that of the deployment file, else the address. ``host`` is a key of ``Checkup.hosts`` where
-    the host is known, else the address without the port. ``wanted``: settings that the deployment file asks for.
+    ``name`` is the name from the deployment file, or else the address. ``host`` is a key of ``Checkup.hosts`` if the
+    host is known, or else the address without the port. ``wanted``: settings that the deployment file asks for.
     """
 
     name: str
@@ -194,7 +196,7 @@ class Node(Value):
     details: Details = field(default_factory=Details)
     process: ProcessFacts | None = None
     wanted: Mapping[str, str] | None = field(default=None, repr=False)
-    #: only read where something is wrong
+    #: read only if the node has a problem
     log: ServerLog | None = None
 
     @property
@@ -202,7 +204,7 @@ class Node(Value):
         return self.view if isinstance(self.view, NodeView) else None
 
     def setting(self, name: str) -> str | None:
-        """A running setting; ``None`` where it could not be read or the version has none."""
+        """Returns a live setting, or ``None`` if it is unreadable or this version lacks it."""
         return self.view.config.get(name) if isinstance(self.view, NodeView) else None
 
     def __str__(self) -> str:
@@ -210,9 +212,9 @@ class Node(Value):
 
 
 class HostView(Value):
-    """A machine: its facts; ``zone`` from the deployment file; ``here``: it is this one, known by its addresses only.
+    """A host. ``zone`` is from the deployment file. ``here``: it is this machine, identified only by its addresses.
 
-    ``login``: the name of the session that it was seen by, where the user gave one for this look.
+    ``login``: the name of the session used to inspect the host, if the user gave one for this check.
     """
 
     facts: HostFacts | Unreachable
@@ -226,14 +228,14 @@ class HostView(Value):
 
 
 class Vantage(Value):
-    """What came of connecting from one place. ``buses``: by address and bus port, with ``tls`` told."""
+    """Connection results from one vantage point. ``buses`` is keyed by host and bus port, and has ``Visit.tls`` set."""
 
     visits: Mapping[Address, Visit] = field(default_factory=dict)
     buses: Mapping[Address, Visit] = field(default_factory=dict)
 
 
-class LeftOut(Value):
-    """A host that the user named and that was of no use: as a place to look from, or as one to look at."""
+class SkippedHost(Value):
+    """A host that the user named, but that could not be inspected or used as a vantage point."""
 
     name: str
     need: Literal["vantage", "host"]
@@ -242,9 +244,9 @@ class LeftOut(Value):
 
 
 class BackupTimes(Value):
-    """In seconds since 1970. ``snapshot``: when the newest proved one was taken (0: there is none). ``writes``: up to then
-    all hosts stored new writes; ``None`` where only snapshots are stored. ``unproved``: since then, writes
-    wait for a proof."""
+    """Unix times. ``snapshot``: the newest verified snapshot (0: none). ``writes``: all hosts have backed up writes
+    until this time (``None``: only snapshots are stored). ``unproved``: writes since this time are not verified yet.
+    """
 
     snapshot: int
     writes: int | None = None
@@ -255,7 +257,7 @@ class BackupTimes(Value):
 
 
 class Checkup(Value):
-    """One look. ``places``: by name, from where reachability is judged; none: from here, by ``visits``."""
+    """One observation. ``places``: vantage points by name; if empty, reachability comes from the local ``visits``."""
 
     target: str
     time: datetime
@@ -266,20 +268,20 @@ class Checkup(Value):
     paths: Mapping[tuple[str, str], Visit] = field(default_factory=dict)
     hosts: Mapping[str, HostView] = field(default_factory=dict)
     spec: Spec | None = None
-    #: addresses that were not asked -> the name of the node that other nodes mean by them
+    #: address that was not queried -> name of the node that other nodes know by this address
     known_as: Mapping[Address, str] = field(default_factory=dict)
-    left_out: tuple[LeftOut, ...] = ()
-    #: of redis-cli, with the files that the user gave: ``--cacert FILE``
+    left_out: tuple[SkippedHost, ...] = ()
+    #: redis-cli options for the TLS files that the user gave: ``--cacert FILE``
     tls_options: tuple[str, ...] = ()
-    #: of ssh, with the file of the host keys that the user has accepted
+    #: ssh options for the file of accepted host keys
     ssh_options: tuple[str, ...] = ()
-    #: number of further addresses that were named and not asked
+    #: number of discovered addresses that were not queried
     unasked: int = 0
-    #: None: the hosts take none by themselves
+    #: None if the hosts take no scheduled backups
     backup: BackupTimes | None = None
     #: what ``redkeep apply`` would do
     steps: tuple[Step, ...] = ()
-    #: hosts that were removed from the deployment file and still have their old servers -> addresses of these
+    #: host that was removed from the deployment file but still has its old servers -> their addresses
     returned: Mapping[str, tuple[Address, ...]] = field(default_factory=dict)
 
     @cached_property
@@ -291,11 +293,11 @@ class Checkup(Value):
         return {}
 
     def once(self, derive: Callable[[Checkup], T]) -> T:
-        """What several rules derive from it: worked out by the first one that asks."""
+        """Returns ``derive(self)``, cached so that several rules can share the result."""
         if derive not in self._derived:
             self._derived[derive] = derive(self)
-        found: T = self._derived[derive]
-        return found
+        result: T = self._derived[derive]
+        return result
 
     @cached_property
     def seen(self) -> tuple[tuple[Node, NodeView], ...]:
@@ -320,59 +322,61 @@ class Checkup(Value):
 
     @cached_property
     def _by_id(self) -> Mapping[str, Node]:
-        found: dict[str, Node] = {}
+        nodes: dict[str, Node] = {}
         for node, view in self.seen:
             cluster = view.cluster.my_id if view.cluster else ""
             for identity in (view.run_id, cluster, node.details.sentinel_id):
                 if identity:
-                    found.setdefault(identity, node)
-        return found
+                    nodes.setdefault(identity, node)
+        return nodes
 
     def by_id(self, identity: str) -> Node | None:
         """The node with this run ID, Cluster node ID or Sentinel ID."""
         return self._by_id.get(identity)
 
     def at(self, address: Address) -> Node | None:
-        """The node that is asked there, that told its run ID when that address was visited, or that is meant by it."""
+        """Returns the node at an address. Matches by address, then by the run ID reported there, then by
+        ``known_as``.
+        """
         for node in self.nodes:
             if node.address == address:
                 return node
-        visit, meant = self.visits.get(address), self.known_as.get(address)
-        found = self.by_id(visit.run_id) if visit and visit.run_id else None
-        return found or next((n for n in self.nodes if n.name == meant), None)
+        visit, name = self.visits.get(address), self.known_as.get(address)
+        match = self.by_id(visit.run_id) if visit and visit.run_id else None
+        return match or next((n for n in self.nodes if n.name == name), None)
 
     def visit(self, node: Node) -> Visit | None:
         return self.visits.get(node.address)
 
     def ip_of(self, node: Node) -> str:
-        """The IP address at which it was asked; its name where that is not known."""
+        """Returns the IP address at which the node was queried, or its host name if the IP address is unknown."""
         visit = self.visit(node)
         return (visit.ip if visit else "") or node.address.host
 
     def primary_of(self, node: Node) -> Node | None:
-        """The node that a replica follows, where it is among those that were found."""
+        """Returns the node that a replica replicates from, if that node was discovered."""
         view = node.seen
         if view is None or view.primary is None:
             return None
         if view.cluster and (me := view.cluster.by_id(view.cluster.my_id)) and me.primary_id:
             return self.by_id(me.primary_id)
         replid = view.info.get("master_replid", "")
-        found = self.at(view.primary)
-        if found is None and view.link_up and replid:
+        primary = self.at(view.primary)
+        if primary is None and view.link_up and replid:
             same = [n for n, v in self.primaries if v.info.get("master_replid") == replid]
-            found = same[0] if len(same) == 1 else None
-        return found
+            primary = same[0] if len(same) == 1 else None
+        return primary
 
     @cached_property
-    def _followers(self) -> Mapping[str, list[tuple[Node, NodeView]]]:
-        found: dict[str, list[tuple[Node, NodeView]]] = {}
+    def _replicas_by_primary(self) -> Mapping[str, list[tuple[Node, NodeView]]]:
+        replicas: dict[str, list[tuple[Node, NodeView]]] = {}
         for node, view in self.replicas:
             if primary := self.primary_of(node):
-                found.setdefault(primary.name, []).append((node, view))
-        return found
+                replicas.setdefault(primary.name, []).append((node, view))
+        return replicas
 
     def replicas_of(self, node: Node) -> Iterator[tuple[Node, NodeView]]:
-        return iter(self._followers.get(node.name, ()))
+        return iter(self._replicas_by_primary.get(node.name, ()))
 
 
 #: Redis counters have 64 bits; larger numbers are invalid.
@@ -380,9 +384,9 @@ _TOO_LARGE = 1 << 64
 
 
 def number(text: str | None, default: int = 0) -> int:
-    """A number in a server's reply; ``default`` if it is none, or larger than any counter."""
+    """Parses a number in a server's reply. Returns ``default`` if it is missing, invalid or too large."""
     try:
-        found = int(text) if text else default
+        value = int(text) if text else default
     except ValueError:
         return default
-    return found if abs(found) < _TOO_LARGE else default
+    return value if abs(value) < _TOO_LARGE else default

@@ -1,7 +1,6 @@
-"""The servers' commands (``commands.txt``), and what a list of ACL rules leaves of them.
+"""The server commands (``commands.txt``), and which of them a list of ACL rules allows.
 
-A rule is written as an aclfile has it: ``+@all``, ``-@dangerous``, ``+client|list``. ``client`` stands for itself and its
-subcommands.
+Rules use aclfile syntax: ``+@all``, ``-@dangerous``, ``+client|list``. ``client`` includes its subcommands.
 """
 
 from __future__ import annotations
@@ -23,21 +22,21 @@ def _lines() -> tuple[tuple[str, str, frozenset[str]], ...]:
 
 @cache
 def commands(engine: Engine | None = None) -> Mapping[str, frozenset[str]]:
-    """The categories of every command that this engine has; without one, of all that there are."""
+    """Returns the categories of each command of this engine, or of all known commands if no engine is given."""
     if engine is None:
         return {name: categories for name, _, categories in _lines()}
-    found = {}
+    available = {}
     for name, since, categories in _lines():
         redis, _, valkey = since.partition("/")
         first = valkey if valkey and engine.flavor == "valkey" else redis
         if first != "-" and Version.parse(first) <= engine.version:
-            found[name] = categories
-    return found
+            available[name] = categories
+    return available
 
 
 @cache
 def members(word: str, engine: Engine | None = None) -> frozenset[str]:
-    """The commands that ``@category``, ``command`` or ``command|subcommand`` stands for; none where there is no such."""
+    """Returns the commands that ``@category``, ``command`` or ``command|subcommand`` covers; empty if it is unknown."""
     known = commands(engine)
     if word == "@all":
         return frozenset(known)
@@ -47,7 +46,7 @@ def members(word: str, engine: Engine | None = None) -> frozenset[str]:
 
 
 def allowed(rules: Iterable[str], engine: Engine | None = None) -> frozenset[str]:
-    """The commands that are left when all rules were applied in their order. Other words (``~*``) are passed over."""
+    """Returns the commands that the rules allow, applied in order. Ignores other rules, such as ``~*``."""
     left: frozenset[str] = frozenset()
     for rule in rules:
         if rule[:1] == "+":

@@ -1,4 +1,4 @@
-"""From the text of a deployment file to its ``Spec``, and the file's JSON Schema."""
+"""Loads a deployment file into a ``Spec``, and provides the file's JSON Schema."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from redkeep.model.specproblems import problems_of
 
 
 def _known_keys(part: Any, place: str = "") -> Iterator[tuple[str, list[str]]]:
-    """The keys at each place of the file, by the path without indexes: ``hosts``, ``backup.keep``; empty: the root."""
+    """Yields each path without indexes (``hosts``, ``backup.keep``; empty for the root) and the keys valid there."""
     if not (isinstance(part, type) and issubclass(part, BaseModel)):
         for inner in get_args(part):  # of ``tuple[HostSpec, ...]`` or ``BackupSpec | None``
             yield from _known_keys(inner, place)
@@ -26,14 +26,12 @@ def _known_keys(part: Any, place: str = "") -> Iterator[tuple[str, list[str]]]:
 
 
 def load(text: str, filename: str = "redkeep.yaml") -> Spec:
-    """The deployment that the text describes. ``SpecError`` names every problem, with line and key."""
+    """Parses and validates a deployment file. Raises a ``SpecError`` that lists every problem with its line and key."""
     document = read(text, filename)
     problems = list(document.problems)
     if document.data is None:
-        nothing = Problem(
-            (), "the file is empty", "write at least mode and hosts, or start from redkeep init"
-        )
-        raise document.error([*problems, nothing])
+        empty = Problem((), "the file is empty", "write at least mode and hosts, or start from redkeep init")
+        raise document.error([*problems, empty])
     try:
         spec = Spec.model_validate(document.data)
     except ValidationError as error:

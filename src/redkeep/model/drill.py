@@ -1,4 +1,4 @@
-"""What a drill breaks, and what clients saw of it. Values only; times in milliseconds where a name ends in ``_ms``."""
+"""Faults that a drill injects, and its results. Names that end in ``_ms`` are milliseconds."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 from redkeep.model.values import Value
 
-Kind = Literal[
+FaultKind = Literal[
     "primary-kill",
     "primary-hang",
     "replica-kill",
@@ -22,8 +22,8 @@ Kind = Literal[
 #: Milliseconds that one slice of a run's series covers.
 SLICE_MS = 50
 
-#: What each fault is, in a line.
-FAULTS: dict[Kind, str] = {
+#: A one-line description of each fault.
+FAULTS: dict[FaultKind, str] = {
     "primary-kill": "kill -9 of a primary; its supervision brings the process back",
     "primary-hang": "a primary is stopped (SIGSTOP), and continues later as if it were still the primary",
     "replica-kill": "kill -9 of a replica",
@@ -34,19 +34,21 @@ FAULTS: dict[Kind, str] = {
     "slow-disk": "the disk under a host's data does ten writes a second for its servers, and a snapshot is due",
 }
 
-#: Those that last until they are undone.
-HELD: frozenset[Kind] = frozenset({"primary-hang", "host-loss", "partition", "full-disk", "slow-disk"})
-#: Those of whole hosts.
-OF_HOSTS: frozenset[Kind] = frozenset({"host-loss", "partition", "full-disk", "slow-disk"})
+#: Faults that last until they are undone.
+LASTING_FAULTS: frozenset[FaultKind] = frozenset(
+    {"primary-hang", "host-loss", "partition", "full-disk", "slow-disk"}
+)
+#: Faults that affect whole hosts.
+HOST_FAULTS: frozenset[FaultKind] = frozenset({"host-loss", "partition", "full-disk", "slow-disk"})
 
 
-class Target(Value):
-    """What one run breaks. ``shards`` are those whose writes should stop for a while; ``hold`` is in seconds.
+class FaultTarget(Value):
+    """The target of one run. ``shards``: shards whose writes are expected to pause. ``hold`` is in seconds.
 
-    ``hosts``: where it is caused, several in a partition only; ``apart``: the hosts that a partition separates them from.
+    ``hosts``: where the fault is injected (several only for a partition). ``apart``: the other side of a partition.
     """
 
-    fault: Kind
+    fault: FaultKind
     nodes: tuple[str, ...]
     hosts: tuple[str, ...]
     shards: tuple[int, ...]
@@ -55,24 +57,24 @@ class Target(Value):
 
     @property
     def subject(self) -> str:
-        """The node, or the host or hosts where all of it is meant."""
-        return "+".join(self.hosts) if self.fault in OF_HOSTS else self.nodes[0]
+        """The node's name, or the host names for a fault that affects whole hosts."""
+        return "+".join(self.hosts) if self.fault in HOST_FAULTS else self.nodes[0]
 
 
-class Happened(Value):
-    """Something that was seen at a node. Its time is in milliseconds after the fault; negative before it."""
+class NodeEvent(Value):
+    """An event on a node. ``at_ms`` is relative to the fault, and negative before it."""
 
     at_ms: float
     node: str
     what: str
 
 
-class Felt(Value):
-    """What the writer of one shard felt. ``series``: for each slice of time its begin, the writes acknowledged in it,
-    the highest latency of these in milliseconds, and the errors.
+class ShardImpact(Value):
+    """Measurements of one shard's writer. ``series`` has, for each time slice: its start, the number of acknowledged
+    writes, their highest latency in milliseconds, and the number of errors.
 
-    To count again: ``sent`` keys were written, ``keys`` followed by 0, 1, 2, ...; all but ``unacknowledged``
-    were acknowledged.
+    To verify the counts: ``sent`` keys were written, named ``keys`` followed by 0, 1, 2, ... All except
+    ``unacknowledged`` were acknowledged.
     """
 
     shard: str
@@ -91,11 +93,11 @@ class Felt(Value):
         return self.as_dict("shard", "window_ms", "longest_gap_ms") | counts
 
 
-class ClientFelt(Value):
-    """What a real client library felt, with the settings that are printed for it, in milliseconds from the fault.
+class ClientImpact(Value):
+    """Measurements of a real client library with the settings that Redkeep prints. Times are relative to the fault.
 
-    ``window_ms`` is the end of its longest pause of writes (0: none over 250 ms); ``None``: not back within
-    ``watched_ms``. ``failed`` counts operations; ``errors`` are the first of each kind.
+    ``window_ms`` is the end of its longest write pause (0: no pause over 250 ms; ``None``: no recovery within
+    ``watched_ms``). ``failed`` counts operations. ``errors`` has the first error of each kind.
     """
 
     library: str
@@ -105,21 +107,22 @@ class ClientFelt(Value):
     errors: tuple[str, ...] = ()
 
 
-class Run(Value):
-    """One fault and its recovery. ``window_ms``: the longest of the shards that it hit; ``voted_ms``: until a replica
-    said that it is the primary (``None``: none did); ``redundant_again_ms``: until every node was well again."""
+class DrillRun(Value):
+    """One fault and its recovery. ``window_ms``: the longest outage of an affected shard. ``voted_ms``: time until a
+    replica reported the primary role (``None``: never). ``redundant_again_ms``: time until all nodes were healthy.
+    """
 
-    fault: Kind
+    fault: FaultKind
     subject: str
-    felt: tuple[Felt, ...]
+    felt: tuple[ShardImpact, ...]
     window_ms: float
     voted_ms: float | None
     redundant_again_ms: float
     stale_reads: int
     reordered: int
     reads: int
-    happened: tuple[Happened, ...]
-    client: ClientFelt | None = None
+    happened: tuple[NodeEvent, ...]
+    client: ClientImpact | None = None
 
     @property
     def acknowledged(self) -> int:
@@ -143,7 +146,7 @@ class Run(Value):
 
 
 class Drill(Value):
-    """All runs of one command. ``fault`` is ``sequence`` where there were several kinds."""
+    """All runs of one command. ``fault`` is ``sequence`` if there were several kinds."""
 
     name: str
     mode: str
@@ -151,7 +154,7 @@ class Drill(Value):
     began: str
     fault: str
     settings: Mapping[str, Any]
-    runs: tuple[Run, ...]
+    runs: tuple[DrillRun, ...]
     report: str | None = None
 
     @property

@@ -1,6 +1,6 @@
-"""Which server is it, and what can it do: the only place that compares versions.
+"""Server flavors, versions and capabilities. No other module compares versions.
 
-Sources are the release notes of the versions named, and what was measured on them.
+Sources: the release notes of the named versions, and tests against them.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ Flavor = Literal["redis", "valkey"]
 
 @total_ordering
 class Version(Value):
-    """Three numbers. Release candidates (``7.0-rc1`` is reported as 6.9.x) need no special care."""
+    """A server version. Release candidates need no special handling: ``7.0-rc1`` is reported as 6.9.x."""
 
     major: int
     minor: int = 0
@@ -40,8 +40,7 @@ class Version(Value):
 
 
 class Capability(Enum):
-    """What differs between engines, by the question that the code asks: the first Redis and the first Valkey that has it
-    (``None``: no version so far)."""
+    """A feature that depends on the version: first Redis version, first Valkey version (``None``: none), description."""
 
     ACL_SUBCOMMANDS = (7, 0), (7, 2), "ACL rules may forbid one subcommand (-config|set)"
     ACL_SELECTORS = (7, 0), (7, 2), "ACL rules may hold selectors"
@@ -65,18 +64,18 @@ class Capability(Enum):
     SETSLOT_REPLICATED = None, (8, 0), "CLUSTER SETSLOT waits for the replicas"
     REPLICA_NAMES = (5, 0), (7, 2), "REPLICAOF, min-replicas-to-write: older ones say slave"
     PAUSE_WRITES = (6, 2), (7, 2), "CLIENT PAUSE WRITE: reads and administration go on"
-    SANITIZE = (6, 2), (7, 2), "sanitize-dump-payload: what is loaded is checked as a stranger's"
+    SANITIZE = (6, 2), (7, 2), "sanitize-dump-payload: loaded data is validated as untrusted"
     RELAXED_RDB = None, (8, 1), "rdb-version-check relaxed: loads later formats that hold nothing new"
     FIELD_TTL = (7, 4), (9, 0), "HPEXPIREAT: a hash's fields expire one by one"
     SET_AT = (6, 2), (7, 2), "SET with PXAT, which newer versions send to their replicas"
     EXPIRETIME = (7, 0), (7, 2), "PEXPIRETIME, and SET with PXAT: expiry as a point in time"
-    # valkey pull requests 1305 and 1356; tried on 9.1, so older ones are taken to wait
+    # Valkey pull requests 1305 and 1356. Tested on 9.1; we assume that older versions wait.
     VOTES_AT_ONCE = None, (9, 1), "a Cluster's primaries vote again at once for a replica of the same primary"
-    # as the log of 9.1 says ("can initiate the election immediately"); older ones are taken to wait
+    # Source: the log of 9.1 ("can initiate the election immediately"). We assume that older versions wait.
     ELECTS_AT_ONCE = None, (9, 1), "a Cluster's best replica asks for votes without the random wait"
 
 
-#: Newest first: since which version, which format.
+#: (first server version, RDB version), newest first.
 _RDB_VERSIONS: dict[Flavor, tuple[tuple[Version, int], ...]] = {
     "redis": (
         (Version(8, 2), 13),
@@ -88,13 +87,13 @@ _RDB_VERSIONS: dict[Flavor, tuple[tuple[Version, int], ...]] = {
     "valkey": ((Version(9, 0), 80), (Version(0), 11)),
 }
 
-#: Deployed from this version on, and the oldest that still gets security fixes (endoflife tables, late 2026).
+#: Oldest versions that Redkeep deploys. They are the oldest with security fixes (endoflife tables, late 2026).
 _OLDEST: dict[Flavor, Version] = {"redis": Version(6, 2), "valkey": Version(7, 2)}
 _OLDEST_FROM_SOURCE = Version(6, 0)
 
 
 class Engine(Value):
-    """A server's flavor and version, as it tells them itself."""
+    """A server's flavor and version, as the server reports them."""
 
     flavor: Flavor
     version: Version
@@ -134,31 +133,31 @@ class Engine(Value):
         )
 
     def warning(self) -> str | None:
-        """What to know about a version that is deployed all the same."""
+        """Returns a warning for a version that is deployable but outdated, or ``None``."""
         if self.flavor == "redis" and self.version < Version(6, 2):
             return f"Redis {self.version} is past its end of life: no fixes since 2022; plan the upgrade to 7.0 or later"
         return None
 
     @property
     def rdb_version(self) -> int:
-        """The format of its snapshots, which a full resynchronisation sends (rdb.h of each version).
+        """The format of snapshots and full resynchronizations (rdb.h of each version).
 
-        A server loads its own and older formats, not newer ones. Valkey 9 counts from 80, apart from Redis.
+        A server loads its own and older formats, not newer ones. Valkey 9 starts its own numbering at 80.
         """
         table = _RDB_VERSIONS[self.flavor]
         return next(number for since, number in table if self.version >= since)
 
     def loads_from(self, other: Engine) -> bool:
-        """Whether it can take a full copy from the other (measured: 7.0 refuses what Valkey 9 and Redis 7.2 send)."""
+        """Whether this engine can do a full sync from ``other``. Tested: Redis 7.0 cannot from Valkey 9 or Redis 7.2."""
         return other.rdb_version <= self.reads_rdb_of(other)
 
     def reads_rdb_of(self, other: Engine) -> int:
-        """The newest format of the other's flavor that it reads. Both flavors share those up to 11."""
+        """Returns the newest RDB version of ``other``'s flavor that this engine reads. Versions up to 11 are shared."""
         return self.rdb_version if self.flavor == other.flavor else min(self.rdb_version, 11)
 
     @property
     def name(self) -> str:
-        """As its makers write it."""
+        """The display name: ``Redis 7.0.15``."""
         return f"{self.flavor.capitalize()} {self.version}"
 
     @property
@@ -174,7 +173,7 @@ class Engine(Value):
 
 
 def oldest_that_reads(flavor: Flavor, rdb_version: int) -> Version | None:
-    """The first version of a flavor that reads this format of its own; ``None`` where it is a later one than we know."""
+    """Returns the first version of a flavor that reads this RDB version, or ``None`` if no known version does."""
     known = [since for since, number in _RDB_VERSIONS[flavor] if number >= rdb_version]
     return known[-1] if known else None
 
@@ -191,16 +190,16 @@ _IMMUTABLE = frozenset(
 
 
 def immutable_settings(engine: Engine) -> frozenset[str]:
-    """The settings that only a start can change."""
+    """Returns the settings that need a restart to change."""
     if engine.supports(Capability.MULTI_CONFIG):
-        # dir is guarded there (enable-protected-configs), so a start is its only way too.
+        # enable-protected-configs guards dir in these versions, so it needs a restart too.
         return _IMMUTABLE | {"dir"}
     return _IMMUTABLE | {"bind", "dir", "port", "tls-port"}
 
 
-#: The engines' defaults, the same in every version that is deployed (read from Redis 6.2.14 and 7.0.15 and Valkey
-#: 9.1.2). They are written down like any other setting: one that was taken out of the deployment file goes back to this,
-#: although the server may have kept the former value in its own file.
+#: Engine defaults that are equal in all supported versions (read from Redis 6.2.14, 7.0.15 and Valkey 9.1.2). We write
+#: them explicitly, so that a setting removed from the deployment file returns to its default even if the server saved
+#: the old value in its own file.
 DEFAULTS: dict[str, str] = {
     "acllog-max-len": "128", "active-expire-effort": "1", "activedefrag": "no", "activerehashing": "yes",
     "auto-aof-rewrite-min-size": "67108864", "auto-aof-rewrite-percentage": "100",
@@ -225,18 +224,18 @@ _ALIASES = {
 }
 
 
-def defaults_beside(named: Iterable[str]) -> dict[str, str]:
-    """The defaults of all settings that are not named, under any of their names."""
+def defaults_except(named: Iterable[str]) -> dict[str, str]:
+    """Returns the defaults of all settings that are not in ``named``, by name or by alias."""
     known = set(named)
     return {k: v for k, v in DEFAULTS.items() if k not in known and _ALIASES.get(k) not in known}
 
 
-class EngineWant(Value):
-    """Which server a host should have, as the deployment file says it.
+class EngineRequest(Value):
+    """The server software that the deployment file requests for a host.
 
-    ``version`` pins a package (``7.0.15``, ``7.0``, or the distribution's whole version). ``path`` is a source
-    archive on the operator's machine (tarball), or the server on each host (binary). ``in_place`` uses the
-    bundled server where it was downloaded: right for a demo, wrong for a service, which a cleaned cache would take away.
+    ``version`` pins a package (``7.0.15``, ``7.0``, or the distribution's full version). ``path`` is a source archive
+    on the operator's machine (tarball), or the server on each host (binary). ``in_place`` runs the bundled server
+    from the download cache. That suits only demos, because cleaning the cache removes the server.
     """
 
     flavor: Flavor
@@ -251,7 +250,7 @@ class EngineWant(Value):
 
 
 class Installed(Value):
-    """A server on a host: absolute paths of ``server`` and, where there is one, of ``cli``; TLS as measured."""
+    """Server software on a host. ``server`` and ``cli`` are absolute paths. ``engine.tls`` is the result of a test."""
 
     server: str
     cli: str | None

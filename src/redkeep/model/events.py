@@ -1,4 +1,4 @@
-"""What a use case tells while it works, and what it asks: one stream for terminals, JSON, logs and web pages."""
+"""Progress events and questions of use cases. Terminals, JSON, logs and web pages all consume the same stream."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from redkeep.model.values import Value
 
 Status = Literal["done", "failed"]
 
-#: ``ordinary`` is what ``--yes`` answers. The others want a person, an option of their own, or a line in the deployment
-#: file. ``applications``: they lose their access unless they are changed; see ``question``.
+#: ``--yes`` answers only ``ordinary``. The others need an interactive answer, a specific option, or a line in the
+#: deployment file. ``applications``: applications lose access unless they are changed; see ``question``.
 Kind = Literal["ordinary", "host-key", "risk", "clear-text", "applications"]
 
 
@@ -42,7 +42,7 @@ class Note(Value):
 
 
 class Progress(Value):
-    """How far something of known size has come, in its unit: ``copying valkey-server``, 3, 12, ``MiB``."""
+    """Progress of a task of known size: ``copying valkey-server``, 3, 12, ``MiB``."""
 
     what: str
     done: float
@@ -55,10 +55,10 @@ Emit = Callable[[Event], None]
 
 
 class Approval(Value):
-    """A question that a use case cannot answer itself.
+    """A question for the user.
 
-    ``text`` is the question, ``detail`` what one should know to answer it, and ``file_hint`` what to write into the
-    deployment file so that the question does not come again. ``applications``: what they must be changed for, in lines.
+    ``text`` is the question and ``detail`` its background. ``file_hint`` is what to add to the deployment file to
+    avoid the question. ``applications`` lists the changes that applications must adapt to.
     """
 
     kind: Kind
@@ -72,7 +72,7 @@ Approve = Callable[[Approval], Awaitable[bool]]
 
 
 def question(text: str, detail: str = "", *, applications: Sequence[str] = ()) -> Approval:
-    """Whether to carry out a plan. Where ``applications`` must be changed for it, ``--yes`` alone does not answer."""
+    """Returns the confirmation for a plan. If ``applications`` is not empty, ``--yes`` alone does not confirm it."""
     kind: Kind = "applications" if applications else "ordinary"
     return Approval(kind, text, detail, applications=tuple(applications))
 
@@ -88,4 +88,4 @@ async def confirm(approve: Approve, asked: Approval, *, next: str, where: str = 
 
 
 def ignore(event: Event) -> None:
-    """Emits nowhere."""
+    """An ``Emit`` that discards all events."""

@@ -1,4 +1,4 @@
-"""What the doctor and the preflight say: findings with evidence, and the report that holds them."""
+"""Findings of the doctor and the preflight checks, and the report that holds them."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ _RANK: dict[str, int] = {"error": 0, "warning": 1, "info": 2}
 
 
 class Command(str):
-    """A command line for a shell, which works as it stands. In a finding's fix it has a line of its own."""
+    """A shell command that works as printed. It gets its own line in a finding's fix."""
 
     __slots__ = ()
 
 
 class Finding(Value):
-    """One thing that is wrong: which rule, how bad, about what, what was seen, why it matters, how to mend it.
+    """One problem that a rule detected.
 
-    ``fix``: lines of text, and lines that begin with two spaces, which are commands for a shell.
-    ``cause``: rule and subject of the finding that this one follows from (``host-down sz-1``); empty for a cause.
-    ``about``: names or addresses of the nodes that it is about; ``changes``: commands that ``check --fix`` can carry out.
-    Both are not in the JSON.
+    ``fix``: lines of text; lines that begin with two spaces are shell commands.
+    ``cause``: rule and subject of the finding that causes this one (``host-down sz-1``); empty for a root cause.
+    ``about``: names or addresses of the affected nodes; not in the JSON.
+    ``changes``: commands that ``check --fix`` can run; not in the JSON.
     """
 
     rule: str
@@ -46,7 +46,7 @@ class Finding(Value):
 
 
 def fix_lines(fix: str | tuple[str, ...]) -> str:
-    """A fix from its parts, sentences and commands. What servers said is in there: their line feeds begin no line."""
+    """Joins sentences and commands into a fix. Escapes line feeds, because the parts may contain server replies."""
     parts = (fix,) if isinstance(fix, str) else fix
     lines = [part.replace("\n", "\\x0a").strip() for part in parts]
     return "\n".join(
@@ -77,12 +77,12 @@ class Report(Value):
         return "warning" if any(f.severity == "warning" for f in self.findings) else "ok"
 
 
-#: Names in one sentence, at most.
-_NAMED = 6
+#: Maximum number of names in one sentence.
+_MAX_NAMES = 6
 
 
-def listed(names: Iterable[object], limit: int = _NAMED, between: str = ", ") -> str:
-    """``a, b, c and 4 more``; each name once."""
-    every = list(dict.fromkeys(map(str, names)))
-    more = f"{between.strip(', ')} and {len(every) - limit} more" if len(every) > limit else ""
-    return between.join(every[:limit]) + more
+def listed(names: Iterable[object], limit: int = _MAX_NAMES, between: str = ", ") -> str:
+    """Returns ``a, b, c and 4 more``, without duplicates."""
+    unique = list(dict.fromkeys(map(str, names)))
+    more = f"{between.strip(', ')} and {len(unique) - limit} more" if len(unique) > limit else ""
+    return between.join(unique[:limit]) + more

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, StrictStr, model_validator
 
-from redkeep.model.specproblems import Bad
+from redkeep.model.specproblems import BadValue
 
 LOCAL = "local"
 
@@ -21,16 +21,16 @@ _SSH = re.compile(
 )
 
 
-class Values(BaseModel):
-    """What all parts of the file share: no unknown keys, and nothing changes after validation."""
+class SpecModel(BaseModel):
+    """Base class of all sections of the deployment file: immutable, and rejects unknown keys."""
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 
 
 def safe_name(value: str) -> str:
-    """It becomes part of paths, unit names and server names, so it can be none of their special words."""
+    """Validates a name that is used in paths, unit names and server names."""
     if not _NAME.fullmatch(value):
-        raise Bad(
+        raise BadValue(
             f"not a usable name: {value}",
             "write a lower-case letter, then at most 30 lower-case letters, digits and hyphens, such as sz-1",
         )
@@ -42,12 +42,14 @@ def address(value: str) -> str:
     try:
         parsed = ipaddress.ip_address(value)
     except ValueError:
-        raise Bad(f"not an IP address: {value}", "write an IPv4 or IPv6 address, such as 10.0.0.11") from None
+        raise BadValue(
+            f"not an IP address: {value}", "write an IPv4 or IPv6 address, such as 10.0.0.11"
+        ) from None
     if isinstance(parsed, ipaddress.IPv6Address) and parsed.ipv4_mapped:
         parsed = parsed.ipv4_mapped
-    nowhere = parsed.is_unspecified or parsed.is_multicast or (parsed.version == 6 and parsed.is_link_local)
-    if nowhere or "%" in value or str(parsed) == "255.255.255.255":
-        raise Bad(
+    unusable = parsed.is_unspecified or parsed.is_multicast or (parsed.version == 6 and parsed.is_link_local)
+    if unusable or "%" in value or str(parsed) == "255.255.255.255":
+        raise BadValue(
             f"not the address of a host: {value}", "write an address at which other hosts reach this one"
         )
     return str(parsed)
@@ -56,12 +58,12 @@ def address(value: str) -> str:
 def ssh_target(value: str) -> str:
     match = _SSH.fullmatch(value)
     if not match:
-        raise Bad(
+        raise BadValue(
             f"not an SSH destination: {value}",
             "write user@host, user@host:port, or a name from ~/.ssh/config; an IPv6 address with a port in [brackets]",
         )
     if match["port"] and not 0 < int(match["port"]) < 65_536:
-        raise Bad(f"not a port: {match['port']}", "write one from 1 to 65535, or none for the usual one")
+        raise BadValue(f"not a port: {match['port']}", "write one from 1 to 65535, or none for the usual one")
     return value
 
 
@@ -70,14 +72,14 @@ def _matching(pattern: str, what: str, example: str) -> AfterValidator:
 
     def check(value: str) -> str:
         if not compiled.fullmatch(value):
-            raise Bad(f"not {what}: {value}", f"write it like {example}")
+            raise BadValue(f"not {what}: {value}", f"write it like {example}")
         return value
 
     return AfterValidator(check)
 
 
 def _text(value: Any) -> Any:
-    """A plain number in the file is text here: ``zone: 1``."""
+    """Converts a number to text, so that ``zone: 1`` is valid."""
     return str(value) if isinstance(value, int) and not isinstance(value, bool) else value
 
 
@@ -99,16 +101,16 @@ Fingerprint = Annotated[
 ]
 
 
-class HostSpec(Values):
-    """A machine that carries servers. The word ``local`` alone stands for this one."""
+class HostSpec(SpecModel):
+    """A machine that runs servers. Write ``local`` for this machine."""
 
-    name: Name = Field(description="How plans, logs and other keys call this host.")
+    name: Name = Field(description="Name of the host in plans, logs and other keys.")
     ssh: Annotated[StrictStr, AfterValidator(ssh_target)] = Field(
         default="",
         description="Where to log in: user@host, user@host:port, or a name from ~/.ssh/config. Default: the host's name.",
     )
     private: Address | None = Field(
-        default=None, description="Address inside its network. Default: found out on the host."
+        default=None, description="Address inside its network. Default: detected on the host."
     )
     public: Address | None = Field(
         default=None, description="Address as the internet sees it; needed with clients: public."
@@ -123,7 +125,7 @@ class HostSpec(Values):
         "slash; without a zone, the /16 (IPv6: /48) of the private address.",
     )
     fingerprint: Fingerprint | None = Field(
-        default=None, description="The host key's SHA256 fingerprint. Without it, the first contact asks."
+        default=None, description="The host key's SHA256 fingerprint. Default: ask on first connection."
     )
 
     @model_validator(mode="before")
@@ -132,18 +134,18 @@ class HostSpec(Values):
         if data == LOCAL:
             return {"name": LOCAL, "ssh": LOCAL}
         if isinstance(data, str):
-            raise Bad(
-                f"a host needs a name: {data}", f"write {{name: h1, ssh: {data}}}, and keep the name for good"
+            raise BadValue(
+                f"a host needs a name: {data}", f"write {{name: h1, ssh: {data}}}, and never change the name"
             )
         if isinstance(data, dict) and data.get("ssh") is None:
             name = data.get("name")
-            usable = isinstance(name, str) and _NAME.fullmatch(name)  # else the name's own message is enough
+            usable = isinstance(name, str) and _NAME.fullmatch(name)  # an invalid name has its own error
             return {**data, "ssh": name if usable else LOCAL}
         return data
 
     @property
     def is_local(self) -> bool:
-        """This machine: commands run here, without SSH."""
+        """Whether this is the local machine, where commands run without SSH."""
         return self.ssh == LOCAL
 
     @property
@@ -162,7 +164,7 @@ class HostSpec(Values):
 
     @property
     def network_name(self) -> str:
-        """Hosts with the same one talk by private addresses. Empty: unknown before the host was asked."""
+        """Hosts with the same network name use private addresses. Empty if unknown until the host is inspected."""
         if self.network:
             return self.network
         if self.zone:
@@ -171,6 +173,6 @@ class HostSpec(Values):
 
 
 def network_of(private: str) -> str:
-    """The network that an address is taken to be in: its /16, or /48 for IPv6."""
+    """Returns the assumed network of an address: its /16, or /48 for IPv6."""
     parsed = ipaddress.ip_address(private)
     return str(ipaddress.ip_network((parsed, 16 if parsed.version == 4 else 48), strict=False))

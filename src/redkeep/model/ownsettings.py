@@ -1,4 +1,4 @@
-"""The ``settings`` of the deployment file: further server settings, and those that are Redkeep's own to write."""
+"""Validates ``settings`` in the deployment file, and lists the settings that only Redkeep may write."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import re
 from typing import Any
 
 from redkeep.model.specfile import Problem
-from redkeep.model.specproblems import Bad, Conflicts
+from redkeep.model.specproblems import BadValue, Conflicts
 
-#: Settings that Redkeep writes, and the key of the deployment file that governs each; empty: none, it follows from the plan.
+#: Setting that Redkeep writes -> key of the deployment file that controls it (empty: derived from the plan).
 OWNED: dict[str, str] = {
     "port": "port",
     "requirepass": "auth",
@@ -29,7 +29,7 @@ OWNED: dict[str, str] = {
     ),
     "",
 )  # fmt: skip
-#: The same for whole families.
+#: The same, by prefix.
 OWNED_PREFIXES: dict[str, str] = {
     "cluster-": "mode, failover and clients",
     "tls-": "tls",
@@ -38,8 +38,8 @@ OWNED_PREFIXES: dict[str, str] = {
     "sentinel": "sentinels and failover",
 }
 
-#: Two names of one setting; the servers that we deploy know both. We go by the new one, as else the same setting would be
-#: wanted twice, with our value and with the file's.
+#: Old name -> new name; all supported servers accept both. We convert to the new name, or else one setting could
+#: appear twice: with our value and with the user's.
 OLD_NAMES = {
     "slave-priority": "replica-priority",
     "slave-read-only": "replica-read-only",
@@ -54,17 +54,19 @@ _KEY = re.compile(r"[a-z][a-z0-9-]{0,63}", re.ASCII)
 
 
 def owner(setting: str) -> str | None:
-    """The key that governs a setting, or an empty text where it follows from the plan; ``None``: it is free to set."""
+    """Returns the key that controls a setting, ``""`` if it is derived from the plan, or ``None`` if users may set
+    it.
+    """
     if setting in OWNED:
         return OWNED[setting]
     return next((key for prefix, key in OWNED_PREFIXES.items() if setting.startswith(prefix)), None)
 
 
-def checked(value: Any) -> dict[str, str]:
+def validate(value: Any) -> dict[str, str]:
     """Validates the mapping; numbers become text."""
     if not isinstance(value, dict):
-        raise Bad("not a mapping (key: value)", "write settings as key: value, such as hz: 20")
-    problems = [found for name, text in value.items() if (found := _problem(str(name), text))]
+        raise BadValue("not a mapping (key: value)", "write settings as key: value, such as hz: 20")
+    problems = [problem for name, text in value.items() if (problem := _problem(str(name), text))]
     for old, new in OLD_NAMES.items():
         if old in value and new in value:
             problems.append(Problem((old,), f"{old} is an old name of {new}, which is there too", "keep one"))
@@ -89,7 +91,5 @@ def _problem(name: str, value: Any) -> Problem | None:
     if isinstance(value, bool):
         return Problem((name,), f"not a server's value: {str(value).lower()}", "write yes or no")
     if not isinstance(value, str | int) or any(ord(c) < 32 for c in str(value)):
-        return Problem(
-            (name,), "not a word or a number on one line", "write the value as it stands in redis.conf"
-        )
+        return Problem((name,), "not a word or a number on one line", "write the value as in redis.conf")
     return None

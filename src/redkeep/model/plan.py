@@ -13,9 +13,9 @@ from typing import Any
 
 from redkeep.model.values import Value
 
-#: The stages in their order, each as people read it. A planner may leave stages out, never swap them.
+#: Stage names and their titles, in order. A planner may skip stages, but never reorder them.
 STAGES = {
-    "clients": "close connections of full servers",  # else these accept no command, and cannot be changed
+    "clients": "close connections of full servers",  # full servers accept no commands
     "engine": "install the server software",
     "host": "prepare hosts",  # users, kernel settings, folders, firewall
     "files": "write configuration",  # also access lists, certificates, units
@@ -28,9 +28,9 @@ STAGES = {
     "settings": "change settings",  # at run time
     "settle": "repair interrupted moves of hash slots",
     "move": "move hash slots",
-    "hand-over": "hand over a primary",  # one shard after the other
-    "in-turn": "change one node after the other",  # what the others rely on meanwhile
-    "restart": "restart servers",  # for what cannot be changed at run time
+    "hand-over": "switch over a primary",  # one shard after the other
+    "in-turn": "change one node after the other",  # the other nodes depend on these changes
+    "restart": "restart servers",  # for settings that cannot be changed at run time
     "remove": "stop removed servers",
     "forget": "forget removed servers",
     "reset": "reset Sentinels",  # one after the other
@@ -52,7 +52,7 @@ class Step(Value):
 
     @property
     def id(self) -> str:
-        """Names the step across plans: the same work has the same identifier."""
+        """An identifier that is equal for the same work in different plans."""
         words = {k: " ".join(map(str, v)) if isinstance(v, tuple) else v for k, v in self.args.items()}
         detail = ",".join(f"{k}={v}" for k, v in sorted(words.items()))
         return ":".join(part for part in (self.action, self.node or self.host, detail) if part)
@@ -67,15 +67,15 @@ class Stage(Value):
 
 
 class Plan(Value):
-    """Stages in order. An empty plan means that the deployment is as the file says."""
+    """Stages in order. An empty plan means that the deployment matches the deployment file."""
 
     stages: tuple[Stage, ...] = ()
 
     @classmethod
     def of(cls, steps: Iterable[Step]) -> Plan:
-        every = tuple(steps)
-        by_stage = {name: tuple(s for s in every if s.stage == name) for name in STAGES}
-        return cls(tuple(Stage(name, found) for name, found in by_stage.items() if found))
+        all_steps = tuple(steps)
+        by_stage = {name: tuple(s for s in all_steps if s.stage == name) for name in STAGES}
+        return cls(tuple(Stage(name, group) for name, group in by_stage.items() if group))
 
     def __bool__(self) -> bool:
         return bool(self.stages)

@@ -9,7 +9,7 @@ from redkeep.model.values import Value
 
 
 class Disk(Value):
-    """The file system that a server's folder is on; ``id`` tells whether two are the same. Sizes in bytes."""
+    """The file system of a server's folder. Sizes are in bytes."""
 
     id: str
     folder: str
@@ -18,7 +18,7 @@ class Disk(Value):
 
 
 class Package(Value):
-    """The distribution's package that a program is from. ``fixes``: CVE numbers of its changelog, where that is there."""
+    """The distribution package of a program. ``fixes``: CVE numbers in its changelog; ``None`` without a changelog."""
 
     name: str
     version: str
@@ -27,14 +27,14 @@ class Package(Value):
 
 
 class ProcessFacts(Value):
-    """A server's process and files as its host shows them. What could not be read is empty or ``None``.
+    """A server's process and files on its host. Unreadable values are empty or ``None``.
 
-    ``settings``: directives of the file it was started with, includes resolved; a directive may stand several times.
-    ``rewritten``: those that the server wrote there itself; ``file_changed``: when, in seconds since 1970 by the host's
-    clock; ``options``: names that the command line sets as well.
-    ``supervisor``: the unit or container that its process belongs to; ``restart``: what that does after a crash, and
-    ``restart_seconds`` how soon. ``gate``: Redkeep's start gate, where it stands before every start.
-    ``swapped``: bytes of it that are swapped out; ``huge_pages``: whether the kernel may give it huge pages.
+    ``settings``: directives of its configuration file, includes resolved; a directive may have several values.
+    ``rewritten``: directives that the server wrote itself. ``file_changed``: Unix time by the host's clock.
+    ``options``: settings that are also on the command line. ``supervisor``: the unit or container of the process.
+    ``restart``, ``restart_seconds``: the supervisor's restart policy and delay.
+    ``gate``: Redkeep's start gate, if it runs before every start.
+    ``swapped``: bytes in swap. ``huge_pages``: whether the kernel may give the process huge pages.
     """
 
     pid: int = 0
@@ -53,5 +53,5 @@ class ProcessFacts(Value):
     huge_pages: bool | None = None
     disk: Disk | None = None
     package: Package | None = None
-    #: seconds since the kernel killed a server in the same control group (unit, container) for want of memory
+    #: seconds since the OOM killer killed a server in the same control group (unit, container)
     oom_killed: float | None = None

@@ -1,4 +1,4 @@
-"""What servers and systemd write into their logs, as the events that explain an outage."""
+"""Parses server logs and the systemd journal into events that explain an outage."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 
-class Event(NamedTuple):
-    """``subject``: a node, a host, or ``redkeep`` for what its commands did."""
+class LogEvent(NamedTuple):
+    """One log event. ``subject`` is a node, a host, or ``redkeep`` for Redkeep's own actions."""
 
     time: datetime
     subject: str
@@ -28,8 +28,8 @@ _LINE = re.compile(r"\d+:[A-Z] (\d+ \w{3} \d{4} \d\d:\d\d:\d\d\.\d{3}) \S (.*)",
 #: A line of the journal with ``-o short-unix``: seconds since 1970, host, program and its process ID, text.
 _JOURNAL = re.compile(r"(\d+\.\d+) \S+ [^:]+: (?:\S+-(sentinel-)?(\d+)\.service: )?(.*)", re.ASCII)
 
-#: What a server writes -> what it means. Redis writes "master", Valkey "primary". ``{}``: the groups.
-_SAYS = {
+#: Log pattern -> event text; ``{}`` takes the pattern's groups. Redis writes "master", Valkey "primary".
+_SERVER_MESSAGES = {
     r"(?:Redis|Valkey) version=([\d.]+).* just started": "started (version {})",
     r"User requested shutdown|Received SIGTERM scheduling": "is stopped on request",
     r"=== (?:REDIS|VALKEY) BUG REPORT START": "CRASHED; its log has the report",
@@ -52,61 +52,61 @@ _SAYS = {
     r"Bad directive|FATAL CONFIG FILE ERROR|Fatal error, can't open config": "does not start: {line}",
     r"Bad file format reading the append only file": "does not start: {line}",
 }
-_EVENTS = [(re.compile(pattern), text) for pattern, text in _SAYS.items()]
-#: What systemd writes about a unit.
-_UNIT = {
+_SERVER_PATTERNS = [(re.compile(pattern), text) for pattern, text in _SERVER_MESSAGES.items()]
+#: The same for systemd's messages about a unit.
+_UNIT_MESSAGES = {
     r"Main process exited, code=killed, status=9": "was killed (SIGKILL)",
     r"Main process exited, code=dumped|Main process exited, code=killed, status=(?:6|11)/": "crashed",
     r"killed by the OOM killer|Failed with result 'oom-kill'": "was killed: the host had no memory left",
     r"Start request repeated too quickly": "does not start any more: it failed too often",
 }
-_UNITS = [(re.compile(pattern), text) for pattern, text in _UNIT.items()]
+_UNIT_PATTERNS = [(re.compile(pattern), text) for pattern, text in _UNIT_MESSAGES.items()]
 
-#: For ``grep -E`` on the host, so that it sends few other lines.
-WORDS = (
+#: Filter for ``grep -E`` on the host, to transfer fewer irrelevant lines.
+GREP_PATTERN = (
     "just started|shutdown|BUG REPORT|MODE enabled|Failover|OF .* enabled|Reconfiguring|timeout|lost|sync: Finished|"
     "resynchronization|state changed|[Ss]av(e|ing)|AOF|switch-master|odown|failover-abort|as failing|directive|FATAL|Fatal|"
     "Bad file"
 )
 
 
-def server_events(subject: str, text: str, offset: str) -> Iterator[Event]:
-    """``offset``: the host's time zone as ``date +%z`` writes it, because servers log local time."""
-    runs = False
+def server_events(subject: str, text: str, offset: str) -> Iterator[LogEvent]:
+    """Yields the events in a server's log. Servers log local time; ``offset`` is the host's ``date +%z``."""
+    running = False
     for line in text.splitlines():
         if not (match := _LINE.match(line)):
             continue
-        said = match[2]
-        for pattern, meaning in _EVENTS:
-            if found := pattern.search(said):
-                groups = [g for g in found.groups() if g]
-                words = meaning if "{" not in meaning else _filled(meaning, groups, said)
+        message = match[2]
+        for pattern, meaning in _SERVER_PATTERNS:
+            if hit := pattern.search(message):
+                groups = [g for g in hit.groups() if g]
+                summary = meaning if "{" not in meaning else _format(meaning, groups, message)
                 try:
                     time = datetime.strptime(f"{match[1]} {offset}", "%d %b %Y %H:%M:%S.%f %z")
-                except ValueError:  # a clock or a time zone that makes no sense
+                except ValueError:  # invalid time or time zone
                     break
-                if words.startswith("started") and runs:
-                    words += ", after it was killed or its host failed"
-                runs = not words.startswith(("is stopped", "CRASHED"))
-                yield Event(time, subject, words.strip())
+                if summary.startswith("started") and running:
+                    summary += ", after it was killed or its host failed"
+                running = not summary.startswith(("is stopped", "CRASHED"))
+                yield LogEvent(time, subject, summary.strip())
                 break
 
 
-def _filled(meaning: str, groups: list[str], line: str) -> str:
+def _format(meaning: str, groups: list[str], line: str) -> str:
     try:
         return meaning.format(*groups, line=line)
     except IndexError:
         return meaning.partition("{")[0]
 
 
-def unit_events(host: str, text: str) -> Iterator[Event]:
-    """From the journal of systemd, which has the Sentinels' own lines as well."""
+def unit_events(host: str, text: str) -> Iterator[LogEvent]:
+    """Yields the events in the systemd journal, which also contains the Sentinels' logs."""
     for line in text.splitlines():
         if match := _JOURNAL.match(line):
             for event in server_events(host, match[4], "+0000"):
                 yield event._replace(time=datetime.fromtimestamp(float(match[1]), UTC))
-            for pattern, meaning in _UNITS:
+            for pattern, meaning in _UNIT_PATTERNS:
                 if pattern.search(match[4]):
                     subject = f"{host}:{match[3]}" if match[3] else host
-                    yield Event(datetime.fromtimestamp(float(match[1]), UTC), subject, meaning)
+                    yield LogEvent(datetime.fromtimestamp(float(match[1]), UTC), subject, meaning)
                     break

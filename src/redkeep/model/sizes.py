@@ -1,7 +1,7 @@
-"""Sizes in bytes and durations, as people write them.
+"""Parses and formats sizes and durations.
 
-Units mean what they mean in ``redis.conf``: ``1k`` is 1000 bytes and ``1kb`` is 1024, and so on for m, g and t;
-``KiB``, ``MiB``, ``GiB`` and ``TiB`` are the unmistakable spelling of the latter. Upper and lower case are the same.
+Units are those of ``redis.conf``: ``1k`` is 1000 bytes and ``1kb`` is 1024, and so on for m, g and t. ``KiB``,
+``MiB``, ``GiB`` and ``TiB`` are also powers of 1024. Units are case-insensitive.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ _SIZE = re.compile(r"(\d{1,18}(?:\.\d{1,9})?)\s*([a-z]*)", re.ASCII)
 
 
 def parse_size(value: str | int) -> int:
-    """Bytes. ``ValueError`` where it is not a size."""
+    """Returns the size in bytes. Raises ``ValueError`` if it is invalid."""
     match = _SIZE.fullmatch(str(value).strip().lower())
     if not match or match[2] not in _UNITS:
         raise ValueError(f"not a size: {value}")
-    from decimal import Decimal  # only here: it is slow to load
+    from decimal import Decimal  # slow to import
 
     return int(Decimal(match[1]) * _UNITS[match[2]])
 
@@ -34,7 +34,7 @@ def format_size(size: int) -> str:
 
 
 def human(count: int) -> str:
-    """Bytes as people read them: ``1.5 MiB``."""
+    """Formats bytes for display: ``1.5 MiB``."""
     value = float(count)
     for unit in ("B", "KiB", "MiB", "GiB"):
         if value < 1024:
@@ -44,7 +44,7 @@ def human(count: int) -> str:
 
 
 def duration(seconds: float) -> str:
-    """As people read it: ``3 hours``, ``90 s``."""
+    """Formats seconds for display: ``3 hours``, ``90 s``."""
     for factor, unit in ((86400, "days"), (3600, "hours"), (60, "minutes")):
         if seconds >= 2 * factor:
             return f"{seconds / factor:.0f} {unit}"

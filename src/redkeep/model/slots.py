@@ -25,7 +25,7 @@ def key_slot(key: bytes) -> int:
 
 
 def pattern_slot(pattern: str) -> int | None:
-    """The slot of all keys that match a pattern, if its text alone says it: that of one key, or of one hash tag."""
+    """Returns the slot of all matching keys if the pattern is a literal key or has a fixed hash tag, else ``None``."""
     begin = re.split(r"[*?[\\]", pattern, maxsplit=1)[0]
     return (
         key_slot(begin.encode())
@@ -35,7 +35,7 @@ def pattern_slot(pattern: str) -> int | None:
 
 
 def hash_tag(slot: int | None, salt: str = "") -> str:
-    """A hash tag that begins with the salt and whose keys all fall into this slot; any, where there are no slots."""
+    """Returns a hash tag that starts with ``salt`` and maps to ``slot`` (to any slot if that is ``None``)."""
     number = 0
     while slot is not None and key_slot(f"{salt}{number}".encode()) != slot:
         number += 1
@@ -51,12 +51,12 @@ class SlotRange:
 
     @classmethod
     def parse(cls, text: str) -> SlotRange:
-        """``7`` or ``0-5460``; Raises ``ValueError`` for anything else, also for numbers that are too large."""
+        """Parses ``7`` or ``0-5460``. Raises ``ValueError`` for anything else, including numbers out of range."""
         first, _, last = text.partition("-")
-        found = cls(int(first), int(last or first))
-        if not 0 <= found.first <= found.last < SLOTS:
+        parsed = cls(int(first), int(last or first))
+        if not 0 <= parsed.first <= parsed.last < SLOTS:
             raise ValueError(f"not hash slots: {text[:80]!r}")
-        return found
+        return parsed
 
     @property
     def size(self) -> int:
@@ -74,28 +74,28 @@ class SlotRange:
 
 def to_ranges(slots: Iterable[int]) -> tuple[SlotRange, ...]:
     """The fewest ranges that hold exactly these slots (or ports), in order."""
-    there = set(slots)
-    first = sorted(slot for slot in there if slot - 1 not in there)
-    last = sorted(slot for slot in there if slot + 1 not in there)
+    unique = set(slots)
+    first = sorted(slot for slot in unique if slot - 1 not in unique)
+    last = sorted(slot for slot in unique if slot + 1 not in unique)
     return tuple(map(SlotRange, first, last))
 
 
 def even_shares(shards: int) -> tuple[SlotRange, ...]:
-    """All slots in ``shards`` neighbouring ranges whose sizes differ by one at most."""
+    """Splits all slots into ``shards`` consecutive ranges whose sizes differ by at most one."""
     edges = [round(i * SLOTS / shards) for i in range(shards + 1)]
     return tuple(SlotRange(a, b - 1) for a, b in pairwise(edges))
 
 
 def parse_ranges(text: str) -> tuple[SlotRange, ...]:
-    """``0-100,205`` (or apart by blanks) as the fewest ranges; ``ValueError`` for what is none."""
+    """Parses ``0-100,205`` (commas or spaces) into merged ranges. Raises ``ValueError`` if the text is invalid."""
     return to_ranges(slot for part in text.replace(",", " ").split() for slot in SlotRange.parse(part))
 
 
 def ranges_text(slots: Iterable[int]) -> str:
-    """``0-100,205``: what ``parse_ranges`` reads."""
+    """Formats slots as ``0-100,205``, the inverse of ``parse_ranges``."""
     return ",".join(map(str, to_ranges(slots)))
 
 
 def in_ranges(ranges: Iterable[SlotRange]) -> list[int]:
     """Every slot of these ranges, in their order."""
-    return [slot for found in ranges for slot in found]
+    return [slot for span in ranges for slot in span]

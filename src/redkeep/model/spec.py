@@ -13,7 +13,7 @@ from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictI
 from redkeep.model import ownsettings, specparts
 from redkeep.model.application import Application
 from redkeep.model.engine import Capability, Engine
-from redkeep.model.hostspec import LOCAL, HostSpec, Name, Values
+from redkeep.model.hostspec import LOCAL, HostSpec, Name, SpecModel
 from redkeep.model.specparts import AlertsSpec, BackupSpec, EngineSpec, Passwords, Suppression
 from redkeep.model.timing import Timing, timing_of
 from redkeep.model.topology import BUS_OFFSET
@@ -33,15 +33,15 @@ Eviction = Literal[
 
 
 def _without_default(schema: dict[str, Any]) -> None:
-    """The default depends on other keys; the description tells it."""
+    """Hides a default that depends on other keys. The field's description explains it instead."""
     schema.pop("default", None)
 
 
-class Spec(Values):
+class Spec(SpecModel):
     """A deployment, with every default filled in."""
 
     name: Name = Field(
-        default="main", description="Of the deployment; folders and services on the hosts carry it."
+        default="main", description="Name of the deployment; used in folder and service names."
     )
     mode: Mode = Field(
         description="standalone: one primary, with replicas if wanted, no automatic failover; sentinel: one primary, "
@@ -55,7 +55,7 @@ class Spec(Values):
     shards: Annotated[StrictInt, Field(ge=1, le=1000)] = Field(
         default=1,
         json_schema_extra=_without_default,
-        description="Primaries. Default: 3 in a cluster, else 1.",
+        description="Number of primaries. Default: 3 in a cluster, else 1.",
     )
     replicas: Annotated[StrictInt, Field(ge=0, le=20)] = Field(
         default=0,
@@ -66,7 +66,7 @@ class Spec(Values):
         int | None, BeforeValidator(specparts.size, json_schema_input_type=str | int | None)
     ] = Field(
         default=None,
-        description="Memory for data, of each node: 2GiB, 512mb, or bytes; units as in redis.conf. Default: the engine's.",
+        description="Memory for data on each node: 2GiB, 512mb, or bytes; units as in redis.conf. Default: the engine's.",
     )
     persistence: Persistence = Field(
         default="rdb",
@@ -78,7 +78,7 @@ class Spec(Values):
         default="everysec", description="When the append-only file is forced to disk."
     )
     eviction: Eviction = Field(
-        default="noeviction", description="What goes when memory is full (maxmemory-policy)."
+        default="noeviction", description="Which keys to evict when memory is full (maxmemory-policy)."
     )
     clients: Literal["private", "public"] = Field(
         default="private", description="Where the applications are: inside the hosts' networks, or outside."
@@ -86,7 +86,7 @@ class Spec(Values):
     sentinels: Annotated[StrictInt, Field(ge=0, le=15)] = Field(
         default=0,
         json_schema_extra=_without_default,
-        description="Sentinel mode: how many, on distinct hosts. Default: 3. Other modes have none, whatever it says.",
+        description="Number of Sentinels, each on a different host. Default: 3. Ignored in other modes.",
     )
     sentinel_port: Annotated[StrictInt, Field(ge=1024, le=65535)] = Field(
         default=26379, description="The Sentinels' port; on local, the first of them."
@@ -112,21 +112,23 @@ class Spec(Values):
     application: Application = Field(
         default=Application(),
         json_schema_extra=_without_default,
-        description="What the applications' user may do, beyond using its data.",
+        description="Commands to allow or deny for the application user.",
     )
     suppress: tuple[Suppression, ...] = Field(
         default=(), description="Findings of the doctor that are accepted."
     )
     tls: Literal["auto", True, False] = Field(
         default="auto",
-        description="auto: where traffic crosses public addresses when the deployment is made, and the engine can.",
+        description="auto: on if, at the first apply, traffic uses public addresses and the engine supports TLS.",
     )
     failover: Annotated[
         Any,
         BeforeValidator(
             specparts.failover, json_schema_input_type=Literal["fast", "balanced", "patient"] | int
         ),
-    ] = Field(default="balanced", description="How soon a silent primary is given up; or milliseconds.")
+    ] = Field(
+        default="balanced", description="Time until a primary counts as down: a preset, or milliseconds."
+    )
     port: Annotated[StrictInt, Field(ge=1024, le=65535 - BUS_OFFSET)] = Field(
         default=6379, description="The first port on each host; a host's further nodes take the next ones."
     )
@@ -134,23 +136,23 @@ class Spec(Values):
         default="refused", description="allowed: drills may break this deployment on purpose."
     )
     accept_risk: StrictBool = Field(
-        default=False, description="true: deploy even where the plan says that a loss is not survived."
+        default=False, description="true: deploy even if the plan reports a failure that is not survived."
     )
     adopted: StrictBool = Field(
         default=False,
-        description="true: it runs already, and Redkeep did not make it. status and check look at it by its addresses. "
+        description="true: an existing deployment that Redkeep did not create. status and check connect to its addresses. "
         "apply takes it over, and removes this key.",
     )
-    passwords: Passwords = Field(default=Passwords(), description="Passwords that come from elsewhere.")
+    passwords: Passwords = Field(default=Passwords(), description="External sources of passwords.")
     backup: BackupSpec | None = Field(default=None, description="Where redkeep backup stores the data.")
     alerts: AlertsSpec | None = Field(
         default=None, description="Where redkeep watch sends messages when clients cannot write."
     )
     settings: Annotated[
-        Mapping[str, str], BeforeValidator(ownsettings.checked, json_schema_input_type=dict[str, str | int])
+        Mapping[str, str], BeforeValidator(ownsettings.validate, json_schema_input_type=dict[str, str | int])
     ] = Field(
         default={},
-        description="Further server settings, as in redis.conf; none of those that Redkeep writes.",
+        description="Further server settings, as in redis.conf, except those that Redkeep manages.",
     )
     hosts: tuple[HostSpec, ...] = Field(description="The machines, or local for this one.")
 
@@ -188,12 +190,12 @@ class Spec(Values):
         return "aof" in self.persistence
 
     def stores_writes(self, engine: Engine) -> bool:
-        """Whether the hosts back up every write, each minute: from an append-only file in parts."""
+        """Whether the hosts back up new writes every minute. This needs a multi-part append-only file."""
         every = self.backup is not None and self.backup.every is not None
         return every and self.aof and engine.supports(Capability.MULTIPART_AOF)
 
     def host(self, name: str) -> HostSpec:
-        """The host of that name; ``KeyError`` where the file has none."""
+        """Returns the host with this name, or raises ``KeyError``."""
         for host in self.hosts:
             if host.name == name:
                 return host
@@ -201,7 +203,7 @@ class Spec(Values):
 
 
 def _with_defaults(data: dict[str, Any]) -> dict[str, Any]:
-    """Fills what depends on other keys. A key without a value counts as left out; wrong types are left for validation."""
+    """Fills in defaults that depend on other keys. Treats empty keys as missing; leaves wrong types to validation."""
     filled = {key: value for key, value in data.items() if value is not None}
     hosts = filled.get("hosts")
     if hosts == LOCAL:
@@ -226,7 +228,7 @@ def _with_defaults(data: dict[str, Any]) -> dict[str, Any]:
 
 
 def _is_local(host: Any) -> bool:
-    """Of a host as the file has it, or as code made it."""
+    """Accepts a raw entry of the deployment file or a ``HostSpec``."""
     if isinstance(host, HostSpec):
         return host.is_local
     return bool(host == LOCAL or (isinstance(host, dict) and (host.get("ssh") or host.get("name")) == LOCAL))

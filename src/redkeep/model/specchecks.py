@@ -1,4 +1,4 @@
-"""What only several keys of the deployment file together can get wrong, as far as the file alone shows it."""
+"""Checks of the deployment file that involve several keys and need no access to hosts."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from redkeep.model.specfile import Path, Problem
 
 
 def conflicts(spec: Spec) -> Iterator[Problem]:
-    """What runs already is as it is, and not as Redkeep would make it."""
+    """Yields conflicts between keys. Checks only the hosts of an adopted deployment, which Redkeep did not create."""
     if spec.adopted and spec.hosts:
         yield from _hosts(spec)
         return
@@ -47,7 +47,7 @@ def _engine(spec: Spec) -> Iterator[Problem]:
         yield Problem(
             ("engine", "path"),
             f"not the absolute path of a server on the hosts: {engine.path}",
-            "write it as it stands there, such as /usr/local/bin/redis-server",
+            "write its path on the hosts, such as /usr/local/bin/redis-server",
         )
     if engine.source in ("bundled", "package") and engine.path:
         yield Problem(
@@ -82,17 +82,17 @@ def _counts(spec: Spec) -> Iterator[Problem]:
     if spec.is_local:
         return
     if spec.replicas >= hosts:
-        what = f"too few hosts: a primary and its replicas need {spec.replicas + 1} of their own, and {_there(hosts)}"
+        what = f"too few hosts: a primary and its replicas need {spec.replicas + 1} of their own, and {_there_are(hosts)}"
         yield Problem(("hosts",), what, f"add hosts, or write replicas: {hosts - 1}")
     if spec.sentinels > hosts:
-        what = f"too few hosts: {spec.sentinels} Sentinels need as many hosts, and {_there(hosts)}"
+        what = f"too few hosts: {spec.sentinels} Sentinels need as many hosts, and {_there_are(hosts)}"
         fewer = f"write sentinels: {hosts}"
-        if hosts < 3 and not spec.accept_risk:  # a majority of two is both
+        if hosts < 3 and not spec.accept_risk:  # two Sentinels have no majority if one is lost
             fewer += " and accept_risk: true (when a host is lost, no replica is promoted)"
         yield Problem(("hosts",), what, f"add hosts, or {fewer}")
 
 
-def _there(hosts: int) -> str:
+def _there_are(hosts: int) -> str:
     return "there is 1" if hosts == 1 else f"there are {hosts}"
 
 
@@ -122,7 +122,7 @@ def _hosts(spec: Spec) -> Iterator[Problem]:
 
 
 def _machine(host: HostSpec) -> str:
-    """Another login is no other machine. A name may stand for anything in ``~/.ssh/config``, and counts as it is."""
+    """Identifies a machine by IP address and port, ignoring the user. A name may be an SSH alias, and stays as is."""
     try:
         return f"{ipaddress.ip_address(host.ssh_host)} {host.ssh_port or 22}"
     except ValueError:
@@ -137,20 +137,18 @@ def _duplicates(spec: Spec, key: str) -> Iterator[Problem]:
             continue
         written = value
         value = _machine(host) if key == "ssh" else value
-        # equal private addresses are two machines where the networks are two
+        # different networks may use the same private address
         scope = host.network_name if key == "private" and (host.network or host.zone) else ""
         earlier = first.setdefault((scope, value), index)
         if earlier != index:
             hint = (
-                "give each host its own"
-                if key != "ssh"
-                else "one host carries several nodes by itself; list it once"
+                "give each host its own" if key != "ssh" else "one host can run several nodes; list it once"
             )
             yield Problem(("hosts", index, key), f"{written} is already {key} of hosts[{earlier}]", hint)
 
 
 def _ports(spec: Spec) -> Iterator[Problem]:
-    """Two servers of one host on one port. Nodes are spread evenly, so a host carries its share of them."""
+    """Yields port conflicts on a host, assuming that nodes are spread evenly over the hosts."""
     nodes = ceil(spec.nodes_total / len(spec.hosts))
     ranges: list[tuple[str, Path, range]] = [("port", ("port",), range(spec.port, spec.port + nodes))]
     if spec.mode == "cluster":
@@ -174,8 +172,8 @@ def _span(ports: range) -> str:
     return f"{ports.start}" if len(ports) == 1 else f"{ports.start}-{ports.stop - 1}"
 
 
-def _has_everyone(entries: Iterable[str], version: int) -> bool:
-    """Whether ranges are together all addresses there are."""
+def _covers_all(entries: Iterable[str], version: int) -> bool:
+    """Whether the ranges together cover all addresses of this IP version."""
     networks = [n for e in entries if (n := ipaddress.ip_network(e)).version == version]
     return any(n.prefixlen == 0 for n in ipaddress.collapse_addresses(networks))  # type: ignore[type-var]
 
@@ -189,7 +187,7 @@ def _access(spec: Spec) -> Iterator[Problem]:
             "auth: none is refused with clients: public",
             "write auth: password, or clients: private",
         )
-    if not spec.allow_from or any(_has_everyone(spec.allow_from, version) for version in (4, 6)):
+    if not spec.allow_from or any(_covers_all(spec.allow_from, version) for version in (4, 6)):
         what = "auth: none accepts every client that allow_from does not exclude"
         yield Problem(
             ("auth",), what, "write auth: password, or allow_from: with the applications' addresses"

@@ -19,7 +19,7 @@ Path = tuple[str | int, ...]
 
 #: Parsed by C where PyYAML has it: ten times as fast.
 _LOADER: Any = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
-#: Characters and levels. No deployment needs as much; the limits protect memory and stack from a wrong file.
+#: Limits in characters and nesting levels. They protect memory and stack if the wrong file is given.
 _MAX_TEXT, _MAX_DEPTH = 1_000_000, 20
 
 _MAX_MESSAGE = 300
@@ -32,9 +32,9 @@ _PLAIN_TAGS = frozenset(f"tag:yaml.org,2002:{kind}" for kind in ("str", "seq", "
 
 
 class Problem(Value):
-    """One thing that is wrong in the file: at which key, what, and what to write instead.
+    """An error in the deployment file: the key, what is wrong, and what to write instead.
 
-    ``line`` where it is not the line of the key's value, as for the second of two equal keys.
+    ``line`` overrides the line of the key's value, for example for a duplicate key.
     """
 
     path: Path
@@ -78,13 +78,13 @@ def show(path: Path) -> str:
 
 
 def _one_line(text: str) -> str:
-    """What the file says may hold control characters, and be long; a message must not."""
+    """Makes text from the file safe for a message: replaces control characters and limits the length."""
     clean = "".join(char if char.isprintable() else "?" for char in text)
     return clean if len(clean) <= _MAX_MESSAGE else clean[:_MAX_MESSAGE] + "..."
 
 
 def read(text: str, filename: str) -> Document:
-    """Parses; raises ``SpecError`` where it is not YAML, notes duplicate keys and the like in ``problems``."""
+    """Raises ``SpecError`` for invalid YAML. Collects other errors, such as duplicate keys, in ``problems``."""
     document = Document(filename)
     if len(text) > _MAX_TEXT:
         raise SpecError("too long for a deployment file", where=filename, next="is it the right file? see -f")
@@ -100,7 +100,7 @@ def read(text: str, filename: str) -> Document:
 
 
 def _refuse_deep(text: str, filename: str) -> None:
-    """The composer recurses on the C stack; events do not."""
+    """Checks the nesting depth with the event parser, because the composer could overflow the C stack."""
     depth = 0
     try:
         for event in yaml.parse(text, Loader=_LOADER):
@@ -123,7 +123,7 @@ def _syntax_error(error: yaml.YAMLError, text: str, filename: str) -> SpecError:
         line = text.encode()[: getattr(error, "position", 0)].count(b"\n") + 1
         what = getattr(error, "reason", "") or "a character that YAML does not allow"
     lines = text.splitlines() or [""]
-    line = min(line, len(lines))  # what was never closed is noticed past the end
+    line = min(line, len(lines))  # an unclosed quote or bracket is reported past the last line
     shown = lines[line - 1]
     hint = (
         "indent with spaces, not with tabs"
@@ -134,7 +134,7 @@ def _syntax_error(error: yaml.YAMLError, text: str, filename: str) -> SpecError:
 
 
 class _Builder:
-    """Turns nodes into values, and notes lines and problems on the way."""
+    """Converts YAML nodes to values, and records their lines and problems."""
 
     def __init__(self, document: Document) -> None:
         self.document = document
@@ -158,7 +158,7 @@ class _Builder:
         return self.value(node, path)
 
     def mapping(self, node: Any, path: Path) -> dict[str, Any]:
-        found: dict[str, Any] = {}
+        values: dict[str, Any] = {}
         for key, child in node.value:
             if not isinstance(key, yaml.ScalarNode):
                 self.problem(path, "a key must be a word", "write key: value")
@@ -166,17 +166,17 @@ class _Builder:
             name = str(key.value)
             inner = (*path, name)
             line = key.start_mark.line + 1
-            if name in found:
+            if name in values:
                 first = self.document.lines[inner]
                 self.problem(
                     inner, f"duplicate key: {name} is already on line {first}", "keep one of them", line
                 )
                 continue
-            # a scalar may stand below its key; an alias has the position of what it repeats
+            # a scalar may be on a line below its key; an alias has the position of its anchor
             below = isinstance(child, yaml.ScalarNode) and child.value and id(child) not in self.seen
             self.document.lines[inner] = child.start_mark.line + 1 if below else line
-            found[name] = self.value(child, inner)
-        return found
+            values[name] = self.value(child, inner)
+        return values
 
     def problem(self, path: Path, what: str, next: str, line: int | None = None) -> None:
         self.document.problems.append(Problem(path, what, next, line))

@@ -1,4 +1,4 @@
-"""The parts of a deployment file below its first level, and how single values are validated."""
+"""Nested sections of the deployment file, and validators for single values."""
 
 from __future__ import annotations
 
@@ -9,44 +9,44 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, BeforeValidator, Field, StrictInt, StrictStr, model_validator
 
 from redkeep.model.engine import Flavor
-from redkeep.model.hostspec import Text, Values
+from redkeep.model.hostspec import SpecModel, Text
 from redkeep.model.sizes import parse_size
-from redkeep.model.specproblems import Bad, shorten
+from redkeep.model.specproblems import BadValue, shorten
 from redkeep.model.timing import DETECTION_MS
 
 Source = Literal["bundled", "package", "tarball", "binary"]
 
-#: Below this, a size without a unit was meant: no server starts with so little memory.
-_LEAST_MEMORY = 1024**2
-#: Far above any machine, far below where the servers' own arithmetic ends.
-_MOST_MEMORY = 1024**5
+#: Bytes. No server starts with less, so a smaller value probably lacks its unit.
+_MIN_MEMORY = 1024**2
+#: Bytes. More than any machine has, and far below an overflow in the server.
+_MAX_MEMORY = 1024**5
 
 
 def size(value: Any) -> Any:
-    """Bytes, or ``None`` where nothing is said."""
+    """Validates a memory size and returns it in bytes, or ``None`` if it is not set."""
     if value is None:
         return None
     hint = "write a number with a unit, such as 512MiB or 2GiB"
     if isinstance(value, bool) or not isinstance(value, str | int):
-        raise Bad("not a size", hint)
+        raise BadValue("not a size", hint)
     try:
         parsed = parse_size(value)
     except ValueError as error:
-        raise Bad(str(error), hint) from None
-    if parsed < _LEAST_MEMORY:
-        raise Bad(f"too little memory for a server: {value}", f"the unit may be missing; {hint}")
-    if parsed > _MOST_MEMORY:
-        raise Bad(f"more memory than any machine has: {value}", hint)
+        raise BadValue(str(error), hint) from None
+    if parsed < _MIN_MEMORY:
+        raise BadValue(f"too little memory for a server: {value}", f"the unit may be missing; {hint}")
+    if parsed > _MAX_MEMORY:
+        raise BadValue(f"more memory than any machine has: {value}", hint)
     return parsed
 
 
 def failover(value: Any) -> Any:
-    """A word for how soon, or milliseconds."""
+    """Validates ``failover``: a preset name or milliseconds."""
     if isinstance(value, str) and value in DETECTION_MS:
         return value
     if isinstance(value, int) and not isinstance(value, bool) and 200 <= value <= 600_000:
         return value
-    raise Bad(
+    raise BadValue(
         f"not a value of failover: {shorten(value)}",
         "write fast, balanced, patient, or milliseconds from 200 to 600000",
     )
@@ -55,16 +55,16 @@ def failover(value: Any) -> Any:
 def network(value: str) -> str:
     """An address or a range, in its canonical spelling."""
     try:
-        found = ipaddress.ip_network(value) if "/" in value else ipaddress.ip_address(value)
+        parsed = ipaddress.ip_network(value) if "/" in value else ipaddress.ip_address(value)
         if "%" in value:
             raise ValueError
-        if isinstance(found, ipaddress.IPv4Address | ipaddress.IPv6Address) and found.is_unspecified:
-            raise Bad(
+        if isinstance(parsed, ipaddress.IPv4Address | ipaddress.IPv6Address) and parsed.is_unspecified:
+            raise BadValue(
                 f"no host has this address: {value}",
                 f"write {value}/0 for all addresses, or leave allow_from out",
             )
-        return str(found)
-    except Bad:
+        return str(parsed)
+    except BadValue:
         raise
     except ValueError:
         hint = "write an address or a range, such as 198.51.100.7 or 10.0.0.0/16"
@@ -72,12 +72,12 @@ def network(value: str) -> str:
             hint = f"write {ipaddress.ip_network(value, strict=False)}"
         except ValueError:
             pass
-        raise Bad(f"not an IP address or range: {value}", hint) from None
+        raise BadValue(f"not an IP address or range: {value}", hint) from None
 
 
 def _variable(value: str) -> str:
     if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", value):
-        raise Bad(
+        raise BadValue(
             "not the name of an environment variable", "write a name such as SHOP_REDIS_PASSWORD, without $"
         )
     return value
@@ -85,14 +85,14 @@ def _variable(value: str) -> str:
 
 def _package_version(value: str) -> str:
     if not re.fullmatch(r"[0-9][0-9A-Za-z.:~+_-]*", value):
-        raise Bad(
+        raise BadValue(
             f"not a version: {value}",
             "write a version such as 7.0.15, or the package's own such as 5:7.0.15-1~deb12u1",
         )
     return value
 
 
-class EngineSpec(Values):
+class EngineSpec(SpecModel):
     """Which server software, and where it comes from."""
 
     flavor: Flavor = Field(description="redis or valkey.")
@@ -110,8 +110,8 @@ class EngineSpec(Values):
     )
 
 
-class SecretSource(Values):
-    """Where a password comes from: exactly one of both."""
+class SecretSource(SpecModel):
+    """The source of a password: either env or command."""
 
     env: Annotated[StrictStr, AfterValidator(_variable)] | None = Field(
         default=None, description="The environment variable that holds it."
@@ -126,25 +126,25 @@ class SecretSource(Values):
         if isinstance(data, dict) and (data.get("env") is None) != (data.get("command") is None):
             return data
         if isinstance(data, dict) and set(data) - {"env", "command"}:
-            return data  # the unknown key is the better message
-        raise Bad("a password never stands in this file", 'write {env: NAME} or {command: "..."}')
+            return data  # the error about the unknown key is more useful
+        raise BadValue("a password must not be written in this file", 'write {env: NAME} or {command: "..."}')
 
 
-class Passwords(Values):
+class Passwords(SpecModel):
     """Sources of passwords. Those left out are made on the first apply and stored on the hosts, with a copy in .redkeep/."""
 
-    app: SecretSource | None = Field(default=None, description="The application's: the user default.")
-    admin: SecretSource | None = Field(default=None, description="Of Redkeep's own administration.")
+    app: SecretSource | None = Field(default=None, description="Password of applications (user default).")
+    admin: SecretSource | None = Field(default=None, description="Password of Redkeep's admin user.")
     replication: SecretSource | None = Field(
-        default=None, description="Between the servers, and of the Sentinels."
+        default=None, description="Password for replication between the servers."
     )
 
 
-class Suppression(Values):
+class Suppression(SpecModel):
     """A doctor's finding that is accepted."""
 
     rule: StrictStr = Field(min_length=1, description="The rule's name, as check prints it.")
-    subject: Text = Field(default="*", description="What the finding is about; * for whatever.")
+    subject: Text = Field(default="*", description="What the finding is about; * matches everything.")
     because: StrictStr = Field(min_length=1, description="The reason.")
 
 
@@ -158,7 +158,7 @@ _STORE = re.compile(
 def _store(value: str) -> str:
     if _STORE.fullmatch(value):
         return value.rstrip("/") or "/"
-    raise Bad(
+    raise BadValue(
         f"not a place for backups: {shorten(value)}",
         "write s3:https://ENDPOINT/BUCKET, sftp:USER@HOST:/PATH, or the absolute path of a directory that all hosts share",
     )
@@ -168,25 +168,25 @@ _INTERVAL = {"m": 60, "h": 3600, "d": 86400}
 
 
 def _interval(value: Any) -> Any:
-    """Seconds."""
+    """Parses an interval such as ``1h`` into seconds."""
     match = re.fullmatch(r"([1-9]\d{0,3})([mhd])", str(value), re.ASCII)
     seconds = int(match[1]) * _INTERVAL[match[2]] if match else 0
     if not 600 <= seconds <= 7 * 86400:
-        raise Bad(f"not an interval of backups: {shorten(value)}", "write 10m to 7d, such as 1h")
+        raise BadValue(f"not an interval of backups: {shorten(value)}", "write 10m to 7d, such as 1h")
     return seconds
 
 
-class Keep(Values):
-    """The newest backup of each of so many hours, days and weeks is kept."""
+class Keep(SpecModel):
+    """Retention: the number of hours, days and weeks for which the newest backup of each is kept."""
 
     hourly: Annotated[StrictInt, Field(ge=0, le=10_000)] = Field(default=24, description="Number of hours.")
     daily: Annotated[StrictInt, Field(ge=0, le=10_000)] = Field(
-        default=7, description="Number of days; and of these, every write is kept."
+        default=7, description="Number of days. Every write in this period is kept too."
     )
     weekly: Annotated[StrictInt, Field(ge=1, le=10_000)] = Field(default=5, description="Number of weeks.")
 
 
-class BackupSpec(Values):
+class BackupSpec(SpecModel):
     """Where backups go. They are encrypted with a key of the deployment: redkeep backup key."""
 
     to: Annotated[StrictStr, AfterValidator(_store)] = Field(
@@ -195,11 +195,9 @@ class BackupSpec(Values):
     )
     every: Annotated[int, BeforeValidator(_interval, json_schema_input_type=str)] | None = Field(
         default=None,
-        description="The hosts take a backup each 10m to 7d. Default: only redkeep backup now does.",
+        description="Interval of scheduled backups, 10m to 7d. Default: none; use redkeep backup now.",
     )
-    keep: Keep = Field(
-        default=Keep(), description="Which backups are not deleted, where the hosts take them."
-    )
+    keep: Keep = Field(default=Keep(), description="Which scheduled backups to keep.")
     environment: tuple[Annotated[StrictStr, AfterValidator(_variable)], ...] = Field(
         default=(),
         description="Environment variables with the store's credentials, such as AWS_ACCESS_KEY_ID. Their values are "
@@ -207,7 +205,7 @@ class BackupSpec(Values):
     )
 
 
-class AlertUrl(Values):
+class AlertUrl(SpecModel):
     """Where messages go."""
 
     env: Annotated[StrictStr, AfterValidator(_variable)] = Field(
@@ -218,19 +216,19 @@ class AlertUrl(Values):
     @classmethod
     def _hidden(cls, data: Any) -> Any:
         if isinstance(data, str):
-            raise Bad("a URL with a token never stands in this file", "write {env: NAME}")
+            raise BadValue("a URL with a token must not be written in this file", "write {env: NAME}")
         return data
 
 
-class AlertsSpec(Values):
-    """Who gets the messages of redkeep watch."""
+class AlertsSpec(SpecModel):
+    """Recipients of the alerts from redkeep watch."""
 
     to: tuple[AlertUrl, ...] = Field(
         default=(), description="Apprise URLs: DingTalk, WeCom, Feishu, Slack, mail and others."
     )
     heartbeat: AlertUrl | None = Field(
         default=None,
-        description="A URL that redkeep watch asks for every minute. A service such as healthchecks.io tells you when "
+        description="A URL that redkeep watch requests every minute. A service such as healthchecks.io tells you when "
         "that stops.",
     )
-    language: Literal["en", "zh"] = Field(default="en", description="Of the messages.")
+    language: Literal["en", "zh"] = Field(default="en", description="Language of the alerts.")

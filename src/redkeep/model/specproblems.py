@@ -1,4 +1,4 @@
-"""From pydantic's errors to problems as a person wants to read them."""
+"""Converts pydantic's errors to readable ``Problem`` values."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from redkeep.model.specfile import Path, Problem
 #: Below these keys a value may be a secret by mistake, and is never repeated in a message.
 _SECRET = ("passwords",)
 
-#: Number of known keys that a message lists.
-_FEW = 8
+#: Maximum number of known keys that a message lists.
+_MAX_LISTED = 8
 
-#: A number as other languages write it, and a word that may stand in a list.
+#: A number in another notation (``007``, ``1_000``, ``3.0``), and a word that could be a list item.
 _NUMBER = re.compile(r"0*(\d[\d_]{0,18})(?:\.0*)?", re.ASCII)
 _WORD = re.compile(r"[\w.:@/-]{1,60}", re.ASCII)
-#: What people write for the whole of ``engine``, and the key that it belongs to.
+#: Value that users write directly after ``engine:`` -> the key that it belongs under.
 _ENGINES = dict.fromkeys(("redis", "valkey"), "flavor") | dict.fromkeys(
     ("bundled", "package", "tarball", "binary"), "source"
 )
@@ -33,7 +33,7 @@ _TYPES = {
 }
 
 
-class Bad(ValueError):
+class BadValue(ValueError):
     """A value that a validator refuses: what is wrong, and what to write instead."""
 
     def __init__(self, what: str, next: str = "") -> None:
@@ -53,13 +53,13 @@ class Conflicts(ValueError):
 def problems_of(
     errors: Iterable[Mapping[str, Any]], keys_of: Mapping[str, Iterable[str]]
 ) -> Iterator[Problem]:
-    """``keys_of``: the known keys at each place, by the path without indexes (``hosts``, ``engine``, empty: the root)."""
+    """Converts the errors. ``keys_of`` maps each path without indexes (``hosts``; empty: the root) to its valid keys."""
     for error in errors:
         path: Path = tuple(error["loc"])
         cause = (error.get("ctx") or {}).get("error")
         if isinstance(cause, Conflicts):
             yield from (Problem(path + inner.path, inner.what, inner.next) for inner in cause.problems)
-        elif isinstance(cause, Bad):
+        elif isinstance(cause, BadValue):
             yield Problem(path, cause.what, cause.next)
         else:
             yield _problem(path, error, keys_of)
@@ -80,7 +80,7 @@ def _problem(path: Path, error: Mapping[str, Any], keys_of: Mapping[str, Iterabl
         quoted = ", without quotes" if error["input"] in ("true", "false") and "true" in allowed else ""
         return Problem(path, f"not a value of {name}{value}", f"write {allowed}{quoted}")
     if kind in _TYPES:
-        return Problem(path, f"not {_TYPES[kind]}{value}", f"write {_instead(path, kind, error['input'])}")
+        return Problem(path, f"not {_TYPES[kind]}{value}", f"write {_suggestion(path, kind, error['input'])}")
     limits = {"greater_than_equal": "at least {ge}", "less_than_equal": "at most {le}"}
     if kind in limits:
         limit = limits[kind].format(**ctx)
@@ -88,8 +88,8 @@ def _problem(path: Path, error: Mapping[str, Any], keys_of: Mapping[str, Iterabl
     return Problem(path, f"{error['msg']}{value}")
 
 
-def _instead(path: Path, kind: str, value: Any) -> str:
-    """The right form of what stands there, where it can be guessed."""
+def _suggestion(path: Path, kind: str, value: Any) -> str:
+    """Returns the correct spelling of a value if it can be guessed, or else the expected type."""
     if path and path[0] not in _SECRET and isinstance(value, str):
         if kind == "int_type" and (number := _NUMBER.fullmatch(value)):
             return f"{number[1].replace('_', '')} as a plain number, without quotes"
@@ -103,8 +103,8 @@ def _instead(path: Path, kind: str, value: Any) -> str:
 
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:
-    """The nearest known word; all of them where they are few."""
-    import difflib  # only on the way to an error
+    """Suggests the closest known word, or lists all known words if there are few."""
+    import difflib  # needed only for errors
 
     words = list(known)
     near = difflib.get_close_matches(word.lower(), words, n=1, cutoff=0.6)
@@ -112,13 +112,13 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
         return f"did you mean {near[0]}?"
     return (
         f"known here: {', '.join(words)}"
-        if len(words) <= _FEW
-        else "remove it; redkeep schema lists what there is"
+        if len(words) <= _MAX_LISTED
+        else "remove it; redkeep schema lists the valid keys"
     )
 
 
 def shorten(value: Any) -> str:
-    """A value of the file as a message names it."""
+    """Returns a short form of a value for use in a message."""
     if value is None:
         return "nothing"
     if isinstance(value, bool):

@@ -1,4 +1,4 @@
-"""Where to look, as people write it: ``redis://``, ``rediss://``, ``sentinel://host:port/name``, or ``host:port``."""
+"""Server addresses given by the user: ``redis://``, ``rediss://``, ``sentinel://host:port/name``, or ``host:port``."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ _HINT = "write redis://HOST:PORT, rediss://HOST:PORT, sentinel://HOST:PORT/NAME 
 
 
 class Target(Value):
-    """One address that the user named. ``user`` and ``password`` are empty where the URL has none.
+    """One address that the user named. ``user`` and ``password`` are empty if the URL has none.
 
-    ``name`` is that of the primary which a Sentinel watches.
+    ``name`` is the name under which a Sentinel monitors the primary.
     """
 
     address: Address
@@ -45,10 +45,10 @@ class Target(Value):
 
 
 class Access(Value):
-    """Credentials, and which servers may get them. ``password`` is for targets whose URL has none.
+    """Credentials, and which servers may receive them. ``password`` is for targets whose URL has none.
 
-    ``vantages``: hosts from which reachability is judged; ``machines``: logins of hosts that nodes run on.
-    ``cert`` and ``key``: what we show to servers that ask clients for a certificate.
+    ``vantages``: hosts from which reachability is tested. ``machines``: SSH logins of the nodes' hosts.
+    ``cert`` and ``key``: the client certificate, for servers that require one.
     """
 
     user: str = ""
@@ -63,7 +63,7 @@ class Access(Value):
 
     @property
     def tls_options(self) -> tuple[str, ...]:
-        """The same files as options of redis-cli."""
+        """The TLS files as redis-cli options."""
         files = {"--cacert": self.ca, "--cert": self.cert, "--key": self.key}
         return tuple(word for option, file in files.items() if file for word in (option, str(file)))
 
@@ -75,10 +75,10 @@ def parse_target(text: str) -> Target:
         raise UsageError(f"not a target: {scheme[:20]}://", where=_WHERE, next=_HINT)
     try:
         parts = urlsplit(text if separator else f"redis://{text}")
-        # what follows would be taken for the host, or left out
+        # an unescaped character in the password ended the host part too early
         if "@" in f"{parts.path}{parts.query}{parts.fragment}":
             raise UsageError(
-                "not a target: a character of its password ends the host", where=_WHERE, next=_ESCAPE
+                "not a target: its password contains an unescaped character", where=_WHERE, next=_ESCAPE
             )
         port, host = parts.port, parts.hostname or ""
     except ValueError:

@@ -1,7 +1,7 @@
-"""What was observed: hosts as they are, servers as each of them sees itself and the others.
+"""The observed state: facts about hosts, and each server's view of itself and the other servers.
 
-Views are kept apart. Two nodes that disagree are two views, never one merged truth, and what could not be
-asked is ``Unreachable`` with its reason, never absent.
+Views are never merged, because nodes can disagree. A host or node that did not answer is never omitted: it is
+``Unreachable``, with a reason.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ Role = Literal["primary", "replica", "sentinel"]
 
 _FAILING = frozenset({"fail", "fail?"})
 
-#: Of a number of 64 bits, at most.
+#: Maximum number of digits of a 64-bit number.
 _DIGITS = 20
 
-#: A node's Cluster bus listens this far above its port.
+#: Cluster bus port = the node's port + this offset.
 BUS_OFFSET = 10_000
 
 
@@ -45,7 +45,7 @@ class Unreachable(Value):
 
     reason: str
     refused: bool = False
-    #: of a server that accepts no new client (``maxclients``): client address and number of connections, most first
+    #: for a server at ``maxclients``: (client address, number of connections), highest number first
     holders: tuple[tuple[str, int], ...] = ()
 
 
@@ -60,7 +60,7 @@ class ClusterNode(Value):
     config_epoch: int
     link_up: bool
     slots: tuple[SlotRange, ...]
-    #: slot -> node ID that it goes to or comes from; only in a node's own line
+    #: slot -> ID of the destination or source node; only in a node's own line
     migrating: Mapping[int, str] = field(default_factory=dict)
     importing: Mapping[int, str] = field(default_factory=dict)
     hostname: str = ""
@@ -93,7 +93,7 @@ class ClusterView(Value):
 
     @cached_property
     def down(self) -> frozenset[str]:
-        """The IDs of those that it marks as failing."""
+        """IDs of the nodes that this node marks as failing."""
         return frozenset(n.id for n in self.nodes if n.flags & _FAILING)
 
     def by_id(self, node_id: str) -> ClusterNode | None:
@@ -109,8 +109,8 @@ class ReplicaLine(Value):
     lag: int
 
 
-class Watched(Value):
-    """A replica or another Sentinel as a Sentinel lists it; ``fields`` are all that it shows."""
+class SentinelPeer(Value):
+    """A replica or another Sentinel as a Sentinel lists it. ``fields`` has the complete entry."""
 
     address: Address
     run_id: str
@@ -129,8 +129,8 @@ class SentinelEntry(Value):
     replicas: tuple[Address, ...]
     sentinels: tuple[Address, ...]
     settings: Mapping[str, str]  # down-after-milliseconds, failover-timeout, parallel-syncs, ... as shown
-    watched_replicas: tuple[Watched, ...] = ()
-    watched_sentinels: tuple[Watched, ...] = ()
+    watched_replicas: tuple[SentinelPeer, ...] = ()
+    watched_sentinels: tuple[SentinelPeer, ...] = ()
 
     @property
     def silent(self) -> list[Address]:
@@ -157,7 +157,7 @@ class NodeView(Value):
     replicas: tuple[ReplicaLine, ...] = ()
     cluster: ClusterView | None = None
     monitored: tuple[SentinelEntry, ...] = ()
-    #: of a Sentinel: the address that it tells the others; empty where it has none of its own, or does not say
+    #: the address that a Sentinel announces; empty if it is not set or not reported
     announce: str = ""
     acl: tuple[str, ...] = ()
     keys: int = 0
@@ -166,18 +166,18 @@ class NodeView(Value):
 
     @property
     def cluster_hidden(self) -> bool:
-        """It is of a Cluster, and this account may not ask of which."""
+        """Whether the node is in Cluster mode, but our user may not read the Cluster's state."""
         return self.cluster is None and self.info.get("cluster_enabled") == "1"
 
     @property
     def memory(self) -> int:
-        """Bytes that the data takes; 0 where it says no number."""
-        said = self.info.get("used_memory", "")
-        return int(said) if said.isascii() and said.isdigit() and len(said) < _DIGITS else 0
+        """``used_memory`` in bytes, or 0 if it is missing or invalid."""
+        text = self.info.get("used_memory", "")
+        return int(text) if text.isascii() and text.isdigit() and len(text) < _DIGITS else 0
 
 
 class Listener(Value):
-    """A TCP port in use on a host, and the process that holds it where it could be told."""
+    """A listening TCP port on a host, and its process if known."""
 
     address: str
     port: int
@@ -186,26 +186,26 @@ class Listener(Value):
 
 
 class HostFacts(Value):
-    """One machine, read in a single look without changing it. Sizes in bytes, times in seconds."""
+    """Facts about one host, from one read-only inspection. Sizes are in bytes, times in seconds."""
 
     system: str  # the ID of os-release: debian, ubuntu, rocky, ...
     system_version: str  # its VERSION_ID
     family: str  # apt | dnf | other
     architecture: str  # x86_64, aarch64
     libc: str  # glibc 2.36 | musl | ""
-    systemd: bool  # it runs there, and we may use it
+    systemd: bool  # systemd runs, and we may use it
     root: bool
     memory: int
     disk_free: int  # below the base folder
     clock: float  # seconds that the host's clock is ahead of ours
     clock_uncertainty: float  # half of the time that reading it took
-    addresses: tuple[str, ...]  # of its interfaces, loopback and container bridges left out
+    addresses: tuple[str, ...]  # interface addresses, except loopback and container bridges
     outgoing: str  # the source address of its default route
     kernel: Mapping[str, str]  # vm.overcommit_memory, ...; "NAME:read-only" where we may not change it
     listeners: tuple[Listener, ...]
-    commands: frozenset[str]  # which of the tools that we may need are there
+    commands: frozenset[str]  # installed tools, out of those that we may need
     digests: Mapping[str, str]  # absolute path -> SHA-256, of the files that we write
-    present: frozenset[str]  # paths that exist, of those that the servers write
+    present: frozenset[str]  # existing paths, out of those that the servers write
     # our units (without systemd: node folders) -> active | inactive | activating | failed
     services: Mapping[str, str]
     enabled: frozenset[str]  # our units that start at boot
@@ -213,32 +213,32 @@ class HostFacts(Value):
     operator: str = ""  # the operator that changes the deployment now: "USER@COMPUTER since TIME (COMMAND)"
     # node folders below the base (6379, sentinel-26379) that have been started
     set_up: frozenset[str] = frozenset()
-    #: node folder -> "ADDRESS PORT" of the primary that its server follows after the next start; empty for a primary
+    #: node folder -> "ADDRESS PORT" that its server replicates from after the next start; empty for a primary
     follows: Mapping[str, str] = field(default_factory=dict)
-    foreign: tuple[str, ...] = ()  # what lies in the data folders of nodes that never were
-    #: folders of former primaries that do not start before most hosts answer: there may be another primary (gate.sh)
+    foreign: tuple[str, ...] = ()  # files in the data folders of nodes that were never started
+    #: folders of former primaries that wait for a majority of hosts to start, as another primary may exist (gate.sh)
     alone: frozenset[str] = frozenset()
-    #: of systemd (where we use it) and bash, the first two numbers
+    #: (major, minor) of bash, and of systemd if we use it
     versions: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     boot_id: str = ""
     users: tuple[str, ...] = field(default=(), repr=False)  # lines of the nodes' aclfiles: PATH:user ...
-    certificates: str = ""  # PEM: of the CA that its servers trust, and their own, as the files are now
+    certificates: str = ""  # current PEM files: the CA certificate and the servers' certificate
 
 
 class Observed(Value):
-    """Everything that one look found. Keys are the names of the deployment file's hosts, and node names."""
+    """One observation of a deployment, keyed by host name and node name."""
 
     hosts: Mapping[str, HostFacts | Unreachable]
     nodes: Mapping[str, NodeView | Unreachable]
-    #: nodes that still run as somebody else set them up, with their processes (``planning/takeover.py``)
+    #: processes of nodes that Redkeep has not taken over yet (``planning/takeover.py``)
     adopted: Mapping[str, ProcessFacts] = field(default_factory=dict)
 
     @cached_property
     def facts(self) -> dict[str, HostFacts]:
-        """Of the hosts that answered."""
-        return {name: found for name, found in self.hosts.items() if isinstance(found, HostFacts)}
+        """Facts of the reachable hosts."""
+        return {name: host for name, host in self.hosts.items() if isinstance(host, HostFacts)}
 
     @cached_property
     def views(self) -> dict[str, NodeView]:
-        """Of the nodes that answered."""
+        """Views of the reachable nodes."""
         return {name: view for name, view in self.nodes.items() if isinstance(view, NodeView)}

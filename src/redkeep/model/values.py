@@ -1,7 +1,7 @@
-"""What values are: frozen dataclasses that cost little to define.
+"""``Value``: a base class for frozen dataclasses that are fast to import.
 
-``dataclass`` compiles six functions a class, which is a millisecond of the start of a program, and a command uses a third
-of the classes that it imports. Here a class is made when its first value is, and one function is compiled for it.
+``dataclass`` compiles six functions per class, which adds 1 ms to startup, and a command uses only a third of the
+classes that it imports. ``Value`` sets up a class on its first instantiation, and compiles only ``__init__``.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from dataclasses import MISSING, Field, FrozenInstanceError, dataclass, field, f
 from operator import attrgetter
 from typing import Any, ClassVar, dataclass_transform
 
-#: Modules are imported by other threads as well, and have values of their own.
-_MAKING = threading.RLock()
+#: Other threads also import modules, which can create values.
+_SETUP_LOCK = threading.RLock()
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
@@ -22,7 +22,7 @@ class Value:
     _parts: ClassVar[Any]
 
     def __init_subclass__(cls) -> None:
-        cls.__init__ = _first  # type: ignore[method-assign]
+        cls.__init__ = _lazy_init  # type: ignore[method-assign]
 
     def __eq__(self, other: object) -> bool:
         if type(other) is not type(self):
@@ -38,11 +38,11 @@ class Value:
         return f"{type(self).__qualname__}({parts})"
 
     def as_json(self) -> dict[str, Any]:
-        """All of its fields. A class with other JSON has an ``as_json`` of its own."""
+        """Returns all fields. Subclasses override this for other JSON."""
         return self.as_dict(*(f.name for f in fields(self)))  # type: ignore[arg-type]
 
     def as_dict(self, *names: str) -> dict[str, Any]:
-        """These attributes as JSON has them. Milliseconds get one digit after the point, seconds three."""
+        """Returns these attributes as JSON values. Rounds ``*_ms`` floats to one decimal place, and others to three."""
         return {name: _as_json(getattr(self, name), 1 if name.endswith("_ms") else 3) for name in names}
 
     def __setattr__(self, name: str, value: object) -> None:
@@ -60,24 +60,24 @@ def _as_json(value: Any, digits: int) -> Any:
     return round(value, digits) if isinstance(value, float) else value
 
 
-def _first(self: Any, *args: Any, **kwargs: Any) -> None:
-    with _MAKING:
-        for kind in reversed(type(self).__mro__):
-            if issubclass(kind, Value) and kind is not Value and kind.__init__ is _first:
-                _make(kind)
+def _lazy_init(self: Any, *args: Any, **kwargs: Any) -> None:
+    with _SETUP_LOCK:
+        for cls in reversed(type(self).__mro__):
+            if issubclass(cls, Value) and cls is not Value and cls.__init__ is _lazy_init:
+                _set_up(cls)
     type(self).__init__(self, *args, **kwargs)
 
 
-def _make(kind: Any) -> None:
-    kind.__doc__ = kind.__doc__ or kind.__name__  # else its signature is worked out
+def _set_up(kind: Any) -> None:
+    kind.__doc__ = kind.__doc__ or kind.__name__  # without a docstring, dataclass computes the signature
     dataclass(init=False, repr=False, eq=False)(kind)
-    every = fields(kind)
-    kind._parts = attrgetter(*(f.name for f in every if f.compare))
-    kind.__init__ = _init(every)  # the last: another thread that sees it finds the rest
+    all_fields = fields(kind)
+    kind._parts = attrgetter(*(f.name for f in all_fields if f.compare))
+    kind.__init__ = _compile_init(all_fields)  # set last, so other threads see a complete class
 
 
-def _init(every: tuple[Field[Any], ...]) -> Any:
-    """Takes the fields in their order or by name, as that of a dataclass does."""
+def _compile_init(every: tuple[Field[Any], ...]) -> Any:
+    """Compiles an ``__init__`` that takes the fields by position or by name, like that of a dataclass."""
     names: dict[str, Any] = {"_put": object.__setattr__, "_MISSING": MISSING}
     head, body = ["self"], []
     for f in every:

@@ -1,6 +1,6 @@
-"""Finds a whole deployment from some of its addresses, and asks every node of it.
+"""Discovers all nodes of a deployment from some of its addresses. Read-only.
 
-It goes in waves: what one wave of nodes hands out is the next one's work. Nothing is written anywhere.
+Each round queries the addresses that the nodes of the previous round announced.
 """
 
 from __future__ import annotations
@@ -13,25 +13,25 @@ from datetime import UTC, datetime
 from itertools import islice
 
 from redkeep.errors import WireError
-from redkeep.model.checkup import Checkup, Greeting, Node, Vantage, Visit
+from redkeep.model.checkup import Checkup, Node, SentinelHello, Vantage, Visit
 from redkeep.model.topology import Address, NodeView
 from redkeep.observe.guesses import Guesses
 from redkeep.observe.routes import Visitors
-from redkeep.observe.visits import Seen, Visitor
-from redkeep.planning.evidence.aliases import recognised
-from redkeep.planning.evidence.handouts import handed_out_by, handouts
+from redkeep.observe.visits import NodeReport, Visitor
+from redkeep.planning.evidence.aliases import merge_aliases
+from redkeep.planning.evidence.handouts import advertised_addresses, advertised_by
 from redkeep.planning.evidence.trust import is_loopback, is_public
 from redkeep.planning.placing.probes import HERE
 from redkeep.wire.contact import contact_bus
-from redkeep.wire.examine import hello_sentinels, listeners
+from redkeep.wire.examine import hello_sentinels, hello_subscribers
 
-#: With more nodes than this, a server invents them.
-_MOST_NODES = 2000
+#: Protects against a server that reports invented nodes.
+_MAX_NODES = 2000
 
 
 @dataclass
-class _Found:
-    """What is known so far."""
+class _Discovery:
+    """The results so far."""
 
     watched: frozenset[str] = frozenset()
     nodes: dict[Address, Node] = field(default_factory=dict)
@@ -46,150 +46,155 @@ async def explore(
     watched: frozenset[str] = frozenset(),
     vantages: Sequence[str] = (),
 ) -> Checkup:
-    """Everything that the seeds lead to. ``watched``: of what Sentinels watch, only what has these names, if they do.
-    Reachability is judged from ``vantages``, else from here."""
-    found = _Found(watched)
+    """Returns all nodes that can be discovered from ``seeds``.
+
+    ``watched`` selects primaries by name if Sentinels monitor several. Reachability is tested from ``vantages``
+    (default: this machine).
+    """
+    state = _Discovery(watched)
     named = tuple(seeds)
     pending = dict.fromkeys(named, True)
     local = any(is_loopback(a.host) for a in pending)
-    greeted, seed, unasked = False, True, 0
-    while pending and len(found.visits) < _MOST_NODES:
-        room = _MOST_NODES - len(found.visits)
+    sentinels_tried, seed, unasked = False, True, 0
+    while pending and len(state.visits) < _MAX_NODES:
+        room = _MAX_NODES - len(state.visits)
         pending, unasked = dict(islice(pending.items(), room)), unasked + max(0, len(pending) - room)
-        told = await _wave(pending, found, visitors, seed)
-        if seed:  # a name may be one of loopback
-            local = local or any(v.ip and is_loopback(v.ip) for v in found.visits.values())
-        pending, seed = _fresh(told, found, local), False
-        pending = pending or _fresh(await _guess(found, visitors), found, local)
-        if not pending and not greeted:
-            greeted = True
-            pending = _fresh(await _sentinels(found, visitors), found, local)
-            pending = pending or _fresh(await _guess(found, visitors), found, local)
+        announced = await _query_round(pending, state, visitors, seed)
+        if seed:  # a host name may resolve to loopback
+            local = local or any(v.ip and is_loopback(v.ip) for v in state.visits.values())
+        pending, seed = _unvisited(announced, state, local), False
+        pending = pending or _unvisited(await _guess(state, visitors), state, local)
+        if not pending and not sentinels_tried:
+            sentinels_tried = True
+            pending = _unvisited(await _find_sentinels(state, visitors), state, local)
+            pending = pending or _unvisited(await _guess(state, visitors), state, local)
     unasked += len(pending)
-    nodes = tuple(_placed(n, found.visits, visitors) for n in found.nodes.values())
-    checkup = Checkup(target, datetime.now(UTC), nodes, found.visits, unasked=unasked)
-    checkup = recognised(checkup, visitors.here.named)
+    nodes = tuple(_with_real_host(n, state.visits, visitors) for n in state.nodes.values())
+    checkup = Checkup(target, datetime.now(UTC), nodes, state.visits, unasked=unasked)
+    checkup = merge_aliases(checkup, visitors.here.named)
     by_place = {HERE: visitors.here, **visitors.others}
     names = vantages or (HERE,)
-    buses = await asyncio.gather(*(_buses(checkup, by_place[name]) for name in names))
-    visits = [visitors.visits[name] if vantages else found.visits for name in names]
+    buses = await asyncio.gather(*(_probe_buses(checkup, by_place[name]) for name in names))
+    visits = [visitors.visits[name] if vantages else state.visits for name in names]
     return replace(checkup, places=dict(zip(names, map(Vantage, visits, buses), strict=True)))
 
 
-async def _wave(
-    pending: Mapping[Address, bool], found: _Found, visitors: Visitors, seed: bool
+async def _query_round(
+    pending: Mapping[Address, bool], state: _Discovery, visitors: Visitors, seed: bool
 ) -> dict[Address, bool]:
-    """Asks all of these; returns what they hand out, with whether a trusted node vouches for it."""
+    """Queries the addresses. Returns the addresses they announce, each with whether a trusted node announced it."""
     answers = await asyncio.gather(*(visitors.ask(a, vouched=v, seed=seed) for a, v in pending.items()))
     trusted: dict[bool, list[tuple[Node, NodeView]]] = {True: [], False: []}
-    for (address, vouched), (visit, seen) in zip(pending.items(), answers, strict=True):
-        found.visits[address] = visit
-        if seen := seen or found.guesses.strangers.get(address):
-            _take(address, visit, seen, found, trusted[vouched and visit.login != "withheld"])
-    return _told(trusted, found)
+    for (address, vouched), (visit, report) in zip(pending.items(), answers, strict=True):
+        state.visits[address] = visit
+        if report := report or state.guesses.strangers.get(address):
+            _add_node(address, visit, report, state, trusted[vouched and visit.login != "withheld"])
+    return _announced(trusted, state)
 
 
-def _take(
-    address: Address, visit: Visit, seen: Seen, found: _Found, among: list[tuple[Node, NodeView]]
+def _add_node(
+    address: Address, visit: Visit, report: NodeReport, state: _Discovery, group: list[tuple[Node, NodeView]]
 ) -> None:
-    found.visits[address] = visit
-    view = _narrowed(seen.view, found.watched) if isinstance(seen.view, NodeView) else seen.view
-    node = Node(str(address), address, address.host, view, seen.details)
-    found.nodes[address] = node
+    state.visits[address] = visit
+    view = _filter_monitored(report.view, state.watched) if isinstance(report.view, NodeView) else report.view
+    node = Node(str(address), address, address.host, view, report.details)
+    state.nodes[address] = node
     if isinstance(view, NodeView):
-        among.append((node, view))
+        group.append((node, view))
 
 
-def _told(trusted: Mapping[bool, list[tuple[Node, NodeView]]], found: _Found) -> dict[Address, bool]:
-    """A node that did not get the password cannot vouch for others."""
-    told: dict[Address, bool] = {}
+def _announced(trusted: Mapping[bool, list[tuple[Node, NodeView]]], state: _Discovery) -> dict[Address, bool]:
+    """Maps each announced address to whether it is trusted: only if the announcing node was sent the password."""
+    announced: dict[Address, bool] = {}
     for vouches in (False, True):
-        for handout in handed_out_by(trusted[vouches]):
-            told[handout.address] = vouches
-            found.guesses.wonder(handout)
-    return told
+        for handout in advertised_by(trusted[vouches]):
+            announced[handout.address] = vouches
+            state.guesses.add_guesses(handout)
+    return announced
 
 
-async def _guess(found: _Found, visitors: Visitors) -> dict[Address, bool]:
-    """Asks further addresses where nodes of the deployment may be, and keeps those that are; returns what these hand out."""
-    told: dict[Address, bool] = {}
-    while pending := found.guesses.pending(found.nodes.values(), found.visits):
+async def _guess(state: _Discovery, visitors: Visitors) -> dict[Address, bool]:
+    """Tries guessed addresses and adds the nodes that belong to the deployment. Returns the addresses they announce."""
+    announced: dict[Address, bool] = {}
+    while pending := state.guesses.pending(state.nodes.values(), state.visits):
         answers = await asyncio.gather(*(visitors.ask(a, vouched=v, seed=False) for a, v in pending.items()))
         trusted: dict[bool, list[tuple[Node, NodeView]]] = {True: [], False: []}
-        for (address, vouched), (visit, seen) in zip(pending.items(), answers, strict=True):
-            if seen and found.guesses.holds(address, seen):
-                _take(address, visit, seen, found, trusted[vouched and visit.login != "withheld"])
-        told |= _told(trusted, found)
-    return told
+        for (address, vouched), (visit, report) in zip(pending.items(), answers, strict=True):
+            if report and state.guesses.confirms(address, report):
+                _add_node(address, visit, report, state, trusted[vouched and visit.login != "withheld"])
+        announced |= _announced(trusted, state)
+    return announced
 
 
-def _narrowed(view: NodeView, watched: frozenset[str]) -> NodeView:
-    """A Sentinel may watch several deployments; one of them was asked for."""
+def _filter_monitored(view: NodeView, watched: frozenset[str]) -> NodeView:
+    """Keeps only the requested primaries: a Sentinel may monitor several deployments."""
     wanted = tuple(e for e in view.monitored if e.name in watched)
     return replace(view, monitored=wanted) if wanted else view
 
 
-def _fresh(told: Mapping[Address, bool], found: _Found, local: bool) -> dict[Address, bool]:
-    return {a: v for a, v in told.items() if a not in found.visits and _worth(a, local)}
+def _unvisited(announced: Mapping[Address, bool], state: _Discovery, local: bool) -> dict[Address, bool]:
+    return {a: v for a, v in announced.items() if a not in state.visits and _is_usable(a, local)}
 
 
-def _worth(address: Address, local: bool) -> bool:
-    """Loopback means the machine of the server that hands it out, unless the user means this one."""
+def _is_usable(address: Address, local: bool) -> bool:
+    """An announced loopback address refers to the server's own machine, so it is useful only if that is ``local``."""
     return bool(address.port) and (local or not is_loopback(address.host))
 
 
-async def _sentinels(found: _Found, visitors: Visitors) -> dict[Address, bool]:
-    """Where no Sentinel is known yet: those that greet each other through a primary, or a replica that has lost it."""
-    views = [(n, n.view) for n in found.nodes.values() if isinstance(n.view, NodeView)]
+async def _find_sentinels(state: _Discovery, visitors: Visitors) -> dict[Address, bool]:
+    """If no Sentinel is known yet, finds them by their hello messages on a primary, or else on a replica."""
+    views = [(n, n.view) for n in state.nodes.values() if isinstance(n.view, NodeView)]
     if any(v.role == "sentinel" or v.cluster for _, v in views):
         return {}
     for node, _ in [pair for pair in views if pair[1].role == "primary"] or views:
-        heard = await _greetings(node.address, visitors.visitor(node.address))
-        if heard:
-            details = replace(node.details, greetings=heard)
-            found.nodes[node.address] = replace(node, details=details)
-            found.guesses.lost |= {(g.address.port, g.sentinel_id) for g in heard}
-            vouched = found.visits[node.address].login != "withheld"
-            return {g.address: vouched for g in heard}
+        greetings = await _greetings(node.address, visitors.visitor(node.address))
+        if greetings:
+            details = replace(node.details, greetings=greetings)
+            state.nodes[node.address] = replace(node, details=details)
+            state.guesses.lost |= {(g.address.port, g.sentinel_id) for g in greetings}
+            vouched = state.visits[node.address].login != "withheld"
+            return {g.address: vouched for g in greetings}
     return {}
 
 
-async def _greetings(address: Address, visitor: Visitor) -> tuple[Greeting, ...]:
+async def _greetings(address: Address, visitor: Visitor) -> tuple[SentinelHello, ...]:
     with contextlib.suppress(WireError, ValueError, TypeError):
-        async with visitor.at(address, vouched=True) as met:
-            if met.client is not None and (count := await listeners(met.client)):
-                return await hello_sentinels(met.client, count)
+        async with visitor.at(address, vouched=True) as connection:
+            if connection.client is not None and (count := await hello_subscribers(connection.client)):
+                return await hello_sentinels(connection.client, count)
     return ()
 
 
-def _placed(node: Node, visits: Mapping[Address, Visit], visitors: Visitors) -> Node:
-    """A node that was asked by a loopback address is on the host that others know it by, or that has this loopback."""
+def _with_real_host(node: Node, visits: Mapping[Address, Visit], visitors: Visitors) -> Node:
+    """Replaces a loopback host by the address that other nodes use, or by the host the node was reached through."""
     if not is_loopback(node.host) or node.seen is None:
         return node
     known = [a.host for a, v in visits.items() if v.run_id == node.seen.run_id and not is_loopback(a.host)]
     return replace(node, host=known[0] if known else visitors.through.get(node.address, node.host))
 
 
-async def visited(checkup: Checkup, visitors: Mapping[str, Visitor]) -> dict[str, Vantage]:
-    """Visits what a known deployment hands out, from each of these places."""
+async def visit_from_all(checkup: Checkup, visitors: Mapping[str, Visitor]) -> dict[str, Vantage]:
+    """Tries the announced addresses of a known deployment from each vantage point."""
     return dict(
-        zip(visitors, await asyncio.gather(*(_visited(checkup, v) for v in visitors.values())), strict=True)
+        zip(
+            visitors, await asyncio.gather(*(_visit_from(checkup, v) for v in visitors.values())), strict=True
+        )
     )
 
 
-async def _visited(checkup: Checkup, visitor: Visitor) -> Vantage:
+async def _visit_from(checkup: Checkup, visitor: Visitor) -> Vantage:
     wanted = {n.address: True for n in checkup.nodes}
-    for handout in handouts(checkup):
+    for handout in advertised_addresses(checkup):
         wanted.setdefault(handout.address, False)
     local = checkup.spec is not None and checkup.spec.is_local
-    todo = {a: v for a, v in wanted.items() if _worth(a, local)}
+    todo = {a: v for a, v in wanted.items() if _is_usable(a, local)}
     visits = asyncio.gather(*(visitor.visit(a, vouched=v) for a, v in todo.items()))
-    answers, buses = await asyncio.gather(visits, _buses(checkup, visitor))
+    answers, buses = await asyncio.gather(visits, _probe_buses(checkup, visitor))
     return Vantage(dict(zip(todo, answers, strict=True)), buses)
 
 
-async def _buses(checkup: Checkup, visitor: Visitor) -> dict[Address, Visit]:
-    """Tries the bus ports that clients can see: those at public addresses, where a stranger may come from."""
+async def _probe_buses(checkup: Checkup, visitor: Visitor) -> dict[Address, Visit]:
+    """Tries the cluster bus ports at public addresses, which an attacker could reach."""
     wanted: dict[Address, None] = {}
     for node, view in checkup.servers:
         if view.cluster:
@@ -198,8 +203,8 @@ async def _buses(checkup: Checkup, visitor: Visitor) -> dict[Address, Visit]:
             if (port := view.cluster.me.bus_port) and is_public(checkup.ip_of(node)):
                 wanted[Address(node.address.host, port)] = None  # whatever it announces
 
-    async def one(bus: Address) -> Visit:
+    async def probe(bus: Address) -> Visit:
         return await contact_bus(visitor.way(bus.host, bus.port), timeout=visitor.timeout)
 
-    answers = await asyncio.gather(*map(one, wanted))
+    answers = await asyncio.gather(*map(probe, wanted))
     return dict(zip(wanted, answers, strict=True))

@@ -1,4 +1,4 @@
-"""What the hosts of a checkup show of its servers' processes and files, and this machine's own facts; read-only."""
+"""Adds facts from the hosts to a checkup: server processes, their files and logs. Read-only."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pathlib import PurePosixPath
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
 from redkeep.hosts.containers import stopped_containers
-from redkeep.hosts.facts import Look, listeners, look
+from redkeep.hosts.facts import FactsQuery, gather_facts, listeners
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.processes import ServerProcess, processes
 from redkeep.hosts.serverlogs import running_logs, stopped_units
@@ -28,9 +28,9 @@ async def this_machine() -> HostFacts | Unreachable:
 
 
 async def facts_of(host: Host, *, root: bool = True) -> HostFacts | Unreachable:
-    """A machine's facts, as the doctor wants them."""
+    """Returns the host facts that the doctor needs."""
     try:
-        return await look(host, Look("/", owners=False), root=root)
+        return await gather_facts(host, FactsQuery("/", owners=False), root=root)
     except HostError as error:
         return Unreachable(error.what)
 
@@ -38,9 +38,9 @@ async def facts_of(host: Host, *, root: bool = True) -> HostFacts | Unreachable:
 async def with_this_machine(
     checkup: Checkup, facts: Awaitable[HostFacts | Unreachable] | None = None
 ) -> Checkup:
-    """Without a deployment file: the facts of this machine, under every name that it has among the nodes' hosts.
+    """Adds this machine's facts for every node address that is local. Used without a deployment file.
 
-    ``facts``: those that were asked for already.
+    ``facts``: a request for these facts that was already started.
     """
     names = {host for host in {node.host for node in checkup.nodes} if is_here(host)}
     if not names:
@@ -51,50 +51,53 @@ async def with_this_machine(
 
 
 async def with_processes(checkup: Checkup, hosts: Mapping[str, Host], *, root: bool = True) -> Checkup:
-    """Adds what each host shows of the processes of its nodes. Hosts that do not answer show nothing.
+    """Adds the process facts of each node. Skips unreachable hosts.
 
-    ``root=False``: first as the login itself, and as root (sudo without a password) only for what that may not read.
+    ``root=False``: reads as the SSH user first, and uses passwordless sudo only where that fails.
     """
-    found: dict[str, ProcessFacts] = {}
+    by_node: dict[str, ProcessFacts] = {}
 
     async def one(name: str, host: Host) -> None:
         view = checkup.hosts.get(name)
         nodes = [(n, v) for n, v in checkup.seen if n.host == name]
         with contextlib.suppress(HostError):
             known = view.seen.listeners if view and view.seen else ()
-            found.update(await _processes(host, _wanted(nodes, known), root=root))
-            # in a container, or not for us to read
-            hidden = [(n, v) for n, v in nodes if n.name not in found or found[n.name].settings is None]
+            by_node.update(await _processes(host, _server_processes(nodes, known), root=root))
+            # in a container, or not readable by this user
+            hidden = [(n, v) for n, v in nodes if n.name not in by_node or by_node[n.name].settings is None]
             if hidden and not (root and any(one.pid for one in known)):
-                found.update(await _processes(host, _wanted(hidden, await listeners(host)), root=True))
+                by_node.update(
+                    await _processes(host, _server_processes(hidden, await listeners(host)), root=True)
+                )
 
     await asyncio.gather(*(one(n, h) for n, h in hosts.items()))
-    nodes = tuple(replace(n, process=found[n.name]) if n.name in found else n for n in checkup.nodes)
+    nodes = tuple(replace(n, process=by_node[n.name]) if n.name in by_node else n for n in checkup.nodes)
     return await _with_logs(replace(checkup, nodes=nodes), hosts)
 
 
 async def _with_logs(checkup: Checkup, hosts: Mapping[str, Host]) -> Checkup:
     """Adds the logs of servers that do not run, or whose INFO shows a failure that only the log explains."""
-    found: dict[str, ServerLog] = {}
+    by_node: dict[str, ServerLog] = {}
 
-    async def one(name: str, host: Host) -> None:
+    async def read_logs(name: str, host: Host) -> None:
         nodes = [n for n in checkup.nodes if n.host == name]
-        files = {n.name: file for n in nodes if (file := _log_wanted(checkup, n))}
+        files = {n.name: file for n in nodes if (file := _relevant_log(checkup, n))}
         with contextlib.suppress(HostError):
             if files:
                 logs = await running_logs(host, list(files.values()))
-                found.update({n: logs[file] for n, file in files.items() if file in logs})
+                by_node.update({n: logs[file] for n, file in files.items() if file in logs})
             refused = {n.name for n in nodes if (v := checkup.visit(n)) and v.outcome == "refused"}
-            silent = [(n, n.view) for n in nodes if isinstance(n.view, Unreachable)]
-            if down := [n for n, view in silent if view.refused or n.name in refused]:
+            unreachable = [(n, n.view) for n in nodes if isinstance(n.view, Unreachable)]
+            if down := [n for n, view in unreachable if view.refused or n.name in refused]:
                 ports = by_port(await stopped_units(host), checkup.spec)
                 if checkup.spec is None:
                     ports |= await stopped_containers(host)
-                found.update({n.name: ports[p] for n in down if (p := str(n.address.port)) in ports})
+                by_node.update({n.name: ports[p] for n in down if (p := str(n.address.port)) in ports})
 
-    await asyncio.gather(*(one(n, h) for n, h in hosts.items()))
+    await asyncio.gather(*(read_logs(n, h) for n, h in hosts.items()))
     return replace(
-        checkup, nodes=tuple(replace(n, log=found[n.name]) if n.name in found else n for n in checkup.nodes)
+        checkup,
+        nodes=tuple(replace(n, log=by_node[n.name]) if n.name in by_node else n for n in checkup.nodes),
     )
 
 
@@ -114,14 +117,14 @@ _PORTS = ("6379", "26379")
 
 
 def _port(log: ServerLog) -> str:
-    """Redkeep's units have the port in their names, and in a file that the server's own one includes."""
+    """Returns the unit's port. For Redkeep's units it comes from the unit name: the setting is in an included file."""
     if named := re.fullmatch(r"redkeep-.*-(\d+)\.service", log.unit):
         return named[1]
     return log.settings.get("port", _PORTS["sentinel" in log.unit])
 
 
-def _log_wanted(checkup: Checkup, node: Node) -> str:
-    """Its log's path, where that may explain a copy or a write to disk that fails."""
+def _relevant_log(checkup: Checkup, node: Node) -> str:
+    """Returns the path of the log if it may explain a failed sync or disk write, else an empty string."""
     view, file = node.seen, node.setting("logfile") or ""
     if view is None or not file:
         return ""
@@ -134,19 +137,23 @@ def _log_wanted(checkup: Checkup, node: Node) -> str:
 async def _processes(
     host: Host, wanted: Mapping[str, ServerProcess], *, root: bool
 ) -> dict[str, ProcessFacts]:
-    """By the node's name."""
+    """Returns process facts by node name."""
     by_pid = await processes(host, list(wanted.values()), root=root) if wanted else {}
     return {name: by_pid[p.pid] for name, p in wanted.items() if p.pid in by_pid}
 
 
-def _wanted(nodes: Iterable[tuple[Node, NodeView]], known: Sequence[Listener]) -> dict[str, ServerProcess]:
-    owners = {one.port: one.pid for one in known if one.pid and one.process.startswith(("redis", "valkey"))}
+def _server_processes(
+    nodes: Iterable[tuple[Node, NodeView]], known: Sequence[Listener]
+) -> dict[str, ServerProcess]:
+    owners = {
+        sock.port: sock.pid for sock in known if sock.pid and sock.process.startswith(("redis", "valkey"))
+    }
     return {n.name: _process(n, v, pid) for n, v in nodes if (pid := _pid(owners, n, v))}
 
 
 def _process(node: Node, view: NodeView, pid: int) -> ServerProcess:
     file = view.info.get("config_file", "")
-    # where Redkeep made it, its own settings stand in a file beside the server's
+    # Redkeep's own nodes have a second configuration file
     managed = (
         str(PurePosixPath(file).parent.parent / "conf/managed.conf")
         if file.endswith("/data/node.conf")
@@ -157,11 +164,11 @@ def _process(node: Node, view: NodeView, pid: int) -> ServerProcess:
 
 
 def _pid(owners: Mapping[int, int], node: Node, view: NodeView) -> int:
-    """Who listens there, where the host tells; a server in a container knows only its number in there."""
+    """Returns the PID that listens on the port, else the one from INFO, which is wrong for a server in a container."""
     port = view.info.get("tcp_port", "0")
-    said = view.info.get("process_id", "")
+    reported = view.info.get("process_id", "")
     listening = owners.get(node.address.port) or owners.get(number(port))
-    return listening or max(0, number(said))
+    return listening or max(0, number(reported))
 
 
 def is_here(address: str) -> bool:

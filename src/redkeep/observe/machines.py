@@ -1,4 +1,4 @@
-"""The machines that the user named with their logins: which nodes are on each, and what it shows of them."""
+"""Matches the SSH logins that the user gave to nodes, and adds the facts of those machines to a checkup."""
 
 from __future__ import annotations
 
@@ -8,75 +8,84 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from redkeep.hosts.base import Host
-from redkeep.model.checkup import Checkup, HostView, LeftOut
+from redkeep.model.checkup import Checkup, HostView, SkippedHost
 from redkeep.model.finding import listed
 from redkeep.model.hostspec import HostSpec
 from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.observe.hostfacts import facts_of, with_processes
-from redkeep.observe.visits import resolved
+from redkeep.observe.visits import resolve_host
 from redkeep.planning.evidence.trust import is_loopback
 
 
 async def with_machines(checkup: Checkup, machines: Mapping[str, Host], spec: Spec | None) -> Checkup:
-    """Adds them: each is that of the nodes which have an address of it. What was of no use is added to ``left_out``.
+    """Adds the machines, matched to nodes by address. Unusable machines are listed in ``left_out``.
 
-    ``spec``: a file that tells more addresses of its hosts, and their zones. Nothing is done as root that the login may
-    see by itself.
+    ``spec`` supplies more addresses of the hosts, and their zones. Root is used only for what the SSH user cannot
+    read.
     """
-    todo = {n: h for n, h in machines.items() if not h.is_local}
-    if not todo:
+    remote = {n: h for n, h in machines.items() if not h.is_local}
+    if not remote:
         return checkup
-    looked = dict(
-        zip(todo, await asyncio.gather(*(facts_of(host, root=False) for host in todo.values())), strict=True)
+    facts = dict(
+        zip(
+            remote,
+            await asyncio.gather(*(facts_of(host, root=False) for host in remote.values())),
+            strict=True,
+        )
     )
     described = {h.name: h for h in spec.hosts} if spec else {}
     known = {
-        n: _addresses(n, todo[n], f, described.get(n)) for n, f in looked.items() if isinstance(f, HostFacts)
+        n: _addresses(n, remote[n], f, described.get(n)) for n, f in facts.items() if isinstance(f, HostFacts)
     }
     owners = await _owners({node.host for node in checkup.nodes} - checkup.hosts.keys(), known)
-    clear = {address: names[0] for address, names in owners.items() if len(names) == 1}
+    unique = {address: names[0] for address, names in owners.items() if len(names) == 1}
     zones = {name: host.zone or "" for name, host in described.items()}
     hosts = {
         **checkup.hosts,
         **{
-            address: HostView(looked[name], zones.get(name, ""), login=name)
-            for address, name in clear.items()
+            address: HostView(facts[name], zones.get(name, ""), login=name)
+            for address, name in unique.items()
         },
     }
-    left_out = (*checkup.left_out, *_of_no_use(looked, owners))
-    seen = replace(checkup, hosts=hosts, left_out=left_out)
-    return await with_processes(seen, {a: todo[name] for a, name in clear.items()}, root=False)
+    left_out = (*checkup.left_out, *_unusable(facts, owners))
+    updated = replace(checkup, hosts=hosts, left_out=left_out)
+    return await with_processes(updated, {a: remote[name] for a, name in unique.items()}, root=False)
 
 
 def _addresses(name: str, host: Host, facts: HostFacts, described: HostSpec | None) -> set[str]:
-    """Those of its interfaces, and the one that its session leads to: a NAT's stands on no interface."""
-    told = {described.private, described.public, described.ssh_host} if described else set()
-    return {*facts.addresses, name, *([] if is_loopback(host.peer) else [host.peer]), *(a for a in told if a)}
+    """Returns all addresses of a machine, including the SSH address: a NAT address is on no interface."""
+    configured = {described.private, described.public, described.ssh_host} if described else set()
+    return {
+        *facts.addresses,
+        name,
+        *([] if is_loopback(host.peer) else [host.peer]),
+        *(a for a in configured if a),
+    }
 
 
 async def _owners(hosts: Iterable[str], known: Mapping[str, set[str]]) -> dict[str, list[str]]:
-    """The nodes' hosts -> the machines that have this address, or one that this name stands for."""
-    every = list(hosts)
+    """Maps each node address or host name to the machines that have that address."""
+    names = list(hosts)
     owners: dict[str, list[str]] = defaultdict(list)
-    for host, addresses in zip(every, await asyncio.gather(*map(resolved, every)), strict=True):
+    for host, addresses in zip(names, await asyncio.gather(*map(resolve_host, names)), strict=True):
         for name, own in known.items():
             if own & {host, *addresses}:
                 owners[host].append(name)
     return owners
 
 
-def _of_no_use(
-    looked: Mapping[str, HostFacts | Unreachable], owners: Mapping[str, list[str]]
-) -> Iterable[LeftOut]:
+def _unusable(
+    by_host: Mapping[str, HostFacts | Unreachable], owners: Mapping[str, list[str]]
+) -> Iterable[SkippedHost]:
     used = {name for names in owners.values() for name in names}
-    for name, facts in looked.items():
+    for name, facts in by_host.items():
         if isinstance(facts, Unreachable):
-            yield LeftOut(name, "host", facts.reason, f"look what is in its way: ssh {name}")
+            yield SkippedHost(name, "host", facts.reason, f"test the login: ssh {name}")
         elif name not in used:
-            words = f"no node has an address of it ({listed(facts.addresses)})"
-            yield LeftOut(name, "host", words, "name the login of a host that nodes run on")
+            reason = f"no node uses any of its addresses ({listed(facts.addresses)})"
+            yield SkippedHost(name, "host", reason, "name the login of a host that nodes run on")
     for address, names in owners.items():
         if len(names) > 1:
-            words = f"{address} is an address of {listed(names)}"
-            yield from (LeftOut(name, "host", words, "name one of them only") for name in names)
+            reason = f"{address} is an address of {listed(names)}"
+            yield from (SkippedHost(name, "host", reason, "name one of them only") for name in names)

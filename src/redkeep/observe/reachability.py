@@ -1,6 +1,6 @@
-"""Tries the connections that a deployment will need, before anything is changed: host to host, and from here.
+"""Tests the connections that a deployment will need: between hosts, and from this computer.
 
-Nothing has to listen at the other end: a port that refuses is reached, one that stays silent is filtered.
+No listener is needed: a refused connection means that the port is reachable, a timeout that it is filtered.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from redkeep.errors import HostError
 from redkeep.hosts.base import Host
 from redkeep.planning.placing.probes import HERE, Outcome, Probe
 
-#: Seconds after which silence counts as filtered: more than a lost packet's first retransmission.
+#: Seconds until a port counts as filtered; long enough for one retransmission of a lost packet.
 LIMIT = 3
 
-#: bash connects by itself, so that no tool is needed on the host. One line a target: number, status, message.
+#: Uses bash's /dev/tcp, so the host needs no extra tool. Prints one line per target: number, status, message.
 _SCRIPT = r"""
 try() {{ e=$(timeout {limit} bash -c ": </dev/tcp/$2/$3" 2>&1); echo "$1 $? $(echo $e | tr '\n' ' ')"; }}
 {calls}
@@ -27,7 +27,7 @@ wait
 
 
 async def probe(hosts: Mapping[str, Host], wanted: Collection[Probe]) -> list[Probe]:
-    """All probes, those of one source at the same time. A source that is lost gives no probes."""
+    """Runs all probes concurrently. Probes from an unreachable host are omitted from the result."""
     by_source: dict[str, list[Probe]] = defaultdict(list)
     for item in wanted:
         by_source[item.source].append(item)
@@ -37,14 +37,14 @@ async def probe(hosts: Mapping[str, Host], wanted: Collection[Probe]) -> list[Pr
             for source, items in by_source.items()
         )
     )
-    return [p for found in results for p in found]
+    return [p for probes in results for p in probes]
 
 
 async def _from_here(wanted: list[Probe]) -> list[Probe]:
-    room = asyncio.Semaphore(64)
+    semaphore = asyncio.Semaphore(64)
 
-    async def one(item: Probe) -> Probe:
-        async with room:
+    async def connect(item: Probe) -> Probe:
+        async with semaphore:
             try:
                 async with asyncio.timeout(LIMIT):
                     _, writer = await asyncio.open_connection(item.address, item.port)
@@ -57,7 +57,7 @@ async def _from_here(wanted: list[Probe]) -> list[Probe]:
             except OSError as error:
                 return replace(item, outcome="unreachable", detail=str(error))
 
-    return list(await asyncio.gather(*map(one, wanted)))
+    return list(await asyncio.gather(*map(connect, wanted)))
 
 
 async def _from_host(host: Host, wanted: list[Probe]) -> list[Probe]:
@@ -70,18 +70,18 @@ async def _from_host(host: Host, wanted: list[Probe]) -> list[Probe]:
         )
     except HostError:
         return []
-    found = []
+    probes = []
     for line in result.stdout.splitlines():
         if (match := re.fullmatch(r"(\d+) (\d+) ?(.*)", line)) and int(match[1]) < len(wanted):
             reason = match[3].strip().rpartition(": ")[2][-200:]
-            found.append(
+            probes.append(
                 replace(wanted[int(match[1])], outcome=outcome(int(match[2]), match[3]), detail=reason)
             )
-    return found
+    return probes
 
 
 def outcome(status: int, message: str) -> Outcome:
-    """What bash's exit status and message say; 124 is that of ``timeout``."""
+    """Interprets bash's exit status and message. ``timeout`` exits with 124."""
     if status == 0:
         return "open"
     if status == 124:

@@ -1,4 +1,4 @@
-"""Visits that start here and at other hosts as well: what one place does not get through to, another may."""
+"""Queries nodes from this computer, and falls back to other hosts for nodes that it cannot reach."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from redkeep.model.checkup import Visit
 from redkeep.model.topology import Address
-from redkeep.observe.visits import Seen, Visitor
+from redkeep.observe.visits import NodeReport, Visitor
 from redkeep.planning.evidence.trust import is_loopback
 from redkeep.planning.placing.probes import HERE
 from redkeep.wire.client import Opener
@@ -17,10 +17,10 @@ from redkeep.wire.client import Opener
 
 @dataclass
 class Visitors:
-    """``here`` asks every node; a node that it cannot reach is asked from the first of ``others`` that can.
+    """``here`` queries every node. A node that it cannot reach is queried by the first of ``others`` that can.
 
-    ``visits`` has what came of it from each place. Loopback is that of this machine, unless only ``home`` has a server
-    at the loopback address that was named.
+    ``visits`` holds the results by vantage point. ``home`` is the machine that loopback addresses refer to: this one,
+    unless only another host has a server at the loopback address that the user gave.
     """
 
     here: Visitor
@@ -29,15 +29,15 @@ class Visitors:
     through: dict[Address, str] = field(default_factory=dict)
     home: str = HERE
 
-    async def ask(self, address: Address, *, vouched: bool, seed: bool) -> tuple[Visit, Seen | None]:
-        """Who answers there, as ``Visitor.ask``."""
+    async def ask(self, address: Address, *, vouched: bool, seed: bool) -> tuple[Visit, NodeReport | None]:
+        """Like ``Visitor.ask``, with the fallback to other hosts."""
         if is_loopback(address.host) and self.home != HERE:
             return await self._ask_from(self.home, address, vouched)
         if not self.others:
-            visit, seen = await self.here.ask(address, vouched=vouched)
+            visit, report = await self.here.ask(address, vouched=vouched)
             self.visits[HERE][address] = visit
-            return visit, seen
-        (visit, seen), others = await asyncio.gather(
+            return visit, report
+        (visit, report), others = await asyncio.gather(
             self.here.ask(address, vouched=vouched),
             asyncio.gather(*(v.visit(address, vouched=vouched) for v in self.others.values())),
         )
@@ -45,32 +45,32 @@ class Visitors:
         for name, other in zip(self.others, others, strict=True):
             self.visits[name][address] = other
         if visit.connects or (is_loopback(address.host) and not seed):
-            return visit, seen
+            return visit, report
         name = next((n for n in self.others if self.visits[n][address].connects), "")
         if not name:
-            return visit, seen
+            return visit, report
         if is_loopback(address.host):
             self.home = name
         return await self._ask_from(name, address, vouched)
 
-    async def _ask_from(self, name: str, address: Address, vouched: bool) -> tuple[Visit, Seen | None]:
+    async def _ask_from(self, name: str, address: Address, vouched: bool) -> tuple[Visit, NodeReport | None]:
         visitor = self.others[name]
         if is_loopback(address.host):
-            visitor.meant.add(address)
+            visitor.trusted_loopback.add(address)
         self.through[address] = name
-        visit, seen = await visitor.ask(address, vouched=vouched)
+        visit, report = await visitor.ask(address, vouched=vouched)
         self.visits[name][address] = visit
-        return visit, seen
+        return visit, report
 
     def visitor(self, address: Address) -> Visitor:
-        """The one that this address was asked by."""
+        """Returns the visitor that queried this address."""
         return self.others[self.through[address]] if address in self.through else self.here
 
     @property
-    def whole(self) -> Visitor:
-        """One visitor that reaches each address the way that worked before."""
+    def combined(self) -> Visitor:
+        """A visitor that connects to each address by the route that worked before."""
 
-        def way(ip: str, port: int) -> Opener:
+        def route(ip: str, port: int) -> Opener:
             return self.visitor(Address(ip, port)).way(ip, port)
 
-        return replace(self.here, way=way) if self.through else self.here
+        return replace(self.here, way=route) if self.through else self.here

@@ -1,4 +1,4 @@
-"""Visits to addresses: one connection each, bounded in number, with the password only for servers that may get it."""
+"""Connects to addresses and examines the servers there. Sends the password only where the policy allows it."""
 
 from __future__ import annotations
 
@@ -17,45 +17,45 @@ from redkeep.model.targets import Access, Target
 from redkeep.model.topology import Address, NodeView, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.evidence.passwords import weakness
-from redkeep.planning.evidence.replicationrate import wants_second_look
-from redkeep.planning.evidence.trust import Peer, Policy, is_loopback
+from redkeep.planning.evidence.replicationrate import needs_second_sample
+from redkeep.planning.evidence.trust import PasswordPolicy, Peer, is_loopback
 from redkeep.wire.client import Client, Login, Opener, direct
-from redkeep.wire.contact import Met, Trust, contact, log_in
-from redkeep.wire.examine import COMMANDS, examine, later
+from redkeep.wire.contact import ContactResult, Trust, contact, log_in
+from redkeep.wire.examine import COMMANDS, examine, resample_replication
 from redkeep.wire.observe import observe_with, unreachable
 from redkeep.wire.tls import tls_context
 
 #: Seconds that a node may take to connect, and for each of its answers.
 TIMEOUT = 3.0
 
-#: Visits at the same time.
-ROOM = 48
+#: Maximum number of concurrent connections.
+MAX_CONNECTIONS = 48
 
-#: Seconds between the first look and the second, at least.
-_LATER = 0.12
+#: Minimum seconds between the first and the second sample.
+_SAMPLE_INTERVAL = 0.12
 
 #: How to connect to an address from the vantage point.
-Way = Callable[[str, int], Opener]
+Route = Callable[[str, int], Opener]
 
-#: The IP addresses of a name, as the vantage point knows it.
+#: Resolves a host name at the vantage point.
 Resolve = Callable[[str], Awaitable[list[str]]]
 
 
-async def resolved(host: str) -> list[str]:
-    """The IP addresses of a name. What is judged is what is connected to."""
+async def resolve_host(host: str) -> list[str]:
+    """Returns the IP addresses of a name. Callers connect by IP, so the policy checks the address actually used."""
     try:
         return [str(ipaddress.ip_address(host))]
     except ValueError:
         pass
     try:
-        found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
+        entries = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError):
         return []
-    return list(dict.fromkeys(str(entry[4][0]) for entry in found))
+    return list(dict.fromkeys(str(entry[4][0]) for entry in entries))
 
 
-class Seen(Value):
-    """A node that was asked: its view and what else it told."""
+class NodeReport(Value):
+    """The view and the details that a node reported."""
 
     view: NodeView | Unreachable
     details: Details = field(default_factory=Details)
@@ -63,96 +63,101 @@ class Seen(Value):
 
 @dataclass
 class Visitor:
-    """``logins``: by address, with one for all others under ``None``; where that is refused, those of other addresses are
-    tried, since Sentinels may have a password of their own. ``tls`` is tried first, or what ``schemes`` say.
+    """Connects to servers from one vantage point.
 
-    ``away``: it starts on another machine, whose loopback is not the one that the user means, unless it is among ``meant``.
+    ``logins``: by address; the default is under ``None``. If the default is rejected, the others are tried, since
+    Sentinels may have their own password. ``tls``: try TLS first; ``schemes`` overrides this by address.
+    ``remote``: connects from another machine, where only ``trusted_loopback`` addresses on loopback get the password.
     """
 
-    policy: Policy
+    policy: PasswordPolicy
     logins: dict[Address | None, Login] = field(default_factory=dict)
     named: frozenset[Address] = frozenset()
     tls: bool = False
     schemes: Mapping[Address, bool] = field(default_factory=dict)
     context: ssl.SSLContext | None = None
     own_ca: bool = False
-    way: Way = direct
+    way: Route = direct
     timeout: float = TIMEOUT
-    resolve: Resolve = resolved
-    away: bool = False
-    meant: set[Address] = field(default_factory=set)
-    _room: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(ROOM))
-    _met: set[str] = field(default_factory=set)
+    resolve: Resolve = resolve_host
+    remote: bool = False
+    trusted_loopback: set[Address] = field(default_factory=set)
+    _semaphore: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MAX_CONNECTIONS))
+    _run_ids: set[str] = field(default_factory=set)
 
     async def visit(self, address: Address, *, vouched: bool) -> Visit:
-        """Who answers there."""
-        async with self._room, self.at(address, vouched) as met:
-            return met.visit
+        """Connects and identifies the server."""
+        async with self._semaphore, self.at(address, vouched) as conn:
+            return conn.visit
 
-    async def ask(self, address: Address, *, vouched: bool) -> tuple[Visit, Seen | None]:
-        """Who answers there, and everything about it; ``None`` for a server that was asked at another address."""
-        async with self._room, self.at(address, vouched) as met:
-            if met.client is None:
-                return met.visit, Seen(Unreachable(met.visit.detail, refused=met.visit.outcome == "refused"))
-            if met.visit.run_id and met.visit.run_id in self._met:
-                return met.visit, None
-            self._met.add(met.visit.run_id)
-            seen = await look(met.client)
-            if isinstance(seen.view, NodeView):
-                run_id = seen.view.run_id  # empty where a service hides it
-                known = bool(run_id) and not met.visit.run_id and run_id in self._met
-                self._met.add(run_id)
-                return replace(met.visit, run_id=run_id), None if known else seen
-            return met.visit, seen
+    async def ask(self, address: Address, *, vouched: bool) -> tuple[Visit, NodeReport | None]:
+        """Connects and examines the server. The report is ``None`` if it was already examined at another address."""
+        async with self._semaphore, self.at(address, vouched) as conn:
+            if conn.client is None:
+                return conn.visit, NodeReport(
+                    Unreachable(conn.visit.detail, refused=conn.visit.outcome == "refused")
+                )
+            if conn.visit.run_id and conn.visit.run_id in self._run_ids:
+                return conn.visit, None
+            self._run_ids.add(conn.visit.run_id)
+            report = await examine_node(conn.client)
+            if isinstance(report.view, NodeView):
+                run_id = report.view.run_id  # empty where a service hides it
+                known = bool(run_id) and not conn.visit.run_id and run_id in self._run_ids
+                self._run_ids.add(run_id)
+                return replace(conn.visit, run_id=run_id), None if known else report
+            return conn.visit, report
 
     @contextlib.asynccontextmanager
-    async def at(self, address: Address, vouched: bool) -> AsyncIterator[Met]:
-        """Knocks and, where that is allowed and needed, logs in."""
-        met, ip = Met(Visit("unreachable", f"{UNKNOWN_NAME} {address.host}")), ""
+    async def at(self, address: Address, vouched: bool) -> AsyncIterator[ContactResult]:
+        """Connects, and authenticates if that is needed and allowed."""
+        conn, ip = ContactResult(Visit("unreachable", f"{UNKNOWN_NAME} {address.host}")), ""
         for ip in await self.resolve(address.host):
-            met = await self._knock(address, ip)
-            if met.visit.connects:
+            conn = await self._connect(address, ip)
+            if conn.visit.connects:
                 break
-        met = Met(replace(met.visit, ip=ip), met.client)
+        conn = ContactResult(replace(conn.visit, ip=ip), conn.client)
         if address in self.named and ip:
             self.policy = replace(self.policy, named=self.policy.named | {ip})
         try:
-            yield await self._logged_in(met, address, ip, vouched)
+            yield await self._authenticate(conn, address, ip, vouched)
         finally:
-            if met.client is not None:
-                met.client.close()
+            if conn.client is not None:
+                conn.client.close()
 
-    async def _logged_in(self, met: Met, address: Address, ip: str, vouched: bool) -> Met:
-        # those with a password, the likeliest one first
+    async def _authenticate(
+        self, conn: ContactResult, address: Address, ip: str, vouched: bool
+    ) -> ContactResult:
+        # logins with a password, the most likely first
         own = self.logins.get(address)
-        found = [own] if own else [*filter(None, [self.logins.get(None)]), *self.logins.values()]
-        logins = [login for login in dict.fromkeys(found) if login.password]
-        if met.client is None or (
-            met.visit.anonymous_info and not any(login.user != "default" for login in logins)
+        candidates = [own] if own else [*filter(None, [self.logins.get(None)]), *self.logins.values()]
+        logins = [login for login in dict.fromkeys(candidates) if login.password]
+        if conn.client is None or (
+            conn.visit.anonymous_info and not any(login.user != "default" for login in logins)
         ):
-            return met
+            return conn
         if not logins:
-            return Met(replace(met.visit, login_detail="no password was given"), met.client)
-        if reason := self._withheld(met.visit, address, ip, vouched):
-            return Met(replace(met.visit, login="withheld", login_detail=reason), met.client)
+            return ContactResult(replace(conn.visit, login_detail="no password was given"), conn.client)
+        if reason := self._withheld(conn.visit, address, ip, vouched):
+            return ContactResult(replace(conn.visit, login="withheld", login_detail=reason), conn.client)
         refusal, run_id, used = "", "", logins[0]
         try:
             for used in logins:
-                said, run_id = await log_in(met.client, used)
-                refusal = said and (refusal or said)
+                rejection, run_id = await log_in(conn.client, used)
+                refusal = rejection and (refusal or rejection)
                 if not refusal:
                     break
         except WireError as error:
-            return Met(replace(met.visit, detail=error.what))
+            return ContactResult(replace(conn.visit, detail=error.what))
         state: LoginState = "refused" if refusal else "ok"
-        run_id = run_id or met.visit.run_id
+        run_id = run_id or conn.visit.run_id
         weak = "" if refusal else weakness(used.password)
-        visit = replace(met.visit, login=state, login_detail=refusal, run_id=run_id, weakness=weak)
-        return Met(visit, met.client)
+        visit = replace(conn.visit, login=state, login_detail=refusal, run_id=run_id, weakness=weak)
+        return ContactResult(visit, conn.client)
 
     def _withheld(self, visit: Visit, address: Address, ip: str, vouched: bool) -> str:
-        """Why no password is sent there; empty where it is."""
-        if self.away and is_loopback(ip) and address not in self.meant:
+        """Returns why the password must not be sent, or an empty string."""
+        if self.remote and is_loopback(ip) and address not in self.trusted_loopback:
             return "the password was not sent: loopback of another machine than this one"
         everywhere = bool(self.schemes) and all(self.schemes.values())
         if not visit.tls and self.schemes.get(address, everywhere) and not self.policy.allow_clear_text:
@@ -169,7 +174,7 @@ class Visitor:
             return "the password was not sent: its certificate is not trusted (--ca FILE names the CA)"
         return self.policy.withheld(peer)
 
-    async def _knock(self, address: Address, ip: str) -> Met:
+    async def _connect(self, address: Address, ip: str) -> ContactResult:
         trust = Trust(self.context, None if self.own_ca else address.host) if self.context else None
         return await contact(
             self.way(ip, address.port),
@@ -180,25 +185,25 @@ class Visitor:
         )
 
 
-async def look(client: Client) -> Seen:
-    """A server's view and details, over a connection that is logged in."""
+async def examine_node(client: Client) -> NodeReport:
+    """Reads a server's view and details over an authenticated connection."""
     started = time.monotonic()
     try:
         view, answers = await observe_with(client, COMMANDS)
     except WireError as error:
-        return Seen(unreachable(error))
+        return NodeReport(unreachable(error))
     try:
         details = await examine(client, view, answers)
-        if view.role == "primary" and wants_second_look(view):
-            details = await later(client, details, started, _LATER)
-        return Seen(view, details)
+        if view.role == "primary" and needs_second_sample(view):
+            details = await resample_replication(client, details, started, _SAMPLE_INTERVAL)
+        return NodeReport(view, details)
     except (WireError, ValueError, TypeError, LookupError) as error:
-        words = error.what if isinstance(error, WireError) else "unexpected replies"
-        return Seen(view, Details(refused={"details": words}))
+        reason = error.what if isinstance(error, WireError) else "unexpected replies"
+        return NodeReport(view, Details(refused={"details": reason}))
 
 
 def visitor_for(targets: Sequence[Target], access: Access) -> Visitor:
-    """With the credentials of the URLs, and those beside them. Raises ``UsageError``."""
+    """Returns a visitor with the credentials from the URLs and from ``access``. Raises ``UsageError``."""
     given = [t for t in targets if t.password]
     logins: dict[Address | None, Login] = {t.address: Login(t.user or "default", t.password) for t in given}
     if access.password:
@@ -207,7 +212,9 @@ def visitor_for(targets: Sequence[Target], access: Access) -> Visitor:
         servers = [t for t in given if not t.sentinel] or given
         logins[None] = logins[servers[0].address]
     tls = any(t.tls for t in targets)
-    policy = Policy(trust_discovered=access.trust_discovered, allow_clear_text=access.allow_clear_text)
+    policy = PasswordPolicy(
+        trust_discovered=access.trust_discovered, allow_clear_text=access.allow_clear_text
+    )
     return Visitor(
         policy,
         logins,
@@ -220,7 +227,7 @@ def visitor_for(targets: Sequence[Target], access: Access) -> Visitor:
 
 
 def _context(access: Access) -> ssl.SSLContext:
-    """With the certificate that we show ourselves. Raises ``UsageError``."""
+    """Returns the TLS context, with the client certificate if one is given. Raises ``UsageError``."""
     if access.key and not access.cert:
         raise UsageError("a key without its certificate", where=str(access.key), next="name it with --cert")
     context = tls_context(access.ca)

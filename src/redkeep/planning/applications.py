@@ -1,4 +1,4 @@
-"""What a plan changes for applications: without a change of their own they could not connect, or would be refused. Pure."""
+"""Finds the changes in a plan that applications must adapt to, or they can no longer connect or run commands. Pure."""
 
 from __future__ import annotations
 
@@ -7,36 +7,36 @@ from collections.abc import Collection, Iterator
 from redkeep.model.plan import Plan
 from redkeep.model.topology import Address, Observed
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.hostfiles.acl import APP, open_to_all, withdrawn
+from redkeep.planning.hostfiles.acl import APP, open_to_all, revoked_rights
 from redkeep.planning.hostfiles.config import events
-from redkeep.planning.identity import announced
-from redkeep.planning.switchover import leads
-from redkeep.planning.takeover import applications_notes
+from redkeep.planning.identity import recorded_addresses
+from redkeep.planning.switchover import is_primary
+from redkeep.planning.takeover import application_notes
 
 
-def applications_change(
+def application_changes(
     desired: Desired, observed: Observed, plan: Plan, *, rotating: Collection[str] = ()
 ) -> tuple[str, ...]:
-    """A line for each change that applications must follow. ``rotating``: passwords whose change was approved before."""
-    found = [
-        *applications_notes(desired, observed),
+    """Returns a line for each change that affects applications. ``rotating``: password changes already approved."""
+    changes = [
+        *application_notes(desired, observed),
         *_addresses(desired, observed),
-        *_other_primary(desired, plan),
-        *_nobody_stays(desired, observed),
+        *_primary_changes(desired, plan),
+        *_all_seeds_removed(desired, observed),
         *_user(desired, observed, plan, rotating),
         *_settings(desired, observed),
     ]
-    return tuple(dict.fromkeys(found))
+    return tuple(dict.fromkeys(changes))
 
 
 def change_of_primary(desired: Desired, former: str, primary: str) -> tuple[str, ...]:
-    """Without Cluster or Sentinels, applications have the primary's address in their settings."""
+    """Returns a note in standalone mode, where applications are configured with the primary's address."""
     if desired.spec.mode != "standalone":
         return ()
     return (f"they must write to {_address(desired.node(primary))} ({primary}), not to {former}",)
 
 
-def _other_primary(desired: Desired, plan: Plan) -> Iterator[str]:
+def _primary_changes(desired: Desired, plan: Plan) -> Iterator[str]:
     for step in plan:
         if step.action == "hand-over":
             yield from change_of_primary(desired, step.args["from"], step.args["to"])
@@ -47,21 +47,21 @@ def _address(node: DesiredNode) -> Address:
 
 
 def _addresses(desired: Desired, observed: Observed) -> Iterator[str]:
-    """Compared with what the deployment handed out until now, not with what was set on a server by hand."""
-    handed_out = announced(observed.hosts)
+    """Compares with the addresses that the hosts have on record, so a manual change on a server does not count."""
+    recorded = recorded_addresses(observed.hosts)
     for node in desired.nodes:
         if (view := observed.views.get(node.name)) is None:
             continue
         names = ("cluster-announce-client-ipv4", "cluster-announce-client-ipv6")
-        before = next((view.config[n] for n in names if view.config.get(n)), handed_out.get(node.host))
+        before = next((view.config[n] for n in names if view.config.get(n)), recorded.get(node.host))
         if before and before != _address(node).host:
             yield f"{node.name} is reached at {_address(node)}, and no longer at {Address(before, node.port)}"
 
 
-def _nobody_stays(desired: Desired, observed: Observed) -> Iterator[str]:
-    """Applications have a list of Sentinels, or of nodes of the Cluster. One that stays is enough."""
+def _all_seeds_removed(desired: Desired, observed: Observed) -> Iterator[str]:
+    """Yields a note if all Sentinels or Cluster nodes that applications first connect to are removed."""
     if desired.spec.mode == "standalone":
-        return  # see _other_primary
+        return  # see _primary_changes
     sentinels = desired.spec.mode == "sentinel"
     staying = desired.sentinels if sentinels else desired.servers
     leaving = [n for n in desired.leaving if n.sentinel == sentinels and observed.views.get(n.name)]
@@ -72,13 +72,13 @@ def _nobody_stays(desired: Desired, observed: Observed) -> Iterator[str]:
 
 
 def _user(desired: Desired, observed: Observed, plan: Plan, rotating: Collection[str]) -> Iterator[str]:
-    """The application's own user: its password, and what others let it do beyond that."""
+    """Yields the passwords and permissions that the application user loses."""
     changing = {s.node for s in plan if s.action == "set-users"}
     for node in desired.servers:
         view = observed.views.get(node.name)
-        if view is None or node.name not in changing or not leads(observed, node):
+        if view is None or node.name not in changing or not is_primary(observed, node):
             continue
-        words = withdrawn(APP, node.acl, view.acl, view.engine)
+        words = revoked_rights(APP, node.acl, view.acl, view.engine)
         passwords = {word for word in words if word.startswith("#")}
         if "nopass" in words:
             yield "they must send the password: redkeep url --reveal"
@@ -91,7 +91,9 @@ def _user(desired: Desired, observed: Observed, plan: Plan, rotating: Collection
 
 
 def _settings(desired: Desired, observed: Observed) -> Iterator[str]:
-    """What applications may have come to need, and is set otherwise, most often by hand."""
+    """Yields closed ports and dropped keyspace events. These were usually set by hand, and applications may need
+    them.
+    """
     for node in desired.servers:
         view = observed.views.get(node.name)
         if view is None:

@@ -1,6 +1,6 @@
-"""Servers that have reached ``maxclients``: which addresses hold the connections, and how room is made.
+"""Servers that have reached ``maxclients``: finds the addresses that hold the connections, and plans closing them.
 
-An application that leaks connections shuts out administration too, so the connections are read from the host's kernel.
+A connection leak locks out administrators too, so the connections are read from the host's kernel.
 """
 
 from __future__ import annotations
@@ -15,24 +15,24 @@ from redkeep.planning.desired import Desired, DesiredNode
 
 #: ``maxclients`` where the file does not set it.
 _DEFAULT_LIMIT = 10_000
-#: A server that hangs up without a word is full if it has at least this share of its maximum number of clients.
-_NEARLY = 0.9
+#: A server that disconnects without a reply counts as full if it has at least this fraction of ``maxclients``.
+_NEARLY_FULL = 0.9
 
 
 def holders(node: DesiredNode, reason: str, addresses: Iterable[str]) -> tuple[tuple[str, int], ...]:
-    """Client addresses with their number of connections, the highest first; none where the node is not full.
+    """Returns client addresses with their connection counts, highest first. Empty if the node is not full.
 
-    ``reason``: why it could not be asked. ``addresses``: of its clients, once for each connection.
+    ``reason``: why the node is unreachable. ``addresses``: the client address of each connection.
     """
     counted = Counter(addresses)
     limit = int(node.settings.get("maxclients") or _DEFAULT_LIMIT)
-    if not reason.startswith(TOO_MANY_CLIENTS) and counted.total() < limit * _NEARLY:
+    if not reason.startswith(TOO_MANY_CLIENTS) and counted.total() < limit * _NEARLY_FULL:
         return ()
     return tuple(counted.most_common())
 
 
-def told(view: Unreachable) -> str:
-    """``10.0.0.5 holds 9950 of 10000 connections``."""
+def describe_top_client(view: Unreachable) -> str:
+    """Returns a text such as ``10.0.0.5 holds 9950 of 10000 connections``."""
     (address, count), *_ = view.holders
     return f"{address} holds {count} of {sum(n for _, n in view.holders)} connections"
 
@@ -41,10 +41,8 @@ def full_servers(nodes: Mapping[str, object]) -> Iterator[tuple[str, Unreachable
     return ((name, v) for name, v in nodes.items() if isinstance(v, Unreachable) and v.holders)
 
 
-def making_room(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """Closes the connections of the address that holds most, except those of the deployment's own servers."""
+def close_connection_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
+    """Plans closing the connections of the address that has the most, except those of the deployment's own servers."""
     for name, view in full_servers(observed.nodes):
-        why = (
-            f"it accepts no new client: {told(view)}, which are closed; the application there connects again"
-        )
+        why = f"it accepts no new client: {describe_top_client(view)}, which are closed; the application there connects again"
         yield desired.node(name).step("clients", "close-connections", why, address=view.holders[0][0])

@@ -1,4 +1,4 @@
-"""Computes the wanted state from the deployment file and what is known about the hosts. Pure."""
+"""Computes the desired state from the deployment file and the host facts. Pure."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import field, replace
 from functools import cached_property
 from operator import attrgetter
 
-from redkeep.model.engine import Engine, EngineWant, Installed
+from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.files import RemoteFile
 from redkeep.model.spec import Spec
 from redkeep.model.topology import Address
@@ -23,7 +23,7 @@ from redkeep.planning.hostfiles.gate import (
 )
 from redkeep.planning.hostfiles.layout import Layout, NodePaths
 from redkeep.planning.identity import Identity
-from redkeep.planning.placing.addresses import AddressPlan, remembered
+from redkeep.planning.placing.addresses import AddressPlan, removed_host_addresses
 from redkeep.planning.placing.lineup import Lineup
 from redkeep.planning.placing.placement import PlacedNode, Placement
 from redkeep.planning.placing.secgroup import firewall
@@ -38,8 +38,8 @@ class HostCertificate(Value):
     digest: str
 
 
-class Parts(Value):
-    """What a deployment is composed of. ``installed`` and ``certificates`` are by host; what is missing is not there yet."""
+class ComposeInputs(Value):
+    """The inputs of ``compose``. ``installed`` and ``certificates`` are by host, and omit hosts that have none yet."""
 
     spec: Spec
     lineup: Lineup
@@ -48,21 +48,21 @@ class Parts(Value):
     secrets: acl.Secrets
     identity: Identity
     layout: Layout
-    want: EngineWant
+    want: EngineRequest
     expected: Engine
     installed: Mapping[str, Installed]
     certificates: Mapping[str, HostCertificate]
     systemd: bool
-    #: host and port that the current primary announces; before the first start, the placement's
+    #: announced host and port of the current primary; before the first start, of the planned primary
     primary: tuple[str, int] | None
     secrets_file: bytes = field(repr=False)
-    #: node -> the engine that it goes on with for now, although another is installed
+    #: node -> the engine that it keeps running for now, although another one is installed
     running: Mapping[str, Engine] = field(default_factory=dict)
     #: node -> the run ID of the process that is to be restarted
     renew: Mapping[str, str] = field(default_factory=dict)
-    #: hosts that the operator declared lost for good
+    #: hosts that the operator declared permanently lost
     lost: frozenset[str] = frozenset()
-    #: node -> lines of the aclfile for users that others made
+    #: node -> aclfile lines of users that Redkeep did not create
     others: Mapping[str, tuple[str, ...]] = field(default_factory=dict, repr=False)
     #: host -> net.core.somaxconn now
     backlog: Mapping[str, int] = field(default_factory=dict)
@@ -74,21 +74,21 @@ class Parts(Value):
         return self.lineup.placement
 
     @cached_property
-    def everywhere(self) -> AddressPlan:
-        """The addresses of all hosts, also of those that the file does not name and whose nodes leave."""
-        leaving = remembered(self.lineup.entries)
+    def all_addresses(self) -> AddressPlan:
+        """The addresses of all hosts, including hosts that are being removed."""
+        leaving = removed_host_addresses(self.lineup.entries)
         return replace(self.addresses, hosts={**leaving, **self.addresses.hosts})
 
     @property
     def present(self) -> Placement:
-        """All nodes, those that leave among them."""
+        """All nodes, including those that are being removed."""
         return Placement(self.lineup.nodes)
 
 
-def compose(parts: Parts) -> Desired:
-    """While nodes leave or shards join, also what it will be without them, as ``settled``."""
+def compose(parts: ComposeInputs) -> Desired:
+    """Returns the desired state. While nodes leave or shards join, its ``settled`` is the state after that change."""
     lineup = parts.lineup
-    desired = _composed(parts)
+    desired = _desired_state(parts)
     if not lineup.leaving and not lineup.joining:
         return desired
     identity = replace(
@@ -97,18 +97,18 @@ def compose(parts: Parts) -> Desired:
         joining=frozenset(),
         hosts={h: e for h, e in parts.identity.hosts.items() if lineup.placement.on(h)},
     )
-    settled = _composed(replace(parts, lineup=Lineup(lineup.placement), identity=identity))
+    settled = _desired_state(replace(parts, lineup=Lineup(lineup.placement), identity=identity))
     return replace(desired, settled=settled)
 
 
-def _composed(parts: Parts) -> Desired:
+def _desired_state(parts: ComposeInputs) -> Desired:
     hosts = {h: _host(parts, h) for h in (*(h.name for h in parts.spec.hosts), *parts.lineup.entries)}
     nodes = tuple(_node(parts, placed) for placed in parts.lineup.placement.nodes)
     leaving = tuple(_node(parts, placed) for placed in parts.lineup.leaving)
     return Desired(parts.spec, hosts, nodes, parts.renew, leaving, parts.lineup.joining, lost=parts.lost)
 
 
-def _host(parts: Parts, name: str) -> DesiredHost:
+def _host(parts: ComposeInputs, name: str) -> DesiredHost:
     layout, installed = parts.layout, parts.installed.get(name)
     owner = layout.user or "root"
     files = [
@@ -132,12 +132,12 @@ def _host(parts: Parts, name: str) -> DesiredHost:
     rules = firewall(
         parts.spec,
         parts.present,
-        parts.everywhere,
+        parts.all_addresses,
         name,
         tls=parts.tls,
         nft=name in parts.nft,
         user=layout.user,
-        former=[address for found in parts.identity.retired.values() for address in found],
+        former=[address for addresses in parts.identity.retired.values() for address in addresses],
     )
     if rules and parts.systemd:
         files.append(RemoteFile(layout.firewall, rules.encode(), 0o644))
@@ -157,17 +157,17 @@ def _host(parts: Parts, name: str) -> DesiredHost:
     )
 
 
-def _node(parts: Parts, placed: PlacedNode) -> DesiredNode:
+def _node(parts: ComposeInputs, placed: PlacedNode) -> DesiredNode:
     sentinel = placed.kind == "sentinel"
     paths = parts.layout.node(placed.port, sentinel=sentinel)
     installed = parts.installed.get(placed.host)
-    if installed is None and parts.want.source == "package":  # where a package puts its files is known before
+    if installed is None and parts.want.source == "package":  # a package's paths are predictable
         installed = Installed(
             f"/usr/bin/{parts.expected.server}", f"/usr/bin/{parts.expected.cli}", parts.expected
         )
     engine = parts.running.get(placed.name) or (installed.engine if installed else parts.expected)
-    host = parts.everywhere[placed.host]
-    wire = config.Wire(placed.port, host.bind, host.announce, host.client_announce, parts.tls)
+    host = parts.all_addresses[placed.host]
+    wire = config.NodeNetwork(placed.port, host.bind, host.announce, host.client_announce, parts.tls)
     server = installed.server if installed else f"/usr/bin/{engine.server}"
     if sentinel:
         users = acl.sentinel_users(
@@ -222,7 +222,7 @@ def _node(parts: Parts, placed: PlacedNode) -> DesiredNode:
 
 
 def _node_files(
-    parts: Parts,
+    parts: ComposeInputs,
     placed: PlacedNode,
     paths: NodePaths,
     installed: Installed | None,
@@ -245,36 +245,36 @@ def _node_files(
     return files
 
 
-def _server_seed(parts: Parts, placed: PlacedNode) -> str:
-    """node.conf, the server's own file. At first it names the primary, and nothing else."""
+def _server_seed(parts: ComposeInputs, placed: PlacedNode) -> str:
+    """Returns the initial node.conf, which only names the primary. The server owns this file afterwards."""
     first = "# The server's own file: it keeps its replication state here.\n"
     if parts.spec.mode == "cluster":
         return first
     primary = parts.primary or _placed_primary(parts)
-    mine = (parts.everywhere[placed.host].announce, placed.port)
+    mine = (parts.all_addresses[placed.host].announce, placed.port)
     return first if mine == primary else f"{first}replicaof {primary[0]} {primary[1]}\n"
 
 
-def _placed_primary(parts: Parts) -> tuple[str, int]:
+def _placed_primary(parts: ComposeInputs) -> tuple[str, int]:
     placed = next(n for n in parts.placement.servers if n.initial_role == "primary")
     return parts.addresses[placed.host].announce, placed.port
 
 
-def _gate(parts: Parts, placed: PlacedNode, installed: Installed | None) -> GateSettings:
+def _gate(parts: ComposeInputs, placed: PlacedNode, installed: Installed | None) -> GateSettings:
     spec, layout = parts.spec, parts.layout
 
     def announced(nodes: Iterable[PlacedNode]) -> tuple[Address, ...]:
-        return tuple(Address(parts.everywhere[n.host].announce, n.port) for n in nodes)
+        return tuple(Address(parts.all_addresses[n.host].announce, n.port) for n in nodes)
 
     cli = installed.cli if installed else None
     tls = TlsFiles(layout.ca, layout.certificate, layout.key) if parts.tls and cli else None
-    me = parts.everywhere[placed.host]
+    me = parts.all_addresses[placed.host]
     names = {me.private, me.public, me.client_announce} - {me.announce, ""}
     return GateSettings(
         mode=spec.mode,
         address=me.announce,
         port=placed.port,
-        # in an order of their own: that of the placement changes when a node turns out to be in another shard
+        # Sorted, because the placement order changes when a node turns out to be in another shard.
         peers=tuple(
             sorted(announced(n for n in parts.present.servers if n != placed), key=attrgetter("host", "port"))
         ),

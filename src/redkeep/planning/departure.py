@@ -1,7 +1,7 @@
-"""Nodes that leave: handed over, stopped, forgotten by all, and cleaned up after; their data is kept aside.
+"""Plans the removal of nodes: switchover, stop, forget, clean up. Their data is moved aside and kept.
 
-A node is stopped before it is forgotten. One that went on would keep greeting the others, and they bar a forgotten node
-for 60 s only. So what a kill leaves behind is a node that is known and dead, as after any crash.
+A node is stopped before it is forgotten. A running node would keep contacting the others, which ban a forgotten node
+for only 60 s. So an interrupted removal leaves a known node that is down, as any crash does.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from redkeep.planning.replication import current_primary
 from redkeep.planning.switchover import switchover_step
 
 
-def departure(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """Every step from a deployment with leaving nodes to one without; and the last steps of any change of members."""
+def removal_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
+    """Yields the steps that remove the leaving nodes, and the final steps of any membership change."""
     for name, successor in successors(desired, observed).items():
         yield switchover_step(desired, name, successor.name, f"it leaves, and {successor.name} stays")
     for node in desired.leaving:
@@ -27,48 +27,48 @@ def departure(desired: Desired, observed: Observed) -> Iterator[Step]:
             why = f"{'the Sentinel' if node.sentinel else 'the server'} is no longer wanted; its data is kept aside"
             yield Step("remove", "remove-node", node.host, node.name, why=why, destructive=True)
     if desired.spec.mode == "cluster":
-        yield from _forgotten(desired, views_of(desired, observed))
-    yield from _resets(desired, observed)
+        yield from _forget_steps(desired, views_of(desired, observed))
+    yield from _reset_steps(desired, observed)
     for host in desired.hosts.values():
         facts = observed.facts.get(host.name)
         if facts and facts.identity and desired.settled and not desired.on(host.name):
             yield Step("clean", "clean-host", host.name, why="nothing of the deployment is left there")
-    yield from _tidied(desired, observed)
+    yield from _tidy_steps(desired, observed)
 
 
 def successors(desired: Desired, observed: Observed) -> dict[str, DesiredNode]:
-    """Primaries that leave and whose shard stays -> the one that the placement chose, or else the first of the others.
+    """Returns leaving primary -> its successor, for shards that stay.
 
-    One of the same version comes first: a newer one takes over only where that was accepted.
+    Prefers a node with the same engine, since promoting a newer one needs approval; then the planned primary.
     """
     if not desired.leaving:
         return {}
-    found = {}
+    chosen = {}
     if desired.spec.mode == "cluster":
-        leaders = primaries_of(desired, views_of(desired, observed))
+        primaries = primaries_of(desired, views_of(desired, observed))
     else:
-        leaders = {0: current_primary(desired, observed).name}
+        primaries = {0: current_primary(desired, observed).name}
     leaving = {n.name for n in desired.leaving}
-    for shard, name in leaders.items():
+    for shard, name in primaries.items():
         others = [n for n in desired.servers if n.shard == shard and n.name != name]
         before = observed.views.get(name)
 
-        def worse(node: DesiredNode, before: NodeView | None = before) -> tuple[bool, bool]:
+        def rank(node: DesiredNode, before: NodeView | None = before) -> tuple[bool, bool]:
             view = observed.views.get(node.name)
-            other = bool(view and before and view.engine != before.engine)
-            return other, node.initial_role != "primary"
+            other_engine = bool(view and before and view.engine != before.engine)
+            return other_engine, node.initial_role != "primary"
 
-        successor = min(others, key=worse, default=None)
+        successor = min(others, key=rank, default=None)
         if name not in leaving or successor is None or shard in desired.joining:
             continue
         if before is None:
-            continue  # it is refused before, or about to be replaced by the vote
-        found[name] = successor
-    return found
+            continue  # already refused, or a failover is about to replace it
+        chosen[name] = successor
+    return chosen
 
 
-def _forgotten(desired: Desired, views: Mapping[str, ClusterView]) -> Iterator[Step]:
-    """By identity: what a leaving node says of itself, or what the others know at its address."""
+def _forget_steps(desired: Desired, views: Mapping[str, ClusterView]) -> Iterator[Step]:
+    """Plans CLUSTER FORGET for the ID that a leaving node reports, and for IDs that others list at its address."""
     leaving = {n.name for n in desired.leaving}
     current = {v.my_id for name, v in views.items() if name not in leaving}
     for node in desired.leaving:
@@ -76,13 +76,15 @@ def _forgotten(desired: Desired, views: Mapping[str, ClusterView]) -> Iterator[S
         for name, view in views.items():
             if name not in leaving:
                 ids |= {line.id for line in lines_at(node, view)}
-        for found in sorted(ids - current):
-            args = {"id": found}
+        for node_id in sorted(ids - current):
+            args = {"id": node_id}
             yield Step("forget", "forget", "", node.name, why="the others still remember it", args=args)
 
 
-def _resets(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """A Sentinel never forgets by itself. Each is reset alone, and finds the living again before the next one is."""
+def _reset_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
+    """Plans SENTINEL RESET, since a Sentinel never forgets a node. Each rediscovers its peers before the next is
+    reset.
+    """
     leaving = {n.announced for n in desired.leaving}
     still_there = any(not gone(n, observed) for n in desired.leaving)
     entries = desired.watched(observed.nodes)
@@ -93,7 +95,7 @@ def _resets(desired: Desired, observed: Observed) -> Iterator[Step]:
             yield node.step("reset", "reset-sentinel", why)
 
 
-def _tidied(desired: Desired, observed: Observed) -> Iterator[Step]:
+def _tidy_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     later = desired.settled
     for host in later.hosts.values() if later else ():
         nodes = later.on(host.name) if later else ()
@@ -104,32 +106,32 @@ def _tidied(desired: Desired, observed: Observed) -> Iterator[Step]:
 
 
 def check_departure(desired: Desired, observed: Observed) -> None:
-    """Raises ``RefusedError`` if data would be lost: its node does not answer, or no node can take it."""
-    silent = [n for n in desired.leaving if not n.sentinel and _lost(n, observed)]
+    """Raises ``RefusedError`` if a leaving node is unreachable and still a primary, so that data would be lost."""
+    unreachable = [n for n in desired.leaving if not n.sentinel and _is_unreachable(n, observed)]
     if desired.spec.mode != "cluster":
-        leader = current_primary(desired, observed) if desired.leaving else None
-        if leader in silent and leader.host not in desired.lost:
-            error = _waits(leader.name, observed, "it is the primary, as far as the others know")
+        primary = current_primary(desired, observed) if desired.leaving else None
+        if primary in unreachable and primary.host not in desired.lost:
+            error = _cannot_remove(primary.name, observed, "it is the primary, as far as the others know")
             if desired.spec.mode == "standalone":  # there is no failover to wait for
-                error.next = f"bring it back; if it is lost for good, redkeep apply --lost {leader.host} promotes a replica"
+                error.next = f"bring it back; if it is lost for good, redkeep apply --lost {primary.host} promotes a replica"
             raise error
         return
     views = views_of(desired, observed)
-    for node in silent:
+    for node in unreachable:
         lines = [line for v in views.values() for line in lines_at(node, v)]
         if any(line.slots for line in lines):
             failed = any("fail" in line.flags for line in lines)
             state = "it is down, and no replica has taken over yet" if failed else "and it serves them"
-            raise _waits(node.name, observed, f"hash slots are its own, {state}")
+            raise _cannot_remove(node.name, observed, f"it owns hash slots, {state}")
 
 
-def _lost(node: DesiredNode, observed: Observed) -> bool:
+def _is_unreachable(node: DesiredNode, observed: Observed) -> bool:
     return isinstance(observed.hosts.get(node.host), Unreachable) or (
         observed.views.get(node.name) is None and not gone(node, observed)
     )
 
 
-def _waits(name: str, observed: Observed, why: str) -> RefusedError:
+def _cannot_remove(name: str, observed: Observed, why: str) -> RefusedError:
     view = observed.nodes.get(name)
     reason = view.reason if isinstance(view, Unreachable) else "no reason known"
     return RefusedError(
@@ -140,7 +142,7 @@ def _waits(name: str, observed: Observed, why: str) -> RefusedError:
 
 
 def left_behind(desired: Desired, observed: Observed) -> list[str]:
-    """What stays on hosts that are not in the file any more and cannot be reached."""
+    """Returns a note for each removed host that is unreachable and so cannot be cleaned up."""
     notes = []
     for host in dict.fromkeys(n.host for n in desired.leaving):
         facts = observed.hosts.get(host)

@@ -1,4 +1,4 @@
-"""The wanted state of a deployment: every host and node with its files and settings, as values."""
+"""The desired state of a deployment: every host and node with its files and settings."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ from dataclasses import field
 from typing import Any
 
 from redkeep.errors import UsageError
-from redkeep.model.engine import Engine, EngineWant
+from redkeep.model.engine import Engine, EngineRequest
 from redkeep.model.files import RemoteFile
 from redkeep.model.plan import Step
 from redkeep.model.spec import Spec
 from redkeep.model.topology import Address, NodeView, Role, SentinelEntry, Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.hostfiles.config import Wire
+from redkeep.planning.hostfiles.config import NodeNetwork
 from redkeep.planning.hostfiles.layout import Layout, NodePaths
 
 
 class DesiredNode(Value):
     """One server or Sentinel.
 
-    ``files`` are ours and always as here; ``seed`` is the server's own file, written once, before its first start.
+    Redkeep keeps ``files`` up to date. ``seed`` is the server's own file, written once before its first start.
     """
 
     name: str
@@ -30,7 +30,7 @@ class DesiredNode(Value):
     shard: int
     initial_role: Role
     paths: NodePaths
-    wire: Wire
+    wire: NodeNetwork
     engine: Engine
     settings: Mapping[str, str]
     files: tuple[RemoteFile, ...]
@@ -45,7 +45,6 @@ class DesiredNode(Value):
 
     @property
     def announced(self) -> Address:
-        """What the node hands out."""
         return Address(self.wire.announce, self.port)
 
 
@@ -54,7 +53,7 @@ class DesiredHost(Value):
 
     name: str
     layout: Layout
-    want: EngineWant
+    want: EngineRequest
     engine: Engine | None
     systemd: bool
     files: tuple[RemoteFile, ...]
@@ -65,10 +64,10 @@ class DesiredHost(Value):
 
 
 class Desired(Value):
-    """All of it. Node names are unique; order is that of the placement.
+    """The desired state of the whole deployment. Node names are unique, and nodes are in placement order.
 
-    While nodes leave or shards join, ``settled`` is the deployment as it will be when that is done: its hosts' files
-    no longer name removed nodes. Files may be as in either of the two.
+    While nodes leave or shards join, ``settled`` is the state after that change, in which no file names a removed
+    node. A file on a host is up to date if it matches either state.
     """
 
     spec: Spec
@@ -78,10 +77,10 @@ class Desired(Value):
     renew: Mapping[str, str] = field(default_factory=dict)
     #: nodes that still exist and are to be removed
     leaving: tuple[DesiredNode, ...] = ()
-    #: shards that get their share of the slots
+    #: new shards that still need their share of the hash slots
     joining: frozenset[int] = frozenset()
     settled: Desired | None = None
-    #: hosts that the operator declared lost for good: a primary there does not come back
+    #: hosts that the operator declared permanently lost: a primary there does not come back
     lost: frozenset[str] = frozenset()
 
     @property
@@ -93,44 +92,45 @@ class Desired(Value):
         return tuple(n for n in self.nodes if n.sentinel)
 
     @property
-    def everyone(self) -> tuple[DesiredNode, ...]:
-        """Also those that leave."""
+    def all_nodes(self) -> tuple[DesiredNode, ...]:
+        """All nodes, including those that are being removed."""
         return (*self.nodes, *self.leaving)
 
     @property
     def present(self) -> tuple[DesiredNode, ...]:
-        """All servers, also those that leave."""
-        return tuple(n for n in self.everyone if not n.sentinel)
+        """All servers, including those that are being removed."""
+        return tuple(n for n in self.all_nodes if not n.sentinel)
 
     def node(self, name: str) -> DesiredNode:
-        return next(n for n in self.everyone if n.name == name)
+        return next(n for n in self.all_nodes if n.name == name)
 
     def server(self, name: str, where: str) -> DesiredNode:
-        """The server that a user names: by its name, or by its host's where that has one server. ``where``: the command.
+        """Returns the server with this name, or the only server on the host with this name.
 
-        Raises ``UsageError``."""
-        found = [n for n in self.servers if name in (n.name, n.host)]
-        if len(found) == 1:
-            return found[0]
-        names = ", ".join(n.name for n in (found or self.servers)[:6])
-        what = f"{name} has {len(found)} servers" if found else f"no such node: {name}"
+        Raises ``UsageError`` otherwise. ``where``: the command, for the error.
+        """
+        matches = [n for n in self.servers if name in (n.name, n.host)]
+        if len(matches) == 1:
+            return matches[0]
+        names = ", ".join(n.name for n in (matches or self.servers)[:6])
+        what = f"{name} has {len(matches)} servers" if matches else f"no such node: {name}"
         raise UsageError(what, where=where, next=f"name one: {names}")
 
     def on(self, host: str) -> tuple[DesiredNode, ...]:
         return tuple(n for n in self.nodes if n.host == host)
 
     def at(self, address: Address | None) -> DesiredNode | None:
-        """The node that hands out this address (or its address for clients), one that leaves among them."""
+        """Returns the node that announces this address to peers or clients. Leaving nodes count too."""
         if address is None:
             return None
         host, port = address
-        here = (
-            n for n in self.everyone if n.port == port and host in (n.wire.announce, n.wire.client_announce)
+        matches = (
+            n for n in self.all_nodes if n.port == port and host in (n.wire.announce, n.wire.client_announce)
         )
-        return next(here, None)
+        return next(matches, None)
 
     def watched(self, views: Mapping[str, NodeView | Unreachable]) -> dict[str, SentinelEntry]:
-        """Name of each Sentinel that stays and answers -> this deployment as it sees it, if it watches it."""
+        """Returns Sentinel name -> its entry for this deployment. Omits leaving and unreachable Sentinels."""
         return {
             node.name: entry
             for node in self.sentinels

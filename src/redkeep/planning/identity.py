@@ -1,4 +1,4 @@
-"""Which deployment a host's folder belongs to, and which changes of the file Redkeep does not carry out yet."""
+"""The identity record on each host, and checks that refuse foreign folders and unsupported changes."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from redkeep.model.spec import Spec
 from redkeep.model.topology import BUS_OFFSET, HostFacts, Observed, Role, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired
-from redkeep.planning.placing.addresses import AddressPlan, Decided, remembered
-from redkeep.planning.placing.lineup import HostEntry, Lineup, Memory
+from redkeep.planning.placing.addresses import AddressPlan, NetworkDecisions, removed_host_addresses
+from redkeep.planning.placing.lineup import HostEntry, Lineup, StoredMembership
 from redkeep.planning.placing.placement import host_of, port_of
 from redkeep.planning.upgrade import check_upgrade
 
 
 class Identity(Value):
-    """What lies in BASE/identity on every host: one line of JSON.
+    """The contents of BASE/identity on every host: one line of JSON.
 
-    ``places``: node -> shard (``None``: a Sentinel) and first role. A file whose hosts stand in
-    another order, or that has one more, keeps them. While something changes, ``leaving`` are nodes that are still there
-    and are to be removed, and ``joining`` shards that still get their share of the slots.
+    ``places``: node -> shard (``None`` for a Sentinel) and initial role. Reordering or adding hosts does not change
+    them. During a change, ``leaving`` holds the nodes still to be removed, and ``joining`` the new shards that still
+    need hash slots.
     """
 
     id: str
@@ -38,11 +38,11 @@ class Identity(Value):
     joining: frozenset[int] = frozenset()
     #: ``port`` and ``sentinel_port`` of the file
     ports: tuple[int, int] = (0, 0)
-    #: grows with each change of all this, so that a host that was away can be told from one that is ahead
+    #: increases with each change of this record, to show which hosts are outdated
     serial: int = 0
-    #: hosts that could not be reached when they left, and may still have servers that run -> their addresses
+    #: host -> addresses, for hosts that were removed while unreachable and may still run servers
     retired: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    #: which addresses servers announce (``AddressPlan.way``), and ``clients`` of the file that it was decided for
+    #: which addresses servers announce (``AddressPlan.way``), and the value of ``clients`` when that was decided
     way: str = ""
     clients: str = ""
 
@@ -61,11 +61,13 @@ class Identity(Value):
         for host in spec.hosts:
             if host.name in used:
                 entry = host.model_dump(mode="json", exclude_defaults=True)
-                its = plan[host.name] if plan else None
-                found = (
-                    {"announce": its.announce, "private": its.private, "public": its.public} if its else {}
+                addrs = plan[host.name] if plan else None
+                recorded = (
+                    {"announce": addrs.announce, "private": addrs.private, "public": addrs.public}
+                    if addrs
+                    else {}
                 )
-                hosts[host.name] = {"entry": entry, **found}
+                hosts[host.name] = {"entry": entry, **recorded}
         return cls(
             deployment_id,
             spec.name,
@@ -81,52 +83,59 @@ class Identity(Value):
         )
 
     def text(self) -> str:
-        return json.dumps(self.__dict__, default=sorted, sort_keys=True)  # sorted: of the set
+        return json.dumps(self.__dict__, default=sorted, sort_keys=True)  # sets become sorted lists
 
     def after(
         self, former: Iterable[Identity], lost: Iterable[str], cleaned: Collection[str] = ()
     ) -> Identity:
-        """With the next serial, unless one of ``former`` says the same already.
+        """Returns this identity with the next serial, or with the serial of the newest of ``former`` if nothing
+        changed.
 
-        ``lost``: hosts that leave and cannot be reached. ``cleaned``: former ones whose old servers are stopped.
+        ``lost``: leaving hosts that are unreachable. ``cleaned``: removed hosts whose old servers have been stopped.
         """
         newest = max(former, key=attrgetter("serial"), default=None)
         if newest is None:
             return replace(self, serial=1)
-        hosts = {host: _as_before(entry, newest.hosts.get(host, {})) for host, entry in self.hosts.items()}
+        hosts = {
+            host: _keep_public_address(entry, newest.hosts.get(host, {}))
+            for host, entry in self.hosts.items()
+        }
         entries = {host: hosts.get(host, {}) for host in lost}
-        leaving = {h: [a for a in (its.private, its.public) if a] for h, its in remembered(entries).items()}
+        leaving = {
+            h: [a for a in (addrs.private, addrs.public) if a]
+            for h, addrs in removed_host_addresses(entries).items()
+        }
         retired = {h: a for h, a in newest.retired.items() if h not in self.hosts and h not in cleaned}
-        found = replace(self, hosts=hosts, retired={**retired, **leaving})
-        same = replace(found, serial=newest.serial)
-        return same if same.text() == newest.text() else replace(found, serial=newest.serial + 1)
+        updated = replace(self, hosts=hosts, retired={**retired, **leaving})
+        same = replace(updated, serial=newest.serial)
+        return same if same.text() == newest.text() else replace(updated, serial=newest.serial + 1)
 
     @classmethod
     def parse(cls, text: str) -> Identity | None:
         try:
-            found: Any = json.loads(text)
-            port, sentinel_port = found["ports"]
+            data: Any = json.loads(text)
+            port, sentinel_port = data["ports"]
             return cls(
-                found["id"],
-                found["name"],
-                found["mode"],
-                _places(found["places"]),
-                dict(found["hosts"]),
-                found["tls"] is True,
-                _places(found["leaving"]),
-                frozenset(map(int, found["joining"])),
+                data["id"],
+                data["name"],
+                data["mode"],
+                _places(data["places"]),
+                dict(data["hosts"]),
+                data["tls"] is True,
+                _places(data["leaving"]),
+                frozenset(map(int, data["joining"])),
                 (int(port), int(sentinel_port)),
-                int(found["serial"]),
-                {host: [str(ip_address(a)) for a in its] for host, its in found["retired"].items()},
-                str(found["way"]),
-                str(found["clients"]),
+                int(data["serial"]),
+                {host: [str(ip_address(a)) for a in addrs] for host, addrs in data["retired"].items()},
+                str(data["way"]),
+                str(data["clients"]),
             )
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
             return None
 
 
-def _as_before(entry: HostEntry, before: HostEntry) -> HostEntry:
-    """With the former public address where no server announces it: one that moves between hosts changes nothing."""
+def _keep_public_address(entry: HostEntry, before: HostEntry) -> HostEntry:
+    """Keeps the recorded public address if it is not announced, so that a floating IP does not count as a change."""
     keep = (
         "public" in entry
         and "public" in before
@@ -135,50 +144,50 @@ def _as_before(entry: HostEntry, before: HostEntry) -> HostEntry:
     return {**entry, "public": before["public"]} if keep else entry
 
 
-def _places(found: Any) -> dict[str, tuple[int | None, Role]]:
-    return {str(n): (shard, role) for n, (shard, role) in found.items()}
+def _places(records: Any) -> dict[str, tuple[int | None, Role]]:
+    return {str(n): (shard, role) for n, (shard, role) in records.items()}
 
 
-def memory_of(hosts: Mapping[str, HostFacts | Unreachable]) -> Memory | None:
-    """What the hosts of a deployment that was set up remember; ``None`` before that."""
+def stored_membership(hosts: Mapping[str, HostFacts | Unreachable]) -> StoredMembership | None:
+    """Returns the membership that the hosts have stored, or ``None`` if the deployment is not set up yet."""
     if not any(isinstance(facts, HostFacts) and facts.set_up for facts in hosts.values()):
         return None
-    return merged(identities(hosts).values())
+    return merge_identities(identities(hosts).values())
 
 
-def merged(found: Iterable[Identity]) -> Memory | None:
-    """An interrupted change has reached some hosts only, so one may list nodes that another does not. ``None`` if no host
-    has a record."""
+def merge_identities(records: Iterable[Identity]) -> StoredMembership | None:
+    """Merges the hosts' records, which may differ after an interrupted change. Returns ``None`` if there are none."""
     places: dict[str, tuple[int | None, Role]] = {}
     entries: dict[str, HostEntry] = {}
     leaving: set[str] = set()
     joining: set[int] = set()
-    for identity in found:
+    for identity in records:
         for name, (shard, role) in {**identity.places, **identity.leaving}.items():
             before = places.get(name)
             places[name] = before if before and before[1] == "primary" else (shard, role)
         leaving |= identity.leaving.keys()
         joining |= identity.joining
         entries |= {n: e for n, e in identity.hosts.items() if e or n not in entries}
-    return Memory(places, frozenset(leaving), frozenset(joining), entries) if places else None
+    return StoredMembership(places, frozenset(leaving), frozenset(joining), entries) if places else None
 
 
 def identities(hosts: Mapping[str, Any]) -> dict[str, Identity]:
     """Host -> the identity found there."""
-    found = {}
+    records = {}
     for name, facts in hosts.items():
         if isinstance(facts, HostFacts) and facts.identity and (identity := Identity.parse(facts.identity)):
-            found[name] = identity
-    return found
+            records[name] = identity
+    return records
 
 
-def returned(
+def returned_hosts(
     hosts: Mapping[str, HostFacts | Unreachable], confirmed: Collection[str] = ()
 ) -> dict[str, HostFacts]:
-    """Hosts that could not be reached when they were taken out of the file: they still have their old servers.
+    """Returns the hosts that were removed while unreachable and still have their old servers.
 
-    While a host leaves, it is among ``hosts``: its servers hand over before they are stopped. ``confirmed``: as in
-    ``former_members``."""
+    A host that is being removed normally is not included: its primaries do a switchover before they stop.
+    ``confirmed``: see ``former_members``.
+    """
     former = former_members(identities(hosts), confirmed)
     return {name: facts for name, facts in hosts.items() if name in former and isinstance(facts, HostFacts)}
 
@@ -188,48 +197,49 @@ def still_serving(
     hosts: Mapping[str, HostFacts | Unreachable],
     confirmed: Collection[str] = (),
 ) -> frozenset[str]:
-    """Of ``former`` hosts, which the file does not name, those that still have their old servers. ``hosts``: those that it
-    names; the same machine may be among them under another name, with servers that are in use."""
+    """Returns the ``former`` hosts that still have their old servers. Skips a machine that is also among the current
+    ``hosts`` under another name, because its servers are in use.
+    """
     used = {(f.boot_id, frozenset(f.addresses)) for f in hosts.values() if isinstance(f, HostFacts)}
-    old = returned({**hosts, **former}, confirmed)
+    old = returned_hosts({**hosts, **former}, confirmed)
     return frozenset(
         n for n, f in former.items() if n in old and (f.boot_id, frozenset(f.addresses)) not in used
     )
 
 
-def former_members(found: Mapping[str, Identity], confirmed: Collection[str] = ()) -> frozenset[str]:
-    """Hosts that have not learned yet that they were removed. What they have stored is old.
+def former_members(records: Mapping[str, Identity], confirmed: Collection[str] = ()) -> frozenset[str]:
+    """Returns the hosts that were removed but still have an outdated record.
 
-    More hosts have to say so than still count the host as a member: one host that was broken into must not have the
-    others' servers stopped, or its passwords and CA taken over. ``confirmed``: hosts of which the operator or this
-    computer's own records say that they were removed; there one host that says so is enough.
+    More hosts must report the removal than still list the host as a member. Otherwise one compromised host could make
+    Redkeep stop the other servers, or adopt its passwords and CA. ``confirmed``: hosts whose removal the operator or
+    the local records confirm. For these, one report is enough.
     """
-    said = removed_by(found)
+    reports = removed_by(records)
     return frozenset(
         name
-        for name, hosts in said.items()
-        if name in confirmed or len(hosts) > sum(name == n or name in i.hosts for n, i in found.items())
+        for name, hosts in reports.items()
+        if name in confirmed or len(hosts) > sum(name == n or name in i.hosts for n, i in records.items())
     )
 
 
-def removed_by(found: Mapping[str, Identity]) -> dict[str, list[str]]:
-    """Host -> the hosts whose newer records say that it was removed."""
-    said = {
+def removed_by(records: Mapping[str, Identity]) -> dict[str, list[str]]:
+    """Returns host -> the hosts whose newer records list it as removed."""
+    reports = {
         name: [
             host
-            for host, newer in found.items()
-            if newer.id == its.id
-            and newer.serial > its.serial
+            for host, newer in records.items()
+            if newer.id == record.id
+            and newer.serial > record.serial
             and name in newer.retired
             and name not in newer.hosts
         ]
-        for name, its in found.items()
+        for name, record in records.items()
     }
-    return {name: hosts for name, hosts in said.items() if hosts}
+    return {name: hosts for name, hosts in reports.items() if hosts}
 
 
 def without_old_servers(name: str, facts: HostFacts) -> HostFacts:
-    """A returned host as it is when its old servers are stopped and their data is set aside."""
+    """Predicts the facts of a removed host after its old servers are stopped and their data is moved aside."""
     identity = Identity.parse(facts.identity)
     nodes = {**identity.places, **identity.leaving} if identity else {}
     ports = {port_of(n) + offset for n in nodes if host_of(n) == name for offset in (0, BUS_OFFSET)}
@@ -243,12 +253,12 @@ def without_old_servers(name: str, facts: HostFacts) -> HostFacts:
         set_up=frozenset(),
         foreign=(),
         users=(),
-        listeners=tuple(one for one in facts.listeners if one.port not in ports),
+        listeners=tuple(sock for sock in facts.listeners if sock.port not in ports),
     )
 
 
-def announced(hosts: Mapping[str, Any]) -> dict[str, str]:
-    """Host -> the address that its servers hand out until now, where any is remembered."""
+def recorded_addresses(hosts: Mapping[str, Any]) -> dict[str, str]:
+    """Returns host -> the announced address on record."""
     return {
         host: str(entry.get("announce", ""))
         for identity in sorted(identities(hosts).values(), key=attrgetter("serial"))
@@ -256,16 +266,16 @@ def announced(hosts: Mapping[str, Any]) -> dict[str, str]:
     }
 
 
-def decided(hosts: Mapping[str, HostFacts | Unreachable]) -> Decided | None:
-    """``None`` before anything was set up: then the file decides."""
+def stored_decisions(hosts: Mapping[str, HostFacts | Unreachable]) -> NetworkDecisions | None:
+    """Returns the stored address and TLS decisions, or ``None`` if the deployment is not set up yet."""
     newest = max(identities(hosts).values(), key=attrgetter("serial"), default=None)
-    if newest is None or memory_of(hosts) is None:
+    if newest is None or stored_membership(hosts) is None:
         return None
-    return Decided(newest.way, newest.clients, newest.tls, announced(hosts))
+    return NetworkDecisions(newest.way, newest.clients, newest.tls, recorded_addresses(hosts))
 
 
 def check_owner(desired: Desired, observed: Observed, wanted: Identity) -> None:
-    """Raises ``RefusedError`` where another deployment is in our place, so that our passwords are not its own."""
+    """Raises ``RefusedError`` if a host's folder belongs to another deployment with the same name."""
     for host, identity in identities(observed.hosts).items():
         if identity.id != wanted.id:
             raise RefusedError(
@@ -277,13 +287,13 @@ def check_owner(desired: Desired, observed: Observed, wanted: Identity) -> None:
 
 
 def check_identity(desired: Desired, observed: Observed, wanted: Identity) -> None:
-    """Raises ``RefusedError`` before anything is touched: another deployment's folder, or a change not covered yet."""
+    """Raises ``RefusedError`` for another deployment's folder or data, or for an unsupported change."""
     check_owner(desired, observed, wanted)
-    found = identities(observed.hosts)
+    records = identities(observed.hosts)
     for host, facts in observed.facts.items():
-        # those that let us in with our own password are ours, also without a record (redkeep release deletes it)
+        # Servers that accept our password are ours, even without a record (redkeep release deletes it).
         released = not facts.identity and all(n.name in observed.views for n in desired.on(host))
-        if foreign := _foreign(desired, host, facts, known=host in found or released):
+        if foreign := _foreign_path(desired, host, facts, known=host in records or released):
             units = {n.paths.unit for n in desired.on(host)}
             if not facts.identity and any(
                 unit in facts.enabled or facts.services.get(unit) for unit in units
@@ -299,17 +309,18 @@ def check_identity(desired: Desired, observed: Observed, wanted: Identity) -> No
                 where=f"{host}: {foreign}",
                 next="choose another name in the deployment file, or move it away; nothing was changed",
             )
-    if not any(observed.facts[host].set_up for host in found):
-        return  # nothing runs yet: the file may change as it likes
-    for host, identity in found.items():
+    if not any(observed.facts[host].set_up for host in records):
+        return  # nothing runs yet, so any change is allowed
+    for host, identity in records.items():
         _check_change(host, identity, wanted)
-    _check_ports(desired, found.values())
+    _check_ports(desired, records.values())
     check_upgrade(desired, observed)
 
 
-def _foreign(desired: Desired, host: str, facts: HostFacts, *, known: bool) -> str:
-    """The first path that is in our place and not ours. What we make is whole: a data folder without the server's
-    own file is empty."""
+def _foreign_path(desired: Desired, host: str, facts: HostFacts, *, known: bool) -> str:
+    """Returns the first path in our folders that this deployment did not create. Redkeep never leaves data in a
+    folder without the server's own configuration file.
+    """
     nodes = desired.on(host)
     paths = [p for p in facts.foreign if p.startswith(tuple(f"{n.paths.data}/" for n in nodes))]
     if not known:
@@ -317,32 +328,32 @@ def _foreign(desired: Desired, host: str, facts: HostFacts, *, known: bool) -> s
     return min(paths, default="")
 
 
-def _check_ports(desired: Desired, found: Iterable[Identity]) -> None:
+def _check_ports(desired: Desired, records: Iterable[Identity]) -> None:
     """Existing nodes keep their port, so refuse a changed ``port:`` instead of ignoring it."""
     spec = desired.spec
-    told = next(i.ports for i in found)
+    stored = next(i.ports for i in records)
     for key, wanted, nodes, index in (
         ("port", spec.port, desired.servers, 0),
         ("sentinel_port", spec.sentinel_port, desired.sentinels, 1),
     ):
-        if nodes and told[index] != wanted:
-            raise _not_yet(
-                f"{key} changed from {told[index]} to {wanted}",
+        if nodes and stored[index] != wanted:
+            raise _unsupported(
+                f"{key} changed from {stored[index]} to {wanted}",
                 nodes[0].host,
-                f"put {key}: {told[index]} back",
+                f"put {key}: {stored[index]} back",
             )
 
 
 def _check_change(host: str, old: Identity, new: Identity) -> None:
     if old.mode != new.mode:
-        raise _not_yet(
+        raise _unsupported(
             f"the mode changed from {old.mode} to {new.mode}",
             host,
             "put it back, or make a new deployment and copy the data",
         )
     if old.tls != new.tls:
-        # Plain servers and encrypted ones do not talk with each other, so there is no restarting one by one.
-        raise _not_yet(
+        # Servers with and without TLS cannot talk to each other, so a rolling restart is impossible.
+        raise _unsupported(
             f"TLS would be turned {'on' if new.tls else 'off'}",
             host,
             "write tls: true"
@@ -352,7 +363,7 @@ def _check_change(host: str, old: Identity, new: Identity) -> None:
         )
 
 
-def _not_yet(what: str, host: str, hint: str) -> RefusedError:
+def _unsupported(what: str, host: str, hint: str) -> RefusedError:
     return RefusedError(
         f"{what}, which apply does not do on a running deployment",
         where=host,

@@ -1,7 +1,7 @@
-"""A Cluster that gets more shards, or fewer: which hash slots move, how much data that is, and roughly how long it takes.
+"""Plans the hash slot moves when the number of shards changes, and estimates their size and duration.
 
-Every shard that stays gets an even share. What one gives away is always its upper slots, dealt to the takers in the order
-of the shards: so what is left of an interrupted change is what it would have done.
+Every remaining shard gets an equal share. A source always gives up its highest slots, and targets are filled in shard
+order. So a resumed change has the same result as an uninterrupted one.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from redkeep.model.values import Value
 from redkeep.planning.cluster import primaries_of, views_of
 from redkeep.planning.desired import Desired
 from redkeep.planning.replication import current_primary
-from redkeep.planning.reshard import Move, Shard, data_bytes, dealt, moving
+from redkeep.planning.reshard import Shard, SlotMove, data_bytes, distribute, move_steps
 
-#: Keys and bytes a second that a move does at least, on two cores (Redis 7.0, values of 100 B and of 10 KB).
+#: Minimum throughput of a move on two cores (Redis 7.0, values of 100 B and of 10 KB).
 KEYS_PER_SECOND, BYTES_PER_SECOND = 20_000, 50 * 1024**2
 
 
-class Freight(Value):
-    """What some slots of a primary hold, about: ``bytes`` as in its memory; ``seconds`` to move them."""
+class TransferSize(Value):
+    """The estimated size of a transfer. ``bytes`` is the size in memory, and ``seconds`` the duration."""
 
     slots: int
     keys: int
@@ -37,67 +37,66 @@ class Freight(Value):
     def __str__(self) -> str:
         return f"about {self.keys:,} keys, {human(self.bytes)}, {duration(self.seconds)}"
 
-    def __add__(self, other: Freight) -> Freight:
-        return Freight(self.slots + other.slots, self.keys + other.keys, self.bytes + other.bytes)
+    def __add__(self, other: TransferSize) -> TransferSize:
+        return TransferSize(self.slots + other.slots, self.keys + other.keys, self.bytes + other.bytes)
 
     def as_json(self) -> dict[str, Any]:
         return self.as_dict("slots", "keys", "bytes") | {"seconds": round(self.seconds, 1)}
 
 
-def leveling(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """Moves into shards that join and out of those that go; nothing where the number of shards stays."""
-    leaving = _going(desired)
+def scaling_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
+    """Yields the steps that move slots into new shards and out of removed shards."""
+    gone = _removed_shards(desired)
     for move in moves(desired, observed):
-        freight = freight_of(observed, desired, move)
+        size = move_size(observed, desired, move)
         target = "a new shard" if desired.node(move.target).shard in desired.joining else "the others"
         source = desired.node(move.source)
-        why = f"shard {source.shard + 1} {'goes' if source.shard in leaving else 'shares'}: {move.count} slots to {target}"
-        yield from moving(desired, [move], why=f"{why}; {freight}")
+        why = f"shard {source.shard + 1} {'leaves' if source.shard in gone else 'shrinks'}: {move.count} slots to {target}"
+        yield from move_steps(desired, [move], why=f"{why}; {size}")
 
 
-def moves(desired: Desired, observed: Observed) -> tuple[Move, ...]:
-    """What moves because the number of shards is another one."""
-    if desired.spec.mode != "cluster" or not (desired.joining or _going(desired)):
+def moves(desired: Desired, observed: Observed) -> tuple[SlotMove, ...]:
+    """Returns the moves that a changed number of shards requires."""
+    if desired.spec.mode != "cluster" or not (desired.joining or _removed_shards(desired)):
         return ()
     shares = {number: share.size for number, share in enumerate(even_shares(desired.spec.shards))}
     views = views_of(desired, observed)
-    found, wanted = [], {}
+    current, wanted = [], {}
     for number, name in sorted(primaries_of(desired, views).items()):
         view = views.get(name)
-        found.append(Shard(name, view.me.slots if view and view.me.is_primary else ()))
+        current.append(Shard(name, view.me.slots if view and view.me.is_primary else ()))
         wanted[name] = float(shares.get(number, 0))
-    # else it is being created, or a primary does not answer
-    return dealt(found, wanted) if sum(s.count for s in found) == SLOTS else ()
+    # Slots are missing while the Cluster is being created or a primary is unreachable.
+    return distribute(current, wanted) if sum(s.count for s in current) == SLOTS else ()
 
 
-def _going(desired: Desired) -> set[int]:
-    """Shards that are to be removed."""
+def _removed_shards(desired: Desired) -> set[int]:
     return {n.shard for n in desired.leaving if n.shard >= desired.spec.shards and not n.sentinel}
 
 
-def freight_of(observed: Observed, desired: Desired, move: Move) -> Freight:
-    """As if its keys were spread evenly over its slots."""
+def move_size(observed: Observed, desired: Desired, move: SlotMove) -> TransferSize:
+    """Estimates the size of a move, assuming that the source's keys are spread evenly over its slots."""
     view = observed.views.get(move.source)
     if view is None or view.cluster is None or not view.cluster.me.slot_count:
-        return Freight(move.count, 0, 0)
+        return TransferSize(move.count, 0, 0)
     part = move.count / view.cluster.me.slot_count
-    return Freight(move.count, round(view.keys * part), round(data_bytes(view.info) * part))
+    return TransferSize(move.count, round(view.keys * part), round(data_bytes(view.info) * part))
 
 
-def freight(desired: Desired, observed: Observed) -> Freight:
-    """All that moves between shards."""
-    each = (freight_of(observed, desired, move) for move in moves(desired, observed))
-    return sum(each, Freight(0, 0, 0))
+def total_move_size(desired: Desired, observed: Observed) -> TransferSize:
+    """Estimates the total size of all moves between shards."""
+    each = (move_size(observed, desired, move) for move in moves(desired, observed))
+    return sum(each, TransferSize(0, 0, 0))
 
 
-def copying(desired: Desired, observed: Observed, plan: Plan) -> Freight:
-    """What new servers copy from their primaries; ``slots`` is 0, and all copies go on at the same time."""
+def sync_size(desired: Desired, observed: Observed, plan: Plan) -> TransferSize:
+    """Estimates the data that new replicas copy from their primaries. ``slots`` is 0. All copies run in parallel."""
     sources = [s.args["primary"] for s in plan if s.action == "replicate"]
     if desired.spec.mode != "cluster":
         new = {s.node for s in plan if s.action == "write-files"} - observed.views.keys()
         sources += [current_primary(desired, observed).name for n in desired.servers if n.name in new]
-    found = Freight(0, 0, 0)
+    total = TransferSize(0, 0, 0)
     for name in sources:
         if view := observed.views.get(name):
-            found += Freight(0, view.keys, data_bytes(view.info))
-    return found
+            total += TransferSize(0, view.keys, data_bytes(view.info))
+    return total

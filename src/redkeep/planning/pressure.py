@@ -1,4 +1,4 @@
-"""What makes servers refuse writes, now or soon: full memory, failed saves, a full disk."""
+"""Finds conditions that make servers refuse writes, now or soon: full memory, failed saves, a full disk."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from redkeep.model.sizes import human
 from redkeep.model.topology import HostFacts, NodeView, Observed
 from redkeep.planning.placing.placement import host_of
 
-#: Share of ``maxmemory`` from which on it is worth a line.
+#: Fraction of ``maxmemory`` at which a warning is shown.
 NEARLY_FULL = 0.9
 
 
@@ -45,7 +45,7 @@ def _of_server(name: str, view: NodeView) -> Iterator[Pressure]:
 
 
 def _evicts(view: NodeView) -> bool:
-    """Whether it deletes keys when its memory is full: with ``volatile-*`` only those that expire."""
+    """Whether the server evicts keys when its memory is full. ``volatile-*`` policies need keys with a TTL."""
     policy = view.info.get("maxmemory_policy", "noeviction")
     expiring = any(k[:2] == "db" and "expires=" in v and "expires=0" not in v for k, v in view.info.items())
     return policy.startswith("allkeys-") or (policy != "noeviction" and expiring)

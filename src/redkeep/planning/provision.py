@@ -1,4 +1,4 @@
-"""From bare hosts to running processes: engine, host, files, start."""
+"""Plans the steps from bare hosts to running processes: install the engine, prepare the host, write files, start."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from redkeep.model.topology import HostFacts, Observed, Unreachable
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
 from redkeep.planning.hostfiles.units import KERNEL_WANTED, SOMAXCONN
 
-#: What the files of hosts and nodes hold, in words for users. Others are system files.
+#: File name -> its description in plans. All other files are shown as "system files".
 _CONTENTS = {
     "managed.conf": "settings",
     "users.acl": "users and passwords",
@@ -27,46 +27,43 @@ _CONTENTS = {
     "90-redkeep.conf": "kernel settings",
     "firewall.nft": "the firewall",
 }
-#: States of a unit in which starting it again would do nothing: it runs, or waits at the gate for its peers.
+#: Unit states in which a start would do nothing: the server runs, or its start gate is waiting for peers.
 UP = frozenset({"active", "activating", "reloading"})
 
 
 def provision(
     desired: Desired, observed: Observed, awaits: Callable[[DesiredNode], bool] = lambda _: False
 ) -> Iterator[Step]:
-    """Steps that bring the software, the folders, the files and the processes onto every host.
+    """Yields the steps that set up the software, folders, files and processes on every host.
 
-    ``awaits``: whether a node's files are written with its restart, and not before.
+    ``awaits``: whether writing a node's files is deferred until its restart.
     """
     for host in desired.hosts.values():
-        known = observed.facts.get(host.name)
+        facts = observed.facts.get(host.name)
         if not desired.on(host.name):
-            # a host that only leaving nodes are on lets those in that come, until its own are gone
+            # A host with only leaving nodes must accept connections from new nodes until its own are removed.
             rules = tuple(f for f in host.files if f.path == host.layout.firewall)
-            if known and known.identity and changed_files(rules, known):
+            if facts and facts.identity and changed_files(rules, facts):
                 yield Step("host", "prepare-host", host.name, why="the firewall lets new nodes in")
-            continue  # nothing of the deployment is to run there
+            continue  # no node stays on this host
         if host.engine is None:
             yield Step("engine", "install-engine", host.name, why=f"{host.want} is not installed")
         later = desired.settled.hosts[host.name].files if desired.settled else ()
-        if reasons := _host_reasons(host, desired.on(host.name), known, later):
+        if reasons := _host_reasons(host, desired.on(host.name), facts, later):
             yield Step("host", "prepare-host", host.name, why="; ".join(reasons))
         for node in desired.on(host.name):
             if node.name in observed.adopted:
                 continue  # see planning/takeover.py
             after = desired.settled.node(node.name).files if desired.settled else ()
-            yield from _node(node, host, known, after, with_restart=awaits(node))
+            yield from _node(node, host, facts, after, with_restart=awaits(node))
             view = observed.nodes.get(node.name)
-            if known and running(node, host, known) and isinstance(view, Unreachable) and locked_out(view):
-                why = (
-                    "it runs with former passwords or a former CA: its files are restored, and it starts anew"
-                )
+            if facts and running(node, host, facts) and isinstance(view, Unreachable) and locked_out(view):
+                why = "it runs with former passwords or a former CA: its files are restored, and it is restarted"
                 yield node.step("start", "start-anew", why)
 
 
 def locked_out(view: Unreachable) -> bool:
-    """The server runs with other passwords, or a certificate of another CA: its host was restored from an older copy, or a
-    person changed them."""
+    """Whether the server has other passwords or another CA, after a manual change or a restore of its host."""
     refused = view.reason.startswith(("WRONGPASS", "NOAUTH", "ERR invalid password"))
     return refused or "CERTIFICATE_VERIFY_FAILED" in view.reason
 
@@ -84,7 +81,7 @@ def _node(
     if (new or changed) and not with_restart:
         yield node.step("files", "write-files", "the node is new" if new else _contents(changed))
     if facts is None or not running(node, host, facts):
-        # Sentinels start when there is something to watch: what they see first they know at once.
+        # Sentinels start after the servers, so that they discover all of them immediately.
         why = (
             "it would not start after a reboot" if facts and started(node, host, facts) else "it does not run"
         )
@@ -92,12 +89,12 @@ def _node(
 
 
 def running(node: DesiredNode, host: DesiredHost, facts: HostFacts) -> bool:
-    """Started, and meant to be started again after a reboot."""
+    """Whether the node is started and will start again after a reboot."""
     return started(node, host, facts) and (not host.systemd or node.paths.unit in facts.enabled)
 
 
 def started(node: DesiredNode, host: DesiredHost, facts: HostFacts) -> bool:
-    """Its process runs, also where its unit was masked or disabled since."""
+    """Whether the node's process runs, even if its unit has since been masked or disabled."""
     if not host.systemd:
         return node.paths.folder in facts.services
     return facts.services.get(node.paths.unit) in UP
@@ -106,7 +103,7 @@ def started(node: DesiredNode, host: DesiredHost, facts: HostFacts) -> bool:
 def changed_files(
     files: tuple[RemoteFile, ...], facts: HostFacts | None, later: tuple[RemoteFile, ...] = ()
 ) -> tuple[RemoteFile, ...]:
-    """Those whose contents on the host differ, or that are missing there. As in ``later`` is right as well."""
+    """Returns the files that differ or are missing on the host. A file that matches ``later`` counts as unchanged."""
     also = {f.path: f.digest for f in later}
     return tuple(
         f
@@ -121,12 +118,12 @@ def _contents(files: tuple[RemoteFile, ...]) -> str:
 
 
 def gone(node: DesiredNode, observed: Observed) -> bool:
-    """Nothing of a node is on its host, or the host cannot be asked."""
+    """Whether the node's files are gone from its host, or the host is unreachable."""
     facts = observed.facts.get(node.host)
     if facts is None:
         return True
-    its = {node.paths.own, node.paths.data, node.paths.members}
-    return not its & facts.present and node.paths.unit_file not in facts.digests
+    paths = {node.paths.own, node.paths.data, node.paths.members}
+    return not paths & facts.present and node.paths.unit_file not in facts.digests
 
 
 def _host_reasons(
@@ -153,13 +150,13 @@ def _host_reasons(
 
 
 def kernel_reasons(facts: HostFacts) -> list[str]:
-    """Kernel settings that the servers' logs would warn about, and that we may change."""
-    found = kernel_deviations(facts)
-    return [f"{name} is {value}" for name, value, _ in found if f"{name}:read-only" not in facts.kernel]
+    """Describes the kernel settings that servers would warn about and that Redkeep can change."""
+    deviations = kernel_deviations(facts)
+    return [f"{name} is {value}" for name, value, _ in deviations if f"{name}:read-only" not in facts.kernel]
 
 
 def kernel_deviations(facts: HostFacts) -> Iterator[tuple[str, str, str]]:
-    """Settings that are not as servers need them: name, value, what it should be. Those that were not read are left out."""
+    """Yields name, value and required value of each unsuitable kernel setting. Skips settings that were not read."""
     for name, fine in KERNEL_WANTED.items():
         value = facts.kernel.get(name)
         if value is not None and value not in fine:

@@ -1,9 +1,9 @@
-"""Primary and replicas without Cluster, and their Sentinels.
+"""Plans replication and Sentinel monitoring outside Cluster mode.
 
-A server's first role stands in the file it is seeded with, so a fresh deployment needs no step here. Later the
-servers and the Sentinels are the authority; only servers without a primary are corrected. What an interrupted
-change of the primary can leave behind is repaired here: no primary at all, or a role that the next start would undo. (In a
-Cluster the servers save every change of a role in nodes.conf themselves.)
+A server's initial role is in its seed file, so a new deployment needs no step here. Afterwards the servers and
+Sentinels decide the roles, and only servers without a primary are corrected. This module also repairs the results of
+an interrupted switchover: no primary at all, or a role that a restart would undo. (Cluster nodes save every role
+change in nodes.conf themselves.)
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.config import same_value, sentinel_settings
-from redkeep.planning.switchover import without_primary
+from redkeep.planning.switchover import replica_to_promote
 
 
 def current_primary(desired: Desired, observed: Observed) -> DesiredNode:
-    """The server that is the primary now, by what the Sentinels and the servers say; at first, by the placement.
+    """Returns the primary that the Sentinels and servers report, or the planned primary of a new deployment.
 
-    Raises ``RefusedError`` where two servers with data both are primaries and no Sentinel decides.
+    Raises ``RefusedError`` if two servers with data are both primaries and there is no Sentinel to decide.
     """
     if node := _last_copy(desired, observed):
         return node
@@ -45,19 +45,19 @@ def current_primary(desired: Desired, observed: Observed) -> DesiredNode:
             next="compare them by hand, make the others replicas with REPLICAOF, and apply again",
         )
     if not candidates and len(followed) == 1:
-        return desired.node(*followed)  # it does not answer just now, and all others follow it
+        return desired.node(*followed)  # unreachable now, but all others replicate from it
     return placed if placed in candidates or not candidates else candidates[0]
 
 
 def replication(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """Servers without a primary, or with one of another deployment, follow the current primary."""
-    if silent := _silent_copies(desired, observed):
+    """Attaches servers that have no primary, or a foreign one, to the current primary."""
+    if down := _unreachable_copies(desired, observed):
         action = "start-anyway" if _last_copy(desired, observed) else "start"
         why = "it may have data, and no server that answers has any"
-        yield from (node.step("start", action, why) for node in silent)
+        yield from (node.step("start", action, why) for node in down)
         return
-    if successor := without_primary(desired, observed):
-        why = "no server accepts writes, and this replica has most"
+    if successor := replica_to_promote(desired, observed):
+        why = "no server accepts writes, and this replica has the newest data"
         yield successor.step("replicate", "promote", why)
         return
     primary = current_primary(desired, observed)
@@ -67,22 +67,23 @@ def replication(desired: Desired, observed: Observed) -> Iterator[Step]:
         view = observed.views.get(node.name)
         if view is None:
             continue
-        if node == primary or _follows_ours(desired, observed, view, primary):
+        if node == primary or _has_valid_source(desired, observed, view, primary):
             yield from _unsaved_role(node, view, observed)
             continue
-        # Sentinels make a former primary that comes back a replica, unless its address changed while it was away
+        # Sentinels demote a former primary that comes back, unless its address changed while it was down.
         left_to_sentinels = desired.sentinels and (not entries or node.announced in known)
         if view.role == "primary" and view.keys and left_to_sentinels:
             continue
         why = "it has no primary"
         if view.primary:
-            why = f"it follows {view.primary}, which is not of this deployment, or leaves it"
+            why = f"it follows {view.primary}, which is not part of this deployment or is being removed"
         yield node.step("replicate", "replicate", why, primary=primary.name)
 
 
-def _silent_copies(desired: Desired, observed: Observed) -> list[DesiredNode]:
-    """Servers that were started before and do not answer, where hosts are lost for good and no server that answers has data.
-    Then a new, empty server must not become the primary."""
+def _unreachable_copies(desired: Desired, observed: Observed) -> list[DesiredNode]:
+    """Returns the unreachable servers that may have data, if hosts are permanently lost and no reachable server has
+    any. In that case a new, empty server must not become the primary.
+    """
     views = [v for n in desired.present if (v := observed.views.get(n.name))]
     if not desired.lost or any(view.keys or view.role == "primary" for view in views):
         return []
@@ -96,16 +97,16 @@ def _silent_copies(desired: Desired, observed: Observed) -> list[DesiredNode]:
 
 
 def _last_copy(desired: Desired, observed: Observed) -> DesiredNode | None:
-    """A former primary that waits at its start gate for newer writes, which only lost hosts had."""
-    silent = _silent_copies(desired, observed)
-    if not desired.sentinels or len(silent) != 1:
+    """Returns the former primary whose start gate waits for newer writes that only lost hosts had."""
+    down = _unreachable_copies(desired, observed)
+    if not desired.sentinels or len(down) != 1:
         return None
-    follows = observed.facts[silent[0].host].follows.get(silent[0].paths.folder.rpartition("/")[2])
-    return silent[0] if follows == "" else None
+    follows = observed.facts[down[0].host].follows.get(down[0].paths.folder.rpartition("/")[2])
+    return down[0] if follows == "" else None
 
 
 def _unsaved_role(node: DesiredNode, view: NodeView, observed: Observed) -> Iterator[Step]:
-    """The server's own file would give it another role at the next start than it has now."""
+    """Plans saving the server's role if node.conf would give it a different one at the next start."""
     facts = observed.facts.get(node.host)
     saved = facts.follows.get(node.paths.folder.rpartition("/")[2]) if facts else None
     role = f"{view.primary.host} {view.primary.port}" if view.primary else ""
@@ -115,9 +116,8 @@ def _unsaved_role(node: DesiredNode, view: NodeView, observed: Observed) -> Iter
         yield node.step("replicate", "save-role", why)
 
 
-def addresses_of_sentinels(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """Addresses that changed: a Sentinel tells its own anew, all watch the primary at its new one, and what is left of
-    old ones is forgotten."""
+def sentinel_address_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
+    """After an address change, updates what Sentinels announce and monitor, and makes them forget old addresses."""
     for node in desired.sentinels:
         view = observed.views.get(node.name)
         if view is not None and view.announce and view.announce != node.wire.announce:
@@ -130,7 +130,7 @@ def addresses_of_sentinels(desired: Desired, observed: Observed) -> Iterator[Ste
         yield Step("monitor", "watch-again", "", why=why, args={"primary": primary.name})
         return
     if desired.leaving:
-        return  # they are reset for that in any case
+        return  # the removal of nodes resets the Sentinels anyway
     view = observed.views.get(current_primary(desired, observed).name) if entries else None
     linked = {line.address for line in view.replicas} if view else set()
     for name, entry in entries.items():
@@ -141,16 +141,18 @@ def addresses_of_sentinels(desired: Desired, observed: Observed) -> Iterator[Ste
             yield desired.node(name).step("reset", "reset-sentinel", why)
 
 
-def _follows_ours(desired: Desired, observed: Observed, view: NodeView, primary: DesiredNode) -> bool:
-    """The primary, or another server that stays. One that is silent gives it nothing; Sentinels see to that themselves."""
-    found = desired.at(view.primary)
-    if found is None or found == primary:
-        return found is not None
-    return found not in desired.leaving and bool(desired.sentinels or observed.views.get(found.name))
+def _has_valid_source(desired: Desired, observed: Observed, view: NodeView, primary: DesiredNode) -> bool:
+    """Whether the server replicates from the primary, or from another server that stays. That other server must be
+    reachable, unless there are Sentinels, which repair this themselves.
+    """
+    source = desired.at(view.primary)
+    if source is None or source == primary:
+        return source is not None
+    return source not in desired.leaving and bool(desired.sentinels or observed.views.get(source.name))
 
 
 def monitoring(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """Sentinels that do not watch the primary yet, or watch it with other settings."""
+    """Yields steps for Sentinels that do not monitor the primary yet, or that have different settings."""
     wanted, entries = sentinel_settings(desired.spec), desired.watched(observed.nodes)
     for node in desired.sentinels:
         view, entry = observed.views.get(node.name), entries.get(node.name)

@@ -1,8 +1,8 @@
-"""Restarts in turn: shard by shard the replicas, then the primary's role goes to one of them, then the former primary;
-Sentinels last. Pure.
+"""Plans a rolling restart. For each shard: restart the replicas, do a switchover, restart the former primary.
+Sentinels come last. Pure.
 
-A primary without a replica is restarted in place, and the plan says what that means. So is the primary of plain
-replication: its applications know one address, and would write to a replica after a change of roles.
+A primary without a replica is restarted in place, and the plan states the downtime. The same holds in standalone
+mode, where applications use one address and would write to a replica after a switchover.
 """
 
 from __future__ import annotations
@@ -14,70 +14,73 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import Observed
 from redkeep.planning.departure import successors
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.switchover import followers, leads, obstacles, switchover_step
+from redkeep.planning.switchover import is_primary, obstacles, replicas_of, switchover_step
 
 
-def rolling(desired: Desired, observed: Observed, reasons: Mapping[str, str]) -> Iterator[Step]:
-    """Steps that restart the nodes of ``reasons`` (node -> why), all of them running."""
+def rolling_restart(desired: Desired, observed: Observed, reasons: Mapping[str, str]) -> Iterator[Step]:
+    """Yields the steps that restart the running nodes in ``reasons`` (node -> why)."""
     if not reasons:
         return
-    leaders = [n for n in desired.servers if leads(observed, n)]
-    primaries = sorted((*leaders, *successors(desired, observed).values()), key=lambda n: n.shard)
+    current = [n for n in desired.servers if is_primary(observed, n)]
+    primaries = sorted((*current, *successors(desired, observed).values()), key=lambda n: n.shard)
     left = [n for n in desired.servers if n.name in reasons]
-    leading = {n.name: n for n in primaries}  # and later the replicas that take over
+    final_primaries = {n.name: n for n in primaries}  # updated with each planned switchover
     for primary in primaries:
-        # those that follow it, and those of its shard that will by then: a node that is new or down is started first
-        following = followers(desired, observed, primary)
-        coming = [n for n in desired.servers if n.shard == primary.shard and not leads(observed, n)]
-        replicas = tuple(n for n in desired.servers if n in following or (n in coming and n != primary))
+        # Its current replicas, plus nodes of its shard that are new or down, since those are started first.
+        attached = replicas_of(desired, observed, primary)
+        expected = [n for n in desired.servers if n.shard == primary.shard and not is_primary(observed, n)]
+        replicas = tuple(n for n in desired.servers if n in attached or (n in expected and n != primary))
         yield from (n.step("restart", "restart", reasons[n.name]) for n in replicas if n.name in reasons)
         if primary.name in reasons:
-            yield from _primary(desired, observed, primary, replicas, reasons[primary.name], leading)
+            yield from _restart_primary(
+                desired, observed, primary, replicas, reasons[primary.name], final_primaries
+            )
         left = [n for n in left if n != primary and n not in replicas]
     # servers without a primary and without slots, then Sentinels
     left += [n for n in desired.sentinels if n.name in reasons]
     yield from (n.step("restart", "restart", reasons[n.name]) for n in left)
 
 
-def _primary(
+def _restart_primary(
     desired: Desired,
     observed: Observed,
     primary: DesiredNode,
     replicas: tuple[DesiredNode, ...],
     why: str,
-    leading: dict[str, DesiredNode],
+    final_primaries: dict[str, DesiredNode],
 ) -> Iterator[Step]:
     spec = desired.spec
     if replicas and (spec.mode != "standalone"):
-        others = [n for name, n in leading.items() if name != primary.name]
-        successor = leading[primary.name] = _heir(desired, observed, primary, replicas, others)
+        others = [n for name, n in final_primaries.items() if name != primary.name]
+        successor = final_primaries[primary.name] = _candidate(desired, observed, primary, replicas, others)
         step = switchover_step(
-            desired, primary.name, successor.name, "a primary hands over before it restarts"
+            desired, primary.name, successor.name, "switchover before the primary restarts"
         )
         view = observed.views.get(primary.name)
         one_way = view is not None and not view.engine.loads_from(successor.engine)
-        # Its own version may not be able to copy from the new one; it is that no longer when it needs to.
+        # The old version may be unable to sync from the new one, but it is upgraded before it has to.
         args = {**step.args, "one_way": True} if one_way else step.args
         yield replace(step, stage="restart", args=args)
         yield primary.step("restart", "restart", why)
         return
     if replicas:
-        what = "in place, since applications know its address: writes stand still until it runs again"
+        what = "in place, since applications know its address: writes are unavailable until it runs again"
     else:
-        what = "it has no replica, so what it serves is away until it runs again"
+        what = "it has no replica, so its data is unavailable until it runs again"
     yield primary.step("restart", "restart", f"{why}; {what}")
 
 
-def _heir(
+def _candidate(
     desired: Desired,
     observed: Observed,
     primary: DesiredNode,
     replicas: tuple[DesiredNode, ...],
     others: list[DesiredNode],
 ) -> DesiredNode:
-    """Who takes over, with the ``others`` leading by then. Whether it has caught up is seen by the step; what it is does
-    not change until then."""
-    able = [
+    """Returns the replica to promote, given that ``others`` are primaries by then. Ignores replication lag, which the
+    step checks when it runs.
+    """
+    eligible = [
         n
         for n in replicas
         if not any("must not" in o for o in obstacles(desired, observed, primary, n, one_way=True))
@@ -89,4 +92,4 @@ def _heir(
         in_zone = sum(zones.get(n.host) == zones.get(node.host) for n in others)
         return on_host, in_zone, node.name
 
-    return min(able or replicas, key=preference)
+    return min(eligible or replicas, key=preference)

@@ -1,7 +1,7 @@
-"""Whether the keys that a change brings to a primary fit below its ``maxmemory``, and those that it has below a smaller one.
+"""Checks that each primary stays below ``maxmemory`` when it receives keys or its limit is lowered.
 
-Where they do not, a server without eviction refuses writes half way (OOM), and one that evicts throws the application's
-keys away, other ones than those that move. Both are known beforehand, roughly.
+Otherwise a server without eviction refuses writes (OOM) partway through, and a server with eviction drops unrelated
+application keys. Both can be estimated in advance.
 """
 
 from __future__ import annotations
@@ -14,16 +14,15 @@ from redkeep.model.sizes import format_size, human
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired
-from redkeep.planning.leveling import freight_of, moves
-from redkeep.planning.reshard import Move
+from redkeep.planning.leveling import move_size, moves
+from redkeep.planning.reshard import SlotMove
 
-#: Bytes that the hash tables take for a key, beside what INFO counts as its data (``used_memory_dataset``).
-_ENTRY = 72
+#: Hash table overhead per key in bytes, which ``used_memory_dataset`` does not include.
+_KEY_OVERHEAD = 72
 
 
-class Tight(Value):
-    """A primary that would have more than it may: ``held`` and what comes in, in bytes, against its ``limit``.
-    ``policy`` says what happens then."""
+class MemoryOverflow(Value):
+    """A primary whose current (``held``) plus incoming bytes exceed its ``limit``. ``policy``: its eviction policy."""
 
     node: str
     held: int
@@ -40,41 +39,46 @@ class Tight(Value):
         return f"{self.node} has {human(self.held)}{more}, with maxmemory {format_size(self.limit)}"
 
 
-def tight(
-    desired: Desired, observed: Observed, wanted: Iterable[tuple[Move, int, float]] | None = None
-) -> tuple[Tight, ...]:
-    """``wanted``: moves with their keys and bytes; the limits that the servers have now count. None: what ``apply``
-    moves. It changes settings first, so the file's limits count, and nothing has left by then."""
+def memory_overflows(
+    desired: Desired, observed: Observed, wanted: Iterable[tuple[SlotMove, int, float]] | None = None
+) -> tuple[MemoryOverflow, ...]:
+    """Returns the primaries that would exceed ``maxmemory``.
+
+    ``wanted``: moves with their keys and bytes, checked against the running limits. ``None`` checks the moves of
+    ``apply`` against the file's limits, since ``apply`` changes settings before any keys leave.
+    """
     applying = wanted is None
     if wanted is None:
-        freights = ((move, freight_of(observed, desired, move)) for move in moves(desired, observed))
-        wanted = ((move, freight.keys, freight.bytes) for move, freight in freights)
+        estimates = ((move, move_size(observed, desired, move)) for move in moves(desired, observed))
+        wanted = ((move, estimate.keys, estimate.bytes) for move, estimate in estimates)
     coming: Counter[str] = Counter()
     for move, keys, size in wanted:
-        coming[move.target] += int(size) + keys * _ENTRY
-    found = []
+        coming[move.target] += int(size) + keys * _KEY_OVERHEAD
+    result = []
     for node in desired.servers if applying else desired.present:
         view, more = observed.views.get(node.name), coming[node.name]
         settings = node.settings if applying else view.config if view else {}
         limit = int(settings.get("maxmemory", "0"))
         if not limit or (view is not None and view.role != "primary"):
             continue
-        # what a server compares with its limit: the buffers of replicas and of the append-only file are left out
-        # (freeMemoryGetNotCountedMemory in evict.c)
+        # The server does not count replica and append-only file buffers against its limit
+        # (freeMemoryGetNotCountedMemory in evict.c).
         held = (view.memory - int(view.info.get("mem_not_counted_for_evict", "0"))) if view else 0
         now = int(view.config.get("maxmemory", "0")) if view else limit
         lowered = not now or limit < now
         if (more or lowered) and held + more > limit:
-            found.append(Tight(node.name, held, more, limit, settings.get("maxmemory-policy", "noeviction")))
-    return tuple(found)
+            result.append(
+                MemoryOverflow(node.name, held, more, limit, settings.get("maxmemory-policy", "noeviction"))
+            )
+    return tuple(result)
 
 
-def check_room(found: Iterable[Tight], *, where: str, instead: str) -> None:
-    """Raises ``RefusedError`` where a server would refuse writes. ``instead``: what else one could do."""
-    full = [t for t in found if not t.evicts]
+def check_room(overflows: Iterable[MemoryOverflow], *, where: str, instead: str) -> None:
+    """Raises ``RefusedError`` if a server would refuse writes. ``instead``: an alternative to suggest."""
+    full = [t for t in overflows if not t.evicts]
     if full:
         needed = max(t.held + t.coming for t in full)
-        # with a fifth to spare, in whole MiB, as one writes it into the file
+        # Add 20 % headroom and round up to MiB, in the notation of the deployment file.
         enough = f"{-(-needed * 6 // (5 * 1024**2))}MiB"
         raise RefusedError(
             f"the keys would not fit: {'; '.join(map(str, full))}; without eviction, writes are refused there",
@@ -83,13 +87,13 @@ def check_room(found: Iterable[Tight], *, where: str, instead: str) -> None:
         )
 
 
-def evictions(found: Iterable[Tight]) -> RefusedError | None:
-    """Which keys would be evicted; ``None`` where none are."""
-    some = [t for t in found if t.evicts]
-    if not some:
+def evictions(overflows: Iterable[MemoryOverflow]) -> RefusedError | None:
+    """Returns an error if keys would be evicted, otherwise ``None``."""
+    evicting = [t for t in overflows if t.evicts]
+    if not evicting:
         return None
     return RefusedError(
-        f"keys would be evicted ({some[0].policy}), because they do not fit: {'; '.join(map(str, some))}",
-        where=", ".join(t.node for t in some),
+        f"keys would be evicted ({evicting[0].policy}), because they do not fit: {'; '.join(map(str, evicting))}",
+        where=", ".join(t.node for t in evicting),
         next="give it a larger maxmemory; or, if those keys may go, write accept_risk: true into the deployment file",
     )

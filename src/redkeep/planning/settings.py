@@ -1,4 +1,4 @@
-"""What runs with other settings than it should: set at run time where the engine allows, else restarted in order."""
+"""Plans changes of settings: at run time if the engine allows it, otherwise with a rolling restart."""
 
 from __future__ import annotations
 
@@ -10,29 +10,29 @@ from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.cluster import in_creation
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.acl import acl_changes
-from redkeep.planning.hostfiles.config import SECRET_SETTINGS, haste, same_value
-from redkeep.planning.rolling import rolling
-from redkeep.planning.upgrade import other_engine
+from redkeep.planning.hostfiles.config import SECRET_SETTINGS, creation_settings, same_value
+from redkeep.planning.rolling import rolling_restart
+from redkeep.planning.upgrade import upgrade_reason
 
 
 def settings(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """Steps for every server that answers; what only a start can change is done in turn (``rolling``).
+    """Yields the steps that update settings, users and certificates of every reachable node.
 
-    While a Cluster is created, also for those that will answer: its short timeouts come back in the end.
+    During Cluster creation, also plans restoring the normal timeouts on nodes that are not up yet.
     """
     restarts: dict[str, str] = {}
-    hasty = in_creation(desired, observed)
+    creating = in_creation(desired, observed)
     for node in desired.nodes:
         view = observed.views.get(node.name)
-        passing = sorted(haste(node.settings, len(desired.servers))) if hasty else []
+        temporary = sorted(creation_settings(node.settings, len(desired.servers))) if creating else []
         if view is None:
-            if passing:
+            if temporary:
                 why = "short timeouts were for the creation only"
-                yield node.step("settings", "set", why, settings=tuple(passing))
+                yield node.step("settings", "set", why, settings=tuple(temporary))
             continue
-        if reason := other_engine(desired.hosts[node.host], node, view):
+        if reason := upgrade_reason(desired.hosts[node.host], node, view):
             restarts[node.name] = reason
-            continue  # it reads everything anew; what its files will say the old one may not even understand
+            continue  # the restart loads all settings, and the old engine may not support the new ones
         if acl_changes(node.acl, view.acl, view.engine):
             yield node.step("settings", "set-users", "the users differ from the deployment's")
         certificate = desired.hosts[node.host].certificate
@@ -40,9 +40,9 @@ def settings(desired: Desired, observed: Observed) -> Iterator[Step]:
         if outdated and not node.sentinel:
             yield node.step("certificates", "reload-tls", "it still presents an older certificate")
         live, fixed = differences(node, view)
-        if live or passing:
+        if live or temporary:
             why = _changes(node, view, live) if live else "short timeouts were for the creation only"
-            yield node.step("settings", "set", why, settings=tuple(sorted({*live, *passing})))
+            yield node.step("settings", "set", why, settings=tuple(sorted({*live, *temporary})))
         reason = f"{', '.join(fixed)} can only change at a start" if fixed else ""
         if outdated and node.sentinel:
             reason = "it still presents an older certificate, and a Sentinel reads it at its start only"
@@ -50,18 +50,18 @@ def settings(desired: Desired, observed: Observed) -> Iterator[Step]:
             reason = "requested"
         if reason:
             restarts[node.name] = reason
-    yield from rolling(desired, observed, restarts)
+    yield from rolling_restart(desired, observed, restarts)
 
 
 def differences(node: DesiredNode, view: NodeView) -> tuple[list[str], list[str]]:
-    """Names of settings that differ: those that CONFIG SET can change, and those that need a restart."""
+    """Returns the names of differing settings: those that CONFIG SET can change, and those that need a restart."""
     fixed_names = immutable_settings(view.engine)
-    found = sorted(
+    changed = sorted(
         k
         for k, wanted in node.settings.items()
         if k in view.config and not same_value(k, wanted, view.config[k])
     )
-    return [k for k in found if k not in fixed_names], [k for k in found if k in fixed_names]
+    return [k for k in changed if k not in fixed_names], [k for k in changed if k in fixed_names]
 
 
 def _changes(node: DesiredNode, view: NodeView, names: list[str]) -> str:

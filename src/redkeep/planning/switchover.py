@@ -1,7 +1,7 @@
-"""A planned change of primary: which replica takes over, and what stands against it. Pure.
+"""Plans a switchover: chooses the replica to promote, or explains why none qualifies. Pure.
 
-The replica that takes over is one that the engine would promote, that has nearly everything already, and on whose host
-the primaries are spread best. What stands against a replica is told in words; with no replica left the change is refused.
+The candidate must be eligible for promotion and nearly caught up. Among those, the one that spreads the primaries
+best over hosts is chosen. If no replica qualifies, the switchover is refused.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from redkeep.planning.placing.placement import majority
 
 #: Nothing listens there. A replica of this address accepts no writes, and keeps what it has.
 NOWHERE = Address("127.0.0.1", 1)
-#: Bytes that a replica may be behind: what it takes in within the moment for which writes are held.
+#: Maximum lag of a candidate in bytes: what it can catch up while writes are paused.
 LAG_LIMIT = 16 * 1024**2
-#: Seconds since a replica last heard of its primary, which speaks at least every ten.
+#: Maximum seconds since a candidate last heard from its primary, which pings every ten seconds.
 SILENCE_LIMIT = 15
-#: With less than this between them, replicas count as equally far.
-_ALIKE = 1024**2
+#: Lag is compared in units of this number of bytes, so that small differences do not count.
+_LAG_UNIT = 1024**2
 
 
-class Move(Value):
+class PrimaryChange(Value):
     """A primary and the replica that takes over, by name."""
 
     shard: int
@@ -46,20 +46,20 @@ def switchover_step(desired: Desired, primary: str, replica: str, why: str) -> S
 
 
 def primary_of(desired: Desired, observed: Observed, shard: int) -> DesiredNode | None:
-    """The shard's primary as it says itself; ``None`` where none answers, or where two say so."""
-    found = [n for n in desired.servers if n.shard == shard and leads(observed, n)]
-    if len(found) > 1 and desired.spec.mode != "cluster":
-        followed = [n for n in found if followers(desired, observed, n)]
-        found = followed or found
-    return found[0] if len(found) == 1 else None
+    """Returns the node that reports being the shard's primary, or ``None`` if no node or several nodes do."""
+    primaries = [n for n in desired.servers if n.shard == shard and is_primary(observed, n)]
+    if len(primaries) > 1 and desired.spec.mode != "cluster":
+        with_replicas = [n for n in primaries if replicas_of(desired, observed, n)]
+        primaries = with_replicas or primaries
+    return primaries[0] if len(primaries) == 1 else None
 
 
-def without_primary(desired: Desired, observed: Observed) -> DesiredNode | None:
-    """The server to promote where none accepts writes, and no failover will come.
+def replica_to_promote(desired: Desired, observed: Observed) -> DesiredNode | None:
+    """Returns the server to promote if all servers are replicas and no failover will come.
 
-    That is the one that has most, where all are replicas and none of them follows a server that is silent and not lost for
-    good, or that may be a stranger's and gives them data; or the old primary of an interrupted switchover, if the server
-    that was to take over is silent.
+    Normally this is the replica with the highest offset. There is none if a replica's primary is unreachable but not
+    declared lost, or may be a foreign server that still sends data. Exception: the old primary of an interrupted
+    switchover is returned if its candidate is unreachable.
     """
     # the primary may be leaving
     views = [(n, v) for n in desired.present if (v := observed.views.get(n.name))]
@@ -67,27 +67,27 @@ def without_primary(desired: Desired, observed: Observed) -> DesiredNode | None:
         return None
     for node, view in views:
         assert view.primary
-        followed = desired.at(view.primary)
+        source = desired.at(view.primary)
         if view.primary == NOWHERE or (
-            followed and (observed.views.get(followed.name) or followed.host in desired.lost)
+            source and (observed.views.get(source.name) or source.host in desired.lost)
         ):
             continue
-        if not followed and not view.link_up and not desired.sentinels and len(views) == len(desired.present):
-            continue  # the address is gone, and the primary of this deployment is not there: all its servers answer
-        return node if followed and _was_handing_over(desired, observed, node, view) else None
-    return max(views, key=lambda found: found[1].offset)[0] if views else None
+        if not source and not view.link_up and not desired.sentinels and len(views) == len(desired.present):
+            continue  # a dead address that cannot be our primary, since all our servers answer
+        return node if source and _was_in_switchover(desired, observed, node, view) else None
+    return max(views, key=lambda pair: pair[1].offset)[0] if views else None
 
 
-def _was_handing_over(desired: Desired, observed: Observed, node: DesiredNode, view: NodeView) -> bool:
-    """This replica is the primary for the Sentinels, or the engine is still at FAILOVER TO: it has every write."""
+def _was_in_switchover(desired: Desired, observed: Observed, node: DesiredNode, view: NodeView) -> bool:
+    """Whether the Sentinels still name this replica as primary, or it is in FAILOVER TO. It then has every write."""
     if view.info.get("master_failover_state") == "failover-in-progress":
         return True
     named = [desired.at(entry.address) for entry in desired.watched(observed.nodes).values()]
     return bool(named) and all(n == node for n in named)
 
 
-def leads(observed: Observed, node: DesiredNode) -> bool:
-    """Whether it says that it is a primary (in a Cluster: of hash slots)."""
+def is_primary(observed: Observed, node: DesiredNode) -> bool:
+    """Whether the node reports being a primary. In a Cluster it must also own hash slots."""
     view = observed.views.get(node.name)
     if view is None or view.role != "primary":
         return False
@@ -95,40 +95,46 @@ def leads(observed: Observed, node: DesiredNode) -> bool:
 
 
 def writable(desired: Desired, observed: Observed) -> bool:
-    """Whether applications can write all keys, as far as the servers say."""
-    leading = [v for n in desired.present if (v := observed.views.get(n.name)) and v.role == "primary"]
+    """Whether applications can write all keys, according to the servers."""
+    primaries = [v for n in desired.present if (v := observed.views.get(n.name)) and v.role == "primary"]
     if desired.spec.mode != "cluster":
-        return bool(leading)
-    return sum(v.cluster.me.slot_count for v in leading if v.cluster and v.cluster.state_ok) >= SLOTS
+        return bool(primaries)
+    return sum(v.cluster.me.slot_count for v in primaries if v.cluster and v.cluster.state_ok) >= SLOTS
 
 
 def check_known(desired: Desired, observed: Observed, nodes: Iterable[DesiredNode]) -> None:
     """Raises ``RefusedError`` for a node that does not answer and may still be the primary."""
     for node in nodes:
         others = [n for n in desired.servers if n.shard == node.shard]
-        if observed.views.get(node.name) is None and not any(leads(observed, n) for n in others):
+        if observed.views.get(node.name) is None and not any(is_primary(observed, n) for n in others):
             raise RefusedError(
-                f"{node.name} does not answer, so its role is unknown and it cannot hand over",
+                f"{node.name} does not answer, so its role is unknown and a switchover is not possible",
                 where=f"shard {node.shard + 1}",
                 next="see redkeep status; a dead primary is replaced by the engine's own failover, then run it again",
             )
 
 
-def followers(desired: Desired, observed: Observed, primary: DesiredNode) -> tuple[DesiredNode, ...]:
-    """The replicas that say they follow it."""
-    return tuple(n for n in desired.servers if n != primary and _follows(desired, observed, n, primary))
+def replicas_of(desired: Desired, observed: Observed, primary: DesiredNode) -> tuple[DesiredNode, ...]:
+    """Returns the servers that report replicating from this primary."""
+    return tuple(
+        n for n in desired.servers if n != primary and _replicates_from(desired, observed, n, primary)
+    )
 
 
-def _follows(desired: Desired, observed: Observed, node: DesiredNode, primary: DesiredNode) -> bool:
-    view, its = observed.views.get(node.name), observed.views.get(primary.name)
+def _replicates_from(desired: Desired, observed: Observed, node: DesiredNode, primary: DesiredNode) -> bool:
+    view, primary_view = observed.views.get(node.name), observed.views.get(primary.name)
     if view is None or view.role != "replica":
         return False
     if view.cluster is not None:
-        return its is not None and its.cluster is not None and view.cluster.me.primary_id == its.cluster.my_id
+        return (
+            primary_view is not None
+            and primary_view.cluster is not None
+            and view.cluster.me.primary_id == primary_view.cluster.my_id
+        )
     return desired.at(view.primary) == primary
 
 
-def choose(
+def choose_candidate(
     desired: Desired,
     observed: Observed,
     primary: DesiredNode,
@@ -137,18 +143,20 @@ def choose(
     elsewhere: bool = False,
     one_way: bool = False,
 ) -> DesiredNode:
-    """The replica that takes over from ``primary``.
+    """Returns the replica to promote in place of ``primary``.
 
-    ``to`` names it. ``elsewhere``: on another host. ``one_way`` accepts one
-    from which the old primary could not take a full copy (an upgrade).
-    Raises ``RefusedError`` with what stands against every replica.
+    ``to``: only this replica. ``elsewhere``: only replicas on other hosts. ``one_way``: accept a replica from which
+    the old primary cannot do a full sync (an upgrade). Raises ``RefusedError`` with the reasons if no replica
+    qualifies.
     """
     shard = f"shard {primary.shard + 1}"
-    if against := "; ".join(_against_any(desired, observed, primary)):
+    if blockers := "; ".join(_shard_obstacles(desired, observed, primary)):
         raise RefusedError(
-            f"{primary.name} cannot hand over: {against}", where=shard, next="see redkeep status, then again"
+            f"{primary.name} cannot do a switchover: {blockers}",
+            where=shard,
+            next="see redkeep status, then retry",
         )
-    replicas = followers(desired, observed, primary)
+    replicas = replicas_of(desired, observed, primary)
     if to is not None:
         replicas = tuple(n for n in replicas if n.name == to)
     if elsewhere:
@@ -157,24 +165,24 @@ def choose(
         place = " on another host" if elsewhere else ""
         what = f"it has no replica{place} that answers"
         if to is not None:
-            silent = observed.views.get(to) is None
-            what = f"{to} {'does not answer' if silent else 'is no replica of it'}"
+            unreachable = observed.views.get(to) is None
+            what = f"{to} {'does not answer' if unreachable else 'is not its replica'}"
         raise RefusedError(
             f"no replica can take over from {primary.name}: {what}", where=shard, next="see redkeep status"
         )
-    found = {
+    problems = {
         n.name: obstacles(desired, observed, primary, n, named=to is not None, one_way=one_way)
         for n in replicas
     }
-    able = [n for n in replicas if not found[n.name]]
-    if not able:
-        told = "; ".join(f"{name} {', '.join(reasons)}" for name, reasons in found.items())
+    eligible = [n for n in replicas if not problems[n.name]]
+    if not eligible:
+        details = "; ".join(f"{name} {', '.join(reasons)}" for name, reasons in problems.items())
         raise RefusedError(
-            f"no replica can take over from {primary.name}: {told}",
+            f"no replica can take over from {primary.name}: {details}",
             where=shard,
             next="solve that or wait, then run it again",
         )
-    return min(able, key=lambda n: _preference(desired, observed, primary, n))
+    return min(eligible, key=lambda n: _preference(desired, observed, primary, n))
 
 
 def obstacles(
@@ -186,20 +194,20 @@ def obstacles(
     named: bool = False,
     one_way: bool = False,
 ) -> tuple[str, ...]:
-    """What stands against this replica, in words that follow its name. Nothing: it can take over.
+    """Returns the reasons why this replica cannot be promoted, as phrases that follow its name.
 
-    ``named``: the user asked for this replica. This overrules settings that are for automatic failovers only.
+    ``named``: the user asked for this replica. This overrides settings that only apply to automatic failovers.
     """
-    view, its = observed.views.get(replica.name), observed.views.get(primary.name)
+    view, primary_view = observed.views.get(replica.name), observed.views.get(primary.name)
     if view is None:
         return ("does not answer",)
-    if its is None or not _follows(desired, observed, replica, primary):
+    if primary_view is None or not _replicates_from(desired, observed, replica, primary):
         return (f"does not follow {primary.name}",)
-    return tuple(_obstacles(desired, view, its, named=named, one_way=one_way))
+    return tuple(_obstacles(desired, view, primary_view, named=named, one_way=one_way))
 
 
 def _obstacles(
-    desired: Desired, view: NodeView, its: NodeView, *, named: bool, one_way: bool
+    desired: Desired, view: NodeView, primary_view: NodeView, *, named: bool, one_way: bool
 ) -> Iterator[str]:
     if view.info.get("loading") == "1":
         yield "is still loading its data"
@@ -209,7 +217,7 @@ def _obstacles(
         yield "has no link to it"
     elif int(view.info.get("master_last_io_seconds_ago", "0")) > SILENCE_LIMIT:
         yield f"has heard nothing from it for {view.info['master_last_io_seconds_ago']} s"
-    behind = its.offset - view.offset
+    behind = primary_view.offset - view.offset
     if behind > LAG_LIMIT:
         yield f"is {behind / 1024**2:.0f} MiB behind (at most {LAG_LIMIT // 1024**2})"
     priority = view.config.get("replica-priority") or view.info.get("slave_priority")
@@ -217,8 +225,8 @@ def _obstacles(
         yield "must not be promoted (replica-priority 0)"
     if view.config.get("cluster-replica-no-failover") == "yes" and view.cluster and not named:
         yield "must not be promoted (cluster-replica-no-failover)"
-    if not one_way and not its.engine.loads_from(view.engine):
-        yield f"runs {view.engine}, from which {its.engine} could not copy afterwards"
+    if not one_way and not primary_view.engine.loads_from(view.engine):
+        yield f"runs {view.engine}, from which {primary_view.engine} could not copy afterwards"
     if view.cluster is not None:
         voters = [n for n in view.cluster.nodes if n.is_primary and n.slots]
         up = [
@@ -230,110 +238,112 @@ def _obstacles(
             yield f"sees {len(up)} of {len(voters)} primaries, and their majority has to vote"
 
 
-def _against_any(desired: Desired, observed: Observed, primary: DesiredNode) -> Iterator[str]:
-    """What stands against every replica alike."""
+def _shard_obstacles(desired: Desired, observed: Observed, primary: DesiredNode) -> Iterator[str]:
+    """Yields the reasons that prevent a switchover to any replica."""
     view = observed.views.get(primary.name)
     if view is None:
         yield "it does not answer, and a change without loss needs its help"
         return
     if view.cluster is not None:
         if view.cluster.me.migrating or view.cluster.me.importing:
-            yield "hash slots of it are being moved just now"
+            yield "its hash slots are being moved"
         return
     if not view.engine.supports(Capability.PAUSE_WRITES):
-        yield f"{view.engine} cannot hold writes alone"
+        yield f"{view.engine} cannot pause only writes"
     if not desired.sentinels:
         return
     watching = [n for n in desired.sentinels if observed.views.get(n.name)]
     if len(watching) < majority(len(desired.sentinels)):
-        yield f"{len(watching)} of {len(desired.sentinels)} Sentinels answer, which is no majority"
+        yield f"{len(watching)} of {len(desired.sentinels)} Sentinels answer, which is not a majority"
 
 
 def _preference(
     desired: Desired, observed: Observed, primary: DesiredNode, replica: DesiredNode
 ) -> tuple[int, int, int, int, str]:
-    """Least is best: what it lacks, the other primaries on its host and in its zone, then how far it is."""
-    its, view = observed.views.get(primary.name), observed.views.get(replica.name)
-    assert its is not None
+    """Sort key, lowest first: rounded lag, other primaries on its host, other primaries in its zone, exact lag."""
+    primary_view, view = observed.views.get(primary.name), observed.views.get(replica.name)
+    assert primary_view is not None
     assert view is not None
-    others = [n for n in desired.servers if n != primary and leads(observed, n)]
+    others = [n for n in desired.servers if n != primary and is_primary(observed, n)]
     zones = {h.name: h.zone or h.name for h in desired.spec.hosts}
-    lacking = max(0, its.offset - view.offset) // _ALIKE
+    lag = max(0, primary_view.offset - view.offset) // _LAG_UNIT
     on_host = sum(n.host == replica.host for n in others)
     in_zone = Counter(zones.get(n.host, n.host) for n in others)[zones.get(replica.host, replica.host)]
-    return lacking, on_host, in_zone, -view.offset, replica.name
+    return lag, on_host, in_zone, -view.offset, replica.name
 
 
 # Where primaries should be -------------------------------------------------------------------------------------------
 
 
-def displaced(desired: Desired, observed: Observed) -> tuple[Move, ...]:
-    """The moves after which every shard's primary is the one that the placement chose; none for shards where neither
-    answers."""
+def restoring_switchovers(desired: Desired, observed: Observed) -> tuple[PrimaryChange, ...]:
+    """Returns the switchovers that restore the planned primaries. Skips a shard if either node is unreachable."""
     moves = []
     for node in desired.servers:
-        if node.initial_role != "primary" or leads(observed, node):
+        if node.initial_role != "primary" or is_primary(observed, node):
             continue
         primary = primary_of(desired, observed, node.shard)
         if primary is not None and observed.views.get(node.name) is not None:
-            moves.append(Move(node.shard, primary.name, node.name))
+            moves.append(PrimaryChange(node.shard, primary.name, node.name))
     return tuple(moves)
 
 
-def crowded(desired: Desired, observed: Observed) -> str:
-    """Why the primaries should be spread anew, or an empty text: a host, or a zone, has more of them than it was to have."""
-    moves = displaced(desired, observed)
+def primary_imbalance(desired: Desired, observed: Observed) -> str:
+    """Returns a note if a host or zone has more primaries than planned. Otherwise empty."""
+    moves = restoring_switchovers(desired, observed)
     if not moves:
         return ""
-    now = [n for n in desired.servers if leads(observed, n)]
-    then = [n for n in desired.servers if n.initial_role == "primary"]
+    now = [n for n in desired.servers if is_primary(observed, n)]
+    planned = [n for n in desired.servers if n.initial_role == "primary"]
     zones = {h.name: h.zone or "" for h in desired.spec.hosts}
     for kind, place in (("host", {h: h for h in zones}), ("zone", zones)):
-        have, wanted = (Counter(place[n.host] for n in group if place[n.host]) for group in (now, then))
+        have, wanted = (Counter(place[n.host] for n in group if place[n.host]) for group in (now, planned))
         for name, count in have.most_common(1):
             if count > max(wanted.values(), default=0):
                 return f"{kind} {name} has {count} of {len(now)} primaries"
     return ""
 
 
-def exists(desired: Desired, move: Move) -> bool:
+def nodes_exist(desired: Desired, move: PrimaryChange) -> bool:
     """Whether both nodes are still in the deployment."""
     return {move.primary, move.replica} <= {n.name for n in desired.servers}
 
 
-def asks_again(desired: Desired, observed: Observed, move: Move) -> bool:
-    """Whether an interrupted switchover needs a new decision. In plain replication, applications know the primary by its
-    address: while it is still the old one, only the user may change it."""
-    return desired.spec.mode == "standalone" and not leads(observed, desired.node(move.replica))
+def needs_new_approval(desired: Desired, observed: Observed, move: PrimaryChange) -> bool:
+    """Whether an interrupted switchover needs new approval. In standalone mode applications use the primary's
+    address, so if the old primary still has its role, only the user may change that.
+    """
+    return desired.spec.mode == "standalone" and not is_primary(observed, desired.node(move.replica))
 
 
-def suggestions(desired: Desired, observed: Observed, unfinished: Sequence[Move] = ()) -> tuple[str, ...]:
-    """Suggestions about primaries, in lines. ``apply`` never does the last two."""
+def suggestions(
+    desired: Desired, observed: Observed, unfinished: Sequence[PrimaryChange] = ()
+) -> tuple[str, ...]:
+    """Returns hints about a blocked or missing primary, interrupted switchovers, and unevenly spread primaries."""
     for node in desired.present:
         facts = observed.facts.get(node.host)
         if facts and node.paths.folder.rpartition("/")[2] in facts.alone:
-            silent = [host for host in observed.hosts if host not in observed.facts]
-            options = " ".join(f"--lost {host}" for host in silent)
+            unreachable = [host for host in observed.hosts if host not in observed.facts]
+            options = " ".join(f"--lost {host}" for host in unreachable)
             lost = (
                 f". If they are lost for good, write others into the deployment file: redkeep apply {options}"
             )
             return (
-                f"{node.name} was the primary, and does not start: {', '.join(silent) or 'other hosts'} may have newer "
-                f"writes. Start them{lost if silent else ''}",
+                f"{node.name} was the primary, and does not start: {', '.join(unreachable) or 'other hosts'} may have newer "
+                f"writes. Start them{lost if unreachable else ''}",
             )
-    if without_primary(desired, observed):
+    if replica_to_promote(desired, observed):
         return (
             "no server accepts writes: the primary stopped, or a change of the primary was interrupted. redkeep apply "
-            "promotes the replica that has most",
+            "promotes the replica with the newest data",
         )
-    found = [
+    hints = [
         f"a switchover was interrupted ({move}) before the primary changed; redkeep switchover begins it again"
-        if asks_again(desired, observed, move)
+        if needs_new_approval(desired, observed, move)
         else f"a switchover was interrupted ({move}); redkeep apply goes on with it"
         for move in unfinished
-        if exists(desired, move)
+        if nodes_exist(desired, move)
     ]
-    if reason := crowded(desired, observed):
-        moves = "; ".join(map(str, displaced(desired, observed)))
-        found.append(f"{reason}; redkeep switchover --restore spreads them again ({moves})")
-    return tuple(found)
+    if reason := primary_imbalance(desired, observed):
+        moves = "; ".join(map(str, restoring_switchovers(desired, observed)))
+        hints.append(f"{reason}; redkeep switchover --restore spreads them again ({moves})")
+    return tuple(hints)

@@ -1,9 +1,9 @@
-"""Taking over a deployment that was set up by hand: the same hosts, ports, data and passwords. Pure.
+"""Plans the takeover of a deployment that was set up by hand. Hosts, ports, data and passwords stay the same. Pure.
 
-First every server and Sentinel gets Redkeep's own users, beside those that it has. So old and new nodes can log in to each
-other, and a failover works at any time. Then one node after the other is replaced on its host (``run/steps/takeover.py``):
-the Sentinels, the replicas, and the primary when another server has its role. In the end the primary is where it was, since
-applications may have its address.
+First, Redkeep's users are added to every server and Sentinel. Old and new nodes can then authenticate to each other,
+so failover works throughout. Next, the nodes are replaced one by one (``run/steps/takeover.py``): Sentinels,
+replicas, then the primary after a switchover. Finally the original primary gets its role back, since applications may
+use its address.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from redkeep.errors import RefusedError
-from redkeep.model.application import instead_of
+from redkeep.model.application import alternative_to
 from redkeep.model.commands import allowed, members
 from redkeep.model.engine import Capability
 from redkeep.model.plan import Step
@@ -21,14 +21,14 @@ from redkeep.model.topology import HostFacts, NodeView, Observed, Role, Unreacha
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.evidence.trust import is_loopback
 from redkeep.planning.hostfiles.acl import APP, acl_changes, open_to_all
-from redkeep.planning.placing.lineup import Memory, Seen
-from redkeep.planning.rolling import rolling
-from redkeep.planning.switchover import Move, leads, switchover_step
+from redkeep.planning.placing.lineup import ObservedRole, StoredMembership
+from redkeep.planning.rolling import rolling_restart
+from redkeep.planning.switchover import PrimaryChange, is_primary, switchover_step
 
-#: What a server needs to follow one of Redkeep's, and to be known by the address that Redkeep announces.
+#: Settings that an old server needs to replicate from a Redkeep server and to announce the planned address.
 _SETTINGS = ("masteruser", "masterauth", "replica-announce-ip", "replica-announce-port")
-#: Commands of replicas, Sentinels and people in INFO commandstats: they say nothing about applications.
-_OPERATION = frozenset(
+#: Commands in INFO commandstats that come from replicas, Sentinels and operators, not from applications.
+_ADMIN_COMMANDS = frozenset(
     (
         "acl",
         "config",
@@ -44,26 +44,30 @@ _OPERATION = frozenset(
     )
 )
 
-#: What ``redkeep init`` and ``check`` have asked themselves (``wire/examine.py``); up to 6.2 without subcommands.
-_OWN = frozenset(("slowlog|get", "latency|latest", "module|list", "slowlog", "latency", "module"))
+#: Commands that ``redkeep init`` and ``check`` send (``wire/examine.py``). Up to 6.2, statistics omit subcommands.
+_REDKEEP_COMMANDS = frozenset(
+    ("slowlog|get", "latency|latest", "module|list", "slowlog", "latency", "module")
+)
 
 
-def listening(spec: Spec, hosts: Mapping[str, HostFacts | Unreachable], seen: Mapping[str, Seen]) -> Memory:
-    """What listens on the ports of the deployment file, for the placement."""
+def existing_members(
+    spec: Spec, hosts: Mapping[str, HostFacts | Unreachable], seen: Mapping[str, ObservedRole]
+) -> StoredMembership:
+    """Returns the nodes that already listen on the deployment file's ports, as input for the placement."""
     ports = {spec.port: 0} | ({spec.sentinel_port: None} if spec.mode == "sentinel" else {})
     places: dict[str, tuple[int | None, Role]] = {}
     for host, facts in hosts.items():
-        taken = {one.port for one in facts.listeners} if isinstance(facts, HostFacts) else set()
+        taken = {sock.port for sock in facts.listeners} if isinstance(facts, HostFacts) else set()
         for port in taken & ports.keys():
             name = f"{host}:{port}"
             role = seen[name].role if name in seen else "replica"
             places[name] = (ports[port], "sentinel" if ports[port] is None else role)
-    return Memory(places)
+    return StoredMembership(places)
 
 
 def takeover(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """What is left to do before all nodes are Redkeep's."""
-    if len(desired.nodes) > 1 and any(lacking(desired, observed, n) for n in desired.nodes):
+    """Yields the remaining steps until Redkeep manages all nodes."""
+    if len(desired.nodes) > 1 and any(preparation_commands(desired, observed, n) for n in desired.nodes):
         yield Step(
             "settings", "add-users", "", why="old and new servers must be able to log in to each other"
         )
@@ -72,31 +76,33 @@ def takeover(desired: Desired, observed: Observed) -> Iterator[Step]:
     }
     yield from (n.step("restart", "take-over", why[n.name]) for n in desired.sentinels if n.name in why)
     back = None
-    for step in rolling(desired, observed, {n.name: why[n.name] for n in desired.servers if n.name in why}):
+    for step in rolling_restart(
+        desired, observed, {n.name: why[n.name] for n in desired.servers if n.name in why}
+    ):
         yield replace(step, action="take-over") if step.action == "restart" else step
         if step.action == "hand-over":
             back = switchover_step(
-                desired, step.args["to"], step.args["from"], "the primary is again where it was"
+                desired, step.args["to"], step.args["from"], "the original primary gets its role back"
             )
-    if back:  # carried out as a switchover that is left to do: see return_of_primary
+    if back:  # runs as a pending switchover: see final_switchover
         yield replace(back, stage="restart")
 
 
-def return_of_primary(desired: Desired, observed: Observed) -> Move | None:
-    """The last switchover, as long as an old server is the primary."""
-    others = [n.name for n in desired.servers if not leads(observed, n)]
+def final_switchover(desired: Desired, observed: Observed) -> PrimaryChange | None:
+    """Returns the switchover back to the original primary, as long as an old server is the primary."""
+    others = [n.name for n in desired.servers if not is_primary(observed, n)]
     for node in desired.servers:
-        if desired.sentinels and others and node.name in observed.adopted and leads(observed, node):
-            return Move(node.shard, others[0], node.name)
+        if desired.sentinels and others and node.name in observed.adopted and is_primary(observed, node):
+            return PrimaryChange(node.shard, others[0], node.name)
     return None
 
 
-def lacking(desired: Desired, observed: Observed, node: DesiredNode) -> list[tuple[str, ...]]:
-    """Commands that an old node needs before others are Redkeep's: ACL first on all nodes, REPLICAOF and CLIENT last.
+def preparation_commands(desired: Desired, observed: Observed, node: DesiredNode) -> list[tuple[str, ...]]:
+    """Returns the commands that prepare an old node. Run ACL first on all nodes, and REPLICAOF and CLIENT last.
 
-    Replicas tell their primary at which address they are only when they connect, and Sentinels ask the primary: a failover
-    would wait for replicas at addresses that nobody has any more. A Sentinel that watches its own host's server as
-    127.0.0.1 makes all replicas follow that address, and so themselves, three minutes after their start.
+    Replicas must reconnect, because they report their address only on connecting and Sentinels read it from the
+    primary. Otherwise a failover would wait for replicas at outdated addresses. REPLICAOF repairs replicas that point
+    at themselves: a Sentinel that monitors its local server as 127.0.0.1 causes this three minutes after their start.
     """
     view = observed.views.get(node.name)
     if node.name not in observed.adopted or view is None:
@@ -112,13 +118,13 @@ def lacking(desired: Desired, observed: Observed, node: DesiredNode) -> list[tup
     if any(desired.at(line.address) is None for line in view.replicas):
         commands.append(("CLIENT", "KILL", "TYPE", "replica"))
     if view.primary and is_loopback(view.primary.host) and view.primary.port == node.port:
-        primary = next(n for n in desired.servers if leads(observed, n))
+        primary = next(n for n in desired.servers if is_primary(observed, n))
         commands.append(("REPLICAOF", primary.wire.announce, str(primary.port)))
     return commands
 
 
 def check_takeover(desired: Desired, observed: Observed) -> None:
-    """Raises ``RefusedError`` for what cannot be taken over, before anything is changed."""
+    """Raises ``RefusedError`` if the deployment cannot be taken over."""
     spec = desired.spec
     if not observed.adopted:
         return
@@ -127,8 +133,8 @@ def check_takeover(desired: Desired, observed: Observed) -> None:
         raise _refused("a Cluster cannot be taken over yet", spec.name, hint)
     if any(n.wire.tls for n in desired.nodes):
         raise _refused("servers cannot get TLS while they are taken over", spec.name, "write tls: false")
-    if more := [n.name for n in desired.leaving if n.host not in desired.lost]:
-        names = ", ".join(more)
+    if extra := [n.name for n in desired.leaving if n.host not in desired.lost]:
+        names = ", ".join(extra)
         raise _refused(
             f"more servers run than the deployment file has: {names}",
             spec.name,
@@ -138,22 +144,22 @@ def check_takeover(desired: Desired, observed: Observed) -> None:
         view = observed.nodes[node.name]
         if isinstance(view, Unreachable):
             raise _refused(
-                f"it does not let us in: {view.reason}", node.name, "set REDKEEP_PASSWORD to its password"
+                f"cannot authenticate: {view.reason}", node.name, "set REDKEEP_PASSWORD to its password"
             )
         if why := "; ".join(_obstacles(spec, node, view, observed.adopted[node.name].supervisor)):
             raise _refused(why, node.name, "change that, and run it again")
-    if undecided := [name for name, open_ in _unprotected(desired, observed).items() if open_]:
+    if undecided := [name for name, open_ in _exposed_commands(desired, observed).items() if open_]:
         names = ", ".join(undecided)
         raise _refused(
             f"rename-command hides {names.upper()}, and Redkeep's servers have these commands",
             spec.name,
             f"write application: {{deny: [{names}]}}; or, if applications may use them, {{allow: [{names}]}}",
         )
-    primaries = [n.name for n in desired.servers if leads(observed, n)]
+    primaries = [n.name for n in desired.servers if is_primary(observed, n)]
     if len(primaries) != 1:
-        found = ", ".join(primaries) or "none"
+        listing = ", ".join(primaries) or "none"
         raise _refused(
-            f"one server has to be the primary, and these are: {found}",
+            f"one server has to be the primary, and these are: {listing}",
             spec.name,
             "Sentinels make a former primary a replica within a minute; then run it again, or see redkeep check",
         )
@@ -192,24 +198,24 @@ def _obstacles(spec: Spec, node: DesiredNode, view: NodeView, supervisor: str) -
         yield "it cannot write its data to disk (see its log)"
 
 
-def applications_notes(desired: Desired, observed: Observed) -> Iterator[str]:
-    """What applications, and jobs that use their password, notice."""
+def application_notes(desired: Desired, observed: Observed) -> Iterator[str]:
+    """Yields the effects of the takeover on applications, and on jobs that use their password."""
     old = [
         (n, v) for n in desired.servers if n.name in observed.adopted and (v := observed.views.get(n.name))
     ]
     if not old:
         return
     for node, _ in old:
-        if leads(observed, node):
-            yield from _away(desired, observed, node)
+        if is_primary(observed, node):
+            yield from _downtime_notes(desired, observed, node)
     refused = _refused_commands(desired, old)
     if refused:
         yield (
             f"these commands, used since the servers started, are refused to them from now on: {', '.join(sorted(refused))}"
         )
-    if more := sorted(word for word in refused if not instead_of(word)):
+    if more := sorted(word for word in refused if not alternative_to(word)):
         yield f"to allow such a command, add to the deployment file: application: {{allow: [{', '.join(more)}]}}"
-    if hidden := _unprotected(desired, observed):
+    if hidden := _exposed_commands(desired, observed):
         yield f"they can use {', '.join(hidden).upper()} from now on, which rename-command hid"
     yield "CONFIG, SLOWLOG and others that concern the server are refused to them, also in scripts and monitoring"
     for folder, data in {view.config.get("dir"): node.paths.data for node, view in old}.items():
@@ -217,18 +223,19 @@ def applications_notes(desired: Desired, observed: Observed) -> Iterator[str]:
 
 
 def _refused_commands(desired: Desired, old: Iterable[tuple[DesiredNode, NodeView]]) -> set[str]:
-    found = set()
+    denied = set()
     for _, view in old:
         used = {key.removeprefix("cmdstat_") for key in view.info if key.startswith("cmdstat_")}
         rights = allowed(desired.spec.application.rules(view.engine), view.engine)
-        found |= used & (allowed(["+@all"], view.engine) - rights)
-    return {word for word in found - _OWN if word.split("|")[0] not in _OPERATION}
+        denied |= used & (allowed(["+@all"], view.engine) - rights)
+    return {word for word in denied - _REDKEEP_COMMANDS if word.split("|")[0] not in _ADMIN_COMMANDS}
 
 
-def _unprotected(desired: Desired, observed: Observed) -> dict[str, bool]:
-    """Commands that old servers disable or hide (``rename-command``), and that applications can use afterwards -> whether
-    the deployment file can keep them from it, and says nothing of them."""
-    found = {}
+def _exposed_commands(desired: Desired, observed: Observed) -> dict[str, bool]:
+    """Returns the commands that ``rename-command`` hides now and that applications can use after the takeover. The
+    value is true if the deployment file could deny the command but does not mention it.
+    """
+    exposed = {}
     application = desired.spec.application
     for node in desired.servers:
         process, view = observed.adopted.get(node.name), observed.views.get(node.name)
@@ -239,11 +246,11 @@ def _unprotected(desired: Desired, observed: Observed) -> dict[str, bool]:
         for line in (process.settings or {}).get("rename-command", ()):
             name = line.lower().partition(" ")[0]
             if members(name, view.engine) & rights:
-                found[name] = undecided and name not in application.allow
-    return found
+                exposed[name] = undecided and name not in application.allow
+    return exposed
 
 
-def _away(desired: Desired, observed: Observed, node: DesiredNode) -> Iterator[str]:
+def _downtime_notes(desired: Desired, observed: Observed, node: DesiredNode) -> Iterator[str]:
     address = f"{node.wire.for_clients}:{node.port}"
     if not desired.sentinels:
         yield f"{address} does not answer while it starts again with its data"
@@ -252,13 +259,13 @@ def _away(desired: Desired, observed: Observed, node: DesiredNode) -> Iterator[s
         "those that ask the Sentinels follow two switchovers. Those that have the address "
         f"{address} in their settings cannot write while that server is replaced"
     )
-    handed_out = {
+    advertised = {
         f"{entry.address.host}:{entry.address.port}"
         for n in desired.sentinels
         if (view := observed.views.get(n.name))
         for entry in view.monitored
     }
-    if wrong := sorted(handed_out - {address}):
+    if wrong := sorted(advertised - {address}):
         yield f"the Sentinels send them to {address}, and no longer to {', '.join(wrong)}"
 
 

@@ -1,9 +1,8 @@
-"""Another version, flavor or source of the engine under a running deployment: which servers have to be restarted, and what
-must not be tried.
+"""Handles a change of engine version, flavor or source: finds the servers to restart, and refuses unsafe changes.
 
-A version that the user asked for (by ``flavor``, ``version``, or a source whose contents only the operator changes) is
-what servers are restarted to. A package that the host's own package manager upgraded beneath a running server is not:
-that server keeps its files as they are, and the restart is suggested.
+Servers are restarted for a version that the user asked for (by ``flavor``, ``version``, or a source that only the
+operator changes). If the host's package manager upgraded the package instead, the server keeps its files and a
+restart is only suggested.
 """
 
 from __future__ import annotations
@@ -12,27 +11,27 @@ import re
 from collections.abc import Iterator, Mapping
 
 from redkeep.errors import RefusedError
-from redkeep.model.engine import Engine, EngineWant, Installed
+from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
 
 
-def runs_for_now(
-    want: EngineWant, installed: Mapping[str, Installed], observed: Observed
+def retained_engines(
+    want: EngineRequest, installed: Mapping[str, Installed], observed: Observed
 ) -> dict[str, Engine]:
-    """Node -> the engine that it may go on with, although the host's package is another one by now."""
+    """Returns node -> the engine that it may keep running, even if the host's package has changed."""
     if want.source != "package" or want.version is not None:
         return {}
-    found = {}
+    engines = {}
     for name, view in observed.views.items():
-        there = installed.get(name.rpartition(":")[0])
-        if there and view.engine.flavor == there.engine.flavor:
-            found[name] = view.engine
-    return found
+        package = installed.get(name.rpartition(":")[0])
+        if package and view.engine.flavor == package.engine.flavor:
+            engines[name] = view.engine
+    return engines
 
 
-def other_engine(host: DesiredHost, node: DesiredNode, view: NodeView) -> str:
-    """Why the server has to be started anew: another engine is installed, or is about to be; or an empty text."""
+def upgrade_reason(host: DesiredHost, node: DesiredNode, view: NodeView) -> str:
+    """Returns why the server needs a restart for an installed or planned engine. Empty if it needs none."""
     running, want = view.engine, host.want
     if host.engine is not None:
         if not _same(node.engine, running):
@@ -51,36 +50,36 @@ def other_engine(host: DesiredHost, node: DesiredNode, view: NodeView) -> str:
     return f"it runs {running}, and {want} is wanted"
 
 
-def _same(one: Engine, other: Engine) -> bool:
-    return (one.flavor, one.version) == (other.flavor, other.version)
+def _same(engine: Engine, other: Engine) -> bool:
+    return (engine.flavor, engine.version) == (other.flavor, other.version)
 
 
 def awaits_engine(desired: Desired, observed: Observed, node: DesiredNode) -> bool:
-    """It runs an engine that is to be replaced: its files are written while it is down.
+    """Whether the node runs an engine that will be replaced, so that its files are written during the restart.
 
-    Should it die before that, it comes back as it was.
+    If it crashes before then, it restarts unchanged.
     """
     view = observed.views.get(node.name)
-    return view is not None and bool(other_engine(desired.hosts[node.host], node, view))
+    return view is not None and bool(upgrade_reason(desired.hosts[node.host], node, view))
 
 
 def suggested_restarts(desired: Desired, observed: Observed) -> Iterator[str]:
-    """Servers whose package was upgraded beneath them."""
-    found: dict[str, list[str]] = {}
+    """Yields hints about servers whose package was upgraded while they were running."""
+    outdated: dict[str, list[str]] = {}
     for node in desired.nodes:
         view, engine = observed.views.get(node.name), desired.hosts[node.host].engine
         if view is None or engine is None or not _same(node.engine, view.engine):
             continue
         if not _same(view.engine, engine):
-            found.setdefault(f"{view.engine} runs, and {engine} is installed", []).append(node.name)
-    for what, names in found.items():
-        yield f"{what}: {', '.join(names)}. redkeep restart brings it in, one server after the other"
+            outdated.setdefault(f"{view.engine} runs, and {engine} is installed", []).append(node.name)
+    for what, names in outdated.items():
+        yield f"{what}: {', '.join(names)}. redkeep restart switches to it, one server at a time"
 
 
 def check_upgrade(desired: Desired, observed: Observed) -> None:
-    """Raises ``RefusedError`` before anything is touched: an engine that could not load what is there.
+    """Raises ``RefusedError`` if the new engine cannot load the existing data.
 
-    What a replica is sent and what lies on the disk is in the format of the engine that runs.
+    Both a full sync and the files on disk use the format of the running engine.
     """
     for node in desired.servers:
         view = observed.views.get(node.name)
@@ -90,5 +89,5 @@ def check_upgrade(desired: Desired, observed: Observed) -> None:
             f"{node.engine} cannot load the data of {view.engine}: it reads snapshots up to RDB version "
             f"{node.engine.reads_rdb_of(view.engine)}, and these are of version {view.engine.rdb_version}",
             where=f"{node.name}: engine in the deployment file",
-            next="keep the engine, or take a newer one; to go back, deploy anew and copy the keys; nothing was changed",
+            next="keep the engine or upgrade it; to go back, create a new deployment and copy the keys; nothing was changed",
         )

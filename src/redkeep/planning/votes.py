@@ -8,33 +8,33 @@ from redkeep.model.topology import NodeView, SentinelEntry, Unreachable
 from redkeep.planning.desired import Desired
 from redkeep.planning.placing.placement import majority
 
-#: Each attempt of a failover adds one: at one a second, this takes 30 years. A higher epoch was forged. After
-#: 2^64 - 1 the counter starts again at 0, and no Sentinel votes in an epoch that is lower than its own.
+#: A higher epoch is forged: each failover attempt adds one, so reaching this takes 30 years at one per second. After
+#: 2^64 - 1 the counter wraps to 0, and no Sentinel votes in an epoch lower than its own.
 HIGHEST_EPOCH = 1_000_000_000
 
 
 def votes(entry: SentinelEntry) -> tuple[int, int, int]:
-    """How many Sentinels answer, how many there are, and how many must agree on a failover, as one of them counts."""
+    """Returns the number of Sentinels that answer, that exist, and that must agree, as one Sentinel reports them."""
     count = 1 + len(entry.watched_sentinels)
     return count - len(entry.silent), count, max(entry.quorum, majority(count))
 
 
 def epoch_of(entry: SentinelEntry) -> int:
-    """Sentinels count without a sign, and SENTINEL MASTER shows the number with one."""
+    """Returns the epoch as an unsigned number. SENTINEL MASTER prints it as signed."""
     return entry.config_epoch % 2**64
 
 
 def vote_faults(desired: Desired, views: Mapping[str, NodeView | Unreachable]) -> Iterator[tuple[str, str]]:
-    """What must hold, and the fault with the way to mend it; an empty text where it holds."""
+    """Yields each condition for a failover, with the problem and its fix. The second text is empty if it holds."""
     entries = desired.watched(views).values()
-    strangers = {a: None for e in entries for a in e.sentinels if desired.at(a) is None}
+    unknown = {a: None for e in entries for a in e.sentinels if desired.at(a) is None}
     if any(not node.wire.announce for node in desired.sentinels):
-        strangers = {}  # a host does not answer, and its address is recorded nowhere: it may be this one
+        unknown = {}  # an unknown address may belong to an unreachable host with no recorded address
     yield (
         "only this deployment's Sentinels vote",
-        f"unknown Sentinel {', '.join(map(str, strangers))} counts as a voter: if it is gone, redkeep apply removes it; "
+        f"unknown Sentinel {', '.join(map(str, unknown))} counts as a voter: if it is gone, redkeep apply removes it; "
         "else find out which deployment it belongs to"
-        if strangers
+        if unknown
         else "",
     )
     unable = {

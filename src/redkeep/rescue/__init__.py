@@ -1,4 +1,4 @@
-"""Readers of a dead server's disk: nothing there is executed, and nothing is written to it.
+"""Reads the disk of a dead or compromised server (the victim). Nothing on the disk is executed or modified.
 
-``source.opened`` gives a ``Tree`` for a directory, a device or an image; everything else reads through that.
+``open_evidence`` in ``disk/source.py`` provides a ``Tree`` for a directory, device or image. All reads go through it.
 """

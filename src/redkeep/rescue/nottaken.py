@@ -1,7 +1,7 @@
-"""What ``rescue extract`` leaves on a disk, so that no data is lost without a word.
+"""Lists what ``rescue extract`` does not copy, so that no data is lost silently.
 
-``extract`` takes every file outside ``LEFT_OUT``: programs, caches, logs, temporary files and container images, by their
-place alone. The places that were left out are named with their sizes.
+``extract`` copies every file outside ``LEFT_OUT``, which identifies programs, caches, logs, temporary files and
+container images by path only. The skipped paths are reported with their sizes.
 """
 
 from __future__ import annotations
@@ -14,18 +14,18 @@ from shlex import join, quote
 from typing import Any
 
 from redkeep.model.sizes import human
-from redkeep.rescue.disk.source import Evidence, entries
+from redkeep.rescue.disk.source import Evidence, fstab_entries
 from redkeep.rescue.disk.tree import Tree, names, raw_of, read_text, text_of, walk
 from redkeep.rescue.inspection.databases import configurations
 
-#: In each of these lie things that do not belong together: what is in them is listed one by one.
+#: These directories hold unrelated things, so their subdirectories are listed separately.
 _SHARED = frozenset(
     b"/home /root /srv /opt /data /mnt /media /backup /backups /usr /usr/local /var /var/lib /var/opt /var/spool "
     b"/var/www /var/lib/docker /var/lib/docker/volumes /var/lib/containers /www".split()
 )
-#: One line each, although parts of them are taken.
-_ONE_THING = (b"/etc", b"/var/backups")
-#: Not data: what only exists while a system runs.
+#: Listed as one entry each, even if partly extracted.
+_NOT_SPLIT = (b"/etc", b"/var/backups")
+#: Runtime-only directories.
 NOT_ENTERED = frozenset((b"/proc", b"/sys", b"/dev", b"/run"))
 #: Programs with their package lists, caches, logs, temporary and swap files, images of containers.
 LEFT_OUT = frozenset(
@@ -35,27 +35,27 @@ LEFT_OUT = frozenset(
     b"/tmp /var/tmp /var/lib/docker/overlay2 /var/lib/docker/image /var/lib/docker/containers /var/lib/containerd "
     b"/var/lib/rancher/k3s/agent/containerd /lost+found".split()
 )
-#: Of CentOS's nginx, where people put their sites.
+#: The default web root of nginx on CentOS.
 _WEB_ROOT = b"/usr/share/nginx/html"
-#: Lines in JSON. What is beyond is counted.
-_MOST = 1_000
+#: Entries listed in JSON. The rest are only counted.
+_MAX_ENTRIES = 1_000
 
 
 def not_taken(evidence: Evidence, taken: Iterable[bytes] | None) -> dict[str, Any]:
-    """``taken``: real paths of files, and of directories with all below them; None for what ``extract`` takes.
+    """``taken``: real paths of the extracted files and directory trees, or None for the default of ``extract``.
 
-    ``entries``: ``path``, ``bytes``, ``files`` and ``what``, and ``missing`` for a disk or database that is not here;
-    ``more``: those that are not listed; ``installed``: what was left out, by place.
+    Returns ``entries`` (``path``, ``bytes``, ``files``, ``what``, and ``missing`` for an absent disk or database),
+    ``more`` (totals of unlisted entries) and ``installed`` (sizes of the ``LEFT_OUT`` paths).
     """
     groups, left_out, special = _groups(evidence.tree, frozenset(taken or ()))
-    found: list[dict[str, Any]] = [
+    rows: list[dict[str, Any]] = [
         {"path": text_of(path), "bytes": size, "files": files, "what": ""}
         for path, (size, files) in (groups.items() if taken is not None else ())
     ]
     for (line, kind), paths in special.items():
         path, what = (line, f"{len(paths)} of kind {kind}") if len(paths) > 1 else (paths[0], f"a {kind}")
-        found.append({"path": text_of(path), "bytes": 0, "files": 0, "what": f"{what}, not a file"})
-    found += [
+        rows.append({"path": text_of(path), "bytes": 0, "files": 0, "what": f"{what}, not a file"})
+    rows += [
         {
             "path": f"partition {p.name}",
             "bytes": p.size_bytes,
@@ -67,35 +67,36 @@ def not_taken(evidence: Evidence, taken: Iterable[bytes] | None) -> dict[str, An
         and p.kind not in ("swap", "lvm")
         and (p.kind not in ("", "fat") or p.size_bytes >> 30)
     ]
-    found.sort(key=lambda one: (-one["bytes"], one["path"]))
-    found = [*_disks_elsewhere(evidence), *_databases_elsewhere(evidence.tree), *found]
-    rest = found[_MOST:]
+    rows.sort(key=lambda row: (-row["bytes"], row["path"]))
+    rows = [*_missing_disks(evidence), *_missing_databases(evidence.tree), *rows]
+    rest = rows[_MAX_ENTRIES:]
     return {
-        "bytes": sum(one["bytes"] for one in found),
-        "entries": found[:_MOST],
-        "more": {"count": len(rest), "bytes": sum(one["bytes"] for one in rest)},
+        "bytes": sum(row["bytes"] for row in rows),
+        "entries": rows[:_MAX_ENTRIES],
+        "more": {"count": len(rest), "bytes": sum(row["bytes"] for row in rest)},
         "installed": [
             {"path": text_of(path), "bytes": size}
-            for path, size in sorted(left_out.items(), key=lambda one: -one[1])
+            for path, size in sorted(left_out.items(), key=lambda row: -row[1])
         ],
     }
 
 
-def _disks_elsewhere(evidence: Evidence) -> Iterator[dict[str, Any]]:
-    """Those that fstab(5) mounts, and that are not mounted here. Their size is not known. A bundle has all files in one file
-    system: there only an empty directory tells."""
+def _missing_disks(evidence: Evidence) -> Iterator[dict[str, Any]]:
+    """Yields the disks in fstab(5) that are not mounted here; their size is unknown. A bundle is a single file
+    system, so there only an empty mount point shows a missing disk.
+    """
     tree = evidence.tree
-    for device, path, kind, options in entries(tree):
+    for device, path, kind, options in fstab_entries(tree):
         if not kind or kind in _NO_DISKS:
             continue
         empty = not set(names(tree, path)) - {b"lost+found"}
-        # compared with /etc: the root directory itself has a number of its own
+        # Compare with /etc, because the root directory has a synthetic device number.
         if empty or (
             evidence.form != "bundle" and tree.stat(path).identity[0] == tree.stat(b"/etc").identity[0]
         ):
             what = "a disk that is not here" if empty else "perhaps a disk that is not here"
             about = f"{what}: {device[:100]} in /etc/fstab"
-            other = kind in _ELSEWHERE or "noauto" in options.split(",") or path.startswith(b"/boot")
+            other = kind in _EXTERNAL_FS or "noauto" in options.split(",") or path.startswith(b"/boot")
             yield {
                 "path": text_of(path),
                 "bytes": 0,
@@ -105,9 +106,10 @@ def _disks_elsewhere(evidence: Evidence) -> Iterator[dict[str, Any]]:
             }
 
 
-def _databases_elsewhere(tree: Tree) -> Iterator[dict[str, Any]]:
-    """Data directories that a database's configuration names, and that are not here. Those below /var/lib are the packages'
-    own: they say nothing of a server that was removed."""
+def _missing_databases(tree: Tree) -> Iterator[dict[str, Any]]:
+    """Yields configured database directories that are missing. Ignores package defaults below /var/lib, which may
+    belong to a server that was uninstalled.
+    """
     files = [b"/etc/mongod.conf", *configurations(tree)]
     for version in names(tree, b"/etc/postgresql"):
         above = b"/etc/postgresql/" + version
@@ -125,39 +127,39 @@ def _databases_elsewhere(tree: Tree) -> Iterator[dict[str, Any]]:
 
 
 def missing(document: Mapping[str, Any] | None) -> list[str]:
-    """Disks and databases that the server had, and that are not here."""
+    """Returns the server's disks and databases that are missing from the source."""
     return [
-        f"{one['path']}: {one['what']}" for one in (document or {}).get("entries", []) if one.get("missing")
+        f"{entry['path']}: {entry['what']}"
+        for entry in (document or {}).get("entries", [])
+        if entry.get("missing")
     ]
 
 
-#: What to do about it.
 NAME_ALL_DISKS = "Attach that disk, too, and name all disks of the server: root@HOST:/dev/vdb,/dev/vdc"
 
 _DATA_DIRECTORY = re.compile(
     r"^[ \t]*+(?:datadir|data_directory|dbPath)[ \t]*+[=:][ \t]*+[\"']?(/[^\"'\s#]++)", re.MULTILINE
 )
-#: They hold data that is not lost with the server, or none.
-_ELSEWHERE = ("nfs", "nfs4", "cifs", "iso9660", "udf", "udf,iso9660", "auto")
+#: File systems whose data, if any, is not lost with the server.
+_EXTERNAL_FS = ("nfs", "nfs4", "cifs", "iso9660", "udf", "udf,iso9660", "auto")
 
-#: File systems that hold no data, or none that could be rescued (fstab(5)); the last is of the boot loader.
+#: File systems without data to rescue (fstab(5)). vfat is the boot loader's.
 _NO_DISKS = ("swap", "tmpfs", "proc", "sysfs", "devpts", "devtmpfs", "cgroup", "hugetlbfs", "debugfs", "vfat")
 
 
 def _groups(
     tree: Tree, taken: frozenset[bytes]
 ) -> tuple[dict[bytes, tuple[int, int]], dict[bytes, int], dict[tuple[bytes, str], list[bytes]]]:
-    """Bytes and files by directory; the bytes of the places in ``LEFT_OUT``; and FIFOs, devices and sockets by directory
-    and kind."""
+    """Returns size and file count per directory, size per ``LEFT_OUT`` path, and special files by directory and kind."""
     split = {b"", *_SHARED}
     for path in taken:
         while (path := path.rpartition(b"/")[0]) not in split:
             split.add(path)
-    split -= set(_ONE_THING)
+    split -= set(_NOT_SPLIT)
 
     @cache
     def line_of(directory: bytes) -> bytes:
-        """The directory that has a line for all below it. Those in ``split`` have one for their own files."""
+        """Returns the directory whose entry includes this one. Entries for ``split`` cover only their own files."""
         above = directory.rpartition(b"/")[0]
         line = line_of(above) if directory else b""
         return directory if line in split or line.rpartition(b"/")[0] == b"/home" else line
@@ -186,20 +188,20 @@ def _groups(
     return groups, left_out, special
 
 
-def shortened(document: Mapping[str, Any], most: int) -> tuple[list[dict[str, Any]], int, int]:
-    """The largest entries; the number of the others, and their bytes."""
-    shown, rest = document["entries"][:most], document["entries"][most:]
+def largest_entries(document: Mapping[str, Any], limit: int) -> tuple[list[dict[str, Any]], int, int]:
+    """Returns the largest entries, and the count and total bytes of the rest."""
+    shown, rest = document["entries"][:limit], document["entries"][limit:]
     more = document["more"]
-    return shown, len(rest) + more["count"], sum(one["bytes"] for one in rest) + more["bytes"]
+    return shown, len(rest) + more["count"], sum(entry["bytes"] for entry in rest) + more["bytes"]
 
 
-def taking(document: Mapping[str, Any]) -> list[str]:
-    """The command that takes the largest entries as well, in lines of a shell; none where there is nothing to take."""
-    paths = [one["path"] for one in document["entries"] if one["files"] and one["path"].isprintable()]
+def extract_command(document: Mapping[str, Any]) -> list[str]:
+    """Returns the lines of a command that also extracts the largest entries, or [] if there are none."""
+    paths = [entry["path"] for entry in document["entries"] if entry["files"] and entry["path"].isprintable()]
     words = [join(document["command"]), *(f"  --also {quote(path)}" for path in paths[:5])]
     return [*(f"{word} \\" for word in words[:-1]), words[-1]] if paths else []
 
 
-def installed(document: Mapping[str, Any]) -> str:
-    """What was left out of the list, largest first. Each place is named: the smallest may hold a program of the owner."""
-    return ", ".join(f"{one['path']} {human(one['bytes'])}" for one in document["installed"])
+def skipped_summary(document: Mapping[str, Any]) -> str:
+    """Lists all skipped system paths, largest first. Even the smallest may hold one of the owner's programs."""
+    return ", ".join(f"{entry['path']} {human(entry['bytes'])}" for entry in document["installed"])

@@ -1,4 +1,4 @@
-"""Says what to rebuild of what a dead server's disk had, and writes the files for it."""
+"""Writes a rebuild plan and its files, based on a dead server's disk."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from typing import Any
 
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.model.events import Emit
-from redkeep.rescue.cage import caged
+from redkeep.rescue.cage import run_isolated
 from redkeep.rescue.disk.helperhost import absolute
 from redkeep.rescue.disk.source import refuse_inside
 from redkeep.rescue.rebuild.deployments import deployments
-from redkeep.rescue.rebuild.document import Places, rebuild, redis_settings
-from redkeep.rescue.workplace import write_whole
+from redkeep.rescue.rebuild.document import RebuildPaths, rebuild, redis_settings
+from redkeep.rescue.workplace import write_atomic
 from redkeep.usecases.init import parse_host
 
-#: Scripts of the clouds' own tools, among the data of ``rescue runbook``.
+#: Scripts for the clouds' command-line tools, stored in ``runbooks/``.
 SECURITY_GROUPS = ("security-group-tencent.sh", "security-group-alibaba.sh")
 
 
@@ -33,25 +33,26 @@ async def plan(
     force: bool,
     emit: Emit,
 ) -> dict[str, Any]:
-    """The document of ``--json``; ``written``: which of its files are new or changed.
+    """Returns the ``--json`` document, whose ``written`` lists the new or changed files.
 
-    ``hosts`` as ``redkeep init`` takes them. Run again, it writes the same; files that somebody changed stay.
+    ``hosts``: as for ``redkeep init``. A rerun produces the same files, and overwrites edited ones only with
+    ``force``.
 
-    Raises ``UsageError``, ``RefusedError`` (a place inside the evidence, a file that was changed) and ``EvidenceError``.
+    Raises ``UsageError``, ``RefusedError`` (output inside the evidence, or an edited file) and ``EvidenceError``.
     """
-    named = [parse_host(text, index) for index, text in enumerate(hosts, start=1)]
+    new_hosts = [parse_host(text, index) for index, text in enumerate(hosts, start=1)]
     address = _ssh_source(ssh_from) if ssh_from else ""
     refuse_inside(source, out, "plan")
     arguments = {"source": str(source), "partition": partition, "mount": mount}
-    found: dict[str, Any] = await caged("redkeep.rescue.rebuild.facts:job", arguments, emit)
+    facts: dict[str, Any] = await run_isolated("redkeep.rescue.rebuild.facts:job", arguments, emit)
 
-    inspected = found["inspect"]
-    made = deployments(found, named)
-    places = Places(absolute(source), absolute(out), found["form"] == "bundle")
+    inspected = facts["inspect"]
+    planned = deployments(facts, new_hosts)
+    places = RebuildPaths(absolute(source), absolute(out), facts["form"] == "bundle")
     texts = {
-        "REBUILD.md": rebuild(found, made, places),
-        **{one.file: one.text for one in made},
-        **{f"nginx{path}": text for path, text in found["nginx"]["files"].items()},
+        "REBUILD.md": rebuild(facts, planned, places),
+        **{d.file: d.text for d in planned},
+        **{f"nginx{path}": text for path, text in facts["nginx"]["files"].items()},
         **{name: security_group(name, address) for name in SECURITY_GROUPS},
     }
     return {
@@ -59,53 +60,53 @@ async def plan(
         "out": str(out),
         "unreplayed_journal": inspected["unreplayed_journal"],
         "files": sorted(texts),
-        "redis": [one.as_json() for one in made],
+        "redis": [d.as_json() for d in planned],
         "sites": inspected["sites"],
-        "look_at": found["nginx"]["look_at"],
-        "databases": [{"path": one["path"], "state": one["state"]} for one in inspected["databases"]],
-        "applications": redis_settings(found),
-        "rotate": found["exposed"],
-        "not_looked_at": found["not_looked_at"],
-        "not_finished": found["not_finished"],
+        "look_at": facts["nginx"]["look_at"],
+        "databases": [{"path": d["path"], "state": d["state"]} for d in inspected["databases"]],
+        "applications": redis_settings(facts),
+        "rotate": facts["exposed"],
+        "not_looked_at": facts["not_looked_at"],
+        "not_finished": facts["not_finished"],
         "not_taken": inspected["not_taken"],
         "written": _write(out, texts, force=force),
     }
 
 
 def security_group(name: str, address: str) -> str:
-    """The script that makes it. Without ``address`` it asks where SSH comes from."""
+    """Returns the script that creates the security group. Without ``address`` it asks for the SSH source."""
     text = files("redkeep").joinpath("runbooks", name).read_text(encoding="utf-8")
     return text.replace("set -eu\n", f"set -eu\nSSH_FROM={address}\n", 1) if address else text
 
 
 def _ssh_source(text: str) -> str:
-    """The address or range in its canonical spelling. Raises ``UsageError``, also for everybody."""
+    """Returns the address or range in canonical form. Raises ``UsageError`` if it is invalid or wider than /8."""
     hint = "write the IPv4 address that you administer from, such as 203.0.113.7"
     try:
         network = IPv4Network(text, strict=False)
     except ValueError:
         raise UsageError(f"not an address or range: {text[:80]}", where="--ssh-from", next=hint) from None
     if network.prefixlen < 8:
-        raise UsageError(f"that is nearly everybody: {network}", where="--ssh-from", next=hint)
+        raise UsageError(f"that range is too wide: {network}", where="--ssh-from", next=hint)
     return str(network)
 
 
 def _write(out: Path, texts: dict[str, str], *, force: bool) -> list[str]:
-    """Only what is not there yet as it should be. Nothing is written where one of them cannot be."""
+    """Writes the missing or different files. Without ``force``, writes nothing if an existing file differs."""
     try:
         raw = {name: text.encode("utf-8", "surrogateescape") for name, text in texts.items()}
         wanted = [n for n in texts if not (out / n).exists() or (out / n).read_bytes() != raw[n]]
         changed = [name for name in wanted if (out / name).exists()]
         if changed and not force:
             raise RefusedError(
-                f"{len(changed)} files there are not what this plan has: {', '.join(changed[:5])}",
+                f"{len(changed)} existing files differ from this plan: {', '.join(changed[:5])}",
                 where=str(out),
                 next="name another directory with --out, or replace them with --force",
             )
         for name in wanted:
             for folder in reversed([above for above in (out / name).parents if not above.exists()]):
-                folder.mkdir(mode=0o700)  # a plan tells much of a system
-            write_whole(out / name, texts[name])
+                folder.mkdir(mode=0o700)  # a plan reveals a lot about the system
+            write_atomic(out / name, texts[name])
     except OSError as error:
         raise RedkeepError(
             f"cannot write: {error.strerror}", where=str(out), next="name another directory with --out"

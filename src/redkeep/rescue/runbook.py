@@ -1,8 +1,8 @@
-"""The steps around a rescue, on a cloud: from the snapshot to destroying what is billed, with ready command lines.
+"""Step-by-step rescue instructions for a cloud, from taking a snapshot to deleting billed resources.
 
-``runbooks/<language>.md`` holds the words, which a translator edits, and ``runbooks/<cloud>.toml`` the command lines.
-A page is steps (``## id: title``) of paragraphs. ``$ name`` stands for the command lines of that name, and ``= text`` behind
-it says what they must show. A paragraph behind ``[cloud]`` is for that cloud only.
+``runbooks/<language>.md`` holds the translatable text, and ``runbooks/<cloud>.toml`` the commands. A page consists of
+steps (``## id: title``) made of paragraphs. ``$ name`` inserts the commands of that name, and a following ``= text``
+describes their expected output. A paragraph that starts with ``[cloud]`` applies to that cloud only.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ _ID = re.compile(r"[a-z][a-z0-9-]{1,60}", re.ASCII)
 
 
 @dataclass
-class Part:
-    """A paragraph, or command lines with what they must show."""
+class RunbookPart:
+    """A paragraph, or commands with their expected output."""
 
     text: str = ""
     name: str = ""
@@ -33,10 +33,10 @@ class Part:
 
 
 @dataclass
-class Step:
+class RunbookStep:
     id: str
     title: str
-    parts: list[Part] = field(default_factory=list)
+    parts: list[RunbookPart] = field(default_factory=list)
 
 
 @dataclass
@@ -47,14 +47,14 @@ class Runbook:
     lang: str
     title: str
     shows: str
-    steps: list[Step]
+    steps: list[RunbookStep]
 
     def as_json(self) -> dict[str, Any]:
         return asdict(self)
 
 
 def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
-    """``ids``: region, zone, instance and disk, as the cloud calls them; empty where the commands find them out."""
+    """``ids``: the cloud's IDs for region, zone, instance and disk. The commands look up any that are empty."""
     if cloud not in CLOUDS:
         raise UsageError(
             f"no runbook for {cloud[:60]!r}", where="--cloud", next=f"one of {', '.join(CLOUDS)}"
@@ -69,7 +69,7 @@ def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
     values = {name: value or commands[f"{name}-default"] for name, value in ids.items()}
     head, *paragraphs = re.split(r"\n{2,}", _page(f"{lang}.md").strip())
     title, _, shows = head.removeprefix("# ").partition("\nshows: ")
-    steps = [Step("", "")]
+    steps = [RunbookStep("", "")]
     for paragraph in paragraphs:
         only = re.match(r"\[(\w+)\]\s", paragraph)
         if only and only[1] != cloud:
@@ -77,14 +77,14 @@ def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
         text = paragraph[only.end() :] if only else paragraph
         if text.startswith("## "):
             name, _, heading = text.removeprefix("## ").partition(": ")
-            steps.append(Step(name, heading))
+            steps.append(RunbookStep(name, heading))
         elif text.startswith("$ "):
             name, _, expected = text.removeprefix("$ ").partition("\n= ")
-            # only our own words in braces: command lines have many other braces
+            # Replace only known names, since commands contain many other braces.
             run = re.sub(r"\{(\w+)\}", lambda m: values.get(m[1], m[0]), commands[name].strip("\n"))
-            steps[-1].parts.append(Part(name=name, run=run, shows=expected))
+            steps[-1].parts.append(RunbookPart(name=name, run=run, shows=expected))
         else:
-            steps[-1].parts.append(Part(text))
+            steps[-1].parts.append(RunbookPart(text))
     return Runbook(cloud, lang, title.replace("{cloud}", CLOUDS[cloud][lang]), shows, steps)
 
 

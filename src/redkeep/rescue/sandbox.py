@@ -1,8 +1,8 @@
-"""Runs a program over a victim's data in a sandbox (package ``bubblewrap``).
+"""Runs a program on a victim's data in a sandbox (package ``bubblewrap``).
 
-The program has no network and few system calls (``keys/syscalls.py``). It sees no process and no file of this host except
-programs and libraries (read-only), and has the box as ``/work``. It ends with the process that started it. If memory becomes
-short, Linux ends the sandbox first.
+The program has no network and few system calls (``keys/syscalls.py``). It sees no host processes, and no host files
+except programs and libraries (read-only). The directory ``box`` is mounted as ``/work``. The program exits with its
+parent, and Linux kills it first if memory runs out.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ from redkeep.keys import syscalls
 from redkeep.rescue.cage import MEMORY
 
 _PROGRAMS = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/lib32", "/libx32")
-#: Processes and threads. Only a user of its own has a number of its own.
+#: Limit on processes and threads. It counts per user, so it is set only for a dedicated user.
 _TASKS = 1000
 
 
 def user() -> int:
-    """Runs the programs. For root it is one of DynamicUser's (systemd.exec(5)), to whom nothing on a disk belongs."""
+    """Returns the sandbox's UID. For root, it is from the DynamicUser range (systemd.exec(5)), which owns no files."""
     return 61184 + os.getpid() % 4000 if os.geteuid() == 0 else os.geteuid()
 
 
-def hand_over(paths: Iterable[Path]) -> None:
-    """Makes them that user's own."""
+def chown_to_user(paths: Iterable[Path]) -> None:
+    """Makes the sandbox's user the owner of the paths."""
     for path in paths if os.geteuid() == 0 else ():
         os.chown(path, user(), user(), follow_symlinks=False)
 
@@ -35,10 +35,10 @@ def hand_over(paths: Iterable[Path]) -> None:
 def start(
     box: Path, argv: Sequence[str], also: Iterable[Path] = (), **streams: Any
 ) -> subprocess.Popen[bytes]:
-    """``also``: more directories of programs; ``streams``: as for Popen."""
+    """``also``: extra program directories to mount. ``streams``: as for Popen."""
     reader, writer = os.pipe()
     try:
-        size = os.write(writer, syscalls.program())  # less than a pipe holds
+        size = os.write(writer, syscalls.program())  # fits into the pipe buffer
         os.close(writer)
         words = _command(box, argv, also, ["--seccomp", str(reader)] if size else [])
         return subprocess.Popen(words, pass_fds=(reader,), start_new_session=True, **streams)
@@ -48,8 +48,8 @@ def start(
 
 def _command(box: Path, argv: Sequence[str], also: Iterable[Path], calls: list[str]) -> list[str]:
     root = os.geteuid() == 0
-    # Programs of an unpacked archive look for their libraries beside themselves ($ORIGIN): without /proc by this (ld.so).
-    # In ``argv``, env and its variables may come first.
+    # Unpacked programs find their libraries by $ORIGIN. Without /proc, that needs LD_ORIGIN_PATH (ld.so).
+    # In ``argv``, env and its variables may come before the program.
     program = next((word for word in argv if word.startswith("/")), "/usr/bin/env")
     words = "env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C HOME=/work TMPDIR=/work TZ=UTC".split()  # noqa: SIM905
     words += [f"LD_ORIGIN_PATH={Path(program).parent}", "choom", "-n", "1000", "--"]
@@ -60,12 +60,12 @@ def _command(box: Path, argv: Sequence[str], also: Iterable[Path], calls: list[s
         if path.is_symlink():
             words += ["--symlink", str(path.readlink()), str(path)]
             continue
-        for parent in reversed(path.parents[:-1]):  # bubblewrap would make them for root alone
+        for parent in reversed(path.parents[:-1]):  # bubblewrap would create them accessible only to root
             words += ["--dir", str(parent)]
         words += ["--ro-bind-try", str(path), str(path)]
-    words += ["--symlink", "/work/passwd", "/etc/passwd"]  # PostgreSQL wants to know its user's name
+    words += ["--symlink", "/work/passwd", "/etc/passwd"]  # PostgreSQL looks up its user name
     words += ["--dev", "/dev", "--bind", str(box), "/work", "--chdir", "/work", "--remount-ro", "/"]
-    if root:  # bubblewrap itself would map the user to root's number outside
+    if root:  # bubblewrap itself would map the user to UID 0 on the host
         words += ["--cap-drop", "ALL"]
         for capability in ("SETUID", "SETGID", "DAC_READ_SEARCH"):  # gone once setpriv has changed the user
             words += ["--cap-add", f"CAP_{capability}"]

@@ -1,4 +1,4 @@
-"""Looks at a whole disk: everything that ``rescue inspect`` tells, and what of it ``rescue extract`` takes."""
+"""Inspects a whole disk: builds the ``rescue inspect`` report and the list of paths for ``rescue extract``."""
 
 from __future__ import annotations
 
@@ -8,29 +8,29 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.model.events import Emit, Note
-from redkeep.rescue.disk.bundle import left_by
+from redkeep.rescue.disk.bundle import read_not_taken
 from redkeep.rescue.disk.helperhost import absolute
-from redkeep.rescue.disk.source import Evidence, opened
+from redkeep.rescue.disk.source import Evidence, open_evidence
 from redkeep.rescue.disk.tree import text_of
 from redkeep.rescue.inspection.applications import applications
 from redkeep.rescue.inspection.databases import databases
 from redkeep.rescue.inspection.docker import containers
-from redkeep.rescue.inspection.looking import Look, TooLong, index
+from redkeep.rescue.inspection.looking import DiskScan, TooLong, index
 from redkeep.rescue.inspection.redis import redis
 from redkeep.rescue.inspection.sites import apache_sites, sites
 from redkeep.rescue.inspection.system import services, system
 from redkeep.rescue.intrusion.signs import signs
 from redkeep.rescue.nottaken import not_taken
 
-#: Files that take too long, after which a family is given up.
-_MOST_TOO_LONG = 5
+#: A section is abandoned after this many files time out.
+_MAX_TIMEOUTS = 5
 
 
-def survey(evidence: Evidence, emit: Emit) -> tuple[dict[str, Any], Look]:
-    """The document of ``inspect --json``, and the look that it comes from."""
+def survey(evidence: Evidence, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
+    """Returns the ``inspect --json`` document and the scan that produced it."""
     began = time.monotonic()
-    found = index(evidence.tree, lambda n: emit(Note(f"looked at {n:,} files")))
-    look = Look(evidence.tree, found)
+    disk_index = index(evidence.tree, lambda n: emit(Note(f"looked at {n:,} files")))
+    scan = DiskScan(evidence.tree, disk_index)
     document: dict[str, Any] = {
         "source": str(evidence.where),
         "form": evidence.form,
@@ -38,36 +38,36 @@ def survey(evidence: Evidence, emit: Emit) -> tuple[dict[str, Any], Look]:
         "unreplayed_journal": evidence.journal,
         "partitions": [p.as_json() for p in evidence.partitions],
     }
-    look.want(b"/", *filter(look.is_directory, [b"/usr/share/nginx/html"]))
-    for family, find, instead in (
+    scan.want(b"/", *filter(scan.is_directory, [b"/usr/share/nginx/html"]))
+    for section, find, fallback in (
         ("system", system, _NO_SYSTEM),
         ("services", services, []),
-        ("sites", lambda look: [*sites(look), *apache_sites(look)], []),
+        ("sites", lambda scan: [*sites(scan), *apache_sites(scan)], []),
         ("applications", applications, []),
         ("databases", databases, []),
         ("dumps", dumps, []),
         ("containers", containers, []),
         ("redis", redis, _NO_REDIS),
-        ("intrusion", lambda look: signs(look, document), []),
+        ("intrusion", lambda scan: signs(scan, document), []),
     ):
-        document[family] = careful(look, family, find, instead)
-    unseen = [f"{text_of(s.path)}: {s.why}" for s in found.skipped] + look.unseen
+        document[section] = try_section(scan, section, find, fallback)
+    unseen = [f"{text_of(s.path)}: {s.why}" for s in disk_index.skipped] + scan.unseen
     document["not_looked_at"] = list(dict.fromkeys(unseen))
-    document["not_finished"] = look.unfinished
-    if evidence.form == "bundle":  # what is not in it; ``None`` where it does not say that
-        document["not_taken"] = left_by(evidence.where)
+    document["not_finished"] = scan.unfinished
+    if evidence.form == "bundle":  # use the bundle's own record, or ``None`` if it has none
+        document["not_taken"] = read_not_taken(evidence.where)
     else:
         command = ["redkeep", "rescue", "extract", absolute(evidence.where), "bundle"]
         document["not_taken"] = not_taken(evidence, None) | {"command": command}
     document["seconds"] = round(time.monotonic() - began, 2)
-    return document, look
+    return document, scan
 
 
-def dumps(look: Look) -> list[dict[str, Any]]:
-    """Of databases, largest first; those in places that ``extract`` leaves out are wanted as well."""
-    look.want(*(path for path, _ in look.index.dumps))
-    found = sorted(look.index.dumps, key=lambda one: (-one[1].size, one[0]))
-    return [{"path": text_of(path), "bytes": e.size, "date": _date(e.mtime)} for path, e in found]
+def dumps(scan: DiskScan) -> list[dict[str, Any]]:
+    """Returns database dumps, largest first. Marks them for extraction even in directories that are usually skipped."""
+    scan.want(*(path for path, _ in scan.index.dumps))
+    ranked = sorted(scan.index.dumps, key=lambda dump: (-dump[1].size, dump[0]))
+    return [{"path": text_of(path), "bytes": e.size, "date": _date(e.mtime)} for path, e in ranked]
 
 
 def _date(when: int) -> str:
@@ -82,18 +82,18 @@ _NO_SYSTEM = {
 }
 
 
-def careful(look: Look, family: str, find: Callable[[Look], Any], instead: Any) -> Any:
-    """One family whose files are too damaged must not take the report with it: then that is what the report says.
+def try_section(scan: DiskScan, section: str, find: Callable[[DiskScan], Any], fallback: Any) -> Any:
+    """Builds one section of the report. If damaged files make it fail, records that and returns the fallback.
 
-    A file that takes too long is left out, and the family is looked at again without it.
+    If a file takes too long, the section is retried without that file.
     """
-    for _ in range(_MOST_TOO_LONG):
+    for _ in range(_MAX_TIMEOUTS):
         try:
-            with look.limit:
-                return find(look)
+            with scan.limit:
+                return find(scan)
         except TooLong:
-            look.unfinished.append(text_of(look.limit.last))
-            look.limit.refused.add(look.limit.last)
+            scan.unfinished.append(text_of(scan.limit.last))
+            scan.limit.refused.add(scan.limit.last)
         except (
             OSError,
             ValueError,
@@ -103,13 +103,13 @@ def careful(look: Look, family: str, find: Callable[[Look], Any], instead: Any) 
             ArithmeticError,
             RecursionError,
         ) as error:
-            look.unseen.append(f"{family}: given up, {type(error).__name__}: {error}")
-            return instead
-    look.unfinished.append(f"{family}: given up, too many files that take too long")
-    return instead
+            scan.unseen.append(f"{section}: given up, {type(error).__name__}: {error}")
+            return fallback
+    scan.unfinished.append(f"{section}: given up, too many files that take too long")
+    return fallback
 
 
 def job(source: str, partition: str, emit: Emit) -> dict[str, Any]:
-    """For the cage."""
-    with opened(Path(source), partition=partition) as evidence:
+    """Entry point for the isolated process."""
+    with open_evidence(Path(source), partition=partition) as evidence:
         return survey(evidence, emit)[0]

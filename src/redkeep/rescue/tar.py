@@ -1,4 +1,4 @@
-"""Files of a bundle as a tar archive, with the links, modes and owners that they had."""
+"""Writes files of a bundle as a tar archive, with their original links, modes and owners."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from redkeep.rescue.inspection.applications import ArchiveFile
 
 
 def write_tar(bundle: Path, named: Sequence[str], out: IO[bytes]) -> list[str]:
-    """Writes nothing but what is named, and what is below that. Returns what is not in the archive, and why.
+    """Archives the named paths recursively. Returns what was skipped, and why.
 
-    A link that leads elsewhere is left out: on a new host, an intruder's link could publish any file. One that is named
-    itself is written. Raises ``UsageError`` and ``EvidenceError``.
+    A link that points outside these paths is skipped unless it is named itself: on a new host, an intruder's link
+    could publish any file. Raises ``UsageError`` and ``EvidenceError``.
     """
     if not is_bundle(bundle):
         raise EvidenceError("no bundle", where=str(bundle), next="make one with redkeep rescue extract")
     tree = bundle_tree(bundle)
-    tops = list(dict.fromkeys(normpath(os.fsencode(one)) for one in named))
+    tops = list(dict.fromkeys(normpath(os.fsencode(item)) for item in named))
     entries: dict[bytes, Stat] = {}
     left: list[str] = []
     for top in tops:
@@ -42,57 +42,57 @@ def write_tar(bundle: Path, named: Sequence[str], out: IO[bytes]) -> list[str]:
             raise UsageError(f"not in the bundle: {reason(error)}", where=text_of(top), next=hint) from None
         if entries[top].kind == "directory":
             entries.update(
-                walk(tree, top, skipped=lambda one: left.append(f"{text_of(one.path)}: {one.why}"))
+                walk(tree, top, skipped=lambda item: left.append(f"{text_of(item.path)}: {item.why}"))
             )
     users, groups = (dict(_names(tree, file)) for file in (b"/etc/passwd", b"/etc/group"))
-    # links last: no file is written through one of them
+    # Links come last, so that no file is written through one.
     ordered = sorted(entries, key=lambda path: (entries[path].kind == "symlink", path))
     with tarfile.open(fileobj=out, mode="w|", format=tarfile.GNU_FORMAT, encoding="utf-8") as archive:
         for path in ordered:
             entry = entries[path]
-            one = tarfile.TarInfo(os.fsdecode(path.lstrip(b"/")))
-            one.uid, one.gid, one.mtime = entry.uid, entry.gid, max(0, entry.mtime)
-            one.uname, one.gname = users.get(entry.uid, ""), groups.get(entry.gid, "")
-            one.mode = entry.mode & 0o777  # no program with the rights of its owner
+            item = tarfile.TarInfo(os.fsdecode(path.lstrip(b"/")))
+            item.uid, item.gid, item.mtime = entry.uid, entry.gid, max(0, entry.mtime)
+            item.uname, item.gname = users.get(entry.uid, ""), groups.get(entry.gid, "")
+            item.mode = entry.mode & 0o777  # drop setuid and setgid
             if entry.kind == "directory":
-                one.type, one.mode = tarfile.DIRTYPE, entry.mode & 0o3777
-                archive.addfile(one)
+                item.type, item.mode = tarfile.DIRTYPE, entry.mode & 0o3777
+                archive.addfile(item)
             elif entry.kind == "symlink":
                 target = tree.target(path)
                 if path not in tops and not _within(path, target, tops):
                     left.append(f"{text_of(path)}: a link to {text_of(target)}, which is not named")
                     continue
-                one.type, one.linkname = tarfile.SYMTYPE, os.fsdecode(target)
-                archive.addfile(one)
+                item.type, item.linkname = tarfile.SYMTYPE, os.fsdecode(target)
+                archive.addfile(item)
             elif entry.kind == "file":
                 with tree.open(path) as content:
-                    _add_file(archive, one, content)
+                    _add_file(archive, item, content)
     return left
 
 
-def _add_file(archive: tarfile.TarFile, one: tarfile.TarInfo, content: Content) -> None:
-    """Without its holes: they may be larger than any disk.
+def _add_file(archive: tarfile.TarFile, info: tarfile.TarInfo, content: Content) -> None:
+    """Adds a file without its holes, which may be larger than any disk.
 
-    GNU tar's sparse format 1.0 in PAX headers: the places of the data, in decimal, stand before the data.
+    Uses GNU tar's sparse format 1.0 in PAX headers: a decimal map of the segments precedes the data.
     https://www.gnu.org/software/tar/manual/html_node/PAX-1.html
     """
-    one.size = content.size
-    places = list(content.segments())
-    if sum(length for _, length in places) == content.size:
-        archive.addfile(one, cast("IO[bytes]", ArchiveFile(content)))
+    info.size = content.size
+    segments = list(content.segments())
+    if sum(length for _, length in segments) == content.size:
+        archive.addfile(info, cast("IO[bytes]", ArchiveFile(content)))
         return
-    places.append((content.size, 0))  # the end of the file may be a hole
-    head = "".join(f"{number}\n" for number in (len(places), *chain(*places))).encode()
+    segments.append((content.size, 0))  # the end of the file may be a hole
+    head = "".join(f"{number}\n" for number in (len(segments), *chain(*segments))).encode()
     head += bytes(-len(head) % tarfile.BLOCKSIZE)
-    one.pax_headers = {
+    info.pax_headers = {
         "GNU.sparse.major": "1",
         "GNU.sparse.minor": "0",
-        "GNU.sparse.name": one.name,
+        "GNU.sparse.name": info.name,
         "GNU.sparse.realsize": str(content.size),
     }
-    one.size = len(head) + sum(length for _, length in places)
+    info.size = len(head) + sum(length for _, length in segments)
     archive.format = tarfile.PAX_FORMAT
-    archive.addfile(one, cast("IO[bytes]", _Joined(chain([head], _data(content, places)))))
+    archive.addfile(info, cast("IO[bytes]", _ChunkReader(chain([head], _data(content, segments)))))
     archive.format = tarfile.GNU_FORMAT
 
 
@@ -101,8 +101,8 @@ def _data(content: Content, places: Iterable[tuple[int, int]]) -> Iterator[bytes
         yield from pieces(content, offset, offset + length)
 
 
-class _Joined:
-    """Pieces as the file that ``tarfile`` reads."""
+class _ChunkReader:
+    """Presents an iterator of chunks as a file for ``tarfile``."""
 
     def __init__(self, data: Iterator[bytes]) -> None:
         self._data, self._rest = data, bytearray()
@@ -110,13 +110,13 @@ class _Joined:
     def read(self, size: int) -> bytes:
         while len(self._rest) < size and (more := next(self._data, b"")):
             self._rest += more
-        found = bytes(self._rest[:size])
+        data = bytes(self._rest[:size])
         del self._rest[:size]
-        return found
+        return data
 
 
 def _within(link: bytes, target: bytes, tops: Iterable[bytes]) -> bool:
-    """Whether a link leads below one of ``tops``. ``..`` behind a name is refused: that name may be a link, too."""
+    """Whether a link points inside one of ``tops``. Rejects ``..`` after a name, since that name may be a link."""
     names = target.split(b"/")
     while names and names[0] == b"..":
         names.pop(0)
@@ -125,7 +125,7 @@ def _within(link: bytes, target: bytes, tops: Iterable[bytes]) -> bool:
 
 
 def _names(tree: Tree, file: bytes) -> Iterator[tuple[int, str]]:
-    """By number, of passwd(5) and group(5)."""
+    """Yields ID and name from passwd(5) or group(5)."""
     with suppress(OSError):
         for line in read_text(tree, file).splitlines():
             name, _, number, *_ = [*line.split(":"), "", "", ""]

@@ -1,4 +1,4 @@
-"""Directories for results: one for each rescue, and for one command at a time. Their files are the owner's alone."""
+"""Output directories. Each belongs to one rescue and one command at a time. Only the owner can read their files."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ from redkeep.errors import LockedError, RedkeepError, RefusedError
 _STATE = "state.json"
 
 
-def private(file: Path, mode: str = "wb") -> IO[bytes]:
-    """Opens a file, never through a link."""
+def open_private(file: Path, mode: str = "wb") -> IO[bytes]:
+    """Opens a file with permissions 0600, without following a link."""
 
-    def opened(path: str, flags: int) -> int:
+    def opener(path: str, flags: int) -> int:
         return os.open(path, flags | os.O_NOFOLLOW, 0o600)
 
     file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    return open(file, mode, opener=opened)
+    return open(file, mode, opener=opener)
 
 
-def write_whole(file: Path, text: str) -> None:
-    """Writes a file whole, or not at all."""
+def write_atomic(file: Path, text: str) -> None:
+    """Writes a file completely or not at all."""
     new = file.with_name(file.name + ".new")
-    with private(new) as out:
+    with open_private(new) as out:
         out.write(text.encode("utf-8", "surrogateescape"))
         out.flush()
         os.fsync(out.fileno())
@@ -36,44 +36,44 @@ def write_whole(file: Path, text: str) -> None:
 
 
 @contextmanager
-def claimed(folder: Path, identity: Mapping[str, Any], option: str) -> Iterator[None]:
-    """Makes the directory, or finds it again. ``identity``: of which rescue it is one; that of another is never replaced.
+def lock_output(folder: Path, identity: Mapping[str, Any], option: str) -> Iterator[None]:
+    """Creates or reuses the directory, and locks it. A directory with another ``identity`` is never overwritten.
 
-    ``option`` names the directory. Raises ``RefusedError`` for other directories, ``LockedError`` while another command
-    works there.
+    ``option``: the command-line option to suggest in errors. Raises ``RefusedError`` for an unrelated directory, and
+    ``LockedError`` while another command uses it.
     """
     hint = f"{option} NEW-DIRECTORY"
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         names = {path.name for path in folder.iterdir()} - {f"{_STATE}.new"}
-        held = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except OSError as error:
         what = f"cannot be written to: {error.strerror}"
         raise RedkeepError(what, where=str(folder), next=hint) from None
     try:
         try:
-            fcntl.flock(held, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            what = "another rescue is at work there"
+            what = "another rescue is using this directory"
             raise LockedError(what, where=str(folder), next=f"wait for it, or {hint}") from None
         if names and _STATE not in names:
             raise RefusedError(
-                "the directory is not empty, and not of a rescue", where=str(folder), next=hint
+                "the directory is not empty, and was not created by a rescue", where=str(folder), next=hint
             )
         if names:
             require_same(folder / _STATE, identity, hint)
-        write_whole(folder / _STATE, json.dumps(identity) + "\n")
+        write_atomic(folder / _STATE, json.dumps(identity) + "\n")
         yield
     finally:
-        os.close(held)
+        os.close(descriptor)
 
 
 def require_same(file: Path, identity: Mapping[str, Any], hint: str) -> None:
     try:
-        found = json.loads(file.read_bytes())
-        differ = sorted(key for key in identity if found.get(key) != identity[key])
+        stored = json.loads(file.read_bytes())
+        differ = sorted(key for key in identity if stored.get(key) != identity[key])
     except (OSError, ValueError, AttributeError):
         raise RefusedError("its state cannot be read", where=str(file), next=hint) from None
     if differ:
-        what = f"the directory is of another rescue ({', '.join(differ)})"
+        what = f"the directory belongs to another rescue ({', '.join(differ)})"
         raise RefusedError(what, where=str(file.parent), next=f"{hint}, or remove that one")

@@ -1,4 +1,4 @@
-"""Looks at servers that were set up by hand, and are being taken over (``planning/takeover.py``)."""
+"""Observes servers that were set up by hand while Redkeep takes them over (``planning/takeover.py``)."""
 
 from __future__ import annotations
 
@@ -22,15 +22,15 @@ from redkeep.wire.replies import info
 
 Views = Mapping[str, NodeView | Unreachable]
 
-#: The unit in which a host replaces one server (``steps/takeover.py``): deployment, port.
+#: Name of the systemd unit that replaces one server (``steps/takeover.py``). Fields: deployment name, port.
 UNIT = "redkeep-takeover-{}-{}"
-#: Seconds for a server to write its data to disk, and for the copy of that.
+#: Seconds for a server to save its data, and for copying that file.
 REPLACE_LIMIT = 3600.0
 
-#: For each node: its port and its own file, which exists as soon as Redkeep's service has replaced the old one. Until then,
-#: a server on this port that has Redkeep's users is the old one. Prints its data folder; or a sentence on any other server,
-#: which is left alone.
-_OLD_DOWN = r"""
+#: ``down PORT FILE``: FILE is the node's own configuration file, which exists once Redkeep's service has replaced the
+#: old one. Before that, a server on PORT that has Redkeep's users is the old server: stops it and prints its data
+#: folder. For any other server, only prints a message.
+_STOP_OLD = r"""
 set -eu
 down() {
   for rule in $(grep -lsxF "ConditionPathExists=!$2" /etc/systemd/system/*.service.d/redkeep.conf); do
@@ -55,16 +55,16 @@ down() {
 """
 
 
-def old_services_down(nodes: Iterable[NodePaths]) -> str:
-    """Stops servers for good that were set up by hand, and that an interrupted takeover has not replaced."""
+def stop_old_script(nodes: Iterable[NodePaths]) -> str:
+    """Returns a script that stops and disables the old servers that an interrupted takeover did not replace."""
     calls = (
         f"down {node.folder.rpartition('/')[2].rpartition('-')[2]} {shlex.quote(node.own)}" for node in nodes
     )
-    return _OLD_DOWN + "\n".join(calls)
+    return _STOP_OLD + "\n".join(calls)
 
 
-async def wait_for_earlier(hosts: Mapping[str, Host], name: str) -> None:
-    """A run that was killed may have left a host in the middle of a replacement, which ends by itself."""
+async def wait_for_replacements(hosts: Mapping[str, Host], name: str) -> None:
+    """Waits for replacements that a killed run started. The hosts finish them on their own."""
     busy = f"systemctl list-units --no-legend --plain '{UNIT.format(name, '*')}' | grep -q ."
     await asyncio.gather(
         *(host.run(f"while {busy}; do sleep 0.2; done", timeout=REPLACE_LIMIT) for host in hosts.values())
@@ -72,8 +72,7 @@ async def wait_for_earlier(hosts: Mapping[str, Host], name: str) -> None:
 
 
 def old_nodes(lineup: Lineup, layout: Layout, hosts: Mapping[str, HostFacts | Unreachable]) -> frozenset[str]:
-    """Those that are not Redkeep's yet. Raises ``RefusedError`` where one does not run: a new one in its place would be
-    empty."""
+    """Returns the nodes not yet taken over. Raises ``RefusedError`` if one is down: its replacement would be empty."""
     old = set()
     for node in lineup.nodes:
         facts = hosts[node.host]
@@ -81,7 +80,7 @@ def old_nodes(lineup: Lineup, layout: Layout, hosts: Mapping[str, HostFacts | Un
             continue
         if layout.node(node.port, sentinel=node.kind == "sentinel").own in facts.present:
             continue
-        if not any(one.port == node.port for one in facts.listeners):
+        if not any(sock.port == node.port for sock in facts.listeners):
             raise RefusedError(
                 f"no {node.kind} listens on port {node.port} of {node.host}, and the deployment file has one there",
                 where=node.name,
@@ -91,32 +90,34 @@ def old_nodes(lineup: Lineup, layout: Layout, hosts: Mapping[str, HostFacts | Un
     return frozenset(old)
 
 
-async def with_commands(
+async def with_command_stats(
     fleet: Fleet, nodes: Iterable[DesiredNode], views: Views
 ) -> dict[str, NodeView | Unreachable]:
-    """Adds to the views of these servers how often each command was used, which INFO tells only when asked for it."""
+    """Adds ``INFO commandstats``, which plain INFO omits, to the views of these servers."""
 
-    async def of(node: DesiredNode, view: NodeView) -> NodeView:
+    async def add_stats(node: DesiredNode, view: NodeView) -> NodeView:
         with contextlib.suppress(WireError):
             return replace(view, info={**view.info, **info(await fleet.call(node, "INFO", "commandstats"))})
         return view
 
-    asked = [(n, v) for n in nodes if isinstance(v := views.get(n.name), NodeView) and not n.sentinel]
-    found = await asyncio.gather(*(of(node, view) for node, view in asked))
-    return {**views, **{node.name: view for (node, _), view in zip(asked, found, strict=True)}}
+    servers = [(n, v) for n in nodes if isinstance(v := views.get(n.name), NodeView) and not n.sentinel]
+    updated = await asyncio.gather(*(add_stats(node, view) for node, view in servers))
+    return {**views, **{node.name: view for (node, _), view in zip(servers, updated, strict=True)}}
 
 
 async def services(hosts: Mapping[str, Host], views: Views) -> dict[str, ProcessFacts]:
     """The processes of old nodes, with the services that run them."""
 
-    async def on(host: str) -> dict[str, ProcessFacts]:
-        its = {
+    async def on_host(host: str) -> dict[str, ProcessFacts]:
+        by_node = {
             name: ServerProcess(int(view.info.get("process_id", 0)), view.info.get("config_file", ""))
             for name, view in views.items()
             if host_of(name) == host and isinstance(view, NodeView)
         }
-        found = await processes(hosts[host], list(its.values())) if its else {}
-        return {name: found.get(process.pid, ProcessFacts()) for name, process in its.items()}
+        by_pid = await processes(hosts[host], list(by_node.values())) if by_node else {}
+        return {name: by_pid.get(process.pid, ProcessFacts()) for name, process in by_node.items()}
 
-    every = await asyncio.gather(*map(on, {host_of(name) for name in views}))
-    return dict.fromkeys(views, ProcessFacts()) | {n: process for its in every for n, process in its.items()}
+    results = await asyncio.gather(*map(on_host, {host_of(name) for name in views}))
+    return dict.fromkeys(views, ProcessFacts()) | {
+        n: process for by_node in results for n, process in by_node.items()
+    }

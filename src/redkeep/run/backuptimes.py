@@ -1,4 +1,4 @@
-"""When the hosts stored and proved backups, as their script notes it (``backup/backup.sh``)."""
+"""Reads when the hosts last stored and verified backups. ``backup/backup.sh`` records these times."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from redkeep.run.deployment import Deployment
 
 
 async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> BackupTimes | None:
-    """``None`` where the hosts take no backups by themselves."""
+    """Returns ``None`` if no backups are scheduled."""
     spec = deployment.spec.backup
     if spec is None or spec.every is None or not deployment.systemd:
         return None

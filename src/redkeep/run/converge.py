@@ -14,24 +14,24 @@ from redkeep.model.plan import Plan, Stage, Step
 from redkeep.model.values import Value
 from redkeep.run.journal import Journal
 
-#: These go one at a time, each looked at before the next.
+#: Stages whose steps run one at a time, with a new observation after each.
 ONE_BY_ONE = frozenset({"restart", "in-turn", "hand-over", "reset"})
-#: How many steps of a stage run at the same time: enough for a large fleet, not enough to swamp the operator's machine.
-AT_ONCE = 64
-#: A step that was done so often, with other stages in between that undo it, will not be done for good the next time.
-_OFTEN = 2
+#: Maximum number of concurrent steps, so that a large deployment does not overload the operator's machine.
+MAX_PARALLEL = 64
+#: Maximum number of runs of one step. If it is needed again, other stages keep undoing it.
+_MAX_RUNS = 2
 
 C = TypeVar("C")
 
 
-class Look(Generic[C], Value):
-    """One observation with the plan that follows from it, and what its steps need: the context that actions are given."""
+class Round(Generic[C], Value):
+    """The plan that follows from one observation, and the context that is passed to its actions."""
 
     plan: Plan
     context: C
 
 
-class Done(Value):
+class StepResult(Value):
     step: Step
     status: Status
     seconds: float
@@ -41,18 +41,18 @@ class Done(Value):
 
 
 async def converge(
-    first: Look[C],
-    look: Callable[[str], Awaitable[Look[C]]],
+    first: Round[C],
+    look: Callable[[str], Awaitable[Round[C]]],
     *,
     emit: Emit,
     journal: Journal,
-    done: list[Done],
+    done: list[StepResult],
     actions: Mapping[str, Callable[[C, Step], Awaitable[None]]],
 ) -> None:
-    """Runs stage after stage. ``look`` is given the name of the stage that just ran.
+    """Runs stages until the plan is empty. ``look`` plans again; it receives the name of the stage that just ran.
 
-    Raises ``StuckError`` when a stage's steps come out again right after they were done, or a third time with others in
-    between, and whatever a step raises; ``done`` gets what was done, in order.
+    Appends each step's result to ``done``. Raises the error of a failed step, or ``StuckError`` if the same steps are
+    planned twice in a row or a third time in total.
     """
     current, before, times = first, frozenset[str](), Counter[str]()
     while current.plan:
@@ -60,50 +60,50 @@ async def converge(
         if stage.name in ONE_BY_ONE:
             stage = Stage(stage.name, stage.steps[:1])
         ids = frozenset(s.id for s in stage.steps)
-        if ids <= before or all(times[i] >= _OFTEN for i in ids):
+        if ids <= before or all(times[i] >= _MAX_RUNS for i in ids):
             step = stage.steps[0]
             raise StuckError(
                 f"{step.action} was carried out but had no effect: {step.why}",
                 where=step.node or step.host,
                 next="something on that host undoes it; redkeep log shows the command",
             )
-        await _run(stage, current.context, actions, emit=emit, journal=journal, done=done)
+        await _run_stage(stage, current.context, actions, emit=emit, journal=journal, done=done)
         before = ids
         times.update(ids)
         current = await look(stage.name)
 
 
-async def _run(
+async def _run_stage(
     stage: Stage,
     context: C,
     actions: Mapping[str, Callable[[C, Step], Awaitable[None]]],
     *,
     emit: Emit,
     journal: Journal,
-    done: list[Done],
+    done: list[StepResult],
 ) -> None:
     emit(StageStarted(stage.name, stage.steps))
-    room = asyncio.Semaphore(AT_ONCE)
+    semaphore = asyncio.Semaphore(MAX_PARALLEL)
 
-    async def one(step: Step) -> None:
-        async with room:
+    async def run_step(step: Step) -> None:
+        async with semaphore:
             emit(StepStarted(step))
             journal.started(step)
             begun = time.monotonic()
             try:
                 await actions[step.action](context, step)
             except BaseException as error:
-                _ended(step, "failed", time.monotonic() - begun, error)
+                record(step, "failed", time.monotonic() - begun, error)
                 raise
-            _ended(step, "done", time.monotonic() - begun, None)
+            record(step, "done", time.monotonic() - begun, None)
 
-    def _ended(step: Step, status: Status, seconds: float, error: BaseException | None) -> None:
-        done.append(Done(step, status, seconds))
+    def record(step: Step, status: Status, seconds: float, error: BaseException | None) -> None:
+        done.append(StepResult(step, status, seconds))
         journal.ended(step, status, seconds, error)
         emit(StepDone(step, seconds, status))
 
-    # All steps of a stage are seen through even when one fails: each is whole, and the next look sees them.
-    results = await asyncio.gather(*(one(s) for s in stage.steps), return_exceptions=True)
+    # Let the other steps finish when one fails, so that none is left half done.
+    results = await asyncio.gather(*(run_step(s) for s in stage.steps), return_exceptions=True)
     failures = [r for r in results if isinstance(r, BaseException)]
     if failures:
         raise failures[0]

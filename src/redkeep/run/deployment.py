@@ -1,4 +1,4 @@
-"""A deployment opened for work: its file, its secrets, its hosts, and the look that plans are made from."""
+"""An open deployment: its file, secrets and hosts. Produces the observation that plans are made from."""
 
 from __future__ import annotations
 
@@ -13,41 +13,41 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import HostUnreachable, RefusedError, SpecError
-from redkeep.hosts.facts import Look
-from redkeep.hosts.sessions import reach
-from redkeep.model.engine import Engine, EngineWant, Installed, Version
+from redkeep.hosts.facts import FactsQuery
+from redkeep.hosts.sessions import connect_removed
+from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, NodeView, Observed, Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.compose import HostCertificate, Parts, compose
+from redkeep.planning.compose import ComposeInputs, HostCertificate, compose
 from redkeep.planning.desired import Desired
 from redkeep.planning.hostfiles.acl import ADMIN, APP, Secrets, users_to_keep
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.identity import (
     Identity,
-    decided,
     identities,
-    memory_of,
-    returned,
+    returned_hosts,
+    stored_decisions,
+    stored_membership,
     without_old_servers,
 )
 from redkeep.planning.placing.addresses import AddressPlan, TlsDecision, addresses, decide_tls
-from redkeep.planning.placing.lineup import Lineup, Seen, lineup, seen_of
-from redkeep.planning.placing.networks import zoned
+from redkeep.planning.placing.lineup import Lineup, ObservedRole, lineup, observed_roles
+from redkeep.planning.placing.networks import with_network_zones
 from redkeep.planning.placing.placement import Placement, host_of
 from redkeep.planning.provision import gone
 from redkeep.planning.replication import current_primary
 from redkeep.planning.switchover import writable
-from redkeep.planning.takeover import listening
-from redkeep.planning.upgrade import runs_for_now
+from redkeep.planning.takeover import existing_members
+from redkeep.planning.upgrade import retained_engines
 from redkeep.run import adopting, engines, members
 from redkeep.run.fleet import Fleet
-from redkeep.run.hostrecord import Record, newer
+from redkeep.run.hostrecord import HostRecord, newer_record
 from redkeep.run.journal import Journal
 from redkeep.run.lock import locked
 from redkeep.run.passwords import secrets_of
-from redkeep.run.rotation import advance, for_hosts, under_way
-from redkeep.run.secretsfile import CA, Contents
+from redkeep.run.rotation import advance, for_hosts, rotating_roles
+from redkeep.run.secretsfile import CA, SecretsFile
 from redkeep.run.unfinished import Unfinished
 from redkeep.run.vault import Vault
 from redkeep.wire.client import Login
@@ -55,7 +55,7 @@ from redkeep.wire.tls import client_context
 
 
 class State(Value):
-    """One look at everything, with what follows from it."""
+    """One observation of all hosts and nodes, and the desired state derived from it."""
 
     observed: Observed
     installed: Mapping[str, Installed]
@@ -67,38 +67,38 @@ class State(Value):
 
 @dataclass
 class Deployment:
-    """Made by ``opening.opened``. Reads only, unless its vault may ``keep`` what it makes."""
+    """Created in ``opening.py``. Writes passwords and certificates to the vault only if ``keep`` is set."""
 
     spec: Spec
     file: Path
     vault: Vault
-    contents: Contents
+    contents: SecretsFile
     secrets: Secrets
     lineup: Lineup
     fleet: Fleet
     systemd: bool
     keep: bool
     unfinished: Unfinished
-    #: a demo: nothing of it may stay behind, so the bundled server is used where it is
+    #: a demo: it must leave no files behind, so the bundled server runs from the download cache
     temporary: bool = False
     #: node -> the run ID of the process that is to be restarted
     renew: Mapping[str, str] = field(default_factory=dict)
     #: hosts that the file does not name and whose removal the operator confirmed by name
     confirmed: frozenset[str] = frozenset()
-    #: hosts that the operator declared lost for good
+    #: hosts that the operator declared permanently lost
     lost: frozenset[str] = frozenset()
-    #: hosts that only other hosts name: they are not connected to
+    #: hosts known only from other hosts' records; Redkeep does not connect to them
     unasked: set[str] = field(default_factory=set)
-    #: hosts that still have servers of before they were taken out of the file; they are planned for as if they had none
+    #: removed hosts that are back with their old servers; planning ignores those servers
     returned: dict[str, HostFacts] = field(default_factory=dict)
-    #: former hosts whose old servers were stopped now
+    #: former hosts whose old servers this run has stopped
     cleaned: set[str] = field(default_factory=set)
-    #: it was set up by hand, and is taken over (``planning/takeover.py``)
+    #: the deployment was set up by hand and is being taken over (``planning/takeover.py``)
     takes_over: bool = False
     _facts: dict[str, HostFacts | Unreachable] = field(default_factory=dict)
     _installed: dict[str, Installed] = field(default_factory=dict)
     _primary: tuple[str, int] | None = None
-    _seen: dict[str, Seen] = field(default_factory=dict)
+    _seen: dict[str, ObservedRole] = field(default_factory=dict)
     _pki: Any = None
     _expected: Engine = field(default_factory=lambda: Engine("redis", Version(7, 0)))
 
@@ -111,16 +111,18 @@ class Deployment:
         return self.fleet.layout
 
     @property
-    def want(self) -> EngineWant:
+    def want(self) -> EngineRequest:
         engine = self.spec.engine
         path = engine.path
         if path and (engine.source == "tarball" or self.spec.is_local):
-            # links stay as they are: what a server is follows from its name
+            # do not resolve symlinks: a server's behaviour depends on its program name
             path = os.path.abspath(self.file.parent / os.path.expanduser(path))  # noqa: PTH100, PTH111
-        return EngineWant(engine.flavor, engine.source, engine.version, path, in_place=self.temporary)
+        return EngineRequest(engine.flavor, engine.source, engine.version, path, in_place=self.temporary)
 
     def remember(self) -> None:
-        """From now on passwords and certificates are kept. Raises ``RefusedError`` where another command was faster."""
+        """Saves passwords and certificates from now on. Raises ``RefusedError`` if another command saved its own
+        first.
+        """
         if not self.keep or self.vault.contents() != self.contents:
             self.vault.adopt(self.contents)
             self.keep, self._pki = True, None
@@ -129,18 +131,18 @@ class Deployment:
 
             Pki(self.vault).change_authority(phase, datetime.now(UTC))
 
-    def take(self, contents: Contents) -> None:
-        """Other passwords count from now on. They are kept with the next ``remember``."""
+    def take(self, contents: SecretsFile) -> None:
+        """Switches to these passwords. The next ``remember`` saves them."""
         self.contents = contents
         self.secrets = secrets_of(contents, auth=self.spec.auth == "password")
 
     @property
     def rotating(self) -> bool:
-        """Passwords or the CA are being changed, and that does not wait for applications."""
-        return bool(under_way(self.contents))
+        """Whether a rotation of passwords or the CA is in progress and is not waiting for applications."""
+        return bool(rotating_roles(self.contents))
 
     def next_passwords(self) -> bool:
-        """The next state of a rotation, kept before anything is done; ``False`` where nothing is left to do."""
+        """Advances the rotation and saves it. Returns whether there is anything to change on the hosts."""
         contents = advance(self.contents)
         if contents is None:
             return False
@@ -150,10 +152,10 @@ class Deployment:
         return not same
 
     async def check_passwords(self) -> None:
-        """Under the lock: raises ``RefusedError`` where passwords or the CA were changed since we read them."""
+        """Raises ``RefusedError`` if passwords or the CA changed since they were read. Call it with the lock held."""
         if self.keep and (
             self.vault.contents() != self.contents
-            or await newer(self.vault, self.fleet.answering, self.layout) is not None
+            or await newer_record(self.vault, self.fleet.answering, self.layout) is not None
         ):
             raise RefusedError(
                 "another command changed the passwords or certificates of this deployment meanwhile",
@@ -163,8 +165,9 @@ class Deployment:
 
     @asynccontextmanager
     async def locked(self, command: str, hosts: Collection[str] | None = None) -> AsyncIterator[None]:
-        """No other command changes these hosts (all of the file that answer) meanwhile. What was begun and not finished is
-        read anew, since another command may have changed it before."""
+        """Locks these hosts (default: all reachable hosts in the deployment file). Reads the unfinished requests
+        again, since another command may have changed them.
+        """
         names = [
             h.name for h in self.spec.hosts if h.name in (self.fleet.answering if hosts is None else hosts)
         ]
@@ -176,94 +179,96 @@ class Deployment:
         return Journal(self.vault.folder / "journal.jsonl" if self.keep else None, command)
 
     async def look(self, *, hosts: bool = True, engine: bool = True) -> State:
-        """Asks every host (unless told that nothing there changed) and every node, at the same time.
+        """Observes all nodes and, unless ``hosts`` is false, all hosts.
 
-        ``engine``: where hosts are asked, also which server is installed there.
-        Raises ``HostUnreachable`` naming every host that could not be asked.
+        ``engine``: also check which server is installed on the hosts.
+        Raises ``HostUnreachable`` if the address of an unreachable host cannot be determined.
         """
         if self.takes_over and not self._facts:
-            await adopting.wait_for_earlier(self.fleet.answering, self.spec.name)
+            await adopting.wait_for_replacements(self.fleet.answering, self.spec.name)
         if hosts or not self._facts:
-            await self._look_at_hosts(engine=engine or not self._installed)
-        else:  # servers write their roles to their files at any time, and these were read earlier
+            await self._observe_hosts(engine=engine or not self._installed)
+        else:  # drop the cached roles: servers can rewrite their files at any time
             self._facts = {
                 name: replace(f, follows={}) if isinstance(f, HostFacts) else f
                 for name, f in self._facts.items()
             }
-        await self._line_up()
+        await self._update_lineup()
         expected = self.expected
         plan = self._addresses(expected)
-        before = decided(self._facts)
+        before = stored_decisions(self._facts)
         wanted = decide_tls(self.spec, plan, expected, before)
-        # servers go on as they are: apply refuses a file that wants something else
+        # keep the current TLS mode: apply refuses a deployment file that changes it
         tls = replace(wanted, on=before.tls) if before else wanted
         certificates = self._certificates(plan) if tls.on else {}
-        self._log_in(certificates, tls=tls.on)
+        self._set_credentials(certificates, tls=tls.on)
         parts = self._parts(plan, wanted, certificates, tls=tls.on)
         desired = compose(parts)
         self.fleet.logins = dict.fromkeys(self._old, Login(APP, self.secrets.app or ""))
-        # a node that was never made there is not asked: another program may listen, and would get our password
+        # skip nodes that were never set up: another program may listen on the port and would get our password
         views = await self.fleet.views(
             node
-            for node in desired.everyone
+            for node in desired.all_nodes
             if not isinstance(facts := self._facts[node.host], HostFacts)
             or Path(node.paths.folder).name in facts.set_up
             or node.name in self._old
         )
-        old_nodes = [n for n in desired.everyone if n.name in self._old]
-        views = await adopting.with_commands(self.fleet, old_nodes, views)
+        old_nodes = [n for n in desired.all_nodes if n.name in self._old]
+        views = await adopting.with_command_stats(self.fleet, old_nodes, views)
         self.fleet.hang_up()
-        self._seen = seen_of(
+        self._seen = observed_roles(
             self.lineup, views, {n.name for n in desired.leaving if gone(n, Observed(self._facts, {}))}
         )
-        if await self._line_up():  # which nodes leave depends on their roles
+        if await self._update_lineup():  # which nodes leave depends on their roles
             parts = self._parts(plan, wanted, certificates, tls=tls.on)
             desired = compose(parts)
         missing = Unreachable("not started", refused=True)
         old = await adopting.services(self.fleet.hosts, {n: views[n] for n in self._old if n in views})
-        observed = Observed(self._facts, {n.name: views.get(n.name, missing) for n in desired.everyone}, old)
-        # by the file, and by what its hosts remember: a file whose mode changed says nothing about what runs
+        observed = Observed(self._facts, {n.name: views.get(n.name, missing) for n in desired.all_nodes}, old)
+        # include the modes stored on the hosts: the mode in the deployment file may have been edited
         modes = {self.spec.mode, *(i.mode for i in identities(self._facts).values())}
         if "cluster" not in modes and any(isinstance(v, NodeView) for v in views.values()):
             # with two primaries, planning refuses later; status must still be able to show them
             with suppress(RefusedError):
                 self._primary = current_primary(desired, observed).announced
-        running = runs_for_now(self.want, self._installed, observed)
-        found = replace(
+        running = retained_engines(self.want, self._installed, observed)
+        updated = replace(
             parts,
             primary=self._primary,
             running={n: e for n, e in running.items() if n not in self.renew},
-            others=users_to_keep(desired.everyone, self._facts, views),
+            others=users_to_keep(desired.all_nodes, self._facts, views),
         )
-        if found != parts:
-            desired = compose(found)
+        if updated != parts:
+            desired = compose(updated)
         return State(observed, self._installed, plan, tls, desired, parts.identity)
 
-    async def _line_up(self) -> bool:
-        """Who stays, comes and leaves. Where that is not what the last look assumed, hosts are asked about the rest.
-
-        Returns whether it is another one than before.
-        """
-        # a host that has been taken out of the file has no say any more
+    async def _update_lineup(self) -> bool:
+        """Recomputes which nodes stay, join and leave. If that changed, observes the hosts again and returns True."""
+        # ignore the records of hosts that were removed from the deployment file
         facts = {h.name: self._facts[h.name] for h in self.spec.hosts}
-        memory = memory_of(facts) or (listening(self.spec, facts, self._seen) if self.takes_over else None)
-        found = lineup(zoned(self.spec, self._facts), memory, self._seen)
-        if found == self.lineup:
+        memory = stored_membership(facts) or (
+            existing_members(self.spec, facts, self._seen) if self.takes_over else None
+        )
+        updated = lineup(with_network_zones(self.spec, self._facts), memory, self._seen)
+        if updated == self.lineup:
             return False
-        self.lineup = found
-        unknown = {h: e for h, e in found.entries.items() if h not in self.fleet.hosts}
-        seen = members.read(self.vault).hosts if unknown else {}
-        named = self.confirmed - self.lost  # a lost host is not called where another host says that it is
+        self.lineup = updated
+        unknown = {h: e for h, e in updated.entries.items() if h not in self.fleet.hosts}
+        recorded = members.read(self.vault).hosts if unknown else {}
+        # never connect to a lost host at an address that another host supplied
+        named = self.confirmed - self.lost
         trusted = {
-            h: e for h, e in unknown.items() if e.get("entry") and (h in named or e["entry"] == seen.get(h))
+            h: e
+            for h, e in unknown.items()
+            if e.get("entry") and (h in named or e["entry"] == recorded.get(h))
         }
         if trusted:
-            self.fleet.join(await reach(trusted, self.vault.root))
+            self.fleet.join(await connect_removed(trusted, self.vault.root))
         for host in unknown.keys() - trusted.keys():
             self.unasked.add(host)
             reason = "not asked: no deployment file on this computer names it"
             self.fleet.failed[host] = HostUnreachable(reason)
-        await self._look_at_hosts(engine=False)
+        await self._observe_hosts(engine=False)
         return True
 
     @property
@@ -272,14 +277,16 @@ class Deployment:
         return adopting.old_nodes(self.lineup, self.layout, self._facts) if self.takes_over else frozenset()
 
     def _identity(self, plan: AddressPlan, tls: TlsDecision) -> Identity:
-        found = Identity.of(self.spec, self.lineup, self.contents.deployment_id, plan, tls=tls.on)
+        identity = Identity.of(self.spec, self.lineup, self.contents.deployment_id, plan, tls=tls.on)
         lost = [h for h in self.lineup.entries if isinstance(self._facts[h], Unreachable)]
-        return found.after(identities(self._facts).values(), lost, self.cleaned)
+        return identity.after(identities(self._facts).values(), lost, self.cleaned)
 
-    async def _look_at_hosts(self, *, engine: bool) -> None:
-        """Facts, engines, and connections to servers that may be there, in as few round trips as possible."""
+    async def _observe_hosts(self, *, engine: bool) -> None:
+        """Reads host facts and installed engines, and opens connections to servers, in as few round trips as
+        possible.
+        """
         names = (*(h.name for h in self.spec.hosts), *self.lineup.entries)
-        wanted = {name: self._wanted(name) for name in names}
+        wanted = {name: self._facts_query(name) for name in names}
         first = not self._facts
         ours = {h.name: self.fleet.hosts[h.name] for h in self.spec.hosts if h.name not in self.fleet.failed}
         self._facts, early, _ = await asyncio.gather(
@@ -287,7 +294,7 @@ class Deployment:
             engines.find_all(ours if engine else {}, self.want),
             self.fleet.dial(self.placement.nodes if first else ()),
         )
-        self.returned = returned(self._facts, self.confirmed | members.removed_here(self.vault))
+        self.returned = returned_hosts(self._facts, self.confirmed | members.removed_here(self.vault))
         self._facts |= {name: without_old_servers(name, facts) for name, facts in self.returned.items()}
         if engine:
             self._installed = early or await engines.find_all(ours, self.want, self._facts) or {}
@@ -295,16 +302,18 @@ class Deployment:
             self._expected = await engines.expected(self.want) or engines.presumed(self.want)
 
     def _addresses(self, expected: Engine) -> AddressPlan:
-        """An address that is missing because its host could not be asked is no fault of the file."""
+        """Plans the addresses. If that fails while a host is unreachable, reports the host and not the deployment
+        file.
+        """
         try:
-            return addresses(self.spec, self._facts, expected, decided(self._facts))
+            return addresses(self.spec, self._facts, expected, stored_decisions(self._facts))
         except SpecError as error:
             self._require(self._facts)
             error.where = f"{self.file}: {error.where}"
             raise
 
     def require_all(self, state: State) -> None:
-        """Raises ``HostUnreachable`` for hosts that could not be asked: nothing is planned around a gap."""
+        """Raises ``HostUnreachable`` if any host of the deployment file is unreachable."""
         writes = writable(state.desired, state.observed)
         self._require(
             state.observed.hosts, "applications can write" if writes else "applications probably cannot write"
@@ -316,37 +325,37 @@ class Deployment:
         if not lost:
             return
         first = self.fleet.silent.get(next(iter(lost)))
-        one = first if len(lost) == 1 else None
+        only = first if len(lost) == 1 else None
         reasons = "; ".join(f"{n} ({f.reason})" for n, f in list(lost.items())[:6])
-        what = one.what if one else f"{len(lost)} of {len(hosts)} hosts cannot be reached: {reasons}"
-        where = one.where if one else f"{self.file}: hosts"
+        what = only.what if only else f"{len(lost)} of {len(hosts)} hosts cannot be reached: {reasons}"
+        where = only.where if only else f"{self.file}: hosts"
         hint = first.next if first and first.next else "start them, then run this again"
-        if identities(hosts):  # the deployment exists, and can go on without them
+        if identities(hosts):  # the deployment exists and can continue without these hosts
             what += f"; {writes}" if writes else ""
             hint += (
-                f". If {' and '.join(lost)} will not come back, take {'it' if one else 'them'} out of the deployment file, "
+                f". If {' and '.join(lost)} will not come back, take {'it' if only else 'them'} out of the deployment file, "
                 f"then: redkeep apply {' '.join(f'--lost {name}' for name in lost)}"
             )
         raise HostUnreachable(what, where=where, next=hint)
 
     @property
     def expected(self) -> Engine:
-        """The engine on the hosts; before it is installed, what the source is known or expected to bring.
+        """The installed engine or, before installation, the engine that the source is expected to provide.
 
-        With several versions the oldest counts: what it lacks cannot be used.
+        If versions differ, this is the oldest: only its features can be used.
         """
-        found = [i.engine for i in self._installed.values()]
-        if found:
-            return min(found, key=lambda e: e.version)
+        installed = [i.engine for i in self._installed.values()]
+        if installed:
+            return min(installed, key=lambda e: e.version)
         return self._expected
 
-    def _wanted(self, host: str) -> Look:
+    def _facts_query(self, host: str) -> FactsQuery:
         layout = self.layout
         nodes = [layout.node(n.port, sentinel=n.kind == "sentinel") for n in self.lineup.on(host)]
         files = [*layout.files, *(file for node in nodes for file in node.files)]
         present = [p for n in nodes for p in (n.data, n.own, n.members)]
         units = [n.unit for n in nodes] + [layout.firewall_unit]
-        return Look(layout.base, files, present, units, [n.folder for n in nodes], self.systemd)
+        return FactsQuery(layout.base, files, present, units, [n.folder for n in nodes], self.systemd)
 
     def _certificates(self, plan: AddressPlan) -> dict[str, HostCertificate]:
         if not self.keep and not (self.vault.read("pki/ca.crt") and self.vault.read("pki/ca.key")):
@@ -355,25 +364,28 @@ class Deployment:
 
         self._pki = self._pki or Pki(self.vault, keep=self.keep)
         pki, now = self._pki, datetime.now(UTC)
-        found = {}
+        certificates = {}
         for host in self.spec.hosts:
-            its = plan[host.name]
-            if not its.announce or isinstance(self._facts[host.name], Unreachable):
-                continue  # which addresses a silent host has is not known for sure: its certificate stays as it is
-            names = certificate_names(its.announce, its.client_announce, its.private, its.public, host.name)
-            found[host.name] = pki.certificate(host.name, names, now)
-        return found
+            planned = plan[host.name]
+            if not planned.announce or isinstance(self._facts[host.name], Unreachable):
+                continue  # its addresses are uncertain, so keep its certificate
+            names = certificate_names(
+                planned.announce, planned.client_announce, planned.private, planned.public, host.name
+            )
+            certificates[host.name] = pki.certificate(host.name, names, now)
+        return certificates
 
-    def _log_in(self, certificates: Mapping[str, HostCertificate], *, tls: bool) -> None:
-        """Management trusts a server by the certificate that lies on its host, which was read over SSH. A server may
-        still have the one before: the same authority issued it, for the same host."""
+    def _set_credentials(self, certificates: Mapping[str, HostCertificate], *, tls: bool) -> None:
+        """Sets the admin login and TLS contexts. Each server is verified with the certificates read from its host
+        over SSH. A server that still uses its previous certificate passes too: the CA and the host are the same.
+        """
         self.fleet.login = Login(ADMIN, self.secrets.admin)
         ca = next((c.ca for c in certificates.values()), b"")
         self.fleet.tls = client_context(ca) if ca else None
         self.fleet.own_tls = {}
         for name, facts in self._facts.items() if tls else ():
             if isinstance(facts, HostFacts) and facts.certificates:
-                with suppress(ssl.SSLError, ValueError):  # damaged files: then the deployment's CA has to do
+                with suppress(ssl.SSLError, ValueError):  # damaged files: fall back to the deployment's CA
                     self.fleet.own_tls[name] = client_context(ca + facts.certificates.encode(), names=True)
 
     def _parts(
@@ -383,11 +395,11 @@ class Deployment:
         certificates: Mapping[str, HostCertificate],
         *,
         tls: bool,
-    ) -> Parts:
-        """What is known before the nodes are asked."""
+    ) -> ComposeInputs:
+        """Returns the inputs of ``compose`` that are known before the nodes are queried."""
         known = {name: facts for name, facts in self._facts.items() if isinstance(facts, HostFacts)}
         old = set(map(host_of, self._old))
-        return Parts(
+        return ComposeInputs(
             spec=self.spec,
             lineup=self.lineup,
             addresses=plan,
@@ -401,10 +413,10 @@ class Deployment:
             certificates=certificates,
             systemd=self.systemd,
             primary=self._primary,
-            secrets_file=Record.of(self.vault, self.contents).to_json(),
+            secrets_file=HostRecord.of(self.vault, self.contents).to_json(),
             renew=self.renew,
             lost=self.lost,
             backlog={name: int(f.kernel.get("net.core.somaxconn", "0")) for name, f in known.items()},
-            # old servers run as another user, whom our firewall would not let answer
+            # old servers run as another user, so our firewall would block their replies
             nft=frozenset(name for name, f in known.items() if "nft" in f.commands and name not in old),
         )

@@ -1,4 +1,4 @@
-"""Drills on record: a file each, in ``.redkeep/NAME/drills``, with the series that pictures are made from."""
+"""Stores each drill as a file in ``.redkeep/NAME/drills``, with the time series for charts."""
 
 from __future__ import annotations
 
@@ -13,43 +13,43 @@ from redkeep.model.drill import SLICE_MS, Drill
 _FOLDER = "drills"
 
 
-def keep(deployment: Path, found: Drill, began: datetime) -> Drill:
-    """Writes it down, and returns it with the place. ``deployment``: the folder of what is kept of it."""
+def save_drill(deployment: Path, drill: Drill, began: datetime) -> Drill:
+    """Saves the drill, and returns it with the path of its report. ``deployment`` is ``.redkeep/NAME``."""
     folder = deployment / _FOLDER
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    path = folder / f"{began:%Y%m%d-%H%M%S}-{found.fault}.json"
-    found = replace(found, report=str(path))
-    document = found.as_json()
-    for run, shown in zip(found.runs, document["runs"], strict=True):
-        for felt, shard in zip(run.felt, shown["shards"], strict=True):
-            shard["series"] = felt.series
+    path = folder / f"{began:%Y%m%d-%H%M%S}-{drill.fault}.json"
+    drill = replace(drill, report=str(path))
+    document = drill.as_json()
+    for run, entry in zip(drill.runs, document["runs"], strict=True):
+        for impact, shard in zip(run.felt, entry["shards"], strict=True):
+            shard["series"] = impact.series
     document["slice_ms"] = SLICE_MS
     part = path.with_suffix(".part")
     part.write_text(json.dumps(document, indent=1), encoding="utf-8")
     part.rename(path)
-    return found
+    return drill
 
 
 def records(deployment: Path) -> list[dict[str, Any]]:
-    """The oldest first; a file that is not one is passed over."""
-    found = []
+    """Returns the saved drills, oldest first. Skips invalid files."""
+    drills = []
     for path in sorted((deployment / _FOLDER).glob("*.json")):
         try:
             document = json.loads(path.read_text(encoding="utf-8"))
         except (OSError, ValueError):
             continue
         if _is_record(document):
-            found.append(document)
-    return found
+            drills.append(document)
+    return drills
 
 
 def _is_record(document: Any) -> bool:
-    """Whether it has what a list of drills shows; another file may lie there."""
-    words, numbers = ("began", "fault", "mode"), ("median_window_ms", "longest_window_ms", "lost")
+    """Whether the document has all fields that the list of drills shows."""
+    strings, numbers = ("began", "fault", "mode"), ("median_window_ms", "longest_window_ms", "lost")
     return (
         isinstance(document, dict)
         and isinstance(document.get("runs"), list)
         and all(isinstance(run, dict) for run in document["runs"])
-        and all(isinstance(document.get(w), str) for w in words)
+        and all(isinstance(document.get(w), str) for w in strings)
         and all(isinstance(document.get(n), int | float) for n in numbers)
     )

@@ -35,9 +35,9 @@ Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 def layout_for(spec: Spec, *, base: str | None, systemd: bool) -> Layout:
-    """Paths on every host of a deployment. ``base`` is another folder than the usual one (the demo's).
+    """Returns the paths on the hosts. ``base`` overrides the default folder (for the demo).
 
-    Without systemd, servers run as the current user, since nothing could change users safely at every restart.
+    Without systemd, servers run as the current user, since nothing could switch users safely at every restart.
     """
     user = service_user(spec.name) if systemd else ""
     if base:
@@ -49,8 +49,9 @@ def layout_for(spec: Spec, *, base: str | None, systemd: bool) -> Layout:
 
 @dataclass
 class Fleet:
-    """Sessions that are open. ``failed`` holds the hosts that could not be reached, with the reason; ``silent`` those
-    that gave no facts at the last look."""
+    """Open sessions. ``failed``: hosts that could not be connected to. ``silent``: hosts that returned no facts in
+    the last observation.
+    """
 
     spec: Spec
     layout: Layout
@@ -59,11 +60,11 @@ class Fleet:
     failed: dict[str, RedkeepError] = field(default_factory=dict)
     silent: dict[str, RedkeepError] = field(default_factory=dict)
     login: Login | None = None
-    #: node -> how to log in where the deployment's own users may not exist yet
+    #: node -> the login to use while the deployment's own users may not exist yet
     logins: dict[str, Login] = field(default_factory=dict)
-    #: for looking at servers as clients do: trusts the deployment's CA
+    #: trusts the deployment's CA, as clients do
     tls: ssl.SSLContext | None = None
-    #: by host: trusts what the certificates say that lie there
+    #: host -> a context that trusts the certificates stored on that host
     own_tls: dict[str, ssl.SSLContext] = field(default_factory=dict)
     _clients: dict[str, Client] = field(default_factory=dict)
     _dialed: dict[str, Connection] = field(default_factory=dict)
@@ -74,7 +75,7 @@ class Fleet:
         return {name: host for name, host in self.hosts.items() if name not in self.failed}
 
     def unreachable(self) -> HostUnreachable:
-        """Where no host answers: the cause is most likely on this side."""
+        """Returns the error for when no host is reachable. The cause is then most likely on this computer."""
         return HostUnreachable(
             f"this computer reaches none of the {len(self.failed)} hosts"
             if len(self.failed) > 1
@@ -84,28 +85,28 @@ class Fleet:
         )
 
     def join(self, sessions: Sessions) -> None:
-        """Further hosts. Those that could not be reached are kept as that."""
+        """Adds more hosts, including those that failed to connect."""
         self.hosts |= sessions.hosts
         self.failed |= sessions.failed
 
-    async def facts(self, wanted: Mapping[str, facts.Look]) -> dict[str, HostFacts | Unreachable]:
-        """One look at every host, at the same time."""
+    async def facts(self, wanted: Mapping[str, facts.FactsQuery]) -> dict[str, HostFacts | Unreachable]:
+        """Reads the facts of all hosts concurrently."""
 
-        async def one(name: str) -> HostFacts | Unreachable:
+        async def read(name: str) -> HostFacts | Unreachable:
             if name in self.failed:
                 return Unreachable(self.failed[name].what)
             try:
-                return await facts.look(self.hosts[name], wanted[name])
+                return await facts.gather_facts(self.hosts[name], wanted[name])
             except HostError as error:
                 self.silent[name] = error
                 return Unreachable(error.what)
 
         self.silent = dict(self.failed)
         names = list(wanted)
-        return dict(zip(names, await asyncio.gather(*map(one, names)), strict=True))
+        return dict(zip(names, await asyncio.gather(*map(read, names)), strict=True))
 
     async def views(self, nodes: Iterable[DesiredNode]) -> dict[str, NodeView | Unreachable]:
-        """Every node's own view, asked at the same time."""
+        """Reads the views of these nodes concurrently."""
         wanted = list(nodes)
         return dict(zip((n.name for n in wanted), await asyncio.gather(*map(self.view, wanted)), strict=True))
 
@@ -114,25 +115,25 @@ class Fleet:
             return await observe(await self.client(node))
         except WireError as error:
             self.drop(node)
-            found = unreachable(error)
+            failure = unreachable(error)
             hung_up = isinstance(error.__cause__, ConnectionError | EOFError | ssl.SSLEOFError)
-            if found.refused or not (hung_up or found.reason.startswith(TOO_MANY_CLIENTS)):
-                return found
-            clients = await self._holders(node, found.reason)
-            reason = "max number of clients reached" if clients else found.reason
-            return replace(found, reason=reason, holders=clients)
+            if failure.refused or not (hung_up or failure.reason.startswith(TOO_MANY_CLIENTS)):
+                return failure
+            clients = await self._holders(node, failure.reason)
+            reason = "max number of clients reached" if clients else failure.reason
+            return replace(failure, reason=reason, holders=clients)
 
     async def _holders(self, node: DesiredNode, reason: str) -> tuple[tuple[str, int], ...]:
-        """The clients that hold a server's connections, where it is full and accepts no more."""
+        """Returns the number of connections by client address, if the server has reached its client limit."""
         with contextlib.suppress(HostError):
-            open_ones = await connections(self.hosts[node.host], f"sport = :{node.port}")
-            return holders(node, reason, (c.address for c in open_ones))
+            sockets = await connections(self.hosts[node.host], f"sport = :{node.port}")
+            return holders(node, reason, (c.address for c in sockets))
         return ()
 
     async def dial(self, nodes: Iterable[PlacedNode]) -> None:
-        """Opens connections before it is known what to say there: with facts asked meanwhile, a round trip less."""
+        """Opens TCP connections in advance, while host facts are read. This saves a round trip."""
 
-        async def one(node: PlacedNode) -> None:
+        async def connect(node: PlacedNode) -> None:
             if node.name in self._clients or node.host in self.failed:
                 return
             with contextlib.suppress(OSError, HostError):
@@ -140,28 +141,28 @@ class Fleet:
                     "127.0.0.1", node.port, timeout=NODE_TIMEOUT
                 )
 
-        await asyncio.gather(*map(one, nodes))
+        await asyncio.gather(*map(connect, nodes))
 
     def hang_up(self) -> None:
-        """Closes what was dialed and not used."""
+        """Closes the unused connections that ``dial`` opened."""
         while self._dialed:
             self._dialed.popitem()[1][1].close()
 
     async def client(self, node: DesiredNode, *, timeout: float = NODE_TIMEOUT) -> Client:
-        """The connection to a node, logged in as administration; it starts on the node's own host.
+        """Returns the shared admin connection to a node, made from the node's own host.
 
         Raises ``NodeUnreachable`` or ``ReplyError``.
         """
         known = self._clients.get(node.name)
         if known is not None and not known.closed:
             return known
-        self._clients[node.name] = client = await self.another(node, timeout=timeout)
+        self._clients[node.name] = client = await self.new_client(node, timeout=timeout)
         return client
 
-    async def another(
+    async def new_client(
         self, node: DesiredNode, *, timeout: float = NODE_TIMEOUT, login: Login | None = None
     ) -> Client:
-        """A connection of its own, which does not wait for other commands; the caller closes it. ``login``: another user."""
+        """Opens a separate connection, which the caller must close. ``login`` overrides the admin user."""
 
         async def opener() -> Connection:
             dialed = self._dialed.pop(node.name, None)
@@ -170,8 +171,7 @@ class Fleet:
         return await self._open(node, opener, timeout, login)
 
     async def expiring(self, node: DesiredNode, seconds: int) -> Client:
-        """A connection that its host ends after so many seconds: what we send later, or what the network delivers later,
-        does not reach the node."""
+        """Opens a connection that the host closes after ``seconds``, so that a delayed command cannot reach the node."""
         relay = (
             f"exec 3<>/dev/tcp/127.0.0.1/{node.port} || exit; cat <&3 & timeout {seconds} cat >&3; kill $!"
         )

@@ -1,8 +1,8 @@
-"""What each host stores so that any computer can operate its deployment: ``BASE/secrets.json``, for root only.
+"""``BASE/secrets.json`` on each host (root only), which lets any computer operate the deployment.
 
-It is the JSON of ``secretsfile.Contents`` (identity, passwords, where a change of passwords stands) with the CA and its key.
-Root on a host can read the passwords from the servers' configuration anyway. ``apply`` writes it before anything that
-depends on it. Each change raises its generation; ``.redkeep/`` on the operator's computer is only a cache of it.
+It holds the deployment ID, passwords and rotation phases (``secretsfile.py``), and the CA with its key. Root on a
+host can read the passwords from the servers' configuration anyway. ``apply`` writes it before anything that depends
+on it. Each change increases its generation. ``.redkeep/`` on the operator's computer is only a cache.
 """
 
 from __future__ import annotations
@@ -20,30 +20,30 @@ from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.identity import Identity, former_members
 from redkeep.run.rotation import for_hosts
-from redkeep.run.secretsfile import Contents
+from redkeep.run.secretsfile import SecretsFile
 from redkeep.run.vault import AUTHORITY, Vault
 
 
-class Record(Value):
-    """``authority``: the vault's files of the CA, by name."""
+class HostRecord(Value):
+    """``authority``: the contents of the CA files, by their name in the vault."""
 
-    contents: Contents
+    contents: SecretsFile
     authority: Mapping[str, str]
 
     @classmethod
-    def of(cls, vault: Vault, contents: Contents) -> Record:
+    def of(cls, vault: Vault, contents: SecretsFile) -> HostRecord:
         """``contents`` with the generation and the CA that the vault has now."""
-        kept = vault.contents()
+        cached = vault.contents()
         files = {name: (vault.read(name) or b"").decode() for name in AUTHORITY}
         return cls(
-            replace(for_hosts(contents), generation=kept.generation if kept else 0),
+            replace(for_hosts(contents), generation=cached.generation if cached else 0),
             {name: text for name, text in files.items() if text},
         )
 
     @classmethod
-    def from_json(cls, text: bytes) -> Record:
-        """Raises ``RefusedError`` for what is no record."""
-        contents = Contents.from_json(text, "secrets.json")
+    def from_json(cls, text: bytes) -> HostRecord:
+        """Raises ``RefusedError`` if the text is not a valid record."""
+        contents = SecretsFile.from_json(text, "secrets.json")
         authority = json.loads(text).get("authority", {})
         if not isinstance(authority, dict):
             raise RefusedError("not a record of Redkeep", where="secrets.json", next="redkeep apply")
@@ -54,52 +54,52 @@ class Record(Value):
         return (json.dumps(document, indent=2) + "\n").encode()
 
 
-async def newer(vault: Vault, hosts: Mapping[str, Host], layout: Layout) -> Record | None:
-    """What the hosts have, where that counts instead of what this computer has; see ``newest``."""
-    found = {}
-    for name, text in (await stored(hosts, layout, layout.secrets)).items():
-        with suppress(RefusedError):  # a damaged one has no say, and the next apply replaces it
-            found[name] = Record.from_json(text or b"")
+async def newer_record(vault: Vault, hosts: Mapping[str, Host], layout: Layout) -> HostRecord | None:
+    """Returns the hosts' record if it supersedes this computer's; see ``newest``."""
+    records = {}
+    for name, text in (await read_from_members(hosts, layout, layout.secrets)).items():
+        with suppress(RefusedError):  # ignore a damaged record; the next apply replaces it
+            records[name] = HostRecord.from_json(text or b"")
     known = vault.contents()
-    return newest(found, Record.of(vault, known) if known else None)
+    return newest(records, HostRecord.of(vault, known) if known else None)
 
 
-def newest(found: Mapping[str, Record], known: Record | None) -> Record | None:
-    """The record that counts instead of ``known``, this computer's, or ``None`` where ``known`` is as good or newer.
+def newest(records: Mapping[str, HostRecord], known: HostRecord | None) -> HostRecord | None:
+    """Returns the record that supersedes this computer's (``known``), or ``None``.
 
-    Of the hosts' records the highest generation counts that at least half of them have reached: a change that was cut
-    short before that changed no server yet, and a host that was away does not count. A change that this computer began,
-    and no host has, goes on. Raises ``RefusedError`` where two computers made different changes at the same time.
+    The highest generation that at least half of the hosts have reached wins. A change interrupted before that point
+    has not affected any server, and a host that was down is outvoted. A change that only this computer has is
+    continued. Raises ``RefusedError`` if two computers made different changes at the same time.
     """
     ours = {
-        host: its
-        for host, its in found.items()
-        if known is None or its.contents.deployment_id == known.contents.deployment_id
+        host: record
+        for host, record in records.items()
+        if known is None or record.contents.deployment_id == known.contents.deployment_id
     }
     if not ours:
         return None
-    generation = common_generation([its.contents.generation for its in ours.values()])
+    generation = common_generation([record.contents.generation for record in ours.values()])
     if known is not None and known.contents.generation > generation:
         return None
-    reached = {host: its for host, its in ours.items() if its.contents.generation == generation}
-    (text, count), *others = Counter(its.to_json() for its in reached.values()).most_common()
+    reached = {host: record for host, record in ours.items() if record.contents.generation == generation}
+    (text, count), *others = Counter(record.to_json() for record in reached.values()).most_common()
     if others and others[0][1] == count:
         raise RefusedError(
             "two computers changed the passwords or certificates of this deployment at the same time",
             where=f"{', '.join(reached)}: secrets.json differs, and both are generation {generation}",
             next="run the interrupted command again on the computer where it began",
         )
-    return None if known is not None and known.to_json() == text else Record.from_json(text)
+    return None if known is not None and known.to_json() == text else HostRecord.from_json(text)
 
 
 def common_generation(generations: Sequence[int]) -> int:
-    """The highest one that at least half of the hosts have."""
+    """Returns the highest generation that at least half of the hosts have reached."""
     return sorted(generations, reverse=True)[(len(generations) - 1) // 2]
 
 
 async def refresh(vault: Vault, hosts: Mapping[str, Host], layout: Layout) -> None:
-    """Has the vault take what the hosts have, where that counts. Nothing is written."""
-    record = await newer(vault, hosts, layout)
+    """Loads the hosts' record into the vault if it is newer. Writes nothing to disk."""
+    record = await newer_record(vault, hosts, layout)
     if record is None:
         return
     files = {name: record.authority.get(name, "").encode() for name in AUTHORITY}
@@ -110,23 +110,23 @@ async def refresh(vault: Vault, hosts: Mapping[str, Host], layout: Layout) -> No
     vault.take(files | {"secrets.json": record.contents.to_json()})
 
 
-async def stored(hosts: Mapping[str, Host], layout: Layout, path: str) -> dict[str, bytes | None]:
-    """A file of every host, without those that were removed while they could not be reached."""
-    texts, found = await asyncio.gather(_read(hosts, path), _read(hosts, layout.identity))
+async def read_from_members(hosts: Mapping[str, Host], layout: Layout, path: str) -> dict[str, bytes | None]:
+    """Reads a file from every host, except hosts that were removed while they were unreachable."""
+    texts, identities = await asyncio.gather(_read(hosts, path), _read(hosts, layout.identity))
     parsed = {
         n: Identity.parse((text or b"").decode(errors="replace"))
-        for n, text in zip(hosts, found, strict=True)
+        for n, text in zip(hosts, identities, strict=True)
     }
-    former = former_members({name: its for name, its in parsed.items() if its})
+    former = former_members({name: identity for name, identity in parsed.items() if identity})
     return {name: text for name, text in zip(hosts, texts, strict=True) if name not in former}
 
 
 async def _read(hosts: Mapping[str, Host], path: str) -> list[bytes | None]:
-    """From every host; ``None`` where there is none, or the host does not answer: the caller reports it."""
+    """Reads a file from every host. Gives ``None`` for a missing file or an unreachable host."""
 
-    async def one(host: Host) -> bytes | None:
+    async def read(host: Host) -> bytes | None:
         with suppress(HostError):
             return await host.read(path)
         return None
 
-    return await asyncio.gather(*map(one, hosts.values()))
+    return await asyncio.gather(*map(read, hosts.values()))

@@ -1,4 +1,4 @@
-"""What ran, when, why and for how long: a file for people. Nothing reads it to decide anything."""
+"""A log of the steps that ran: when, why and for how long. For people only; no decision depends on it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from redkeep.model.values import Value
 
 
 class Journal(Value):
-    """One JSON document a line in ``.redkeep/journal.jsonl``, appended in one write each, so that it survives a kill."""
+    """One JSON document per line in ``.redkeep/NAME/journal.jsonl``. Each line is one write, so it survives a kill."""
 
     path: Path | None
     command: str = ""
@@ -54,7 +54,7 @@ class Journal(Value):
 
 
 def read(path: Path) -> Iterator[dict[str, Any]]:
-    """Entries in order. A line that was cut short by a full disk is passed over."""
+    """Yields the entries in order. Skips lines truncated by a full disk."""
     if not path.exists():
         return
     for line in path.read_text(encoding="utf-8", errors="replace").splitlines():

@@ -1,7 +1,7 @@
-"""One operator at a time, on every host.
+"""A lock on every host, so that only one operator changes a deployment at a time.
 
-The lock is held by an open session with the host and ends with it: a killed operator never leaves one behind.
-A silent operator (its network is cut) loses it after half a minute, because the holder must write a line now and then.
+The lock ends with its session, so a killed command never leaves it behind. The holder sends heartbeats: if its
+network fails, it loses the lock after 30 seconds.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from redkeep.hosts.base import Host, Session
 from redkeep.hosts.facts import OPERATOR_LOCK
 from redkeep.model.topology import Observed
 
-_BEAT = 10.0
+_HEARTBEAT_SECONDS = 10.0
 
-#: flock's descriptor lives as long as the shell does; the text in the file names the holder. Afterwards it names the
-#: last one, and the file's time is when that one ended: ``redkeep watch`` tells planned interruptions from faults.
+#: The flock lasts as long as the shell. The file names the current or last holder, and its modification time is the
+#: time of release. ``redkeep watch`` uses both to distinguish planned interruptions from faults.
 _HOLD = r"""
 umask 022; mkdir -p {folder} && umask 077 && exec 9>>{lock} || exit 3
 flock -n 9 || {{ echo "held $(cat {lock})"; exit 4; }}
@@ -35,23 +35,23 @@ touch {lock}
 
 @contextlib.asynccontextmanager
 async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIterator[None]:
-    """Holds the lock of the deployment on all hosts (each with its base folder), or raises ``LockedError``.
+    """Holds the deployment's lock on all hosts (each with its base folder), or raises ``LockedError``.
 
-    The first host decides between two operators who start at the same time; the others follow together.
+    The first host is locked before the others, so only one of two simultaneous operators wins.
     """
-    who = f"{_user()}@{socket.gethostname()} since {datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC ({purpose})"
+    holder = f"{_user()}@{socket.gethostname()} since {datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC ({purpose})"
     sessions: list[Session] = []
     beat: asyncio.Task[None] | None = None
     try:
         for group in (hosts[:1], hosts[1:]):
-            found = await asyncio.gather(
-                *(_take(host, base, who) for host, base in group), return_exceptions=True
+            results = await asyncio.gather(
+                *(_acquire(host, base, holder) for host, base in group), return_exceptions=True
             )
-            sessions += [s for s in found if not isinstance(s, BaseException)]
-            for failure in found:
+            sessions += [s for s in results if not isinstance(s, BaseException)]
+            for failure in results:
                 if isinstance(failure, BaseException):
                     raise failure
-        beat = asyncio.create_task(_beat(sessions, asyncio.current_task()))
+        beat = asyncio.create_task(_heartbeat(sessions, asyncio.current_task()))
         yield
     except asyncio.CancelledError:
         if beat is None or not beat.done() or beat.cancelled():
@@ -68,19 +68,19 @@ async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIte
 
 
 def operator_of(observed: Observed) -> tuple[str, str]:
-    """The first host that another operator changes now, and that operator; empty where there is none."""
-    found = ((n, f.operator) for n, f in observed.facts.items() if f.operator)
-    return next(found, ("", ""))
+    """Returns the first locked host and the holder of its lock, or two empty strings."""
+    holders = ((n, f.operator) for n, f in observed.facts.items() if f.operator)
+    return next(holders, ("", ""))
 
 
 def require_free(observed: Observed) -> None:
-    """Before any question: what another operator is in the middle of looks unfinished. Raises ``LockedError``."""
-    host, who = operator_of(observed)
-    if who:
-        raise _held(host, who)
+    """Raises ``LockedError`` if a host is locked. Call it before any prompt: a running change looks interrupted."""
+    host, holder = operator_of(observed)
+    if holder:
+        raise _locked_error(host, holder)
 
 
-def _held(host: str, who: str) -> LockedError:
+def _locked_error(host: str, who: str) -> LockedError:
     return LockedError(
         "another operator is at work on this deployment",
         where=f"{host}: {who or 'holder unknown'}",
@@ -95,7 +95,7 @@ def _user() -> str:
         return f"uid {os.getuid()}"
 
 
-async def _take(host: Host, base: str, who: str) -> Session:
+async def _acquire(host: Host, base: str, who: str) -> Session:
     script = _HOLD.format(
         folder=shlex.quote(base), lock=shlex.quote(f"{base}/{OPERATOR_LOCK}"), who=shlex.quote(who)
     )
@@ -105,7 +105,7 @@ async def _take(host: Host, base: str, who: str) -> Session:
         return session
     await session.close()
     if line.startswith("held"):
-        raise _held(host.name, line[5:])
+        raise _locked_error(host.name, line[5:])
     raise HostError(
         "the lock could not be taken",
         where=f"{host.name}: {base}/{OPERATOR_LOCK}",
@@ -113,13 +113,13 @@ async def _take(host: Host, base: str, who: str) -> Session:
     )
 
 
-async def _beat(sessions: Sequence[Session], worker: asyncio.Task[None] | None) -> None:
-    """Keeps the lock. Where it is lost (we were suspended, or the network was away), the work is ended at once."""
+async def _heartbeat(sessions: Sequence[Session], worker: asyncio.Task[None] | None) -> None:
+    """Keeps the lock alive. Cancels ``worker`` if the lock is lost, as after a suspend or a network outage."""
     try:
         while all(session.alive for session in sessions):
             for session in sessions:
                 await session.send(b"\n")
-            await asyncio.sleep(_BEAT)
+            await asyncio.sleep(_HEARTBEAT_SECONDS)
     except OSError:
         pass
     if worker is not None:

@@ -1,4 +1,4 @@
-"""What the demo and the drills share: load on every shard, the wait until all is well, the count of what was lost."""
+"""Shared by the demo and the drills: puts load on every shard, waits for recovery, and counts lost writes."""
 
 from __future__ import annotations
 
@@ -11,22 +11,22 @@ from functools import partial
 from typing import Any
 
 from redkeep.errors import RedkeepError, ReplyError
-from redkeep.meter.hostclient import follow
-from redkeep.meter.load import Access, Audit, Connect, Lane, Load, audit, connect
+from redkeep.meter.hostclient import connect_from_host
+from redkeep.meter.load import AppAccess, Audit, Connect, Lane, Load, audit, connect
 from redkeep.model.slots import hash_tag
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import APP
-from redkeep.planning.switchover import leads
+from redkeep.planning.switchover import is_primary
 from redkeep.run.deployment import Deployment, State
 from redkeep.wire.client import Client, Login
 
-#: Seconds that a deployment may take to be whole again.
+#: Seconds that a deployment may take to become healthy again.
 RECOVERY_LIMIT = 90.0
-#: Seconds in which what a run wrote is removed when it is cut short.
-_SWEEP_LIMIT = 5.0
-#: Seconds that a probe writes before the change and after it, and for writes to go on after it.
-_CALM, _AGAIN_LIMIT = 0.3, 30.0
+#: Seconds allowed for removing the keys of an interrupted run.
+_CLEANUP_LIMIT = 5.0
+#: Seconds that a probe writes before and after the change, and seconds that it waits for writes to resume.
+_MARGIN, _RESUME_LIMIT = 0.3, 30.0
 #: Keys removed in one pipeline.
 _BATCH = 1000
 
@@ -35,12 +35,12 @@ async def primaries(deployment: Deployment, state: State) -> dict[str, tuple[Des
     """``shard 1`` -> its primary now and its first slot (``None`` outside a Cluster), in the order of shards."""
     servers = state.desired.servers
     now = replace(state.observed, nodes=await deployment.fleet.views(servers))
-    found = {}
+    by_shard = {}
     for node in sorted(servers, key=lambda n: n.shard):
-        if leads(now, node):
+        if is_primary(now, node):
             cluster = now.views[node.name].cluster
-            found[shard_name(node.shard)] = node, cluster.me.slots[0].first if cluster else None
-    return found
+            by_shard[shard_name(node.shard)] = node, cluster.me.slots[0].first if cluster else None
+    return by_shard
 
 
 def shard_name(number: int) -> str:
@@ -48,22 +48,22 @@ def shard_name(number: int) -> str:
 
 
 def tags(slots: Mapping[str, int | None]) -> dict[str, str]:
-    """A hash tag for each slot; none is used twice, so that what an earlier run left cannot pass for this one's."""
+    """Returns a new hash tag for each slot, so that keys of an earlier run are not mistaken for this run's."""
     return {name: hash_tag(slot, f"{time.time_ns()}-") for name, slot in slots.items()}
 
 
-def access(deployment: Deployment, state: State) -> Access:
+def access(deployment: Deployment, state: State) -> AppAccess:
     """How an application reaches the deployment."""
     spec = deployment.spec
 
-    def handed_out(node: DesiredNode) -> tuple[str, int]:
+    def address(node: DesiredNode) -> tuple[str, int]:
         return node.wire.for_clients, node.port
 
     encrypted = any(n.wire.tls for n in state.desired.servers)
-    return Access(
+    return AppAccess(
         mode=spec.mode,
-        servers=tuple(handed_out(n) for n in state.desired.servers),
-        sentinels=tuple(handed_out(n) for n in state.desired.sentinels),
+        servers=tuple(address(n) for n in state.desired.servers),
+        sentinels=tuple(address(n) for n in state.desired.sentinels),
         primary_name=spec.name,
         password=deployment.secrets.app,
         ca=str(deployment.vault.folder / "pki/ca.crt") if encrypted else "",
@@ -71,33 +71,33 @@ def access(deployment: Deployment, state: State) -> Access:
 
 
 def connector(deployment: Deployment, state: State, *, avoid: Collection[str] = ()) -> tuple[Connect, str]:
-    """How a load's clients connect, and from where, in words.
+    """Returns how the load connects, and a description of where it connects from.
 
-    Clients outside the hosts' networks, or on this machine, are redis-py here. Inside, they start on a host of the
-    deployment, one that is not about to be broken (not of ``avoid``).
+    Local deployments and those with public clients use redis-py on this computer. Others connect from one of the
+    hosts, if possible not one in ``avoid`` (the hosts that are about to fail).
     """
-    way = access(deployment, state)
+    app = access(deployment, state)
     if deployment.spec.is_local or deployment.spec.clients == "public":
-        return (lambda lane: connect(way)), "here, with redis-py"
+        return (lambda lane: connect(app)), "here, with redis-py"
     names = [
         h.name for h in deployment.spec.hosts if h.name not in avoid and h.name in deployment.fleet.hosts
     ]
     name = names[-1] if names else deployment.spec.hosts[0].name
-    tls = deployment.fleet.tls if way.ca else None
+    tls = deployment.fleet.tls if app.ca else None
     vantage = deployment.fleet.hosts[name]
-    return partial(follow, access=way, vantage=vantage, tls=tls), name
+    return partial(connect_from_host, access=app, vantage=vantage, tls=tls), name
 
 
-async def whole(deployment: Deployment, state: State) -> bool:
-    """Every node answers, every replica is linked, one primary a shard."""
+async def is_healthy(deployment: Deployment, state: State) -> bool:
+    """Whether every node answers, every replica has its link, and there is one primary per shard."""
     views = await deployment.fleet.views(state.desired.nodes)
     known = {n: v for n, v in views.items() if isinstance(v, NodeView)}
     if len(known) < len(views):
         return False
     servers = [known[n.name] for n in state.desired.servers]
-    leading = sum(v.role == "primary" for v in servers)
-    well = all(v.link_up and (v.cluster is None or v.cluster.state_ok) for v in servers)
-    return well and leading == deployment.spec.shards
+    primary_count = sum(v.role == "primary" for v in servers)
+    healthy = all(v.link_up and (v.cluster is None or v.cluster.state_ok) for v in servers)
+    return healthy and primary_count == deployment.spec.shards
 
 
 async def until(
@@ -114,14 +114,15 @@ async def until(
 
 
 @contextlib.asynccontextmanager
-async def owners(deployment: Deployment, state: State) -> AsyncIterator[dict[str, Client]]:
-    """``shard 1`` -> a plain connection to its primary of now, as the application's user: another way than the
-    writer's, for counting and removing what it wrote."""
+async def primary_clients(deployment: Deployment, state: State) -> AsyncIterator[dict[str, Client]]:
+    """Yields ``shard 1`` -> a connection to its current primary, as the application's user. These connections are
+    independent of the writer's, and are used to count and remove its keys.
+    """
     clients: dict[str, Client] = {}
     login = Login(APP, deployment.secrets.app or "")
     try:
         for shard, (node, _) in (await primaries(deployment, state)).items():
-            clients[shard] = await deployment.fleet.another(node, timeout=30.0, login=login)
+            clients[shard] = await deployment.fleet.new_client(node, timeout=30.0, login=login)
         yield clients
     finally:
         for client in clients.values():
@@ -148,23 +149,23 @@ async def remove(clients: dict[str, Client], lanes: list[Lane]) -> None:
 
 
 @contextlib.asynccontextmanager
-async def swept(
+async def cleanup_on_error(
     deployment: Deployment, state: State, lanes: list[Lane], *, keep: bool
 ) -> AsyncIterator[None]:
-    """A run that is cut short leaves no keys, as far as that goes in a moment; what is left expires by itself."""
+    """Tries briefly to remove the keys if the block fails or is cancelled. Remaining keys expire."""
     try:
         yield
     except BaseException:
         if not keep:
             with contextlib.suppress(Exception):
-                async with asyncio.timeout(_SWEEP_LIMIT), owners(deployment, state) as clients:
+                async with asyncio.timeout(_CLEANUP_LIMIT), primary_clients(deployment, state) as clients:
                     await remove(clients, lanes)
         raise
 
 
 @dataclass
-class Probed:
-    """What a client saw while something was changed: the longest time between two acknowledged writes, and what is lost."""
+class ProbeResult:
+    """A client's measurements during a change: the longest gap between acknowledged writes, and the lost writes."""
 
     window_ms: float = 0.0
     audit: Audit = field(default_factory=lambda: Audit(0, 0))
@@ -173,29 +174,33 @@ class Probed:
 @contextlib.asynccontextmanager
 async def probing(
     deployment: Deployment, state: State, slots: Mapping[str, int | None]
-) -> AsyncIterator[Probed]:
+) -> AsyncIterator[ProbeResult]:
     """Writes to keys of these hash slots (``None``: without a Cluster) until the block ends, and then reads all again.
 
     The client is on one of the hosts, so it works wherever ``status`` does.
     """
-    found, way = Probed(), access(deployment, state)
+    result, app = ProbeResult(), access(deployment, state)
     vantage = next(iter(deployment.fleet.answering.values()))
-    connect = partial(follow, access=way, vantage=vantage, tls=deployment.fleet.tls if way.ca else None)
+    connect = partial(
+        connect_from_host, access=app, vantage=vantage, tls=deployment.fleet.tls if app.ca else None
+    )
     load = Load(connect, tags(slots))
     await load.start()
     try:
-        await load.flowing()
-        await asyncio.sleep(_CALM)
-        yield found
+        await load.wait_for_writes()
+        await asyncio.sleep(_MARGIN)
+        yield result
         ended = time.monotonic()
         with contextlib.suppress(RedkeepError):
-            await until(lambda: _written(load.lanes, ended), "writes did not come back", seconds=_AGAIN_LIMIT)
-        await asyncio.sleep(_CALM)
+            await until(
+                lambda: _written(load.lanes, ended), "writes did not come back", seconds=_RESUME_LIMIT
+            )
+        await asyncio.sleep(_MARGIN)
     finally:
         await load.stop()
-    found.window_ms = max(lane.longest_gap(lane.times[0]) for lane in load.lanes) * 1000
-    async with owners(deployment, state) as clients:
-        found.audit = await audit(load.lanes, partial(read, clients))
+    result.window_ms = max(lane.longest_gap(lane.times[0]) for lane in load.lanes) * 1000
+    async with primary_clients(deployment, state) as clients:
+        result.audit = await audit(load.lanes, partial(read, clients))
         await remove(clients, load.lanes)
 
 

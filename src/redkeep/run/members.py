@@ -1,8 +1,8 @@
-"""What deployment files on this computer have named: servers and hosts, kept in ``.redkeep/NAME/members.json``.
+"""``.redkeep/NAME/members.json``: the nodes and hosts that deployment files on this computer have named.
 
-A deployment's hosts also store its members. One of them may have been broken into, and the deployment file may be an
-older copy. So hosts that only other hosts name are not connected to, and servers that were added elsewhere are not removed,
-unless the operator confirms the host by name (``redkeep apply --remove HOST``).
+The hosts also store the members, but a host may be compromised, and the deployment file may be outdated. So Redkeep
+neither connects to hosts that only other hosts name, nor removes servers added from another computer, unless the
+operator confirms the host (``redkeep apply --remove HOST``).
 """
 
 from __future__ import annotations
@@ -28,20 +28,21 @@ class Members(Value):
 
 
 def read(vault: Vault) -> Members:
-    found = json.loads(vault.read(_FILE) or b"{}")
-    return Members(frozenset(found.get("nodes", ())), found.get("hosts", {}))
+    document = json.loads(vault.read(_FILE) or b"{}")
+    return Members(frozenset(document.get("nodes", ())), document.get("hosts", {}))
 
 
-def see(vault: Vault, identity: Identity, *, done: bool, away: Collection[str] = ()) -> None:
-    """Keeps the present members. ``done``: no change is under way in which others still leave. Of former hosts,
-    those that are ``away`` are kept: their servers may still run (``removed``)."""
+def save(vault: Vault, identity: Identity, *, done: bool, away: Collection[str] = ()) -> None:
+    """Saves the current members. Former members are kept until the change is ``done``. Former hosts that are
+    unreachable (``away``) are kept longer, since their servers may still run (``removed.py``).
+    """
     before = read(vault)
     nodes = frozenset(identity.places) | (frozenset() if done else before.nodes)
     staying = {host_of(node) for node in identity.places}
     entries = {
         name: entry["entry"]
         for name, entry in identity.hosts.items()
-        # of a host that leaves, other hosts tell: that does not replace what the deployment file said
+        # the entry of a leaving host comes from other hosts, and must not replace the one from the deployment file
         if entry.get("entry") and (name in staying or name not in before.hosts)
     }
     hosts = {**{n: e for n, e in before.hosts.items() if not done or n in away}, **entries}

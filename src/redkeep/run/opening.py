@@ -20,13 +20,13 @@ from redkeep.run.deployment import Deployment
 from redkeep.run.fleet import Fleet, layout_for
 from redkeep.run.hostrecord import refresh
 from redkeep.run.passwords import resolve, secrets_of, with_backup_key, with_given
-from redkeep.run.secretsfile import Contents
+from redkeep.run.secretsfile import SecretsFile
 from redkeep.run.unfinished import Unfinished
 from redkeep.run.vault import Vault
 
 
 @contextlib.asynccontextmanager
-async def opened(
+async def open_deployment(
     spec: Spec,
     file: Path,
     *,
@@ -36,11 +36,11 @@ async def opened(
     base: str | None = None,
     adopt: str | None = None,
 ) -> AsyncIterator[Deployment]:
-    """Opens sessions with all hosts, where they are not open yet. Hosts that fail are kept in ``fleet.failed``.
+    """Connects to all hosts, unless ``sessions`` is given. Unreachable hosts are listed in ``fleet.failed``.
 
-    ``keep``: the folder beside the file is brought up to date, and certificates that are missing are made and kept; else
-    they exist for this run only. A first run keeps nothing before ``remember``.
-    ``adopt``: it was set up by hand, and is taken over; the password of its applications.
+    ``keep``: update ``.redkeep/`` and save new certificates; otherwise they exist only for this run. A first run
+    saves nothing before ``remember``.
+    ``adopt``: the application password of a deployment that was set up by hand and is being taken over.
     """
     refuse_adopted(spec, file)
     vault = Vault(file, spec.name)
@@ -49,7 +49,7 @@ async def opened(
             stack.push_async_callback(sessions.close)
         sources = {k: v.model_dump(exclude_none=True) for k, v in spec.passwords if v is not None}
         given = resolve(sources, file=str(file))
-        # remote hosts need it; this machine may do without
+        # remote hosts need systemd; on this machine it is optional
         systemd = not spec.is_local or (
             base is None and os.geteuid() == 0 and Path("/run/systemd/system").is_dir()  # noqa: ASYNC240  in memory
         )
@@ -60,19 +60,19 @@ async def opened(
                 next="run this as root on a host with systemd; redkeep status and redkeep check work as it is",
             )
         layout = layout_for(spec, base=base, systemd=systemd)
-        found = sessions or await connect(spec, vault.root, key_question(approve))
-        for host in found.hosts.values():
+        connected = sessions or await connect(spec, vault.root, key_question(approve))
+        for host in connected.hosts.values():
             if isinstance(host, LocalHost):
                 host.servers = layout.user
-        fleet = Fleet(spec, layout, systemd, found.hosts, found.failed)
+        fleet = Fleet(spec, layout, systemd, connected.hosts, connected.failed)
         stack.push_async_callback(fleet.close)
-        if refused := [error for error in found.failed.values() if isinstance(error, RefusedError)]:
+        if refused := [error for error in connected.failed.values() if isinstance(error, RefusedError)]:
             raise _unknown_keys(refused)
         unfinished = Unfinished(fleet.answering, layout)
         await asyncio.gather(refresh(vault, fleet.answering, layout), unfinished.read())
         known = vault.contents()
         keep = keep and known is not None
-        contents = vault.ensure() if keep else known or Contents.fresh(spec.name)
+        contents = vault.ensure() if keep else known or SecretsFile.fresh(spec.name)
         contents = with_given(contents, given, fresh=known is None, file=str(file))
         if known is None and adopt:
             check_secret(adopt, where="REDKEEP_PASSWORD")
@@ -97,7 +97,7 @@ async def opened(
 
 
 def _unknown_keys(refused: list[RefusedError]) -> RefusedError:
-    """All of them at once, so that one look at the hosts is enough."""
+    """Combines the errors, so that the user can check all host keys at once."""
     if len(refused) == 1:
         return refused[0]
     return RefusedError(

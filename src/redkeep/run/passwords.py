@@ -1,4 +1,4 @@
-"""The passwords that a deployment uses: made here, or taken from where the deployment file says."""
+"""A deployment's passwords: generated, or read from the sources named in the deployment file."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from redkeep.errors import UsageError
 from redkeep.planning.hostfiles.acl import ROLES, Secrets
 from redkeep.planning.hostfiles.quoting import check_secret
 from redkeep.run.rotation import begin
-from redkeep.run.secretsfile import Contents, make_password
+from redkeep.run.secretsfile import SecretsFile, make_password
 
 _COMMAND_SECONDS = 60
-#: The key of backups among the passwords, and the variable that it is taken from if set.
+#: The name under which the backup key is stored with the passwords, and the environment variable that can supply it.
 BACKUP, BACKUP_KEY_VARIABLE = "backup", "REDKEEP_BACKUP_KEY"
 
 
@@ -28,31 +28,32 @@ def resolve(
 
     ``sources`` are its ``passwords``: ``{"app": {"env": "NAME"}, "admin": {"command": "pass show redis"}}``.
     """
-    found, variables = {}, os.environ if environment is None else environment
+    passwords, variables = {}, os.environ if environment is None else environment
     for role, source in (sources or {}).items():
         where = f"{file}: passwords.{role}"
         if role not in ROLES:
             raise UsageError(f"no such password: {role}", where=where, next=f"known: {', '.join(ROLES)}")
         if "env" in source:
-            found[role] = _from_environment(source["env"], variables, where)
+            passwords[role] = _from_environment(source["env"], variables, where)
         else:
-            found[role] = _from_command(source["command"], where)
-    return found
+            passwords[role] = _from_command(source["command"], where)
+    return passwords
 
 
-def with_given(contents: Contents, given: Mapping[str, str], *, fresh: bool, file: str) -> Contents:
-    """The contents with what the deployment file's sources give; another value than the one in use begins a rotation.
+def with_given(contents: SecretsFile, given: Mapping[str, str], *, fresh: bool, file: str) -> SecretsFile:
+    """Adds the passwords from the deployment file's sources. A changed password starts a rotation.
 
-    ``fresh``: nothing was ever deployed with them, so that the value is simply taken.
+    ``fresh``: nothing is deployed yet, so no rotation is needed.
     """
     made = {**contents.made, **given} if fresh else contents.made
-    found = replace(contents, made=made, given=frozenset(given))
-    return found if fresh else begin(found, given, where=f"{file}: passwords")
+    updated = replace(contents, made=made, given=frozenset(given))
+    return updated if fresh else begin(updated, given, where=f"{file}: passwords")
 
 
-def with_backup_key(contents: Contents) -> Contents:
-    """The contents with a key that encrypts backups. It is never replaced, since older backups need it; but new hosts can be
-    given that of lost ones, to read their backups."""
+def with_backup_key(contents: SecretsFile) -> SecretsFile:
+    """Adds the key that encrypts backups. It is never replaced, since older backups need it. A new deployment can be
+    given the key of a lost one, to read its backups.
+    """
     stored, given = contents.made.get(BACKUP), os.environ.get(BACKUP_KEY_VARIABLE)
     if stored and given and given != stored:
         raise UsageError(
@@ -64,10 +65,10 @@ def with_backup_key(contents: Contents) -> Contents:
     return replace(contents, made={**contents.made, BACKUP: check_secret(key, where=BACKUP_KEY_VARIABLE)})
 
 
-def secrets_of(contents: Contents, *, auth: bool = True) -> Secrets:
-    """For planning. ``auth=False`` is ``auth: none``: the application needs no password."""
+def secrets_of(contents: SecretsFile, *, auth: bool = True) -> Secrets:
+    """Returns the passwords for planning. ``auth=False`` is ``auth: none``: the application needs no password."""
     app = contents.made["app"] if auth else None
-    # a user that the version before did not have gets its password from the next apply
+    # a user added by a newer Redkeep version gets its password at the next apply
     others = {role: contents.made.get(role, "") for role in ROLES[1:]}
     return Secrets(app, **others, previous=contents.previous)
 
@@ -83,11 +84,11 @@ def _from_environment(name: str, environment: Mapping[str, str], where: str) -> 
 
 
 def _from_command(command: str, where: str) -> str:
-    """Its standard output without the last line break. Nothing that it prints is shown: it may be the password."""
+    """Returns the command's output without the final line break. Never shows the output: it may be the password."""
     where = f"{where}.command"
     by_hand = "run the command by hand to see what it says"
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             ["sh", "-c", command],
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
@@ -95,12 +96,12 @@ def _from_command(command: str, where: str) -> str:
             check=False,
         )
     except subprocess.TimeoutExpired:
-        late = f"the command gave no password within {_COMMAND_SECONDS} s"
-        raise UsageError(late, where=where, next=by_hand) from None
-    if done.returncode:
-        raise UsageError(f"the command ended with status {done.returncode}", where=where, next=by_hand)
+        message = f"the command gave no password within {_COMMAND_SECONDS} s"
+        raise UsageError(message, where=where, next=by_hand) from None
+    if result.returncode:
+        raise UsageError(f"the command ended with status {result.returncode}", where=where, next=by_hand)
     try:
-        password = done.stdout.decode()
+        password = result.stdout.decode()
     except UnicodeDecodeError:
         raise UsageError("the command's output is not UTF-8 text", where=where, next=by_hand) from None
     return check_secret(password.removesuffix("\n").removesuffix("\r"), where=where)

@@ -1,17 +1,17 @@
 """The deployment's own certificate authority, and a certificate for each host.
 
-    <vault>/pki/ca.crt  ca.key         the CA; the hosts store both as well (``hostrecord``)
-    <vault>/pki/hosts/<host>.crt .key  what was issued, so that an unchanged apply issues nothing
+    <vault>/pki/ca.crt  ca.key         the CA; the hosts also store both (``hostrecord``)
+    <vault>/pki/hosts/<host>.crt .key  issued certificates, reused by the next apply
 
-While the CA is being changed (``rotation``), ``ca.crt`` has the certificates of both, and ``ca.key`` first the key that
-issues certificates now, then the one that does so next. Applications, servers and hooks trust all of ``ca.crt``.
+During a CA rotation (``rotation``), ``ca.crt`` holds both certificates, and ``ca.key`` the current key followed by
+the next one. Applications, servers and hooks trust all of ``ca.crt``.
 
-A host's certificate carries both extended key usages: the cluster bus, replication and Sentinel are clients of each
-other, and the bus asks for a client's certificate whatever ``tls-auth-clients`` says (measured). It names every address
-that is handed out, since clients compare. This module takes 100 ms to import, and is loaded when it is needed.
+A host's certificate is valid for servers and for clients: nodes connect to each other, and the cluster bus requires a
+client certificate regardless of ``tls-auth-clients`` (measured). It lists every announced address, since clients
+verify the name. ``apply`` replaces it when addresses change.
 
-All certificates of a deployment end on the same day, in 30 years: from then on every node refuses every other one, so
-that day must not come by surprise. ``apply`` replaces them when addresses change.
+All certificates of a deployment expire on the same day, after 30 years; the nodes then reject each other. This module
+takes 100 ms to import, so it is imported lazily.
 """
 
 from __future__ import annotations
@@ -40,16 +40,16 @@ from redkeep.planning.compose import HostCertificate
 from redkeep.run.secretsfile import ACCEPT, END, USE
 from redkeep.run.vault import Vault
 
-#: ``apply`` renews certificates long before they end: it may run once in years.
+#: ``apply`` renews certificates long before they expire, since years may pass between two runs.
 VALID, RENEW_BEFORE = timedelta(days=30 * 365), timedelta(days=10 * 365)
-#: When certificates begin. A host whose clock was reset at a power cut must accept them. It is also before July 2019:
-#: Apple's TLS library refuses server certificates that begin later and are valid for more than 825 days
+#: Start of validity. It is early, for hosts whose clock was reset by a power cut. It is also before July 2019: Apple's
+#: TLS library rejects server certificates that start later and are valid for more than 825 days
 #: (https://support.apple.com/103769).
-BEGIN = datetime(2000, 1, 1, tzinfo=UTC)
-#: In the subject of hosts' certificates while two CAs are trusted. A server reads its certificate and the CA file at the
-#: same moment, but shows only the certificate: this tells which CA file it has read.
-BOTH = "trusts the former and the new CA"
-#: Every host reaches itself by these: health checks, the start gate, redis-cli on the host.
+NOT_BEFORE = datetime(2000, 1, 1, tzinfo=UTC)
+#: Added to the subject of host certificates while two CAs are trusted. A server loads its certificate and the CA file
+#: together but presents only the certificate, so this marker shows which CA file it has loaded.
+TWO_CAS_MARKER = "trusts the former and the new CA"
+#: Names for local connections: health checks, the start gate, redis-cli on the host.
 LOOPBACK_NAMES = ("127.0.0.1", "::1", "localhost")
 
 
@@ -61,29 +61,29 @@ def certificate_names(*names: str) -> tuple[str, ...]:
 def certificate_needs_renewal(
     certificate: bytes, wanted_names: Iterable[str], authority: bytes, *, both: bool = False
 ) -> str | None:
-    """Why a host's certificate must be issued anew by ``authority``, or ``None``. ``both``: two CAs are trusted now."""
+    """Returns why ``authority`` must reissue a host's certificate, or ``None``. ``both``: two CAs are trusted now."""
     issuer = x509.load_pem_x509_certificate(authority)
     try:
-        found = x509.load_pem_x509_certificate(certificate)
+        current = x509.load_pem_x509_certificate(certificate)
     except ValueError:
         return "it is not a certificate"
-    # Servers read both at the same moment, and show only this one: a renewed authority has to change it as well.
-    if found.not_valid_after_utc != issuer.not_valid_after_utc:
-        return f"it ends on {found.not_valid_after_utc:%Y-%m-%d}, its authority on {issuer.not_valid_after_utc:%Y-%m-%d}"
-    if bool(found.subject.get_attributes_for_oid(NameOID.ORGANIZATIONAL_UNIT_NAME)) != both:
-        return "the servers have to read anew which CAs they trust"
+    # A renewed CA needs new host certificates: only these show that a server has reloaded the CA file.
+    if current.not_valid_after_utc != issuer.not_valid_after_utc:
+        return f"it ends on {current.not_valid_after_utc:%Y-%m-%d}, its authority on {issuer.not_valid_after_utc:%Y-%m-%d}"
+    if bool(current.subject.get_attributes_for_oid(NameOID.ORGANIZATIONAL_UNIT_NAME)) != both:
+        return "the servers must reload the CA file"
     wanted = {_canonical_name(name) for name in wanted_names}
-    if difference := wanted ^ _names_of(found):
+    if difference := wanted ^ _names_of(current):
         return f"its names differ: {', '.join(sorted(difference))}"
     try:
-        found.verify_directly_issued_by(issuer)
+        current.verify_directly_issued_by(issuer)
     except (ValueError, TypeError, InvalidSignature):
         return "another authority issued it"
     return None
 
 
 class Pki:
-    """Issues certificates, and keeps them in the vault; with ``keep=False`` only for as long as this object lives."""
+    """Issues certificates and saves them in the vault; with ``keep=False``, only in memory."""
 
     def __init__(self, vault: Vault, *, keep: bool = True) -> None:
         self._vault = vault
@@ -91,30 +91,29 @@ class Pki:
         self._made: dict[str, bytes] = {}
 
     def authority(self, now: datetime) -> bytes:
-        """The CA's certificate, made on first use and renewed in time.
+        """Returns the CA's certificate, creating or renewing it if necessary.
 
-        The renewed one has the same key and subject. So applications with the old CA file accept new certificates of
-        hosts, and the other way round.
+        Renewal keeps the key and subject, so the old CA file accepts new host certificates, and vice versa.
         """
         with self._vault.locked() if self._keep else nullcontext():
             trusted, keys = self._authorities(), self._authority_keys()
             if not trusted:
                 key = _new_key()
-                self._write("pki/ca.key", _private(key))  # first: the certificate means that both are there
-                self._write("pki/ca.crt", found := self._authority_certificate(key, now))
-                return found
-            issues = next((c for c in trusted if keys and _belong_together(c, keys[0])), trusted[0])
-            if x509.load_pem_x509_certificate(issues).not_valid_after_utc - now > RENEW_BEFORE:
-                return issues
-            renewed = self._authority_certificate(self._authority_key(issues), now)
-            self._write("pki/ca.crt", b"".join(renewed if c == issues else c for c in trusted))
+                self._write("pki/ca.key", _private(key))  # first, so that no certificate lacks its key
+                self._write("pki/ca.crt", created := self._authority_certificate(key, now))
+                return created
+            issuer = next((c for c in trusted if keys and _key_matches(c, keys[0])), trusted[0])
+            if x509.load_pem_x509_certificate(issuer).not_valid_after_utc - now > RENEW_BEFORE:
+                return issuer
+            renewed = self._authority_certificate(self._authority_key(issuer), now)
+            self._write("pki/ca.crt", b"".join(renewed if c == issuer else c for c in trusted))
             return renewed
 
     def change_authority(self, phase: str | None, now: datetime) -> None:
-        """Brings the CA into this phase of its rotation, which the vault holds already. Where it is in it, or there is no
-        CA, nothing changes.
+        """Updates the CA files for the rotation phase that the vault already holds. Idempotent; does nothing without
+        a CA.
 
-        Each phase replaces one file; only ``accept`` replaces two, and the first one means nothing without the second.
+        Each phase replaces one file, except ``accept``, whose first file has no effect without the second.
         """
         with self._vault.locked():
             trusted, keys = self._authorities(), self._authority_keys()
@@ -131,7 +130,7 @@ class Pki:
                 self._vault.write(name, content, new_generation=False)
 
     def certificate(self, host: str, names: Iterable[str], now: datetime) -> HostCertificate:
-        """The host's certificate: the one issued before while it is good, else a new one."""
+        """Returns the host's existing certificate if it is still valid, or issues a new one."""
         authority, wanted = self.authority(now), tuple(names)
         both = len(self._authorities()) > 1
         certificate, key = (
@@ -141,7 +140,7 @@ class Pki:
         if (
             certificate is None
             or key is None
-            or not _belong_together(certificate, key)
+            or not _key_matches(certificate, key)
             or certificate_needs_renewal(certificate, wanted, authority, both=both)
         ):
             certificate, key = self._issue(host, wanted, now, both=both)
@@ -149,10 +148,10 @@ class Pki:
         return HostCertificate(self._read("pki/ca.crt") or b"", certificate, key, digest)
 
     def _authorities(self) -> list[bytes]:
-        return _parts(self._read("pki/ca.crt"))
+        return _pem_blocks(self._read("pki/ca.crt"))
 
     def _authority_keys(self) -> list[bytes]:
-        return _parts(self._read("pki/ca.key"))
+        return _pem_blocks(self._read("pki/ca.key"))
 
     def _read(self, name: str) -> bytes | None:
         return self._made.get(name) or self._vault.read(name)
@@ -205,10 +204,10 @@ class Pki:
             raise RefusedError(
                 "the key of the deployment's certificate authority is gone",
                 where=f"{where}/ca.key",
-                next="move the folder aside: the hosts have the same, and the next command reads it there",
+                next="move the folder aside: the next command restores it from the hosts",
             )
         loaded = load_pem_private_key(keys[0], None)
-        if not (isinstance(loaded, ec.EllipticCurvePrivateKey) and _belong_together(certificate, keys[0])):
+        if not (isinstance(loaded, ec.EllipticCurvePrivateKey) and _key_matches(certificate, keys[0])):
             raise RefusedError(
                 "not the key of this authority", where=f"{where}/ca.key", next="put the right one back"
             )
@@ -224,25 +223,25 @@ def _builder(
         .issuer_name(issuer)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(BEGIN)
+        .not_valid_before(NOT_BEFORE)
         .not_valid_after(end)
     )
 
 
 def _name(common_name: str, *, both: bool = False) -> x509.Name:
-    # X.520 ends a common name at 64 characters; addresses are in the alternative names, and this one is not compared.
-    found = [x509.NameAttribute(NameOID.COMMON_NAME, common_name[:64])]
+    # X.520 limits a common name to 64 characters. Clients verify only the alternative names.
+    attributes = [x509.NameAttribute(NameOID.COMMON_NAME, common_name[:64])]
     if both:
-        found.append(x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, BOTH))
-    return x509.Name(found)
+        attributes.append(x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, TWO_CAS_MARKER))
+    return x509.Name(attributes)
 
 
 def _new_key() -> ec.EllipticCurvePrivateKey:
     return ec.generate_private_key(ec.SECP256R1())
 
 
-def _parts(pem: bytes | None) -> list[bytes]:
-    """The certificates, or keys, of a file that has several."""
+def _pem_blocks(pem: bytes | None) -> list[bytes]:
+    """Splits a PEM file into its certificates or keys."""
     return re.findall(rb"-----BEGIN .+?-----END [^\n]+\n", pem or b"", re.DOTALL)
 
 
@@ -284,8 +283,8 @@ def _names_of(certificate: x509.Certificate) -> set[str]:
     return {_canonical_name(str(name.value)) for name in names}
 
 
-def _belong_together(certificate: bytes, key: bytes) -> bool:
-    """Whether both are of one issue: a write may have been interrupted between the two files."""
+def _key_matches(certificate: bytes, key: bytes) -> bool:
+    """Whether the key belongs to the certificate. A run may have been interrupted between writing the two files."""
     try:
         return (
             x509.load_pem_x509_certificate(certificate).public_key()

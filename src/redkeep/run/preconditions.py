@@ -1,4 +1,4 @@
-"""What must hold before a deployment is changed."""
+"""Checks that run before a deployment is changed."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from redkeep.run.lock import require_free
 from redkeep.run.unfinished import MIGRATE
 
 
-async def checked_look(deployment: Deployment) -> State:
-    """The first look of a change. Raises where the deployment, or a host of it, cannot be changed now."""
+async def observe_for_change(deployment: Deployment) -> State:
+    """Observes the deployment. Raises an error if it cannot be changed now."""
     state = await deployment.look()
     require_free(state.observed)
     require_majority(deployment, state)
@@ -24,8 +24,9 @@ async def checked_look(deployment: Deployment) -> State:
 
 
 def check_adopted(deployment: Deployment, state: State) -> None:
-    """Raises ``RefusedError`` where a file says ``adopted: true`` of servers that are all Redkeep's already, and is not the
-    one that was applied: what it does not say would become the default."""
+    """Raises ``RefusedError`` if a file with ``adopted: true`` describes servers that Redkeep already operates with
+    another file. Applying it would reset all settings that it omits.
+    """
     if (
         deployment.takes_over
         and not state.observed.adopted
@@ -41,12 +42,12 @@ def check_adopted(deployment: Deployment, state: State) -> None:
 
 
 def require_majority(deployment: Deployment, state: State, *, migrating: bool = False) -> None:
-    """Raises ``RefusedError`` where too few hosts answer that the operator did not declare lost, or where two computers
-    applied different files while neither could reach the other's hosts. Also while the deployment follows a server of
-    others (``migrating``: that is what the command is about).
+    """Raises ``RefusedError`` if too few hosts are reachable, if the hosts' records conflict, or if a migration is in
+    progress (unless the command is ``migrating``).
 
-    A silent host may have newer passwords and members. Hosts that answer and have stored nothing (a new one, or one with a
-    new disk) do not count."""
+    An unreachable host may have newer passwords and members. Hosts declared lost and hosts without a record (a new
+    host or a new disk) do not count.
+    """
     migration = None if migrating else deployment.unfinished.requests.get(MIGRATE)
     moved = migration is not None and migration["phase"] == "moved"
     if migration and moved and deployment.spec.mode == "cluster" and not migration.get("copied"):
@@ -62,11 +63,12 @@ def require_majority(deployment: Deployment, state: State, *, migrating: bool = 
             next="redkeep migrate --cut-over completes the migration; redkeep migrate --cancel gives it up",
         )
     hosts = state.observed.hosts
-    found = identities(hosts)
-    newest = max(found.values(), key=attrgetter("serial"), default=None)
+    records = identities(hosts)
+    newest = max(records.values(), key=attrgetter("serial"), default=None)
     if newest is None:
         return
-    for name, others in removed_by(found).items():  # those that were removed have no record here any more
+    # records of hosts whose removal is certain are already excluded
+    for name, others in removed_by(records).items():
         raise RefusedError(
             f"hosts disagree about {name}: {' and '.join(others)} has stored that it was removed from the deployment",
             where=f"{deployment.layout.identity} on these hosts",
@@ -74,55 +76,56 @@ def require_majority(deployment: Deployment, state: State, *, migrating: bool = 
             f"if not, an intruder may be on {' or '.join(others)}",
         )
     members = newest.hosts.keys() - deployment.lost - deployment.unasked
-    silent = {name: its for name in sorted(members) if isinstance(its := hosts.get(name), Unreachable)}
-    known = [name for name in members if name in found]
-    if silent and len(known) <= len(silent):
-        named = [h.name for h in deployment.spec.hosts if h.name in silent]
+    down = {name: facts for name in sorted(members) if isinstance(facts := hosts.get(name), Unreachable)}
+    known = [name for name in members if name in records]
+    if down and len(known) <= len(down):
+        named = [h.name for h in deployment.spec.hosts if h.name in down]
         first = f"take {' and '.join(named)} out of the deployment file, then " if named else ""
         raise RefusedError(
-            f"{len(silent)} of {len(known) + len(silent)} hosts cannot be reached, and a change needs more than half: the "
+            f"{len(down)} of {len(known) + len(down)} hosts cannot be reached, and a change needs more than half: the "
             "others may have newer passwords",
-            where="; ".join(f"{name}: {its.reason}" for name, its in silent.items()),
+            where="; ".join(f"{name}: {facts.reason}" for name, facts in down.items()),
             next=f"bring them back; if they are lost for good, {first}redkeep apply "
-            + " ".join(f"--lost {name}" for name in silent),
+            + " ".join(f"--lost {name}" for name in down),
         )
     if deployment.unfinished.conflict:
         raise RefusedError(
             "two computers applied different deployment files, each to a part of the hosts",
             where="; ".join(" ".join(names) for names in deployment.unfinished.conflict),
-            next="keep the part whose data counts in the deployment file, and take the other hosts out of it",
+            next="keep the hosts with the data you need in the deployment file, and remove the others",
         )
 
 
-def twins(state: State) -> list[tuple[str, str]]:
-    """Two names of one machine: one kernel's boot and the same addresses (containers share the former alone). One of
-    them may be a name that the file had before."""
+def duplicate_hosts(state: State) -> list[tuple[str, str]]:
+    """Returns pairs of current or former host names that refer to one machine: same boot ID and same addresses.
+    Containers share only the boot ID.
+    """
     seen: dict[tuple[str, frozenset[str]], str] = {}
-    found = []
+    pairs = []
     for name, facts in state.observed.facts.items():
         if facts.boot_id and facts.addresses:
             first = seen.setdefault((facts.boot_id, frozenset(facts.addresses)), name)
-            found += [(first, name)] if first != name else []
-    return found
+            pairs += [(first, name)] if first != name else []
+    return pairs
 
 
-def check_twins(state: State) -> None:
+def check_duplicate_hosts(state: State) -> None:
     """Raises ``SpecError`` for two names of one machine."""
     named = {h.name for h in state.desired.spec.hosts}
-    for first, second in twins(state):
+    for first, second in duplicate_hosts(state):
         former = next((n for n in (first, second) if n not in named), "")
         raise SpecError(
             f"{first} and {second} are the same machine",
             where=f"hosts: {first}, {second}",
-            next=f"a host's name stays for good: put {former} back; nothing was changed"
+            next=f"a host cannot be renamed: put {former} back; nothing was changed"
             if former
-            else "one host carries several nodes by itself; list it once",
+            else "one host can run several nodes; list it once",
         )
 
 
 def check_hosts(state: State) -> None:
-    """Raises ``RefusedError`` for machines that cannot carry servers at all, ``SpecError`` for one that is listed twice."""
-    check_twins(state)
+    """Raises ``RefusedError`` if a host cannot run servers, and ``SpecError`` if one is listed twice."""
+    check_duplicate_hosts(state)
     for name, facts in state.observed.facts.items():
         if state.desired.hosts[name].systemd and not facts.systemd:
             raise RefusedError(

@@ -1,4 +1,4 @@
-"""Progress of a long job, twice a second: how far it is, how fast, and how long it will take."""
+"""Reports the progress, speed and remaining time of a long job, twice a second."""
 
 from __future__ import annotations
 
@@ -6,36 +6,36 @@ import time
 
 from redkeep.model.events import Emit, Progress
 
-_EVERY = 0.5  # seconds
+_INTERVAL = 0.5  # seconds
 _MIB = 1 << 20
 
 
-class Pace:
+class ProgressMeter:
     """``total`` in bytes, or in keys."""
 
     def __init__(self, what: str, total: int, emit: Emit, *, keys: bool = False) -> None:
         self._what, self._total, self._emit, self._keys = what, total, emit, keys
-        self._began = self._said = time.monotonic()
+        self._began = self._reported = time.monotonic()
         self.done = 0
 
     def add(self, count: int) -> bool:
         """Returns whether progress was reported."""
         self.done += count
         now = time.monotonic()
-        if now - self._said < _EVERY:
+        if now - self._reported < _INTERVAL:
             return False
-        self._said = now
+        self._reported = now
         rate = self.done / (now - self._began)
         left = max(0, self._total - self.done) / rate if rate else 0
         speed = f"{rate:,.0f} a second" if self._keys else f"{rate / _MIB:.1f} MiB/s"
-        self._tell(f"  {speed}  {left:.0f} s left")
+        self._report(f"  {speed}  {left:.0f} s left")
         return True
 
     def end(self) -> None:
         self._total = self.done
-        self._tell("")
+        self._report("")
 
-    def _tell(self, more: str) -> None:
+    def _report(self, more: str) -> None:
         done, total = self.done, max(self.done, self._total)
         if self._keys:
             self._emit(Progress(self._what, done, total, f"keys{more}"))

@@ -1,5 +1,6 @@
-"""Hosts that could not be reached when they were taken out of the deployment file. One that was only cut off still has
-servers that run, and clients with old addresses may write to them."""
+"""Checks hosts that were unreachable when they were removed from the deployment file. Their servers may still run,
+and clients with old addresses may write to them.
+"""
 
 from __future__ import annotations
 
@@ -11,57 +12,59 @@ from dataclasses import dataclass, field
 from redkeep.errors import RedkeepError
 from redkeep.hosts import facts
 from redkeep.hosts.base import Host
-from redkeep.hosts.sessions import Sessions, reach
+from redkeep.hosts.sessions import Sessions, connect_removed
 from redkeep.model.topology import HostFacts
 from redkeep.planning.identity import still_serving
 from redkeep.run import members
 from redkeep.run.deployment import Deployment, State
 
-#: Seconds for such a host to answer. Most never do, and every command would wait for them.
+#: Seconds to wait for such a host. Short, because most never answer and every command waits.
 ANSWER_LIMIT = 5.0
 
-Found = Mapping[str, tuple["Host", HostFacts]]
+ReachedHosts = Mapping[str, tuple["Host", HostFacts]]
 
 
 @dataclass
-class Removed:
-    """The calls to these hosts, which go on while the others are looked at."""
+class RemovedHosts:
+    """Connection attempts to removed hosts, which run while the other hosts are observed."""
 
     names: frozenset[str]
     _confirmed: frozenset[str]
     _found: asyncio.Future[list[tuple[str, Host, HostFacts] | None]] = field(repr=False)
 
-    async def answering(self) -> Found:
-        return {one[0]: one[1:] for one in await self._found if one}
+    async def answering(self) -> ReachedHosts:
+        return {result[0]: result[1:] for result in await self._found if result}
 
-    async def back(self, state: State) -> Found:
-        """Those that still have their old servers."""
-        found = {n: its for n, its in (await self.answering()).items() if n not in state.desired.hosts}
-        facts = {name: its[1] for name, its in found.items()}
+    async def back(self, state: State) -> ReachedHosts:
+        """Returns the hosts that still have their old servers."""
+        reachable = {
+            n: entry for n, entry in (await self.answering()).items() if n not in state.desired.hosts
+        }
+        facts = {name: entry[1] for name, entry in reachable.items()}
         old = still_serving(facts, state.observed.hosts, self._confirmed)
-        return {name: its for name, its in found.items() if name in old}
+        return {name: entry for name, entry in reachable.items() if name in old}
 
 
 @contextlib.asynccontextmanager
-async def removed(deployment: Deployment) -> AsyncIterator[Removed]:
-    """Only hosts that deployment files on this computer have named are called."""
+async def contact_removed(deployment: Deployment) -> AsyncIterator[RemovedHosts]:
+    """Starts connecting to removed hosts, but only to those that a deployment file on this computer has named."""
     named = {h.name for h in deployment.spec.hosts}
     entries = {n: e for n, e in members.read(deployment.vault).hosts.items() if n not in named}
     opened: list[Sessions] = []
 
-    async def one(name: str) -> tuple[str, Host, HostFacts] | None:
+    async def contact(name: str) -> tuple[str, Host, HostFacts] | None:
         with contextlib.suppress(TimeoutError, RedkeepError):
             async with asyncio.timeout(ANSWER_LIMIT):
-                sessions = await reach({name: {"entry": entries[name]}}, deployment.vault.root)
+                sessions = await connect_removed({name: {"entry": entries[name]}}, deployment.vault.root)
                 opened.append(sessions)
                 if name not in sessions.failed:
-                    wanted = facts.Look(deployment.layout.base, systemd=deployment.systemd)
-                    return name, sessions.hosts[name], await facts.look(sessions.hosts[name], wanted)
+                    wanted = facts.FactsQuery(deployment.layout.base, systemd=deployment.systemd)
+                    return name, sessions.hosts[name], await facts.gather_facts(sessions.hosts[name], wanted)
         return None
 
-    calls = asyncio.gather(*map(one, entries))
+    calls = asyncio.gather(*map(contact, entries))
     try:
-        yield Removed(frozenset(entries), members.removed_here(deployment.vault), calls)
+        yield RemovedHosts(frozenset(entries), members.removed_here(deployment.vault), calls)
     finally:
         calls.cancel()
         with contextlib.suppress(asyncio.CancelledError):

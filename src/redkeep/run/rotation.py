@@ -1,22 +1,22 @@
-"""Passwords and the CA change while everything runs: pure steps from one state of the vault to the next.
+"""Rotates passwords and the CA without downtime: pure functions from one state of the vault to the next.
 
-    accept   servers accept the new password beside the old one; the deployment itself still uses the old one
-    use      the deployment uses the new one; servers still accept the old one
-    end      servers accept the new one only
-    done     the hosts' records no longer mention the change; this computer does, until every host was seen to be so
+    accept   servers accept the old and the new password; the deployment itself still uses the old one
+    use      the deployment uses the new password; servers still accept the old one
+    end      servers accept only the new password
+    done     the rotation is removed from the hosts' records, and then from this computer's
 
-The application's old password works until ``finish`` is called: only the application's owner can tell when it is no longer
-used. The CA waits earlier, because applications need the new CA before servers show certificates of it (``pki``):
+The application's old password works until ``finish`` is called, since only the operator knows when it is no longer
+used. A CA rotation waits earlier: applications must trust the new CA before servers use it (``pki``).
 
-    accept   a second CA is made, and servers, Sentinels and management trust both
-    wait     the same, until ``finish`` is called: applications are given the CA file with both
-    use      servers show certificates of the new CA; the old one's key is deleted
-    end      the old CA is trusted no longer
+    accept   a second CA is created; servers, Sentinels and Redkeep trust both
+    wait     until ``finish`` is called; the operator gives applications the file with both CAs
+    use      servers present certificates from the new CA; the old CA's key is deleted
+    end      the old CA is no longer trusted
     done     as above
 
-In each state every file on every host says what the running servers do, so a server that dies and comes back, and a
-command that is killed, change nothing: the next run goes on from the state that the vault is in. The vault is written
-before anything is done, and a state is left only when every node was seen to be in it.
+In each phase the files on the hosts match the running servers, so a server may restart at any time. The vault is
+written first, so the next run continues an interrupted one. A phase ends only when every node is observed to be in
+it.
 """
 
 from __future__ import annotations
@@ -26,15 +26,15 @@ from dataclasses import replace
 
 from redkeep.errors import RefusedError
 from redkeep.planning.hostfiles.acl import ROLES
-from redkeep.run.secretsfile import ACCEPT, CA, DONE, END, USE, WAIT, Contents
+from redkeep.run.secretsfile import ACCEPT, CA, DONE, END, USE, WAIT, SecretsFile
 
 
-def begin(contents: Contents, new: Mapping[str, str], where: str = "") -> Contents:
-    """The new passwords (role -> password) are to be accepted. Those that are in use already are left out.
+def begin(contents: SecretsFile, new: Mapping[str, str], where: str = "") -> SecretsFile:
+    """Starts a rotation to the new passwords (role -> password). Skips those already in use.
 
-    Raises ``RefusedError`` where an earlier password of a role still works: a server would have to take three.
+    Raises ``RefusedError`` if a role's previous password still works: servers would have to accept three.
     """
-    wanted = {role: word for role, word in new.items() if contents.made[role] != word}
+    wanted = {role: password for role, password in new.items() if contents.made[role] != password}
     for role in wanted:
         if (
             role in contents.phases
@@ -43,11 +43,11 @@ def begin(contents: Contents, new: Mapping[str, str], where: str = "") -> Conten
         ):
             continue
         if role in contents.previous:
-            finish_it = "redkeep rotate" if role in contents.phases else "redkeep rotate --finish"
+            command = "redkeep rotate" if role in contents.phases else "redkeep rotate --finish"
             raise RefusedError(
-                f"the password of {role} was changed before, and the one from before that still works",
+                f"the password of {role} was changed before, and the previous one still works",
                 where=where or f"password: {role}",
-                next=f"end that first: {finish_it}; nothing was changed",
+                next=f"end that first: {command}; nothing was changed",
             )
     return replace(
         contents,
@@ -56,41 +56,41 @@ def begin(contents: Contents, new: Mapping[str, str], where: str = "") -> Conten
     )
 
 
-def begin_authority(contents: Contents) -> Contents:
-    """A second CA is to be trusted. Raises ``RefusedError`` where one is already."""
+def begin_authority(contents: SecretsFile) -> SecretsFile:
+    """Starts a CA rotation. Raises ``RefusedError`` if one is in progress."""
     if CA in contents.phases:
         raise RefusedError(
-            "the CA was changed before, and the one from before that is still trusted",
+            "the CA was changed before, and the previous one is still trusted",
             where="pki/ca.crt",
             next="end that first: redkeep rotate --finish; nothing was changed",
         )
     return replace(contents, phases={**contents.phases, CA: ACCEPT})
 
 
-def under_way(contents: Contents) -> tuple[str, ...]:
-    """What is being changed now, and does not wait for ``finish``."""
+def rotating_roles(contents: SecretsFile) -> tuple[str, ...]:
+    """Returns the roles whose rotation is in progress and is not waiting for ``finish``."""
     return tuple(role for role, phase in contents.phases.items() if phase != WAIT)
 
 
-def named(roles: Sequence[str], age: str = "") -> str:
-    """``the old passwords of app, admin and the old CA``"""
+def describe_roles(roles: Sequence[str], age: str = "") -> str:
+    """Returns a text such as ``the old passwords of app, admin and the old CA``."""
     passwords = [role for role in roles if role != CA]
     plural = "s" if len(passwords) > 1 else ""
-    found = [f"the {age}password{plural} of {', '.join(passwords)}"] if passwords else []
-    return " and ".join([*found, *([f"the {age}CA"] if CA in roles else [])])
+    parts = [f"the {age}password{plural} of {', '.join(passwords)}"] if passwords else []
+    return " and ".join([*parts, *([f"the {age}CA"] if CA in roles else [])])
 
 
-def advance(contents: Contents) -> Contents | None:
-    """The next state, once every node was seen to be in this one; ``None`` where nothing is under way."""
-    if not under_way(contents):
+def advance(contents: SecretsFile) -> SecretsFile | None:
+    """Returns the next state, or ``None`` if no rotation is in progress. All nodes must be in the current state."""
+    if not rotating_roles(contents):
         return None
     phases = dict(contents.phases)
     authority = {ACCEPT: WAIT, WAIT: WAIT, USE: END, END: DONE}.get(phases.pop(CA, ""))
-    found = _advance_passwords(replace(contents, phases=phases))
-    return replace(found, phases={**found.phases, CA: authority}) if authority else found
+    advanced = _advance_passwords(replace(contents, phases=phases))
+    return replace(advanced, phases={**advanced.phases, CA: authority}) if authority else advanced
 
 
-def _advance_passwords(contents: Contents) -> Contents:
+def _advance_passwords(contents: SecretsFile) -> SecretsFile:
     accepted = [role for role, phase in contents.phases.items() if phase == ACCEPT]
     if accepted:
         made, previous = dict(contents.made), dict(contents.previous)
@@ -100,19 +100,19 @@ def _advance_passwords(contents: Contents) -> Contents:
         return replace(contents, made=made, previous=previous, phases=phases)
     used = {role for role, phase in contents.phases.items() if phase == USE}
     if used:
-        return _ended(contents, used)
+        return _retire(contents, used)
     return replace(contents, phases={role: DONE for role, phase in contents.phases.items() if phase == END})
 
 
-def finish(contents: Contents, roles: Sequence[str] = (*ROLES, CA)) -> Contents:
-    """What was kept for applications is accepted no longer. What is under way goes on."""
-    ended = _ended(contents, {r for r in roles if r in contents.previous and r not in contents.phases})
+def finish(contents: SecretsFile, roles: Sequence[str] = (*ROLES, CA)) -> SecretsFile:
+    """Retires the old passwords and CA that were kept for applications. Other rotations continue."""
+    ended = _retire(contents, {r for r in roles if r in contents.previous and r not in contents.phases})
     if CA in roles and contents.phases.get(CA) == WAIT:
         return replace(ended, phases={**ended.phases, CA: USE})
     return ended
 
 
-def _ended(contents: Contents, roles: set[str]) -> Contents:
+def _retire(contents: SecretsFile, roles: set[str]) -> SecretsFile:
     return replace(
         contents,
         previous={r: p for r, p in contents.previous.items() if r not in roles},
@@ -120,32 +120,32 @@ def _ended(contents: Contents, roles: set[str]) -> Contents:
     )
 
 
-def for_hosts(contents: Contents) -> Contents:
-    """What hosts store."""
+def for_hosts(contents: SecretsFile) -> SecretsFile:
+    """Returns the contents as hosts store them: without finished rotations."""
     return replace(contents, phases={r: p for r, p in contents.phases.items() if p != DONE})
 
 
-def waiting(contents: Contents) -> tuple[str, ...]:
-    """What still works for applications until ``finish``: the former password of which roles, and the former CA."""
+def waiting_roles(contents: SecretsFile) -> tuple[str, ...]:
+    """Returns the roles (including the CA) whose old secret still works until ``finish``."""
     roles = tuple(r for r in ROLES if r in contents.previous and r not in contents.phases)
     return (*roles, CA) if contents.phases.get(CA) == WAIT else roles
 
 
-def rotation_lines(contents: Contents) -> list[str]:
-    """What is left to do of a change of passwords or the CA, in lines."""
+def rotation_lines(contents: SecretsFile) -> list[str]:
+    """Returns messages about unfinished rotations."""
     notes = []
-    roles = under_way(contents)
+    roles = rotating_roles(contents)
     lasting = [r for r in roles if r in ("app", CA) and contents.phases[r] == ACCEPT]
     if lasting:
         notes.append(
-            f"{named(lasting, 'new ')}: what applications use now works until redkeep rotate --finish"
+            f"{describe_roles(lasting, 'new ')}: what applications use now works until redkeep rotate --finish"
         )
     if others := sorted(set(roles) - set(lasting)):
         notes.append(
-            f"a change is under way ({named(others)}): old and new both work until redkeep apply has finished it"
+            f"a change is under way ({describe_roles(others)}): old and new both work until redkeep apply has finished it"
         )
-    if kept := waiting(contents):
+    if kept := waiting_roles(contents):
         notes.append(
-            f"{named(kept, 'old ')} still {'work' if len(kept) > 1 else 'works'}: redkeep rotate --finish"
+            f"{describe_roles(kept, 'old ')} still {'work' if len(kept) > 1 else 'works'}: redkeep rotate --finish"
         )
     return notes

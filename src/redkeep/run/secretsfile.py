@@ -15,18 +15,19 @@ from redkeep.planning.hostfiles.acl import ROLES
 
 #: The phases of a rotation, which ``rotation`` explains.
 ACCEPT, WAIT, USE, END, DONE = "accept", "wait", "use", "end", "done"
-#: Stands among the roles of passwords where it is changed with them. Its keys are files of their own.
+#: The CA's name in ``phases``, next to the password roles. Its keys are in separate files.
 CA = "ca"
 
 _FORMAT = 1
 
 
-class Contents(Value):
-    """What ``secrets.json`` holds: the deployment's random identity, and the passwords that it uses.
+class SecretsFile(Value):
+    """The deployment's random ID and its passwords.
 
-    ``made``: by role, in use now: made here, or taken from the source that the deployment file names (``given``).
-    ``previous``: accepted as well. ``phases``: see ``rotation``.
-    ``generation`` grows by at least one with each change, of the CA too: the highest one counts.
+    ``made``: the current passwords by role. ``given``: the roles whose password comes from the deployment file's
+    sources.
+    ``previous``: passwords that are also accepted. ``phases``: see ``rotation``.
+    ``generation`` increases with each change of passwords or the CA; the highest wins.
     """
 
     name: str
@@ -38,7 +39,7 @@ class Contents(Value):
     generation: int = field(default=0, compare=False)
 
     @classmethod
-    def fresh(cls, name: str) -> Contents:
+    def fresh(cls, name: str) -> SecretsFile:
         return cls(name, str(uuid.uuid4()), {role: make_password() for role in ROLES})
 
     def to_json(self) -> bytes:
@@ -50,8 +51,8 @@ class Contents(Value):
         return (json.dumps(document | passwords, indent=2) + "\n").encode()
 
     @classmethod
-    def from_json(cls, text: bytes, where: str) -> Contents:
-        """Refuses what it does not understand; the error never shows the content."""
+    def from_json(cls, text: bytes, where: str) -> SecretsFile:
+        """Raises ``RefusedError`` for an invalid file. The error never shows the content."""
         try:
             document = json.loads(text)
             if (version := document["version"]) != _FORMAT:
@@ -63,9 +64,9 @@ class Contents(Value):
             made, previous = document["passwords"], document["previous"]
             phases, given = document.get("rotation", {}), document["given"]
             generation = int(document.get("generation", 0))
-            words = [document["name"], document["deployment_id"], *made.values(), *previous.values()]
-            words += [*given, *phases.values()]
-            if not all(isinstance(word, str) and word for word in words):
+            values = [document["name"], document["deployment_id"], *made.values(), *previous.values()]
+            values += [*given, *phases.values()]
+            if not all(isinstance(value, str) and value for value in values):
                 raise ValueError
             if any(phase in (ACCEPT, USE) and role not in (*previous, CA) for role, phase in phases.items()):
                 raise ValueError
@@ -73,7 +74,7 @@ class Contents(Value):
             raise RefusedError(
                 "not a secrets file of Redkeep, or a damaged one",
                 where=where,
-                next="move it aside: the hosts have the same, and the next command reads it there",
+                next="move it aside: the next command restores it from the hosts",
             ) from None
         return cls(
             document["name"], document["deployment_id"], made, previous, phases, frozenset(given), generation
@@ -81,5 +82,5 @@ class Contents(Value):
 
 
 def make_password() -> str:
-    """Letters and digits only, so that it survives every shell, URL and settings file unquoted; 190 bits."""
+    """Returns 190 random bits as letters and digits, which need no quoting in shells, URLs or configuration files."""
     return "".join(random.choice(string.ascii_letters + string.digits) for _ in range(32))

@@ -1,11 +1,11 @@
-"""What commands began and did not finish, on every host: ``BASE/unfinished.json``, for root only.
+"""``BASE/unfinished.json`` on each host (root only): the requests of commands that have not finished.
 
-A request is relative ("another primary", "1,000 slots more", "restart"). So what it comes to is written there before
-anything is done, and taken out when it is done. ``apply``, or the same command again, goes on with it from any computer.
-Each change raises the generation, as in ``hostrecord``: what a host still has that was away does not count.
+A request is relative ("another primary", "1,000 more slots", "restart"), so its concrete goal is stored before the
+work starts and removed afterwards. ``apply``, or the same command, can continue it from any computer. Each change
+increases the generation, as in ``hostrecord``, so the stale copy of a host that was down is ignored.
 
-The digest of the deployment file that was applied last is there as well. Two of them in one generation: two computers made
-changes, and neither could reach the other's hosts.
+The file also holds the digest of the last applied deployment file. Two digests in one generation mean that two
+computers made changes, and neither could reach the other's hosts.
 """
 
 from __future__ import annotations
@@ -27,15 +27,15 @@ from redkeep.model.spec import Spec
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.planning.switchover import Move
-from redkeep.run.hostrecord import common_generation, stored
+from redkeep.planning.switchover import PrimaryChange
+from redkeep.run.hostrecord import common_generation, read_from_members
 
 #: The name of a migration among the requests (``migrate/migration.py``).
 MIGRATE = "migrate"
 
 
-class Goal(Value):
-    """What a reshard comes to. ``request``: as it was typed; ``slots``: node name -> slots that its shard gets."""
+class ReshardGoal(Value):
+    """The goal of a reshard. ``request``: as the user typed it. ``slots``: node name -> slots that its shard gets."""
 
     request: str
     slots: Mapping[str, tuple[SlotRange, ...]]
@@ -43,7 +43,7 @@ class Goal(Value):
 
 
 class Unfinished:
-    """``requests``: command -> what it comes to, as JSON. ``read`` comes first; ``put`` needs the deployment's lock."""
+    """``requests``: command -> its goal, as JSON. Call ``read`` first; ``put`` needs the deployment's lock."""
 
     def __init__(self, hosts: Mapping[str, Host], layout: Layout) -> None:
         self._hosts = hosts
@@ -51,81 +51,83 @@ class Unfinished:
         self._newest = 0
         self.requests: dict[str, Any] = {}
         self._file = ""
-        #: groups of hosts with different files in one generation, where neither has more hosts
+        #: groups of hosts with different digests in one generation, if the largest groups are tied
         self.conflict: tuple[tuple[str, ...], ...] = ()
 
     async def read(self) -> None:
-        """Of the newest generation that half of the hosts have, what most of them say."""
-        found: dict[str, dict[str, Any]] = {}
-        for name, text in (await stored(self._hosts, self._layout, self._layout.unfinished)).items():
-            found[name] = {"generation": 0, "file": "", "requests": {}}  # none there, or a damaged one
+        """Loads the most common record of the newest generation that at least half of the hosts have."""
+        records: dict[str, dict[str, Any]] = {}
+        for name, text in (
+            await read_from_members(self._hosts, self._layout, self._layout.unfinished)
+        ).items():
+            records[name] = {"generation": 0, "file": "", "requests": {}}  # if missing or damaged
             with suppress(ValueError, KeyError, TypeError):
-                read = json.loads(text or b"")
-                found[name] = {
-                    "generation": int(read["generation"]),
-                    "file": str(read["file"]),
-                    "requests": dict(read["requests"]),
+                document = json.loads(text or b"")
+                records[name] = {
+                    "generation": int(document["generation"]),
+                    "file": str(document["file"]),
+                    "requests": dict(document["requests"]),
                 }
-        if not found:
+        if not records:
             return
-        self._newest = max(its["generation"] for its in found.values())
-        generation = common_generation([its["generation"] for its in found.values()])
+        self._newest = max(record["generation"] for record in records.values())
+        generation = common_generation([record["generation"] for record in records.values()])
         groups = defaultdict(list)
-        for name, its in found.items():
-            if its["generation"] == generation:
-                groups[its["file"]].append(name)
+        for name, record in records.items():
+            if record["generation"] == generation:
+                groups[record["file"]].append(name)
         first, *others = sorted(groups.values(), key=len, reverse=True)
         self.conflict = tuple(map(tuple, (first, *others))) if others and len(others[0]) == len(first) else ()
-        self._file, self.requests = found[first[0]]["file"], found[first[0]]["requests"]
+        self._file, self.requests = records[first[0]]["file"], records[first[0]]["requests"]
 
     async def put(self, command: str, request: Any) -> None:
-        """``None``: it is done or given up. Raises ``HostError`` where most hosts do not store it."""
+        """Stores a request; ``None`` removes it. Raises ``HostError`` if that fails on most hosts."""
         if self.requests.get(command) == request:
             return
         self.requests = {k: v for k, v in {**self.requests, command: request}.items() if v is not None}
         await self._write()
 
     async def applying(self, spec: Spec) -> None:
-        """This deployment file is applied from now on."""
+        """Records this deployment file as the applied one."""
         if not self.applied(spec):
             self._file = hashlib.sha256(spec.model_dump_json().encode()).hexdigest()
             await self._write()
 
     def applied(self, spec: Spec) -> bool:
-        """The last ``apply`` began with this deployment file."""
+        """Whether the last ``apply`` started with this deployment file."""
         return self._file == hashlib.sha256(spec.model_dump_json().encode()).hexdigest()
 
     @property
-    def switchover(self) -> tuple[Move, ...]:
-        """The changes of primary that are left."""
+    def switchover(self) -> tuple[PrimaryChange, ...]:
+        """The remaining switchovers."""
         try:
             moves = self.requests.get("switchover") or ()
-            return tuple(Move(int(m["shard"]), str(m["from"]), str(m["to"])) for m in moves)
+            return tuple(PrimaryChange(int(m["shard"]), str(m["from"]), str(m["to"])) for m in moves)
         except (ValueError, KeyError, TypeError, AttributeError):
-            return ()  # damaged: the servers show what is the case
+            return ()  # damaged record: rely on the servers' actual roles
 
-    async def put_switchover(self, moves: Sequence[Move]) -> None:
-        """None left: it is done."""
+    async def put_switchover(self, moves: Sequence[PrimaryChange]) -> None:
+        """Stores the remaining switchovers, or removes the request if there are none."""
         left = [{"shard": m.shard, "from": m.primary, "to": m.replica} for m in moves]
         await self.put("switchover", left or None)
 
     @property
-    def reshard(self) -> Goal | None:
-        """Raises ``RefusedError`` for one that makes no sense."""
+    def reshard(self) -> ReshardGoal | None:
+        """The goal of the unfinished reshard. Raises ``RefusedError`` if the record is invalid."""
         document = self.requests.get("reshard")
         if document is None:
             return None
         try:
             slots = {str(name): parse_ranges(ranges) for name, ranges in document["slots"].items()}
-            return Goal(str(document["request"]), slots, str(document["at"]))
+            return ReshardGoal(str(document["request"]), slots, str(document["at"]))
         except (ValueError, KeyError, TypeError, AttributeError):
             raise RefusedError(
-                "what the hosts have stored of an unfinished reshard cannot be read",
+                "the hosts' record of an unfinished reshard cannot be read",
                 where="unfinished.json",
                 next="redkeep reshard --abandon forgets it; moved slots stay where they are",
             ) from None
 
-    async def put_reshard(self, goal: Goal) -> None:
+    async def put_reshard(self, goal: ReshardGoal) -> None:
         document = {
             "at": datetime.now(UTC).isoformat(timespec="seconds"),
             "request": goal.request,
@@ -142,15 +144,17 @@ class Unfinished:
             "requests": self.requests,
         }
         file = RemoteFile(self._layout.unfinished, (json.dumps(document, indent=2) + "\n").encode(), 0o600)
-        done = await asyncio.gather(*(h.write([file]) for h in self._hosts.values()), return_exceptions=True)
-        failed = [error for error in done if error is not None]
+        results = await asyncio.gather(
+            *(h.write([file]) for h in self._hosts.values()), return_exceptions=True
+        )
+        failed = [error for error in results if error is not None]
         for error in failed:
-            if len(failed) * 2 > len(done) or not isinstance(error, HostError):
+            if len(failed) * 2 > len(results) or not isinstance(error, HostError):
                 raise error
 
 
 def restarts_left(unfinished: Unfinished, observed: Observed) -> dict[str, str]:
-    """Of a restart that was interrupted: node -> the run ID of the process that is still there and shall not be."""
+    """Returns node -> run ID for the processes that an interrupted restart has not yet restarted."""
     noted = unfinished.requests.get("restart")
     return {
         name: view.run_id
@@ -160,7 +164,7 @@ def restarts_left(unfinished: Unfinished, observed: Observed) -> dict[str, str]:
 
 
 def unfinished_lines(unfinished: Unfinished, observed: Observed) -> tuple[str, ...]:
-    """What was interrupted, for people. A switchover is among the suggestions of ``planning/switchover.py``."""
+    """Returns messages about interrupted commands. ``planning/switchover.py`` reports switchovers."""
     lines = []
     if left := restarts_left(unfinished, observed):
         lines.append(f"a restart was interrupted before {', '.join(left)}; redkeep apply goes on with it")

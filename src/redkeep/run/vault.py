@@ -26,7 +26,7 @@ from pathlib import Path
 from redkeep.errors import RefusedError, UsageError
 from redkeep.planning.hostfiles.acl import ROLES
 from redkeep.run.rotation import for_hosts
-from redkeep.run.secretsfile import Contents, make_password
+from redkeep.run.secretsfile import SecretsFile, make_password
 
 FOLDER = ".redkeep"
 #: The CA: shared by all computers that operate the deployment, through its hosts.
@@ -36,7 +36,7 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
 
 
 class Vault:
-    """The secrets of one deployment on the operator's machine. ``notes``: what was repaired, to be told once."""
+    """The secrets of one deployment on the operator's machine. ``notes``: messages about repaired permissions."""
 
     def __init__(self, deployment_file: Path, name: str) -> None:
         if not _NAME.fullmatch(name):  # validated before; this guards the path itself
@@ -46,36 +46,36 @@ class Vault:
         self.name = name
         self.notes: list[str] = []
         self._holding = False
-        #: Files as the hosts have them, by name (empty: there is none). They count, and are written with the next change.
-        self._taken: dict[str, bytes] = {}
+        #: Files from the hosts by name (empty: absent). They override local files, and are saved with the next change.
+        self._from_hosts: dict[str, bytes] = {}
 
     @property
     def path(self) -> Path:
         return self.folder / "secrets.json"
 
     def take(self, files: Mapping[str, bytes]) -> None:
-        """From now on these count instead of the folder's own. Nothing is written yet."""
-        self._taken = dict(files)
+        """Overrides local files with these, in memory until the next change."""
+        self._from_hosts = dict(files)
 
-    def contents(self) -> Contents | None:
-        """What is there, or ``None`` before the first apply. Writes nothing but repaired modes."""
+    def contents(self) -> SecretsFile | None:
+        """Returns the secrets, or ``None`` before the first apply. Changes nothing except unsafe permissions."""
         text = self.read("secrets.json")
-        return None if text is None else self._checked(Contents.from_json(text, str(self.path)))
+        return None if text is None else self._checked(SecretsFile.from_json(text, str(self.path)))
 
-    def ensure(self) -> Contents:
-        """What is there, with everything missing made and kept."""
+    def ensure(self) -> SecretsFile:
+        """Returns the secrets, after generating and saving any that are missing."""
         with self.locked():
             old = self.contents()
             missing = [role for role in ROLES if old is None or role not in old.made]
             if old is not None and old.generation and not missing:
                 return old
-            new = old or Contents.fresh(self.name)
-            missing_ones = {role: new.made.get(role) or make_password() for role in ROLES}
-            new = replace(new, made={**new.made, **missing_ones})
-            return self._keep(new)
+            new = old or SecretsFile.fresh(self.name)
+            passwords = {role: new.made.get(role) or make_password() for role in ROLES}
+            new = replace(new, made={**new.made, **passwords})
+            return self._save(new)
 
-    def adopt(self, contents: Contents) -> None:
-        """Keeps changed contents. Refuses to replace another deployment's secrets."""
+    def adopt(self, contents: SecretsFile) -> None:
+        """Saves changed contents. Refuses to replace another deployment's secrets."""
         with self.locked():
             old = self.contents()
             if old is not None and old.deployment_id != contents.deployment_id:
@@ -87,9 +87,9 @@ class Vault:
             if old is not None and for_hosts(old) == for_hosts(contents):
                 self._write("secrets.json", replace(contents, generation=old.generation).to_json())
             else:
-                self._keep(self._checked(contents))
+                self._save(self._checked(contents))
 
-    def _keep(self, contents: Contents) -> Contents:
+    def _save(self, contents: SecretsFile) -> SecretsFile:
         """Writes the next generation."""
         old = self.contents()
         new = replace(contents, generation=max(contents.generation, old.generation if old else 0) + 1)
@@ -97,9 +97,9 @@ class Vault:
         return new
 
     def read(self, name: str) -> bytes | None:
-        """A file of this deployment's folder, its mode repaired if others could read it."""
-        if name in self._taken:
-            return self._taken[name] or None
+        """Reads a file in this deployment's folder. Repairs its permissions if other users can access it."""
+        if name in self._from_hosts:
+            return self._from_hosts[name] or None
         self._secure(self.root, 0o700)
         self._secure(self.folder, 0o700)
         path = self._inside(name)
@@ -110,22 +110,22 @@ class Vault:
             return None
 
     def write(self, name: str, content: bytes, *, new_generation: bool = True) -> None:
-        """Replaces a file of this deployment's folder at once, mode 0600.
+        """Atomically replaces a file in this deployment's folder, with mode 0600.
 
-        ``new_generation``: a file of the CA begins one. Not where ``adopt`` has just done that for the same change: a
-        change that was interrupted before it reached a host must not look newer than what another computer did meanwhile.
+        Writing a CA file starts a new generation. Pass ``new_generation=False`` if ``adopt`` has already started one:
+        a change that never reached a host must not look newer than another computer's later change.
         """
         with self.locked():
             self._write(name, content)
             if new_generation and name in AUTHORITY and (contents := self.contents()):
-                self._keep(contents)
+                self._save(contents)
 
     def remove(self, name: str) -> None:
-        """A file of this deployment's folder; that it is gone already is fine."""
+        """Removes a file from this deployment's folder, if it exists."""
         with self.locked():
             self._inside(name).unlink(missing_ok=True)
 
-    def _checked(self, contents: Contents) -> Contents:
+    def _checked(self, contents: SecretsFile) -> SecretsFile:
         if contents.name != self.name:
             raise RefusedError(
                 f"these are the secrets of the deployment {contents.name!r}, not of {self.name!r}",
@@ -141,7 +141,7 @@ class Vault:
 
     @contextmanager
     def locked(self) -> Iterator[None]:
-        """No other process changes the folder meanwhile; made where it is missing. May be nested."""
+        """Locks the folder against other processes, creating it if necessary. May be nested."""
         if self._holding:
             yield
             return
@@ -154,36 +154,36 @@ class Vault:
             if not (self.root / ".gitignore").exists():
                 _replace(self.root / ".gitignore", b"# Passwords and keys: never commit them.\n*\n")
             self.folder.mkdir(mode=0o700, exist_ok=True)
-            # secrets.json is the last: its generation vouches for the others
-            for name, content in self._taken.items():
+            # secrets.json comes last: its generation implies that the other files are current
+            for name, content in self._from_hosts.items():
                 if content:
                     self._write(name, content)
                 else:
                     self._inside(name).unlink(missing_ok=True)
-            self._taken = {}
+            self._from_hosts = {}
             yield
         finally:
             self._holding = False
             os.close(folder)
 
     def _inside(self, name: str) -> Path:
-        """A host's name is part of the path: it must not lead out of the folder."""
+        """Returns the file's path. The name may contain a host name, and must not escape the folder."""
         if ".." in Path(name).parts or Path(name).is_absolute():
             raise UsageError(f"not a name for a file: {name!r}", next="letters, digits, dots and dashes")
         return self.folder / name
 
     def _secure(self, path: Path, mode: int) -> None:
-        """Takes away what group and others may do; refuses what is not ours or cannot be closed."""
+        """Removes group and other permissions. Raises ``RefusedError`` if that fails or another user owns the path."""
         try:
-            found = path.stat()
+            status = path.stat()
         except FileNotFoundError:
             return
-        # root may work for a user, in that user's folder; but others could put one beside root's own file, as in /tmp
-        served = path.parent.stat().st_uid if os.geteuid() == 0 else os.geteuid()
-        if found.st_uid not in (os.geteuid(), served):
+        # root also accepts the owner of the parent folder, but no other user: anyone can create a folder in /tmp
+        allowed_uid = path.parent.stat().st_uid if os.geteuid() == 0 else os.geteuid()
+        if status.st_uid not in (os.geteuid(), allowed_uid):
             what = "the folder with the passwords belongs to another user"
             raise RefusedError(what, where=str(path), next="run as its owner, or move it away")
-        if not stat.S_IMODE(found.st_mode) & 0o077:
+        if not stat.S_IMODE(status.st_mode) & 0o077:
             return
         path.chmod(mode)
         if stat.S_IMODE(path.stat().st_mode) & 0o077:
@@ -192,14 +192,14 @@ class Vault:
                 where=str(path),
                 next="move the deployment file to a file system that does (on WSL: below your home folder)",
             )
-        was = stat.S_IMODE(found.st_mode)
-        self.notes.append(f"{path} could be read by others (mode {was:o}); now {mode:o}")
+        old_mode = stat.S_IMODE(status.st_mode)
+        self.notes.append(f"{path} could be read by others (mode {old_mode:o}); now {mode:o}")
 
 
 def _replace(path: Path, content: bytes) -> None:
-    """The whole new content or the old one, whatever happens meanwhile; never readable by others, not even briefly."""
+    """Replaces a file atomically. Other users cannot read it at any moment."""
     temporary = path.with_name(f".{path.name}.new")
-    temporary.unlink(missing_ok=True)  # of a write that was interrupted
+    temporary.unlink(missing_ok=True)  # left by an interrupted write
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
         with os.fdopen(descriptor, "wb") as file:

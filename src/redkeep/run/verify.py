@@ -1,5 +1,6 @@
-"""Ready means ready: every node well, views identical, replicas linked, and a key of every shard written and read
-through the addresses that clients are given, from where clients are."""
+"""Verifies that a deployment is ready: all nodes are healthy and agree, replicas have their links, and a key can be
+written and read on every shard, at the announced addresses and from where clients are.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +18,12 @@ from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.acl import APP
-from redkeep.planning.switchover import leads
+from redkeep.planning.switchover import is_primary
 from redkeep.planning.votes import vote_faults
 from redkeep.run.deployment import Deployment, State
 from redkeep.wire.client import Client, Login
 
-#: Keys that Redkeep writes to prove that one can; they expire by themselves.
+#: Prefix of the test keys, which expire.
 PREFIX = "redkeep:verify"
 EXPIRY = 60
 
@@ -38,7 +39,7 @@ class Check(Value):
 
 
 class Verified:
-    """The result of a command that checks everything in the end."""
+    """The result of a command that ends with a verification."""
 
     checks: tuple[Check, ...]
 
@@ -52,55 +53,57 @@ class Verified:
 
 
 async def verify(deployment: Deployment, state: State, *, seconds: float) -> list[Check]:
-    """Repeats the checks until all hold, or until the time is over; then the failed checks say why."""
+    """Repeats the checks until all pass or ``seconds`` have passed. Returns the last results."""
     deadline = asyncio.get_running_loop().time() + seconds
     desired = state.desired
     views: Mapping[str, NodeView | Unreachable] = state.observed.nodes
     while True:
-        checks = list(_states(desired, views))
+        checks = list(_check_nodes(desired, views))
         if all(c.ok for c in checks):
-            checks += await _writes(deployment, desired, views)
+            checks += await _check_writes(deployment, desired, views)
         if all(c.ok for c in checks) or asyncio.get_running_loop().time() > deadline:
             return checks
         await asyncio.sleep(0.05)
         views = await deployment.fleet.views(desired.nodes)
 
 
-def _states(desired: Desired, views: Mapping[str, NodeView | Unreachable]) -> Iterator[Check]:
-    silent = [f"{n}: {v.reason}" for n, v in views.items() if isinstance(v, Unreachable)]
-    yield Check("every node answers", not silent, "; ".join(silent[:5]))
+def _check_nodes(desired: Desired, views: Mapping[str, NodeView | Unreachable]) -> Iterator[Check]:
+    unreachable = [f"{n}: {v.reason}" for n, v in views.items() if isinstance(v, Unreachable)]
+    yield Check("every node answers", not unreachable, "; ".join(unreachable[:5]))
     known = {n: v for n, v in views.items() if isinstance(v, NodeView)}
     broken = [n for n, v in known.items() if v.role == "replica" and not v.link_up]
     yield Check("every replica is linked", not broken, ", ".join(broken[:5]))
     if desired.spec.mode == "cluster":
-        yield from _cluster(known)
+        yield from _check_cluster(known)
     else:
         primaries = [n for n, v in known.items() if v.role == "primary"]
         yield Check("there is one primary", len(primaries) == 1, ", ".join(primaries))
     if desired.sentinels:
-        yield from _sentinels(desired, known)
+        yield from _check_sentinels(desired, known)
 
 
-def _cluster(known: dict[str, NodeView]) -> Iterator[Check]:
+def _check_cluster(known: dict[str, NodeView]) -> Iterator[Check]:
     views = {n: v.cluster for n, v in known.items() if v.cluster}
     down = [n for n, v in views.items() if not v.state_ok]
-    yield Check("every node says that the cluster is well", not down, ", ".join(down[:5]))
+    yield Check("every node reports a healthy cluster", not down, ", ".join(down[:5]))
     maps = {
         n: tuple(sorted((r.first, r.last, m.id) for m in v.nodes for r in m.slots)) for n, v in views.items()
     }
     covered = all(sum(last - first + 1 for first, last, _ in m) == SLOTS for m in maps.values())
     yield Check("all 16384 hash slots are served", covered)
     yield Check("all nodes agree on the owners of the slots", len(set(maps.values())) == 1)
-    strained = {
+    disconnected = {
         n
         for n, v in views.items()
         for m in v.nodes
         if m.id != v.my_id and (not m.link_up or m.flags & {"fail", "fail?", "handshake"})
     }
-    yield Check("every node is connected with every other", not strained, ", ".join(sorted(strained)[:5]))
+    yield Check(
+        "every node is connected with every other", not disconnected, ", ".join(sorted(disconnected)[:5])
+    )
 
 
-def _sentinels(desired: Desired, known: dict[str, NodeView]) -> Iterator[Check]:
+def _check_sentinels(desired: Desired, known: dict[str, NodeView]) -> Iterator[Check]:
     entries = desired.watched(known)
     yield Check("every Sentinel watches the primary", len(entries) == len(desired.sentinels))
     yield Check("the Sentinels agree on the primary", len({e.address for e in entries.values()}) == 1)
@@ -113,32 +116,32 @@ def _sentinels(desired: Desired, known: dict[str, NodeView]) -> Iterator[Check]:
         yield Check(title, not fault, fault)
 
 
-async def _writes(
+async def _check_writes(
     deployment: Deployment, desired: Desired, views: Mapping[str, NodeView | Unreachable]
 ) -> list[Check]:
-    """A key of every shard, through the announced address of its primary, as the application's user."""
+    """Writes a key on every shard, at its primary's announced address, as the application's user."""
     host, place = vantage(deployment)
     login = Login(APP, deployment.secrets.app or "")
     tasks = []
     now = Observed({}, views)
     for node in desired.servers:
-        if not leads(now, node):
+        if not is_primary(now, node):
             continue
         cluster = now.views[node.name].cluster
         # trusts the deployment's CA, as a client with its CA file would; the names were checked when they were issued
         tls = deployment.fleet.tls if node.wire.tls else None
-        tasks.append(_write(host, place, node, cluster.me.slots if cluster else (), login, tls))
-    room = asyncio.Semaphore(32)
+        tasks.append(_check_write(host, place, node, cluster.me.slots if cluster else (), login, tls))
+    semaphore = asyncio.Semaphore(32)
 
-    async def one(task: Awaitable[Check]) -> Check:
-        async with room:
+    async def limited(task: Awaitable[Check]) -> Check:
+        async with semaphore:
             return await task
 
-    return list(await asyncio.gather(*map(one, tasks)))
+    return list(await asyncio.gather(*map(limited, tasks)))
 
 
 def vantage(deployment: Deployment) -> tuple[Host, str]:
-    """Where clients are: outside means here; inside means one of the hosts."""
+    """Returns the host to connect from, and its name: this computer for public clients, else one of the hosts."""
     name = deployment.placement.servers[-1].host
     if deployment.spec.is_local:
         return deployment.fleet.hosts[name], "here"
@@ -147,7 +150,7 @@ def vantage(deployment: Deployment) -> tuple[Host, str]:
     return deployment.fleet.hosts[name], name
 
 
-async def _write(
+async def _check_write(
     vantage: Host,
     place: str,
     node: DesiredNode,
@@ -165,17 +168,17 @@ async def _write(
 
     try:
         async with await Client.open(opener, where=f"{address}:{node.port}", login=login, tls=tls) as client:
-            said, found, _ = await client.pipeline(
+            set_reply, get_reply, _ = await client.pipeline(
                 [("SET", key, value, "EX", EXPIRY), ("GET", key), ("DEL", key)]
             )
     except RedkeepError as error:
         return Check(title, False, error.what)
-    problem = next((reply.what for reply in (said, found) if isinstance(reply, ReplyError)), "")
-    return Check(title, found == value.encode(), problem)
+    problem = next((reply.what for reply in (set_reply, get_reply) if isinstance(reply, ReplyError)), "")
+    return Check(title, get_reply == value.encode(), problem)
 
 
 def _key_in(slots: Sequence[SlotRange]) -> str:
-    """A key of ours in one of these slots (any, where there are none); found by trying."""
+    """Returns a random test key in one of these slots, or in any slot if none are given."""
     while True:
         key = f"{PREFIX}:{random.token_hex(4)}"
         if not slots or any(r.first <= key_slot(key.encode()) <= r.last for r in slots):

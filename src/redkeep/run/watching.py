@@ -1,4 +1,4 @@
-"""Watches every node during a change: whether it answers, its role, and what Sentinels say."""
+"""Records events during a change: each node's reachability and role, and the events that Sentinels publish."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from redkeep.planning.desired import DesiredNode
 from redkeep.run.deployment import Deployment, State
 from redkeep.wire.client import Client
 
-#: Seconds between two looks at a node, and that one may take before the node counts as silent.
+#: Seconds between two polls of a node, and until the node counts as unreachable.
 INTERVAL = 0.03
-SILENT = 1.0
-#: What Sentinels publish that a report shows.
+TIMEOUT = 1.0
+#: The Sentinel events that a report shows.
 _SENTINEL_EVENTS = (
     "+sdown",
     "-sdown",
@@ -30,8 +30,8 @@ _ROLES = {b"master": "primary", b"slave": "replica"}
 
 
 @dataclass
-class Log:
-    """What was seen, in order: (seconds on the monotonic clock, node, what)."""
+class EventLog:
+    """Events in order: (seconds on the monotonic clock, node, description)."""
 
     seen: list[tuple[float, str, str]] = field(default_factory=list)
 
@@ -40,9 +40,9 @@ class Log:
 
 
 @contextlib.asynccontextmanager
-async def watching(deployment: Deployment, state: State) -> AsyncIterator[Log]:
+async def record_events(deployment: Deployment, state: State) -> AsyncIterator[EventLog]:
     """A log that fills while the block runs."""
-    log = Log()
+    log = EventLog()
     tasks = [asyncio.create_task(_watch(deployment, node, log)) for node in state.desired.servers]
     tasks += [asyncio.create_task(_listen(deployment, node, log)) for node in state.desired.sentinels]
     try:
@@ -53,13 +53,13 @@ async def watching(deployment: Deployment, state: State) -> AsyncIterator[Log]:
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def _watch(deployment: Deployment, node: DesiredNode, log: Log) -> None:
-    """Changes of its role, and of whether it answers."""
+async def _watch(deployment: Deployment, node: DesiredNode, log: EventLog) -> None:
+    """Logs changes of the node's role and reachability."""
     client: Client | None = None
     before = ""
     while True:
         try:
-            client = client or await deployment.fleet.another(node, timeout=SILENT)
+            client = client or await deployment.fleet.new_client(node, timeout=TIMEOUT)
             reply = await client.call("ROLE")
             now = _ROLES.get(reply[0], reply[0].decode())
         except (RedkeepError, OSError):
@@ -72,12 +72,12 @@ async def _watch(deployment: Deployment, node: DesiredNode, log: Log) -> None:
         await asyncio.sleep(INTERVAL)
 
 
-async def _listen(deployment: Deployment, node: DesiredNode, log: Log) -> None:
-    """A Sentinel's own words about its primary."""
+async def _listen(deployment: Deployment, node: DesiredNode, log: EventLog) -> None:
+    """Logs the events that a Sentinel publishes."""
     silent = False
     while True:
         try:
-            async with await deployment.fleet.another(node, timeout=SILENT) as client:
+            async with await deployment.fleet.new_client(node, timeout=TIMEOUT) as client:
                 await client.call("PSUBSCRIBE", *_SENTINEL_EVENTS)
                 if silent:
                     log.add(node.name, "answers again")

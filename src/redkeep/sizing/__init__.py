@@ -1,5 +1,5 @@
-"""``redkeep size``: which servers the data and the load need.
+"""``redkeep size``: finds server types that fit the data and the load. Start reading at ``size.py``.
 
-``shapes.py`` describes the data, ``measuring.py`` fills an engine with a sample of it, ``layouts.py`` compares what that
-gives with the server types of ``catalogue.py``, and ``size.py`` does all of it.
+``shapes.py`` describes the data, ``measuring.py`` measures a sample of it, and ``layouts.py`` matches the result
+against the server types of ``catalogue.py``.
 """

@@ -1,7 +1,4 @@
-"""Server types that can be bought: ``types.csv`` beside this file, and files that users add.
-
-What a file leaves empty is unknown. It is never guessed.
-"""
+"""Cloud server types, from ``types.csv`` and the user's files. Empty values are unknown, and never guessed."""
 
 from __future__ import annotations
 
@@ -18,8 +15,9 @@ SHIPPED = Path(__file__).with_name("types.csv")
 
 
 class ServerType(Value):
-    """``packets`` a second and ``gbps``, both directions together; ``operations`` a second of one server thread, as
-    ``redkeep bench`` measured them; 0: unknown. ``price``: a month; None: unknown."""
+    """``packets`` (per second) and ``gbps``: both directions together. ``operations``: per second and server thread,
+    from ``redkeep bench``. For these, 0 means unknown. ``price``: per month, or ``None`` if unknown.
+    """
 
     provider: str
     name: str
@@ -33,30 +31,30 @@ class ServerType(Value):
 
 
 def catalogue(files: Iterable[Path]) -> list[ServerType]:
-    """All types that can be bought. A row of a later file adds to the one of the same provider and type, or is a new type.
+    """Returns all types that are for sale. Later files update rows with the same provider and type, or add new ones.
 
-    A file is CSV, or the JSON answer of a cloud's command-line tool.
+    A file is CSV, or the JSON output of a cloud's command-line tool.
     """
-    found: dict[tuple[str, str], dict[str, str]] = {}
+    merged: dict[tuple[str, str], dict[str, str]] = {}
     places: dict[tuple[str, str], str] = {}
     for file in (SHIPPED, *files):
         try:
             text = file.read_text(encoding="utf-8-sig")
-            answer = text.lstrip().startswith(("{", "["))
-            given = rows(json.loads(text), file.stem) if answer else csv.DictReader(text.splitlines())
-            for number, row in enumerate(given, 1 if answer else 2):
+            is_json = text.lstrip().startswith(("{", "["))
+            records = rows(json.loads(text), file.stem) if is_json else csv.DictReader(text.splitlines())
+            for number, row in enumerate(records, 1 if is_json else 2):
                 key = (row.get("provider") or "", row.get("type") or "")
                 cells = {k: v.strip() for k, v in row.items() if isinstance(k, str) and v and v.strip()}
-                found.setdefault(key, {}).update(cells)
+                merged.setdefault(key, {}).update(cells)
                 places[key] = f"{file}:{number}"
         except (OSError, ValueError, csv.Error) as error:
             raise UsageError(
                 f"cannot read the types: {error}", where=str(file), next="check the file"
             ) from None
-    return [_type(row, places[key]) for key, row in found.items() if row.get("for_sale") != "no"]
+    return [_parse_row(row, places[key]) for key, row in merged.items() if row.get("for_sale") != "no"]
 
 
-def _type(row: Mapping[str, str], where: str) -> ServerType:
+def _parse_row(row: Mapping[str, str], where: str) -> ServerType:
     try:
         return ServerType(
             row["provider"],

@@ -1,7 +1,7 @@
-"""Server types and prices from the answers of the clouds' own command-line tools. docs/size.md has the commands.
+"""Imports server types and prices from the output of cloud command-line tools; see docs/size.md.
 
-``tccli cvm DescribeZoneInstanceConfigInfos``, ``aliyun ecs DescribeInstanceTypes`` and ``aliyun ecs DescribePrice``. What an
-answer does not say stays empty.
+Supports ``tccli cvm DescribeZoneInstanceConfigInfos``, ``aliyun ecs DescribeInstanceTypes`` and ``aliyun ecs
+DescribePrice``. Missing values stay empty.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ Row = dict[str, str]
 
 
 def rows(answer: Any, name: str) -> list[Row]:
-    """As in a CSV file of types. ``name``: of the file, which must be the type's for DescribePrice: that answer has none.
+    """Converts a response to rows like those of ``types.csv``. Raises ``ValueError``.
 
-    Raises ``ValueError``.
+    ``name``: the file's name. It is used as the type for DescribePrice, whose response has none.
     """
     if isinstance(answer, Mapping):
         answer = answer.get("Response", answer)
@@ -24,7 +24,7 @@ def rows(answer: Any, name: str) -> list[Row]:
                 return list(_tencent(answer["InstanceTypeQuotaSet"]))
             if "InstanceTypes" in answer:
                 items = answer["InstanceTypes"]["InstanceType"]
-                # the others may use a whole processor for a short time only
+                # Skip burstable types: they get a whole CPU only for a short time.
                 return [
                     _alibaba(item) for item in items if item.get("InstanceFamilyLevel") != "CreditEntryLevel"
                 ]
@@ -38,12 +38,12 @@ def rows(answer: Any, name: str) -> list[Row]:
 
 
 def _tencent(items: list[dict[str, Any]]) -> Iterator[Row]:
-    """A type is there once for each zone and way to pay: the lowest price of those that are for sale counts."""
-    found: dict[str, Row] = {}
+    """Merges the entries for all zones and billing modes of a type, and takes the lowest available price."""
+    by_name: dict[str, Row] = {}
     prices: dict[str, list[float]] = {}
     for item in items:
         name = item["InstanceType"]
-        row = found.setdefault(name, {"provider": "tencent", "type": name, "for_sale": "no"})
+        row = by_name.setdefault(name, {"provider": "tencent", "type": name, "for_sale": "no"})
         row |= {"vcpu": str(item["Cpu"]), "memory_gib": str(item["Memory"])}
         if item.get("InstancePps"):  # in units of 10,000
             row["packets_per_second"] = str(item["InstancePps"] * 10_000)
@@ -52,17 +52,17 @@ def _tencent(items: list[dict[str, Any]]) -> Iterator[Row]:
         if item.get("Status") == "SELL":
             row["for_sale"] = "yes"
             price = _tencent_month(item.get("Price") or {})
-            # such a server may be taken back at any time
+            # Skip spot prices: such a server can be reclaimed at any time.
             if price and item.get("InstanceChargeType") != "SPOTPAID":
                 prices.setdefault(name, []).append(price)
-    for name, row in found.items():
-        if name in prices:  # the tool's documentation: in yuan
+    for name, row in by_name.items():
+        if name in prices:  # prices are in yuan, according to tccli's documentation
             row |= {"currency": "CNY", "price_month": f"{min(prices[name]):.2f}"}
         yield row
 
 
 def _tencent_month(price: Mapping[str, Any]) -> float:
-    """Prepaid for a month; or the first 730 hours, which get cheaper after 96 and 360."""
+    """Returns the monthly price: prepaid, or for 730 hours, with cheaper tiers after 96 and 360 hours."""
     if price.get("DiscountPrice"):
         return float(price["DiscountPrice"])
     first = price.get("UnitPriceDiscount") or price.get("UnitPrice") or 0.0

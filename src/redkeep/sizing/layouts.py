@@ -1,4 +1,4 @@
-"""Which servers are enough for the data and the load, and what is used up first. Pure; docs/size.md has the formulas."""
+"""Computes which server layouts fit the demand, and their bottlenecks. Pure; docs/size.md has the formulas."""
 
 from __future__ import annotations
 
@@ -10,51 +10,53 @@ from redkeep.model.values import Value
 from redkeep.planning.hostfiles.config import BACKLOG
 from redkeep.planning.placing.preflight import MEMORY_SHARE
 from redkeep.sizing.catalogue import ServerType
-from redkeep.sizing.measuring import Line
+from redkeep.sizing.measuring import MemoryModel
 
 _MIB = 1 << 20
 #: Operations a second of one server thread, if the type was not measured: the lower end of what clouds state for one shard,
 #: and of what we measured.
-THREAD = 80_000
-#: Bytes a second that a snapshot is written and sent with.
-SNAPSHOT = 100e6
-#: ``client-output-buffer-limit`` of a replica: one whose buffer needs more is cut off, and starts again.
+THREAD_OPS = 80_000
+#: Bytes per second at which a snapshot is written and sent.
+SNAPSHOT_RATE = 100e6
+#: ``client-output-buffer-limit`` of a replica. Above it, the replica is disconnected and synchronizes again.
 _REPLICA_BUFFER = 256 * _MIB
-#: Of the data: what the allocator cannot use between values.
-_GAPS = 0.1
-#: Of a host's memory, what its kernel does not give away; and what its services need.
+#: Allocator overhead, as a fraction of the data.
+_FRAGMENTATION = 0.1
+#: Fraction of a host's memory reserved by the kernel, and bytes used by system services.
 _KERNEL, _SERVICES = 0.05, 300 * _MIB
 #: From 90 % of maxmemory on, ``redkeep check`` warns.
 _FULL = 0.9
-#: Bytes of data in a packet, and beside it; beside the value of one operation.
+#: Bytes: payload per packet, headers per packet, protocol overhead per operation.
 _PACKET, _HEADERS, _COMMAND = 1448, 66, 50
-_MOST_SERVERS = 60
-#: Of each mode, in the short table.
-_SHOWN = 3
+_MAX_SERVERS = 60
+#: Number of layouts shown per mode.
+_MAX_OPTIONS = 3
 
 
 class Demand(Value):
-    """``data``: memory of the keys in a lone server; ``cluster``: what a Cluster needs beyond it, for each shard and key.
-    ``reads``, ``writes``: a second; ``size``: bytes of the value that one of them moves."""
+    """``data``: memory use in a standalone server. ``cluster``: extra memory in a Cluster, per shard and per key.
+    ``reads``, ``writes``: per second. ``size``: value bytes per operation.
+    """
 
     keys: int
-    data: Line
-    cluster: Line
+    data: MemoryModel
+    cluster: MemoryModel
     reads: float
     writes: float
     size: float
 
     def node(self, shards: int, *, cluster: bool) -> int:
         """Bytes of data in one server. A key is always in one shard."""
-        extra = self.cluster if cluster else Line(0, 0, 0)
+        extra = self.cluster if cluster else MemoryModel(0, 0, 0)
         return round(
             self.data.fixed + extra.fixed + (self.data.each + extra.each) * math.ceil(self.keys / shards)
         )
 
 
-class Layout(Value):
-    """``servers`` hosts of one type. ``memory``: what one host uses it for. ``limits``: by how many times the data or the
-    load may grow until it is reached, the first one first."""
+class ServerLayout(Value):
+    """``servers`` hosts of one type. ``memory``: one host's memory use by purpose. ``limits``: for each resource, the
+    factor by which the demand can grow, smallest first.
+    """
 
     type: ServerType
     mode: Mode
@@ -82,35 +84,37 @@ class Layout(Value):
         """Cheapest first. Without a price: fewest servers, then the smallest; then the mode that all clients can use."""
         price = math.inf if self.price is None else self.price
         currency = "~" if self.price is None else self.type.currency
-        one = self.type
+        type_ = self.type
         return (
             currency,
             price,
             self.servers,
-            one.memory,
+            type_.memory,
             self.mode == "cluster",
-            one.vcpu,
-            -one.packets,
-            -one.gbps,
+            type_.vcpu,
+            -type_.packets,
+            -type_.gbps,
         )
 
 
-def layouts(demand: Demand, types: Sequence[ServerType], mode: Mode | None = None) -> list[Layout]:
-    """The best ones of each mode. If the requested mode has none that is enough: its nearest, and then the others."""
+def layouts(demand: Demand, types: Sequence[ServerType], mode: Mode | None = None) -> list[ServerLayout]:
+    """Returns the best layouts of each mode. If none fits in the requested mode: its closest, then those of other
+    modes.
+    """
     modes: Sequence[Mode] = (mode,) if mode else ("sentinel", "cluster")
-    found = [layout for one in modes for layout in _best(demand, types, one)]
-    if mode and not found[0].fits:
-        found = found[:1] + [
-            o for one in ("sentinel", "cluster") if one != mode for o in _best(demand, types, one)
+    options = [layout for m in modes for layout in _best(demand, types, m)]
+    if mode and not options[0].fits:
+        options = options[:1] + [
+            o for m in ("sentinel", "cluster") if m != mode for o in _best(demand, types, m)
         ]
-    if any(layout.fits for layout in found):
-        found = [layout for layout in found if layout.fits or layout.mode == mode]
-    return sorted(found, key=lambda o: (o.mode != mode if mode else False, not o.fits, o.order))
+    if any(layout.fits for layout in options):
+        options = [layout for layout in options if layout.fits or layout.mode == mode]
+    return sorted(options, key=lambda o: (o.mode != mode if mode else False, not o.fits, o.order))
 
 
-def _best(demand: Demand, types: Sequence[ServerType], mode: Mode) -> list[Layout]:
-    """The first ones that are enough, or the one that comes nearest."""
-    counts = {"standalone": (1,), "sentinel": (3,), "cluster": range(3, _MOST_SERVERS + 1)}[mode]
+def _best(demand: Demand, types: Sequence[ServerType], mode: Mode) -> list[ServerLayout]:
+    """Returns the best layouts that fit, or the closest one."""
+    counts = {"standalone": (1,), "sentinel": (3,), "cluster": range(3, _MAX_SERVERS + 1)}[mode]
     tried = []
     for type_ in types:
         for servers in counts:
@@ -118,15 +122,15 @@ def _best(demand: Demand, types: Sequence[ServerType], mode: Mode) -> list[Layou
             if layout.fits:
                 break
         tried.append(layout)
-    enough: list[Layout] = []
+    enough: list[ServerLayout] = []
     for layout in sorted((o for o in tried if o.fits), key=lambda o: o.order):
-        # without a price, more servers are worth a look only if they have less memory altogether
+        # Without a price, list more servers only if they have less memory in total.
         if layout.price is not None or all(layout.total < o.total for o in enough if o.price is None):
             enough.append(layout)
-    return enough[:_SHOWN] or [max(tried, key=lambda o: [min(times, 1) for _, times in o.limits])]
+    return enough[:_MAX_OPTIONS] or [max(tried, key=lambda o: [min(times, 1) for _, times in o.limits])]
 
 
-def _layout(demand: Demand, type_: ServerType, mode: Mode, servers: int) -> Layout:
+def _layout(demand: Demand, type_: ServerType, mode: Mode, servers: int) -> ServerLayout:
     """In a Cluster, each host has a primary and the replica of another; when a host fails, one has two primaries."""
     cluster = mode == "cluster"
     shards, nodes = (servers, 2) if cluster else (1, 1)
@@ -134,19 +138,19 @@ def _layout(demand: Demand, type_: ServerType, mode: Mode, servers: int) -> Layo
     data = demand.node(shards, cluster=cluster)
     writes, operations = demand.writes / shards, (demand.reads + demand.writes) / shards
 
-    # Two pages of 4 KiB are copied for each write while a snapshot is written; some writes meet pages that are copied.
-    copied = 1 - math.exp(-2 * 4096 * writes / SNAPSHOT)
-    waiting = min(_REPLICA_BUFFER, writes * (demand.size + _COMMAND) * data / SNAPSHOT)
+    # During a snapshot, each write copies two 4 KiB pages, unless they were copied before.
+    copied = 1 - math.exp(-2 * 4096 * writes / SNAPSHOT_RATE)
+    waiting = min(_REPLICA_BUFFER, writes * (demand.size + _COMMAND) * data / SNAPSHOT_RATE)
     replication = round(BACKLOG + waiting) if replicas else 0
     system = round(_KERNEL * type_.memory) + _SERVICES
-    room = (type_.memory - system - nodes * replication) / (nodes * (1 + copied + _GAPS))
+    room = (type_.memory - system - nodes * replication) / (nodes * (1 + copied + _FRAGMENTATION))
     maxmemory = int(min(room, (1 - _KERNEL) * type_.memory * MEMORY_SHARE / nodes) / _MIB) * _MIB
 
-    # one each way; of larger values, each third is answered
+    # One packet each way; for larger values, every third packet is acknowledged.
     packets = 1 + math.ceil(demand.size / _PACKET) * 4 / 3 - 1 / 3
     per_second = nodes * (operations + writes * replicas) * packets
     bits = 8 * (nodes * (operations + writes * replicas) * (demand.size + _COMMAND) + per_second * _HEADERS)
-    thread = (type_.operations or THREAD) * min(1, type_.vcpu / nodes)
+    thread = (type_.operations or THREAD_OPS) * min(1, type_.vcpu / nodes)
     limits = {
         "memory": maxmemory * _FULL / data,
         "server thread": thread / operations if operations else math.inf,
@@ -157,10 +161,10 @@ def _layout(demand: Demand, type_: ServerType, mode: Mode, servers: int) -> Layo
         "data": nodes * data,
         "copy-on-write in a save": round(nodes * data * copied),
         "replication buffers": nodes * replication,
-        "fragmentation": round(nodes * data * _GAPS),
+        "fragmentation": round(nodes * data * _FRAGMENTATION),
         "system": system,
     }
-    return Layout(
+    return ServerLayout(
         type_,
         mode,
         servers,

@@ -1,4 +1,4 @@
-"""Data that exists already: of a running deployment a sample, of an RDB file everything."""
+"""Measures existing data: a sample of a running deployment, or a whole RDB file."""
 
 from __future__ import annotations
 
@@ -9,44 +9,44 @@ from typing import TYPE_CHECKING
 
 from redkeep.errors import UsageError
 from redkeep.keys.copying import copy_keys
-from redkeep.keys.engine import Binary, Load, loaded
-from redkeep.keys.primaries import Node, Primaries, at_url
-from redkeep.keys.values import Head, heads
+from redkeep.keys.engine import Binary, LoadOptions, run_engine
+from redkeep.keys.primaries import Primaries, Primary, primaries_at_url
+from redkeep.keys.values import KeyInfo, key_infos
 from redkeep.model.events import Emit
 from redkeep.model.values import Value
-from redkeep.sizing.measuring import Line, engine_of, halved, line, used_memory
+from redkeep.sizing.measuring import MemoryModel, empty_engine, fit_model, sample_size, used_memory
 
 if TYPE_CHECKING:
     from redkeep.model.targets import Access
     from redkeep.wire.client import Client
 
-#: Keys whose size is asked, over all databases, and how many with one command.
-_ASKED, _BATCH = 40_000, 500
+#: Number of keys whose size is read, over all databases, and keys per SCAN.
+_SCAN_KEYS, _BATCH = 40_000, 500
 
 
 class _Key(Value):
     database: int
-    node: Node
-    head: Head
+    node: Primary
+    head: KeyInfo
 
 
-async def of_deployment(url: str, access: Access, binary: Binary, emit: Emit) -> tuple[int, Line]:
+async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emit) -> tuple[int, MemoryModel]:
     """The number of keys, and their memory in that engine.
 
     The sample is taken evenly by size from up to 40,000 keys: otherwise it would miss most of the few large ones.
     """
-    async with at_url(url, access) as source:
+    async with primaries_at_url(url, access) as source:
         await source.refresh()
         total = sum(source.databases.values())
         if total < 2:
             raise UsageError(
                 "no keys there to measure", where=url, next="describe them: --keys 10M --value 200B"
             )
-        found = sorted(await _keys(source, total), key=lambda k: k.head.memory)
-        keys = min(halved(total, sum(k.head.memory for k in found) / len(found)), len(found) // 2)
-        chosen = [found[int((i + 0.5) * len(found) / (2 * keys))] for i in range(2 * keys)]
+        scanned = sorted(await _scan_keys(source, total), key=lambda k: k.head.memory)
+        keys = min(sample_size(total, sum(k.head.memory for k in scanned) / len(scanned)), len(scanned) // 2)
+        chosen = [scanned[int((i + 0.5) * len(scanned) / (2 * keys))] for i in range(2 * keys)]
         samples = {0: chosen[::2], keys: chosen[1::2]}
-        async with engine_of(binary, emit) as engine:
+        async with empty_engine(binary, emit) as engine:
             target = await engine.primaries()
 
             async def fill(client: Client, first: int, last: int) -> None:
@@ -54,32 +54,32 @@ async def of_deployment(url: str, access: Access, binary: Binary, emit: Emit) ->
                     await source.select(database)
                     await target.select(database)
                     for node in source.nodes:
-                        some = [
+                        batch = [
                             k.head.key for k in samples[first] if (k.database, k.node) == (database, node)
                         ]
-                        await copy_keys(source, target, node, some)
+                        await copy_keys(source, target, node, batch)
 
-            return total, await line(engine, keys, fill)
+            return total, await fit_model(engine, keys, fill)
 
 
-async def _keys(source: Primaries, total: int) -> list[_Key]:
-    """SCAN follows the hash of the keys, so the first ones that it gives are a random choice."""
-    found = []
+async def _scan_keys(source: Primaries, total: int) -> list[_Key]:
+    """Returns a random sample of keys: SCAN yields them in hash order."""
+    sample = []
     for database in source.databases:
         await source.select(database)
         for node in source.nodes:
-            quota = _ASKED * node.keyspace.get(database, {}).get("keys", 0) / total
-            cursor, met = b"0", 0
-            while met < quota:
+            quota = _SCAN_KEYS * node.keyspace.get(database, {}).get("keys", 0) / total
+            cursor, scanned = b"0", 0
+            while scanned < quota:
                 cursor, keys = await node.client.call("SCAN", cursor, "COUNT", _BATCH)
-                found += [_Key(database, node, head) for head in await heads(node, keys) if head]
-                met += len(keys)
+                sample += [_Key(database, node, head) for head in await key_infos(node, keys) if head]
+                scanned += len(keys)
                 if cursor == b"0":
                     break
-    return found
+    return sample
 
 
-async def of_rdb(file: Path, binary: Binary, emit: Emit) -> tuple[int, Line]:
+async def measure_rdb(file: Path, binary: Binary, emit: Emit) -> tuple[int, MemoryModel]:
     """The number of keys, and the memory of all of them, loaded into that engine."""
     with tempfile.TemporaryDirectory(prefix="redkeep-size-") as folder:
         try:
@@ -88,7 +88,7 @@ async def of_rdb(file: Path, binary: Binary, emit: Emit) -> tuple[int, Line]:
             raise UsageError(
                 f"cannot read it: {error.strerror}", where=str(file), next="check the path"
             ) from None
-        async with loaded(Path(folder), binary, Load(), emit) as engine:
+        async with run_engine(Path(folder), binary, LoadOptions(), emit) as engine:
             node = (await engine.primaries()).nodes[0]
             total = sum(counts["keys"] for counts in node.keyspace.values())
             if not total:
@@ -96,4 +96,4 @@ async def of_rdb(file: Path, binary: Binary, emit: Emit) -> tuple[int, Line]:
                     "no keys in it", where=str(file), next="describe them: --keys 10M --value 200B"
                 )
             fixed = int(node.info["used_memory_startup"])
-            return total, Line(fixed, (await used_memory(node.client, 0) - fixed) / total, total)
+            return total, MemoryModel(fixed, (await used_memory(node.client, 0) - fixed) / total, total)

@@ -1,4 +1,4 @@
-"""What the keys hold, as the command line says it (``200B``, ``hash:10x50B``), and the commands that make such keys."""
+"""Parses value descriptions (``200B``, ``hash:10x50B``), and generates commands that create such keys."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from redkeep.model.sizes import parse_size
 from redkeep.model.values import Value
 
 KINDS = ("string", "hash", "set", "zset", "list", "stream")
-#: Bytes beside an element: pointers, field names, scores. Only decides how large a sample may become.
-_BESIDE = 50
-#: Elements of one command.
-_PIECE = 1000
-#: A year from the first of January 2030, in milliseconds: an expiry that no sample lives to see.
-_LATER = 1_893_456_000_000
+#: Estimated bytes per element for pointers, field names and scores. Only used to limit the sample size.
+_OVERHEAD = 50
+#: Elements per command.
+_BATCH = 1000
+#: Expiry of sample keys: 1 January 2030, in Unix milliseconds.
+_EXPIRY_MS = 1_893_456_000_000
 #: Seconds since 1970, the usual scores of sorted sets. Small ones take some bytes less.
-_TIME = 1_800_000_000
+_SCORE = 1_800_000_000
 _VALUE = re.compile(r"(?:(?P<kind>[a-z]+):)?(?:(?P<elements>[^x]+)x)?(?P<size>[^x]+)")
 
 
@@ -35,48 +35,48 @@ class Shape(Value):
     @property
     def weight(self) -> int:
         """Bytes of one key, roughly."""
-        return _BESIDE + self.name + self.elements * (self.size + _BESIDE)
+        return _OVERHEAD + self.name + self.elements * (self.size + _OVERHEAD)
 
     def key(self, number: int, tag: bytes = b"") -> bytes:
-        """Of the length that was asked for, as far as the number fits. ``tag``: a hash tag to begin with."""
+        """Returns a key name, padded to the requested length. ``tag``: a hash tag prefix."""
         return tag + b"%0*d" % (max(0, self.name - len(tag)), number)
 
-    def making(self, key: bytes, first: int = 0, count: int = 0) -> Iterator[tuple[Any, ...]]:
+    def commands(self, key: bytes, first: int = 0, count: int = 0) -> Iterator[tuple[Any, ...]]:
         """The commands for ``count`` elements of a key, from element ``first`` on; default: all of them."""
         end = first + (count or self.elements)
         if self.kind == "string":
             yield ("SET", key, self._element(first))
         elif self.kind == "stream":
             for i in range(first, end):
-                yield ("XADD", key, f"{_LATER + 10 * i}-0", b"data", self._element(i))
+                yield ("XADD", key, f"{_EXPIRY_MS + 10 * i}-0", b"data", self._element(i))
         else:
             command = {"hash": "HSET", "set": "SADD", "zset": "ZADD", "list": "RPUSH"}[self.kind]
-            for start in range(first, end, _PIECE):
-                numbers = range(start, min(end, start + _PIECE))
+            for start in range(first, end, _BATCH):
+                numbers = range(start, min(end, start + _BATCH))
                 if self.kind == "hash":
                     yield (command, key, *(w for i in numbers for w in (b"field%05d" % i, self._element(i))))
                 elif self.kind == "zset":
-                    yield (command, key, *(w for i in numbers for w in (_TIME + i, self._element(i))))
+                    yield (command, key, *(w for i in numbers for w in (_SCORE + i, self._element(i))))
                 else:
                     yield (command, key, *map(self._element, numbers))
         if self.expires:
-            yield ("PEXPIREAT", key, _LATER)
+            yield ("PEXPIREAT", key, _EXPIRY_MS)
 
     def _element(self, number: int) -> bytes:
-        """Different for each number, and no number itself: servers store those in less memory."""
+        """Returns a distinct value that is not an integer: servers store integers in less memory."""
         width = min(self.size, 5)
         return b"m" * (self.size - width) + number.to_bytes(8, "big")[8 - width :]
 
 
 def parse(keys: str, value: str, *, name: int = 20, expires: bool = False) -> Shape:
-    """``10M`` and ``200B``, ``hash:10x50B`` ... Raises ``UsageError``."""
+    """Parses --keys (``10M``) and --value (``200B``, ``hash:10x50B``). Raises ``UsageError``."""
     where = f"--keys {keys} --value {value}"
     match = _VALUE.fullmatch(value.strip().lower())
     kind = (match and match["kind"]) or "string"
     try:
         if match is None:
             raise ValueError(value)
-        found = Shape(
+        shape = Shape(
             kind,
             parse_size(keys),
             parse_size(match["elements"] or 1),
@@ -87,12 +87,12 @@ def parse(keys: str, value: str, *, name: int = 20, expires: bool = False) -> Sh
     except ValueError as error:
         hint = "write it like --keys 10M --value 200B, or --keys 1M --value hash:10x50B"
         raise UsageError(str(error), where=where, next=hint) from None
-    if kind not in KINDS or (kind == "string" and found.elements != 1):
+    if kind not in KINDS or (kind == "string" and shape.elements != 1):
         hint = f"one of {', '.join(KINDS)}; all but a string have elements, such as hash:10x50B"
         raise UsageError(f"not a value: {value}", where=where, next=hint)
-    if not found.keys or not found.elements or not found.size:
+    if not shape.keys or not shape.elements or not shape.size:
         raise UsageError("nothing to measure", where=where, next="write numbers above 0")
-    if kind in ("set", "zset") and found.elements > 256**found.size:
-        what = f"{found.elements:,} different elements do not fit into {found.size} bytes each"
+    if kind in ("set", "zset") and shape.elements > 256**shape.size:
+        what = f"{shape.elements:,} different elements do not fit into {shape.size} bytes each"
         raise UsageError(what, where=where, next="write a larger size")
-    return found
+    return shape

@@ -1,4 +1,4 @@
-"""From the data and the load to servers: the whole of ``redkeep size``."""
+"""``redkeep size``: measures the data, and finds server layouts for it."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from redkeep.model.events import Emit, Note
 from redkeep.model.sizes import human
 from redkeep.model.values import Value
 from redkeep.sizing.catalogue import catalogue
-from redkeep.sizing.layouts import Demand, Layout, layouts
-from redkeep.sizing.measuring import cluster_extra, engine_of, of_shapes
-from redkeep.sizing.sampling import of_deployment, of_rdb
+from redkeep.sizing.layouts import Demand, ServerLayout, layouts
+from redkeep.sizing.measuring import cluster_extra, empty_engine, measure_shapes
+from redkeep.sizing.sampling import measure_deployment, measure_rdb
 from redkeep.sizing.shapes import Shape
 from redkeep.usecases.init import Answers, render
 
@@ -26,11 +26,11 @@ if TYPE_CHECKING:
     from redkeep.model.targets import Access
 
 
-class Sized(Value):
+class SizingResult(Value):
     engine: Engine
     bundled: bool
     demand: Demand
-    options: list[Layout]
+    options: list[ServerLayout]
 
     def as_json(self) -> dict[str, Any]:
         return {
@@ -49,7 +49,7 @@ class Sized(Value):
                     "limited_by": o.limits[0][0],
                     "price": o.price,
                     "currency": o.type.currency or None,
-                    "why": why(o),
+                    "why": explain_layout(o),
                     "maxmemory": o.maxmemory,
                     "data_bytes_per_node": o.data,
                     "memory_bytes_per_server": o.memory,
@@ -60,14 +60,14 @@ class Sized(Value):
         }
 
     def file(self) -> str:
-        """A deployment file for the first option that is enough, with addresses that stand for the user's."""
+        """Returns a deployment file, with placeholder addresses, for the first layout that fits."""
         best = next((o for o in self.options if o.fits), None)
         if best is None:
             hint = "redkeep size without --write shows what is missing; --import FILE adds larger servers"
             raise RefusedError(
                 "no server type is enough, so no file was written", where="redkeep size", next=hint
             )
-        first = ipaddress.ip_address("192.0.2.11")  # of the network that is for documents
+        first = ipaddress.ip_address("192.0.2.11")  # in the range reserved for documentation
         hosts = tuple({"name": f"h{i + 1}", "ssh": f"root@{first + i}"} for i in range(best.servers))
         flavor, source = ("valkey", "bundled") if self.bundled else (self.engine.flavor, "package")
         answers = Answers(
@@ -79,8 +79,8 @@ class Sized(Value):
         return text
 
 
-def why(option: Layout) -> str:
-    """One sentence that can be checked by hand."""
+def explain_layout(option: ServerLayout) -> str:
+    """Describes a layout's data size and headroom in one sentence."""
     (first, times), (second, later) = option.limits[:2]
     held = f"{human(option.data)} of data in each primary, maxmemory {human(option.maxmemory)}"
     if not option.fits:
@@ -101,22 +101,22 @@ async def size(
     mode: Mode | None,
     types: Sequence[Path],
     emit: Emit,
-) -> Sized:
+) -> SizingResult:
     """Measures the data of the ``shapes``, or of the ``source`` (a URL or an RDB file), and finds servers for it."""
-    known = catalogue(types)
+    server_types = catalogue(types)
     binary = await binary_at(server, emit)
     emit(Note(f"Measuring a sample in {binary.engine} on this machine."))
     if shapes:
         keys = sum(s.keys for s in shapes)
-        async with engine_of(binary, emit) as engine:
-            data = await of_shapes(engine, shapes)
-        moved = sum(s.keys * s.size for s in shapes) / keys
+        async with empty_engine(binary, emit) as engine:
+            data = await measure_shapes(engine, shapes)
+        value_size = sum(s.keys * s.size for s in shapes) / keys
     elif isinstance(source, Path):
-        keys, data = await of_rdb(source, binary, emit)
-        moved = data.each
+        keys, data = await measure_rdb(source, binary, emit)
+        value_size = data.each
     else:
-        keys, data = await of_deployment(source, access, binary, emit)
-        moved = data.each
+        keys, data = await measure_deployment(source, access, binary, emit)
+        value_size = data.each
     extra = await cluster_extra(binary, emit, keys, 3)
-    demand = Demand(keys, data, extra, reads, writes, moved)
-    return Sized(binary.engine, server is None, demand, layouts(demand, known, mode))
+    demand = Demand(keys, data, extra, reads, writes, value_size)
+    return SizingResult(binary.engine, server is None, demand, layouts(demand, server_types, mode))

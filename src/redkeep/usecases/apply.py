@@ -1,4 +1,4 @@
-"""Makes the deployment as its file says. The same again finishes what was interrupted, and then does nothing."""
+"""Makes the deployment match its file. Running it again finishes interrupted work, and otherwise changes nothing."""
 
 from __future__ import annotations
 
@@ -15,66 +15,72 @@ from redkeep.model.plan import Plan
 from redkeep.model.spec import Spec
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.cluster import joined_again
+from redkeep.planning.cluster import forget_rejoined
 from redkeep.planning.departure import check_departure
 from redkeep.planning.identity import check_identity
 from redkeep.planning.placing.safety import (
     check_firewall,
     check_passwordless,
     one_way_failover,
-    open_to_strangers,
+    vulnerable_engine,
 )
 from redkeep.planning.placing.survival import refusal
-from redkeep.planning.room import evictions, tight
-from redkeep.planning.switchover import without_primary
-from redkeep.planning.takeover import check_takeover, return_of_primary
+from redkeep.planning.room import evictions, memory_overflows
+from redkeep.planning.switchover import replica_to_promote
+from redkeep.planning.takeover import check_takeover, final_switchover
 from redkeep.planning.upgrade import check_upgrade
 from redkeep.planning.whole import plan as whole_plan
 from redkeep.run import members
-from redkeep.run.converge import Done, Look, converge
+from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.lock import require_free
-from redkeep.run.moving.traffic import Traffic
-from redkeep.run.opening import opened
+from redkeep.run.moving.traffic import MoveState
+from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import check_adopted, check_hosts, require_majority
-from redkeep.run.removed import Found, removed
+from redkeep.run.removed import ReachedHosts, contact_removed
 from redkeep.run.rotation import begin
 from redkeep.run.secretsfile import make_password
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.verify import Check, Verified, verify
 from redkeep.usecases.destroy import take_down
-from redkeep.usecases.plan import Planned, applications_of, look_with_restarts, planned, require_room
-from redkeep.usecases.preflight import preflighted, refuse
+from redkeep.usecases.plan import (
+    PlanReport,
+    application_impact,
+    observe_with_restarts,
+    plan_report,
+    require_room,
+)
+from redkeep.usecases.preflight import raise_for_errors, run_preflight
 from redkeep.usecases.status import problems_of
 from redkeep.usecases.url import Endpoint, application_lines, endpoints
 
-#: Seconds for everything to be ready after the last step: first votes, first copies, Sentinels' greetings.
+#: Seconds to wait after the last step for elections, initial syncs and Sentinel discovery.
 READY_LIMIT = 90.0
-#: Seconds between looks meanwhile.
+#: Seconds between observations during that wait.
 SETTLE_LIMIT = 5.0
-#: How often steps may show up in that time. More often, something undoes them.
-_LATE = 3
+#: Maximum number of extra rounds for steps that appear during that wait. More means that something undoes them.
+_MAX_EXTRA_ROUNDS = 3
 
-#: Stages after which hosts must be looked at again; the others change servers only.
+#: Stages after which hosts must be observed again; the others change only servers.
 _HOST_STAGES = frozenset(
     {"engine", "host", "files", "start", "monitor", "restart", "remove", "clean", "tidy", ""}
 )
 
 
-Show = Callable[[Planned], None]
-#: What a capability does on the hosts once they are as the file says: the timers of backups.
-After = Callable[[Deployment, State, Emit], Awaitable[None]]
+ShowPlan = Callable[[PlanReport], None]
+#: Hook that runs once the hosts match the deployment file. Backup uses it to install its timers.
+AfterHook = Callable[[Deployment, State, Emit], Awaitable[None]]
 
 
-class Applied(Verified, Value):
+class ApplyResult(Verified, Value):
     changed: bool
     seconds: float
-    steps: tuple[Done, ...]
+    steps: tuple[StepResult, ...]
     checks: tuple[Check, ...]
     endpoints: tuple[Endpoint, ...]
-    #: what an application is configured with, in lines
+    #: connection details for applications, as lines of text
     application: tuple[str, ...] = ()
-    #: commands that were cut off earlier; see ``resume``
+    #: interrupted commands; see ``resume``
     unfinished: tuple[str, ...] = ()
     #: as ``redkeep status`` lists them
     problems: tuple[str, ...] = ()
@@ -89,30 +95,31 @@ async def apply(
     *,
     approve: Approve,
     emit: Emit,
-    show: Show = lambda _: None,
+    show: ShowPlan = lambda _: None,
     sessions: Sessions | None = None,
     base: str | None = None,
     remove: Collection[str] = (),
     lost: Collection[str] = (),
-    after: After | None = None,
+    after: AfterHook | None = None,
     adopt: str | None = None,
-) -> Applied:
-    """``remove``: hosts whose removal was confirmed by name; ``lost``: those that are lost for good. ``adopt``: as in
-    ``opened``.
+) -> ApplyResult:
+    """Plans the changes, asks for confirmation, and runs them.
 
-    Raises ``RefusedError`` if something was not confirmed, ``LockedError``, ``HostUnreachable``, and what a step raises."""
-    begun = sessions.begun if sessions else time.monotonic()
+    ``remove``: hosts whose removal was confirmed by name. ``lost``: permanently lost hosts. ``adopt``: see
+    ``open_deployment``. Raises ``RefusedError`` if not confirmed, ``LockedError``, ``HostUnreachable``, or a step's error.
+    """
+    started = sessions.begun if sessions else time.monotonic()
     async with (
-        opened(
+        open_deployment(
             spec, file, keep=True, approve=approve, sessions=sessions, base=base, adopt=adopt
         ) as deployment,
-        removed(deployment) as former,
+        contact_removed(deployment) as former,
     ):
         deployment.lost = frozenset(lost)
         deployment.confirmed = deployment.lost | frozenset(remove)
-        state = await look_with_restarts(deployment)
+        state = await observe_with_restarts(deployment)
         require_free(state.observed)
-        await _primary_first(deployment, state, approve, emit)
+        await _ensure_primary(deployment, state, approve, emit)
         require_majority(deployment, state)
         deployment.require_all(state)
         check_hosts(state)
@@ -123,43 +130,45 @@ async def apply(
         require_room(state, file)
         plan = whole_plan(state.desired, state.observed)
         back = await former.back(state)
-        away = former.names - (await former.answering()).keys()
+        uncleaned = former.names - (await former.answering()).keys()
         shown = None
         if back or deployment.returned:
             shown = plan
-            show(planned(deployment, state, tuple(back)))
+            show(plan_report(deployment, state, tuple(back)))
             _check_removals(deployment, state)
-            away = away | await _clean_returned(deployment, state, back, approve, emit)
+            uncleaned = uncleaned | await _clean_returned(deployment, state, back, approve, emit)
             state = await deployment.look()
             plan = whole_plan(state.desired, state.observed)
         if not plan and not deployment.rotating:
-            state, plan, checks = await _ready(deployment, state)
+            state, plan, checks = await _wait_until_ready(deployment, state)
             if not plan:
-                members.see(deployment.vault, state.identity, done=True, away=away)
+                members.save(deployment.vault, state.identity, done=True, away=uncleaned)
                 if after:
                     await after(deployment, state, emit)
-                return _applied(deployment, state, begun, [], checks)
-        if plan != shown:  # also where the removal of old servers left other steps
-            show(planned(deployment, state))
+                return _result(deployment, state, started, [], checks)
+        if plan != shown:  # also if removing the old servers changed the plan
+            show(plan_report(deployment, state))
             _check_removals(deployment, state)
-        await _consent(deployment, state, plan, approve, emit)
-        members.see(deployment.vault, state.identity, done=False)
-        _shut_out(deployment, state, emit)
-        done, state, checks = await carry_through(deployment, approve, emit, command="apply")
-        members.see(deployment.vault, state.identity, done=True, away=away)
+        await _confirm_plan(deployment, state, plan, approve, emit)
+        members.save(deployment.vault, state.identity, done=False)
+        _fence_lost_hosts(deployment, state, emit)
+        done, state, checks = await run_plan(deployment, approve, emit, command="apply")
+        members.save(deployment.vault, state.identity, done=True, away=uncleaned)
         if after and all(c.ok for c in checks):
             await after(deployment, state, emit)
-        return _applied(deployment, state, begun, done, checks)
+        return _result(deployment, state, started, done, checks)
 
 
-async def _primary_first(deployment: Deployment, state: State, approve: Approve, emit: Emit) -> None:
-    """Nothing else is planned while a host is missing. But if it died in a switchover, no server accepts writes, and those
-    that are left can go on."""
-    silent = [name for name in state.observed.hosts if name not in state.observed.facts]
-    missing = [name for name in silent if name not in deployment.lost]  # without those the plan does it
+async def _ensure_primary(deployment: Deployment, state: State, approve: Approve, emit: Emit) -> None:
+    """Promotes a replica if a host is unreachable and no server accepts writes.
+
+    This happens when a host dies during a switchover. It is the only change made while a host is unreachable.
+    """
+    unreachable = [name for name in state.observed.hosts if name not in state.observed.facts]
+    missing = [name for name in unreachable if name not in deployment.lost]  # the plan handles lost hosts
     if not missing or deployment.spec.mode == "cluster":
         return
-    node = without_primary(state.desired, state.observed)
+    node = replica_to_promote(state.desired, state.observed)
     if node is None:
         return
     risk = RefusedError(
@@ -167,27 +176,28 @@ async def _primary_first(deployment: Deployment, state: State, approve: Approve,
         where="writes that only the missing servers have would be lost",
         next="start them; or write accept_risk: true into the deployment file, and apply again",
     )
-    await accepted(approve, risk, deployment.spec)
+    await confirm_risk(approve, risk, deployment.spec)
     async with deployment.locked("apply"):
         context = Context(deployment.fleet, state.desired, state.observed, approve, emit)
         await ACTIONS["promote"](context, node.step("replicate", "promote", ""))
     emit(Note(f"{node.name} is the primary now, and accepts writes"))
 
 
-async def carry_through(
+async def run_plan(
     deployment: Deployment,
     approve: Approve,
     emit: Emit,
     *,
     command: str,
     restarts: Mapping[str, str] | None = None,
-) -> tuple[list[Done], State, list[Check]]:
-    """Takes the lock, carries out the plan, and continues a change of passwords or the CA if one is being
-    changed: each of their states is left only when every node was seen to be well in it.
+) -> tuple[list[StepResult], State, list[Check]]:
+    """Takes the lock, runs the plan, and continues any rotation of passwords or the CA.
 
-    ``restarts``: what to store of those that were asked for (node -> run ID) until they are done."""
+    A rotation moves to its next phase only when all checks pass. ``restarts`` (node -> run ID) are requested
+    restarts, which are stored on the hosts until they are done.
+    """
     deployment.remember()
-    done: list[Done] = []
+    done: list[StepResult] = []
     async with deployment.locked(command):
         await deployment.check_passwords()
         if command == "apply":
@@ -196,9 +206,9 @@ async def carry_through(
             await deployment.unfinished.put("restart", restarts)
         late = 0
         while True:
-            state = await _carry_out(deployment, approve, emit, done, command)
-            state, plan, checks = await _ready(deployment, state)
-            if plan and late < _LATE:
+            state = await _converge(deployment, approve, emit, done, command)
+            state, plan, checks = await _wait_until_ready(deployment, state)
+            if plan and late < _MAX_EXTRA_ROUNDS:
                 late += 1
                 continue
             if not all(c.ok for c in checks):
@@ -213,10 +223,10 @@ async def carry_through(
     return done, state, checks
 
 
-def _applied(
-    deployment: Deployment, state: State, begun: float, done: list[Done], checks: list[Check]
-) -> Applied:
-    return Applied(
+def _result(
+    deployment: Deployment, state: State, begun: float, done: list[StepResult], checks: list[Check]
+) -> ApplyResult:
+    return ApplyResult(
         bool(done),
         time.monotonic() - begun,
         tuple(done),
@@ -228,10 +238,11 @@ def _applied(
     )
 
 
-async def _ready(deployment: Deployment, state: State) -> tuple[State, Plan, list[Check]]:
-    """Waits until all checks hold, at most ``READY_LIMIT`` seconds, and returns the last look with its plan.
+async def _wait_until_ready(deployment: Deployment, state: State) -> tuple[State, Plan, list[Check]]:
+    """Waits up to ``READY_LIMIT`` seconds for all checks to pass. Returns the last observation, a plan and the
+    checks.
 
-    The plan has steps where the need for them showed late: a Sentinel is known to be gone only after a while.
+    The plan is empty unless new steps became necessary: detecting a removed Sentinel, for example, takes time.
     """
     deadline = time.monotonic() + READY_LIMIT
     while True:
@@ -241,36 +252,36 @@ async def _ready(deployment: Deployment, state: State) -> tuple[State, Plan, lis
         state = await deployment.look()
         hosts = state.observed.hosts.items()
         if any(isinstance(facts, Unreachable) for name, facts in hosts if name not in deployment.lost):
-            continue  # what it needs is not known until it answers
+            continue  # cannot plan while a host is unreachable
         if plan := whole_plan(state.desired, state.observed):
             return state, plan, checks
 
 
-async def _carry_out(
-    deployment: Deployment, approve: Approve, emit: Emit, done: list[Done], command: str
+async def _converge(
+    deployment: Deployment, approve: Approve, emit: Emit, done: list[StepResult], command: str
 ) -> State:
-    """The loop, under the lock; it observes again first, because another operator may have changed something before.
+    """Runs the converge loop, appends finished steps to ``done``, and returns the last observation.
 
-    Adds to ``done`` what was done, and returns the last look.
+    The caller holds the lock. Observes again first, because another operator may have held the lock before.
     """
     state: State
-    traffic = Traffic(folder=deployment.vault.folder)
+    traffic = MoveState(folder=deployment.vault.folder)
 
-    async def look(after: str) -> Look[Context]:
+    async def observe(after: str) -> Round[Context]:
         nonlocal state
         # roles are compared with the servers' files, except in a Cluster
         roles = after == "replicate" and deployment.spec.mode != "cluster"
         state = await deployment.look(hosts=roles or after in _HOST_STAGES, engine=after == "engine")
         deployment.require_all(state)
-        if not after:  # another command may have begun something while this one asked
+        if not after:  # another command may have started while we waited for confirmation
             require_majority(deployment, state)
-            if move := return_of_primary(state.desired, state.observed):
+            if move := final_switchover(state.desired, state.observed):
                 await deployment.unfinished.put_switchover([move])
         if after == "engine":
-            # which version a package is, one knows when it is there
+            # a package's version is known only after its installation
             check_upgrade(state.desired, state.observed)
-        if after in ("", "engine") and (risk := _one_way(state)):
-            await accepted(approve, risk, deployment.spec)
+        if after in ("", "engine") and (risk := _mixed_version_risk(state)):
+            await confirm_risk(approve, risk, deployment.spec)
         context = Context(
             deployment.fleet,
             state.desired,
@@ -280,11 +291,11 @@ async def _carry_out(
             {"sentinel": deployment.secrets.sentinel},
             traffic,
         )
-        return Look(whole_plan(state.desired, state.observed), context)
+        return Round(whole_plan(state.desired, state.observed), context)
 
     await converge(
-        await look(""),
-        look,
+        await observe(""),
+        observe,
         emit=emit,
         journal=deployment.journal(command),
         done=done,
@@ -293,8 +304,8 @@ async def _carry_out(
     return state
 
 
-def _one_way(state: State) -> RefusedError | None:
-    """Known only when the engines are installed: a distribution decides which version its package is."""
+def _mixed_version_risk(state: State) -> RefusedError | None:
+    """Returns the risk of mixed engine versions, if any. Package versions are known only after installation."""
     if len(state.desired.servers) < 2:
         return None
     serving = {n.host for n in state.desired.servers}
@@ -302,10 +313,10 @@ def _one_way(state: State) -> RefusedError | None:
 
 
 def _check_removals(deployment: Deployment, state: State) -> None:
-    """An older copy of the deployment file does not name what was added since, and must not remove it.
+    """Prevents an outdated copy of the deployment file from removing servers that were added later.
 
-    The removal of servers that this computer has seen is deliberate, and part of the plan. Raises ``RefusedError`` for
-    others, unless their hosts were confirmed by name.
+    Raises ``RefusedError`` for the removal of a server that this computer has never seen, unless its host was
+    confirmed by name.
     """
     seen = members.read(deployment.vault).nodes
     unknown = [n for n in state.desired.leaving if n.name not in seen and n.host not in deployment.confirmed]
@@ -323,12 +334,12 @@ def _check_removals(deployment: Deployment, state: State) -> None:
     )
 
 
-def _shut_out(deployment: Deployment, state: State, emit: Emit) -> None:
-    """A host that leaves and cannot be reached may only be cut off. With a new password for replication, its servers cannot
-    copy data when it comes back, so that no Sentinel can promote them.
+def _fence_lost_hosts(deployment: Deployment, state: State, emit: Emit) -> None:
+    """Rotates the replication password if a host that is being removed is unreachable.
 
-    The passwords of Sentinels and start gates stay: by them a former primary learns that there is another one, and stops
-    taking writes (measured: 10 s after the network was repaired).
+    The host may only be partitioned. If it returns, its servers cannot replicate, so no Sentinel can promote them.
+    The passwords of Sentinels and start gates stay the same: a former primary needs them to detect the new primary
+    and stop accepting writes (measured: 10 s after the network was repaired).
     """
     hosts = sorted({n.host for n in state.desired.leaving})
     lost = [host for host in hosts if host not in state.observed.facts]
@@ -339,24 +350,26 @@ def _shut_out(deployment: Deployment, state: State, emit: Emit) -> None:
 
 
 async def _clean_returned(
-    deployment: Deployment, state: State, back: Found, approve: Approve, emit: Emit
+    deployment: Deployment, state: State, back: ReachedHosts, approve: Approve, emit: Emit
 ) -> set[str]:
-    """Hosts that could not be reached when they were taken out of the file lose their old servers. Their data is kept
-    aside. ``back``: those that the file does not name. Returns those of ``back`` that could not be cleaned: a removed host
-    with a broken disk must not prevent a change of the others."""
+    """Stops the old servers on hosts that were unreachable when they were removed, and moves their data aside.
+
+    ``back`` has those hosts that are not in the deployment file. Returns the hosts in ``back`` where the cleanup
+    failed: a removed host with a broken disk must not block changes to the others.
+    """
     failed = set()
     hosts = {name: (deployment.fleet.hosts[name], facts) for name, facts in deployment.returned.items()}
-    found = {**hosts, **back}
-    names = ", ".join(found)
-    asked = Approval("ordinary", f"stop the old servers of {names}, and set their data aside?")
-    await confirm(approve, asked, where=names, next="to see the plan again: redkeep plan")
+    targets = {**hosts, **back}
+    names = ", ".join(targets)
+    approval = Approval("ordinary", f"stop the old servers of {names}, and set their data aside?")
+    await confirm(approve, approval, where=names, next="to see the plan again: redkeep plan")
     async with deployment.locked("apply"):
-        # before they are stopped: killed in between, the next run finds them again
+        # forget the nodes before stopping them, so that the next run still finds them after an interruption
         context = Context(deployment.fleet, state.desired, state.observed, approve, emit)
         addresses = {a for name in back for a in state.identity.retired.get(name, ())}
-        for step in joined_again(state.desired, state.observed, addresses):
+        for step in forget_rejoined(state.desired, state.observed, addresses):
             await ACTIONS["forget"](context, step)
-        for name, (host, facts) in found.items():
+        for name, (host, facts) in targets.items():
             aside = f"{deployment.layout.base}.removed-{datetime.now(UTC):%Y%m%d-%H%M%S}"
             try:
                 old = await take_down(deployment, host, facts, aside)
@@ -374,34 +387,36 @@ async def _clean_returned(
     return failed
 
 
-async def _consent(deployment: Deployment, state: State, plan: Plan, approve: Approve, emit: Emit) -> None:
-    """Everything that the user has to know or accept before the first step."""
+async def _confirm_plan(
+    deployment: Deployment, state: State, plan: Plan, approve: Approve, emit: Emit
+) -> None:
+    """Runs the preflight checks, and asks the user to accept the risks and confirm the plan."""
     spec = deployment.spec
     check_passwordless(spec, state.addresses)
     for risk in (
         refusal(spec, deployment.placement),
-        open_to_strangers(spec, deployment.expected, tls=state.tls.on),
-        evictions(tight(state.desired, state.observed)),
+        vulnerable_engine(spec, deployment.expected, tls=state.tls.on),
+        evictions(memory_overflows(state.desired, state.observed)),
     ):
         if risk:
-            await accepted(approve, risk, spec)
-    if state.tls.clear_text and not state.observed.adopted:  # there it was so before
+            await confirm_risk(approve, risk, spec)
+    if state.tls.clear_text and not state.observed.adopted:  # an adopted deployment already used clear text
         text = "this goes in clear text over public addresses: " + "; ".join(state.tls.clear_text)
-        await accepted(approve, RefusedError(text), spec, "clear-text")
+        await confirm_risk(approve, RefusedError(text), spec, "clear-text")
     check_firewall(state.desired, state.observed.hosts, state.addresses)
-    found = await preflighted(deployment, state, plan)
-    for finding in found:
+    findings = await run_preflight(deployment, state, plan)
+    for finding in findings:
         if finding.severity == "warning":
             emit(Note(f"warning  {finding.subject}: {finding.evidence}. {finding.fix}"))
-    refuse(found)
+    raise_for_errors(findings)
     count, destructive = len(list(plan)), sum(s.destructive for s in plan)
-    detail = f"servers that are taken away: {destructive}; their data is kept aside" if destructive else ""
-    changes = applications_of(deployment, state, plan)
-    asked = question(f"carry out {steps_of(count)}?", detail, applications=changes)
-    await confirm(approve, asked, where=str(deployment.file), next="to see the plan again: redkeep plan")
+    detail = f"servers to remove: {destructive}; their data is kept aside" if destructive else ""
+    changes = application_impact(deployment, state, plan)
+    approval = question(f"carry out {steps_of(count)}?", detail, applications=changes)
+    await confirm(approve, approval, where=str(deployment.file), next="to see the plan again: redkeep plan")
 
 
-async def accepted(approve: Approve, risk: RefusedError, spec: Spec, kind: Kind = "risk") -> None:
+async def confirm_risk(approve: Approve, risk: RefusedError, spec: Spec, kind: Kind = "risk") -> None:
     """Raises ``risk`` if it is not accepted."""
     hint = "write accept_risk: true into the deployment file, if you can live with that"
     if not spec.accept_risk and not await approve(Approval(kind, "continue anyway?", str(risk), hint)):

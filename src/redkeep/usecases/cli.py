@@ -1,4 +1,4 @@
-"""Runs the engine's own command-line client on this computer, connected with a server through its host."""
+"""Runs redis-cli or valkey-cli on this computer, tunnelled to a server through its host."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ from redkeep.planning.hostfiles.acl import ADMIN, APP
 from redkeep.run.deployment import State
 from redkeep.run.engines import bundled
 from redkeep.run.fleet import Fleet
-from redkeep.run.opening import opened
+from redkeep.run.opening import open_deployment
 
 #: Seconds for a connection from the host to its server.
-_CONNECT = 10.0
+_CONNECT_TIMEOUT = 10.0
 
 
 async def cli(
     spec: Spec, file: Path, words: Sequence[str], *, approve: Approve, emit: Emit, user: str = "admin"
 ) -> int:
-    """The client's exit status. ``words``: a node or host, if wanted, and a command, if wanted."""
+    """Returns the client's exit status. ``words``: an optional node or host, then an optional command."""
     program = (
         shutil.which(f"{spec.engine.flavor}-cli") or shutil.which("valkey-cli") or shutil.which("redis-cli")
     )
@@ -42,18 +42,18 @@ async def cli(
             raise RefusedError(
                 what, where=error.what, next="install one (macOS: brew install redis)"
             ) from None
-    async with opened(spec, file, keep=False, approve=approve) as deployment:
+    async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
         if deployment.vault.contents() is None:
             raise UsageError("this deployment does not exist yet", where=str(file), next="redkeep apply")
         deployment.vault.ensure()  # the client reads the CA file
         state = await deployment.look()
-        node, command = await _node(state, words, deployment.fleet)
+        node, command = await _pick_node(state, words, deployment.fleet)
         password = deployment.secrets.app if user == "app" else deployment.secrets.admin
         options = ["--user", APP if user == "app" else ADMIN] if password else []
         if state.tls.on:
             options += ["--tls", "--cacert", str(deployment.vault.folder / "pki/ca.crt")]
         async with _relay(deployment.fleet.hosts[node.host], node.port) as port:
-            # Ctrl-C is for the client; it ends by itself
+            # let the client handle Ctrl-C
             asyncio.get_running_loop().add_signal_handler(signal.SIGINT, lambda: None)
             client = await asyncio.create_subprocess_exec(
                 str(program),
@@ -63,9 +63,9 @@ async def cli(
             return await client.wait()
 
 
-async def _node(state: State, words: Sequence[str], fleet: Fleet) -> tuple[DesiredNode, Sequence[str]]:
-    """The server or Sentinel that the first word names, else the primary of the command's key, or any; and the command."""
-    nodes = state.desired.everyone
+async def _pick_node(state: State, words: Sequence[str], fleet: Fleet) -> tuple[DesiredNode, Sequence[str]]:
+    """Returns (node, command). Picks the node named by the first word, else the primary of the key, else any primary."""
+    nodes = state.desired.all_nodes
     if words:
         for node in nodes:
             if words[0] in (node.name, node.host):
@@ -86,7 +86,7 @@ async def _node(state: State, words: Sequence[str], fleet: Fleet) -> tuple[Desir
 
 @asynccontextmanager
 async def _relay(host: Host, port: int) -> AsyncIterator[int]:
-    """A port on this computer that leads to a port of the host's loopback address."""
+    """Yields a local port that is forwarded to ``port`` on the host's loopback address."""
 
     async def copy(reader: Any, writer: Any) -> None:
         with suppress(OSError, HostError):
@@ -97,11 +97,11 @@ async def _relay(host: Host, port: int) -> AsyncIterator[int]:
 
     async def join(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
-            there = await host.connect("127.0.0.1", port, timeout=_CONNECT)
+            remote = await host.connect("127.0.0.1", port, timeout=_CONNECT_TIMEOUT)
         except (OSError, HostError):
             writer.close()
             return
-        await asyncio.gather(copy(reader, there[1]), copy(there[0], writer))
+        await asyncio.gather(copy(reader, remote[1]), copy(remote[0], writer))
 
     server = await asyncio.start_server(join, "127.0.0.1", 0)
     try:

@@ -1,4 +1,4 @@
-"""Ready settings for an application's client library, for this deployment."""
+"""Generates the settings of a client library for this deployment."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 from redkeep import clients
 from redkeep.clients import ClientFacts, Library, SettingsFile
-from redkeep.clients.pace import pace
+from redkeep.clients.pace import client_timeouts
 from redkeep.errors import RefusedError
 from redkeep.model.events import Approve
 from redkeep.model.spec import Spec
@@ -16,7 +16,7 @@ from redkeep.usecases.url import url
 
 
 class ClientSettings(Value):
-    """The files of one library; with the password in them only where it was asked for."""
+    """The settings files of one library. They contain the password only with ``--reveal``."""
 
     library: Library
     mode: str
@@ -34,7 +34,7 @@ class ClientSettings(Value):
 
 
 def libraries() -> list[dict[str, str]]:
-    """What there is, for a list."""
+    """Returns the supported libraries, for display."""
     return [
         {
             "name": lib.name,
@@ -50,22 +50,22 @@ def libraries() -> list[dict[str, str]]:
 async def client(
     spec: Spec, file: Path, library: Library, *, approve: Approve, reveal: bool = False
 ) -> ClientSettings:
-    """From the file and what is seen now. Raises ``UsageError`` before the first apply, as ``url`` does."""
+    """Returns the settings for the running deployment. Raises ``UsageError`` before the first apply."""
     if spec.mode == "sentinel" and (spec.auth, spec.sentinel_auth) == ("password", "none"):
         raise RefusedError(
             "these settings send the password to the Sentinels too, and yours take none (sentinel_auth: none)",
             where=str(file),
             next="use them together with sentinel_auth: password, when all applications send it; then redkeep apply",
         )
-    found = await url(spec, file, approve=approve, reveal=reveal)
+    urls = await url(spec, file, approve=approve, reveal=reveal)
     facts = ClientFacts(
         deployment=spec.name,
         mode=spec.mode,
-        servers=found.servers,
-        sentinels=found.sentinel_addresses,
-        ca=found.ca,
-        login=found.password is not None,
-        password=found.password if reveal else None,
-        pace=pace(spec.timing),
+        servers=urls.servers,
+        sentinels=urls.sentinel_addresses,
+        ca=urls.ca,
+        login=urls.password is not None,
+        password=urls.password if reveal else None,
+        pace=client_timeouts(spec.timing),
     )
     return ClientSettings(library, spec.mode, clients.settings(library, facts))

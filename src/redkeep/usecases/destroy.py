@@ -1,6 +1,6 @@
-"""Takes a deployment down: services, units, firewall; the data is kept aside unless told otherwise.
+"""Removes a deployment's services, units and firewall. By default the data is moved aside, not deleted.
 
-Every part looks at what is there and does the rest, so that an interrupted one is finished by running it again.
+Every step is idempotent, so running the command again finishes an interrupted run.
 """
 
 from __future__ import annotations
@@ -22,20 +22,18 @@ from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import NodePaths
 from redkeep.planning.identity import Identity, identities
 from redkeep.planning.placing.placement import host_of, port_of
-from redkeep.run.adopting import REPLACE_LIMIT, old_services_down
+from redkeep.run.adopting import REPLACE_LIMIT, stop_old_script
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.opening import opened
-from redkeep.run.preconditions import twins
-from redkeep.run.steps.departure import units_down, without_user
+from redkeep.run.opening import open_deployment
+from redkeep.run.preconditions import duplicate_hosts
+from redkeep.run.steps.departure import remove_units_script, remove_user_script
 from redkeep.run.steps.processes import stop_supervised
 
 
-class Destroyed(Value):
-    """``kept``: host -> the folder that its data was moved to, or an empty text where it was deleted.
-
-    ``unreached``: host -> why nothing could be done there. What it carries starts again with it; destroying again then
-    finishes. ``earlier``: host -> folders of this deployment that changes of size or an earlier destroy set aside; they
-    hold data, and stay whatever is asked.
+class DestroyResult(Value):
+    """``kept``: host -> the folder that its data was moved to; empty if the data was deleted.
+    ``unreached``: host -> reason. Its servers start again when the host does, so destroy must be run again.
+    ``earlier``: host -> data folders left by earlier removals of servers or an earlier destroy; never deleted.
     """
 
     kept: dict[str, str]
@@ -54,50 +52,52 @@ async def destroy(
     emit: Emit,
     delete_data: bool = False,
     base: str | None = None,
-) -> Destroyed:
-    """Hosts that cannot be reached are left out, and named. Raises ``RefusedError`` for hosts that another deployment of
-    that name uses, and ``HostUnreachable`` where no host can be reached."""
-    async with opened(spec, file, keep=False, approve=approve, base=base) as deployment:
+) -> DestroyResult:
+    """Destroys the deployment on all reachable hosts, and reports the others.
+
+    Raises ``RefusedError`` if a host has another deployment of this name, ``HostUnreachable`` if no host answers.
+    """
+    async with open_deployment(spec, file, keep=False, approve=approve, base=base) as deployment:
         state = await deployment.look()
         unreached = {n: f.reason for n, f in state.observed.hosts.items() if isinstance(f, Unreachable)}
         if len(unreached) == len(spec.hosts):
             deployment.require_all(state)
-        again = {second for _, second in twins(state)}
-        here = [host for host in _ours(deployment, state) if host not in again]
-        if not here:
+        duplicates = {second for _, second in duplicate_hosts(state)}
+        hosts = [host for host in _deployed_hosts(deployment, state) if host not in duplicates]
+        if not hosts:
             emit(
                 Note(
                     "nothing of this deployment is on its hosts"
                     + (" that can be reached" if unreached else "")
                 )
             )
-            return Destroyed({}, unreached)
+            return DestroyResult({}, unreached)
         what = "deleted for good" if delete_data else "kept aside on each host"
-        question = f"take down {spec.name} on {', '.join(here)}? its data is {what}"
+        question = f"take down {spec.name} on {', '.join(hosts)}? its data is {what}"
         if unreached:
             question += f"; not reached, and left as it is: {', '.join(unreached)}"
-        asked = Approval("ordinary", question, "applications lose their connections at once")
-        await confirm(approve, asked, where=str(file), next="redkeep destroy asks again")
+        approval = Approval("ordinary", question, "applications lose their connections at once")
+        await confirm(approve, approval, where=str(file), next="redkeep destroy asks again")
         stamp = f"{datetime.now(UTC):%Y%m%d-%H%M%S}"
         aside = "" if delete_data else f"{deployment.layout.base}.destroyed-{stamp}"
-        async with deployment.locked("destroy", here):
-            earlier = await _set_aside(deployment, here)
-            await _stop_handing_over(deployment, state, here)
+        async with deployment.locked("destroy", hosts):
+            earlier = await _old_data_folders(deployment, hosts)
+            await _disable_switchover(deployment, state, hosts)
             await asyncio.gather(
                 *(
                     take_down(deployment, deployment.fleet.hosts[name], facts, aside)
                     for name, facts in state.observed.facts.items()
-                    if name in here
+                    if name in hosts
                 )
             )
-        deployment.journal("destroy").note(f"taken down on {', '.join(here)}; data {what}")
-        return Destroyed(dict.fromkeys(here, aside), unreached, earlier)
+        deployment.journal("destroy").note(f"taken down on {', '.join(hosts)}; data {what}")
+        return DestroyResult(dict.fromkeys(hosts, aside), unreached, earlier)
 
 
-def _ours(deployment: Deployment, state: State) -> list[str]:
-    found = identities(state.observed.hosts)
+def _deployed_hosts(deployment: Deployment, state: State) -> list[str]:
+    by_host = identities(state.observed.hosts)
     contents = deployment.vault.contents()
-    for host, identity in found.items():
+    for host, identity in by_host.items():
         if contents is None or identity.id != contents.deployment_id:
             raise RefusedError(
                 f"{deployment.spec.name} on this host is not the deployment that this folder's secrets belong to",
@@ -107,12 +107,12 @@ def _ours(deployment: Deployment, state: State) -> list[str]:
     return [
         host
         for host, facts in state.observed.facts.items()
-        if host in found or {"active", "activating"} & set(facts.services.values())
+        if host in by_host or {"active", "activating"} & set(facts.services.values())
     ]
 
 
-async def _stop_handing_over(deployment: Deployment, state: State, here: list[str]) -> None:
-    """All stop together, so no server can take over: none should look for a successor and wait for it."""
+async def _disable_switchover(deployment: Deployment, state: State, here: list[str]) -> None:
+    """Disables the switchover on shutdown. All servers stop together, so there is no candidate to wait for."""
     mark = f"touch {shlex.quote(deployment.layout.taken_down)}"
     await asyncio.gather(*(deployment.fleet.hosts[name].run(mark, check=False) for name in here))
     name = "shutdown-on-sigterm"
@@ -126,42 +126,44 @@ async def _stop_handing_over(deployment: Deployment, state: State, here: list[st
     )
 
 
-async def _set_aside(deployment: Deployment, here: list[str]) -> dict[str, list[str]]:
+async def _old_data_folders(deployment: Deployment, here: list[str]) -> dict[str, list[str]]:
     base = shlex.quote(deployment.layout.base)
-    look = f"ls -d {base}.removed-* {base}.destroyed-* 2>/dev/null; true"
-    found = await asyncio.gather(*(deployment.fleet.hosts[name].run(look) for name in here))
+    script = f"ls -d {base}.removed-* {base}.destroyed-* 2>/dev/null; true"
+    results = await asyncio.gather(*(deployment.fleet.hosts[name].run(script) for name in here))
     return {
-        name: folders for name, done in zip(here, found, strict=True) if (folders := done.stdout.splitlines())
+        name: folders
+        for name, done in zip(here, results, strict=True)
+        if (folders := done.stdout.splitlines())
     }
 
 
 async def take_down(deployment: Deployment, host: Host, facts: HostFacts, aside: str) -> list[str]:
     """Stops every server of the deployment on a host, and moves its folder to ``aside`` (empty: deletes it).
 
-    Returns what ``old_services_down`` prints of servers that were set up by hand and not replaced yet."""
+    Returns the output of stopping the servers that were set up by hand and not yet replaced.
+    """
     layout = deployment.layout
     nodes = _nodes(deployment, host.name, facts)
     old: list[str] = []
     if deployment.systemd:
         await host.run(
-            units_down(layout, [n.unit for n in nodes], [n.unit_file for n in nodes]), timeout=180.0
+            remove_units_script(layout, [n.unit for n in nodes], [n.unit_file for n in nodes]), timeout=180.0
         )
-        old = (await host.run(old_services_down(nodes), timeout=REPLACE_LIMIT)).stdout.splitlines()
+        old = (await host.run(stop_old_script(nodes), timeout=REPLACE_LIMIT)).stdout.splitlines()
     else:
-        # together: a primary that stops waits for its replicas, and they are on their way out as well
+        # stop them concurrently: a stopping primary waits for its replicas, which are stopping too
         await asyncio.gather(*(host.run(stop_supervised(node.data), timeout=60.0) for node in nodes))
     base = shlex.quote(layout.base)
-    # the identity goes last, so that the next destroy recognises an interrupted one, and finishes it
+    # delete the identity last, so that the next destroy can finish an interrupted one
     keep = f"! -name identity ! -name {OPERATOR_LOCK}"
     delete = f"find {base} -mindepth 1 -maxdepth 1 {keep} -exec rm -rf {{}} + && rm -rf {base}"
     remove = f"mv -T {base} {shlex.quote(aside)}" if aside else delete
-    await host.run(f"{{ {remove}; }} && {{ {without_user(layout)}; }}", timeout=600.0)
+    await host.run(f"{{ {remove}; }} && {{ {remove_user_script(layout)}; }}", timeout=600.0)
     return old
 
 
 def _nodes(deployment: Deployment, host: str, facts: HostFacts) -> list[NodePaths]:
-    """Those of the file and of the host's record, and whatever else was ever set up there: nothing runs on without its
-    folder."""
+    """Returns the host's nodes from the deployment file, the identity file and the node folders, so all get stopped."""
     wanted = {(n.port, n.kind == "sentinel") for n in deployment.placement.on(host)}
     if identity := Identity.parse(facts.identity):
         places = {**identity.places, **identity.leaving}

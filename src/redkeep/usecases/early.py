@@ -1,4 +1,4 @@
-"""Hosts are greeted first, and the rest of the program is imported while they answer: a tenth of a second of every run."""
+"""Connects to the hosts while the rest of the program is imported. This saves 0.1 s per run."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from redkeep.model.spec import Spec
 from redkeep.run.vault import Vault
 
 
-async def greet(spec: Spec, file: Path, approve: Approve, *, needed: str) -> Sessions:
-    """Sessions with all hosts. ``needed``: the module of the use case that goes on with them, imported when this ends."""
+async def connect_early(spec: Spec, file: Path, approve: Approve, *, needed: str) -> Sessions:
+    """Returns sessions to all hosts, and imports the module ``needed`` while connecting."""
     refuse_adopted(spec, file)
-    greeting = asyncio.create_task(connect(spec, Vault(file, spec.name).root, key_question(approve)))
-    # Its first step loads the SSH client; what is imported beside that would only hold it up.
+    connecting = asyncio.create_task(connect(spec, Vault(file, spec.name).root, key_question(approve)))
+    # Let the task import the SSH client first; a concurrent import would slow it down.
     await asyncio.sleep(0)
     try:
         await asyncio.to_thread(importlib.import_module, needed)
-        return await greeting
+        return await connecting
     except BaseException:
-        greeting.cancel()
+        connecting.cancel()
         raise

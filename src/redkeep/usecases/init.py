@@ -14,13 +14,13 @@ from redkeep.model.values import Value
 from redkeep.planning.placing.networks import is_private
 
 _HOST_KEYS = ("private", "public", "zone", "network", "fingerprint")
-#: What needs no quotes in a YAML flow mapping, and reads back as the same text.
+#: Text that needs no quotes in a YAML flow mapping.
 _PLAIN = re.compile(r"[A-Za-z][A-Za-z0-9_./@-]*|[0-9]+(\.[0-9]+){3}|[0-9]+(\.[0-9]+)?[A-Za-z]+", re.ASCII)
-_WORDS = ("true", "false", "null", "yes", "no", "on", "off")
+_YAML_KEYWORDS = ("true", "false", "null", "yes", "no", "on", "off")
 
 
 class Answers(Value):
-    """``hosts`` are mappings of the file's keys, in its order; without ``flavor`` and ``source`` the default holds."""
+    """The user's answers. Each host maps keys of the deployment file to values. ``None`` selects the default."""
 
     mode: str
     hosts: tuple[dict[str, str], ...]
@@ -33,7 +33,7 @@ class Answers(Value):
 
 
 def parse_host(text: str, index: int) -> dict[str, str]:
-    """``[NAME=]SSH[,key=value]...``; the ``index``-th host (from 1) is called h1, h2 ... where it has no name."""
+    """Parses ``[NAME=]SSH[,key=value]...``. The default name is h1, h2, ... by ``index``, which starts at 1."""
     first, *rest = text.split(",")
     name, equals, ssh = first.partition("=")
     if not equals:
@@ -51,9 +51,9 @@ def parse_host(text: str, index: int) -> dict[str, str]:
 
 
 def render(answers: Answers) -> str:
-    """The file's text. ``UsageError`` where the answers make no deployment."""
+    """Returns the text of the deployment file. Raises ``UsageError`` if the answers are invalid."""
     hosts = tuple(
-        {**host, "public": found} if (found := public_address(host)) else host for host in answers.hosts
+        {**host, "public": address} if (address := public_address(host)) else host for host in answers.hosts
     )
     chosen = {"flavor": answers.flavor, "source": answers.source, "path": answers.path}
     given = {key: value for key, value in chosen.items() if value}
@@ -68,7 +68,7 @@ def render(answers: Answers) -> str:
     )
     try:
         load(text, "redkeep.yaml")
-    except SpecError as error:  # lines of a file that does not exist would mislead
+    except SpecError as error:  # drop line numbers: the file does not exist yet
         key = error.where.partition(": ")[2]
         more = re.sub(r"^also redkeep\.yaml:\d+: ", "also ", error.next, flags=re.MULTILINE)
         raise UsageError(
@@ -78,7 +78,7 @@ def render(answers: Answers) -> str:
 
 
 def write(text: str, file: Path, *, force: bool = False) -> Spec:
-    """Writes the text where nothing is, or anywhere with ``force``."""
+    """Writes the deployment file. Overwrites an existing file only with ``force``."""
     spec = load(text, str(file))
     try:
         with file.open("w" if force else "x", encoding="utf-8") as stream:
@@ -94,21 +94,21 @@ def write(text: str, file: Path, *, force: bool = False) -> Spec:
 
 
 def public_address(host: dict[str, str]) -> str:
-    """What the answer names as ``public``, or else the address that SSH reaches, unless that is a private one or a name."""
+    """Returns the host's ``public`` value, else its SSH address if that is a public IP address, else an empty string."""
     if "public" in host:
         return host["public"]
     address = host["ssh"].rpartition("@")[2]
     if with_port := re.fullmatch(r"\[([^]]+)\](?::\d+)?|([^:]+):\d+", address):
         address = with_port[1] or with_port[2]
     try:
-        found = str(ip_address(address))
+        ip = str(ip_address(address))
     except ValueError:
         return ""
-    return "" if is_private(found) else found
+    return "" if is_private(ip) else ip
 
 
 def host_lines(hosts: tuple[dict[str, str], ...]) -> str:
-    """The key ``hosts`` with its hosts. One that needs more than 80 columns gets a line for each key."""
+    """Returns the ``hosts`` section. A host that needs more than 80 columns gets one line per key."""
     if list(hosts) == [{"name": "local", "ssh": "local"}]:
         return "hosts: [local]"
     lines = ["hosts:"]
@@ -125,18 +125,18 @@ def _flow(mapping: dict[str, str]) -> str:
 
 
 def scalar(value: str) -> str:
-    plain = _PLAIN.fullmatch(value) and value.lower() not in _WORDS
+    plain = _PLAIN.fullmatch(value) and value.lower() not in _YAML_KEYWORDS
     return value if plain else json.dumps(value, ensure_ascii=False)
 
 
 def one_line(text: str) -> str:
-    """What servers and disks say stays inside its comment."""
+    """Makes untrusted text from a server or disk safe for a one-line comment."""
     return "".join(c if c.isprintable() else "?" for c in text)[:300]
 
 
 _TEMPLATE = """\
-# redkeep plan shows what this file leads to. redkeep apply carries it out, and
-# again after each change of this file.
+# redkeep plan shows what would change. redkeep apply makes the changes; run it
+# again after each edit of this file.
 
 name: {name}
 mode: {mode:<22}# standalone | sentinel | cluster
@@ -145,7 +145,7 @@ clients: {clients:<19}# private: inside the hosts' network | public
 # Copies of the data are placed in different zones (zone:) where possible.
 {hosts}
 
-# Often added. Every key: redkeep schema
+# Common options. All keys: redkeep schema
 # maxmemory: 2GiB           # for data, on each server; default: no limit
 # eviction: allkeys-lru     # delete old keys when memory is full; default: no
 # persistence: aof          # after a crash, at most one second is missing

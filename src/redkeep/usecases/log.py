@@ -1,4 +1,4 @@
-"""What happened: on the servers, as their logs tell it, and what Redkeep changed."""
+"""A timeline of events from the servers' logs and Redkeep's journal."""
 
 from __future__ import annotations
 
@@ -17,26 +17,27 @@ from redkeep.errors import RedkeepError
 from redkeep.hosts.base import Host
 from redkeep.model.events import Approve
 from redkeep.model.finding import listed
-from redkeep.model.serverlog import WORDS, Event, server_events, unit_events
+from redkeep.model.serverlog import GREP_PATTERN, LogEvent, server_events, unit_events
 from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.run.journal import read
-from redkeep.run.opening import opened
+from redkeep.run.opening import open_deployment
 from redkeep.run.vault import Vault
 
-#: Bytes that are read of each server's log, and bytes that a host may send. A day has a few kilobytes.
-_TAIL, _MOST = 2_000_000, 400_000
-#: By which a host's clock may be ahead of ours.
-_AHEAD = timedelta(minutes=1)
+#: Maximum bytes read from each server's log, and sent by each host. One day of logs is a few kilobytes.
+_TAIL_BYTES, _MAX_BYTES = 2_000_000, 400_000
+#: Maximum time by which a host's clock may be ahead of ours.
+_MAX_SKEW = timedelta(minutes=1)
 
 
-class Log(Value):
-    """``entries``: the journal of this computer's commands. ``events``: in the order of time. ``missing``: hosts whose
-    logs could not be read, with the reason."""
+class EventLog(Value):
+    """``entries``: the journal of this computer's commands. ``events``: sorted by time.
+    ``missing``: hosts whose logs could not be read, with the reason.
+    """
 
     entries: Sequence[dict[str, Any]]
-    events: Sequence[Event]
+    events: Sequence[LogEvent]
     missing: Sequence[str]
 
 
@@ -46,43 +47,43 @@ def journal(spec: Spec, file: Path, *, last: int | None = None) -> list[dict[str
     return entries[-last:] if last else entries
 
 
-async def log(spec: Spec, file: Path, *, hours: float, approve: Approve) -> Log:
-    """Changes nothing. Raises ``RefusedError`` where an SSH host key is unknown."""
+async def log(spec: Spec, file: Path, *, hours: float, approve: Approve) -> EventLog:
+    """Returns the events of the last ``hours``. Raises ``RefusedError`` if an SSH host key is unknown."""
     since = datetime.now(UTC) - timedelta(hours=hours)
     entries = journal(spec, file)
-    events = list(_commands(entries))
+    events = list(_command_events(entries))
     missing = []
     if not spec.adopted:
-        async with opened(spec, file, keep=False, approve=approve) as deployment:
+        async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
             missing = [f"{name}: {error.what}" for name, error in deployment.fleet.failed.items()]
             hosts = deployment.fleet.answering
-            found = await asyncio.gather(
-                *(_of_host(name, host, deployment.layout, since) for name, host in hosts.items()),
+            results = await asyncio.gather(
+                *(_host_events(name, host, deployment.layout, since) for name, host in hosts.items()),
                 return_exceptions=True,
             )
-        for name, its in zip(hosts, found, strict=True):
-            if isinstance(its, RedkeepError):
-                missing.append(f"{name}: {its.what}")
-            elif isinstance(its, BaseException):
-                raise its
+        for name, result in zip(hosts, results, strict=True):
+            if isinstance(result, RedkeepError):
+                missing.append(f"{name}: {result.what}")
+            elif isinstance(result, BaseException):
+                raise result
             else:
-                events += (e._replace(text=_with_names(e.text, spec)) for e in its)
-    recent = sorted(e for e in events if since <= e.time < datetime.now(UTC) + _AHEAD)
-    return Log(entries, recent, missing)
+                events += (e._replace(text=_with_names(e.text, spec)) for e in result)
+    recent = sorted(e for e in events if since <= e.time < datetime.now(UTC) + _MAX_SKEW)
+    return EventLog(entries, recent, missing)
 
 
 def _with_names(text: str, spec: Spec) -> str:
-    """Servers log addresses; users know hosts by their names."""
+    """Replaces addresses with host names from the deployment file."""
     for host in spec.hosts:
         for address in filter(None, (host.private, host.public, host.ssh_host)):
             text = re.sub(rf"(?<![\w.:]){re.escape(address)}(?=:\d)", host.name, text)
     return text
 
 
-async def _of_host(name: str, host: Host, layout: Layout, since: datetime) -> list[Event]:
-    """One command. Logs that were rotated meanwhile are compressed, and not read."""
+async def _host_events(name: str, host: Host, layout: Layout, since: datetime) -> list[LogEvent]:
+    """Reads a host's events with one command. Skips rotated logs, which are compressed."""
     units = quote(f"redkeep-{layout.name}-*")
-    mark = f"== {secrets.token_hex(8)} "  # applications can write lines of their own into a server's log
+    mark = f"== {secrets.token_hex(8)} "  # random, because applications can inject lines into a log
     script = f"""
 date +%z
 journalctl -q --no-pager -o short-unix --since=@{int(since.timestamp())} --unit={units} 2>/dev/null |
@@ -90,8 +91,8 @@ journalctl -q --no-pager -o short-unix --since=@{int(since.timestamp())} --unit=
 for log in {quote(layout.base)}/*/data/server.log; do
     [ -f "$log" ] || continue
     echo "{mark}$log"
-    tail -c {_TAIL} "$log" | grep -aE {quote(WORDS)} | tail -n 1000
-done | head -c {_MOST}
+    tail -c {_TAIL_BYTES} "$log" | grep -aE {quote(GREP_PATTERN)} | tail -n 1000
+done | head -c {_MAX_BYTES}
 true
 """
     first, *parts = (await host.run(script, timeout=60)).stdout.split(f"\n{mark}")
@@ -104,14 +105,14 @@ true
     return events
 
 
-def _commands(entries: Sequence[dict[str, Any]]) -> Iterator[Event]:
+def _command_events(entries: Sequence[dict[str, Any]]) -> Iterator[LogEvent]:
     """One event for each run of a command, instead of two for each step."""
     for (command, _), run in groupby(entries, key=itemgetter("command", "process")):
-        its = list(run)
-        done = sum(e.get("event") == "done" for e in its)
-        errors = [str(e["error"]) for e in its if e.get("error")]
+        steps = list(run)
+        done = sum(e.get("event") == "done" for e in steps)
+        errors = [str(e["error"]) for e in steps if e.get("error")]
         text = f"{command}: {done} step{'s' * (done != 1)}"
-        if changed := dict.fromkeys(e["why"] for e in its if " -> " in str(e.get("why"))):
+        if changed := dict.fromkeys(e["why"] for e in steps if " -> " in str(e.get("why"))):
             text += f"; {listed(changed, 4)}"
         text += f"; failed: {errors[-1]}" if errors else ""
-        yield Event(datetime.fromisoformat(its[0]["at"]), "redkeep", text)
+        yield LogEvent(datetime.fromisoformat(steps[0]["at"]), "redkeep", text)

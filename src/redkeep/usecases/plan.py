@@ -1,4 +1,4 @@
-"""What apply would do, why, and what the result survives. Changes nothing anywhere."""
+"""Shows what apply would do and why, and which failures the result survives. Changes nothing."""
 
 from __future__ import annotations
 
@@ -11,29 +11,29 @@ from typing import TYPE_CHECKING, Any
 from redkeep.model.finding import Finding
 from redkeep.model.topology import Role, Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.applications import applications_change
+from redkeep.planning.applications import application_changes
 from redkeep.planning.departure import check_departure, left_behind
 from redkeep.planning.hostfiles.acl import publishing_note
-from redkeep.planning.identity import check_identity, identities, memory_of
-from redkeep.planning.leveling import Freight, copying, freight
-from redkeep.planning.placing.networks import zoned
+from redkeep.planning.identity import check_identity, identities, stored_membership
+from redkeep.planning.leveling import TransferSize, sync_size, total_move_size
+from redkeep.planning.placing.networks import with_network_zones
 from redkeep.planning.placing.placement import unused_hosts
 from redkeep.planning.placing.safety import check_firewall, check_passwordless
-from redkeep.planning.placing.secgroup import Rule, open_to_all, security_group_rules
+from redkeep.planning.placing.secgroup import InboundRule, open_to_all, security_group_rules
 from redkeep.planning.placing.survival import Survival, refusal, survives
-from redkeep.planning.room import check_room, evictions, tight
+from redkeep.planning.room import check_room, evictions, memory_overflows
 from redkeep.planning.switchover import suggestions
 from redkeep.planning.takeover import check_takeover
 from redkeep.planning.upgrade import suggested_restarts
 from redkeep.planning.whole import plan as whole_plan
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.opening import opened
+from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import check_adopted, check_hosts
-from redkeep.run.removed import removed
+from redkeep.run.removed import contact_removed
 from redkeep.run.rotation import rotation_lines
 from redkeep.run.secretsfile import CA
 from redkeep.run.unfinished import restarts_left, unfinished_lines
-from redkeep.usecases.preflight import preflighted
+from redkeep.usecases.preflight import run_preflight
 
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate
@@ -44,13 +44,13 @@ if TYPE_CHECKING:
     from redkeep.model.spec import Spec
 
 
-class Planned(Value):
-    """A plan with all that one should know before approving it."""
+class PlanReport(Value):
+    """A plan with the information that the user needs to approve it."""
 
     spec: Spec
     plan: Plan
     survives: tuple[Survival, ...]
-    rules: tuple[Rule, ...]
+    rules: tuple[InboundRule, ...]
     way: str
     tls: str
     clear_text: tuple[str, ...]
@@ -58,18 +58,18 @@ class Planned(Value):
     looked_up: tuple[str, ...]
     notes: tuple[str, ...]
     suggestions: tuple[str, ...]
-    #: what applications must be changed for
+    #: changes that applications must adapt to
     applications: tuple[str, ...]
-    #: between shards, and to new replicas; estimates
-    moves: Freight
-    copies: Freight
-    #: of a new deployment: each shard's servers, the first primary first; empty where it exists
+    #: estimated data to move between shards, and to copy to new replicas
+    moves: TransferSize
+    copies: TransferSize
+    #: new deployments only: each shard's servers, initial primary first
     shards: tuple[tuple[str, ...], ...] = ()
-    #: of a new deployment
+    #: new deployments only
     sentinels: tuple[str, ...] = ()
     #: hosts that left the deployment and still have their old servers, which ``apply`` stops first
     old_servers: tuple[str, ...] = ()
-    #: what ``apply`` would stop at; only where the plan was asked for, not where it is about to be carried out
+    #: preflight findings; set only by ``plan``, since ``apply`` runs the checks itself
     problems: tuple[Finding, ...] = ()
 
     @property
@@ -92,13 +92,13 @@ class Planned(Value):
         }
 
 
-async def plan(spec: Spec, file: Path, *, approve: Approve, adopt: str | None = None) -> Planned:
-    """Looks at every host and node. Raises what ``apply`` would raise before its first step."""
+async def plan(spec: Spec, file: Path, *, approve: Approve, adopt: str | None = None) -> PlanReport:
+    """Observes all hosts and nodes, and returns the plan. Raises the same errors as ``apply`` before its first step."""
     async with (
-        opened(spec, file, keep=False, approve=approve, adopt=adopt) as deployment,
-        removed(deployment) as former,
+        open_deployment(spec, file, keep=False, approve=approve, adopt=adopt) as deployment,
+        contact_removed(deployment) as former,
     ):
-        state = await look_with_restarts(deployment)
+        state = await observe_with_restarts(deployment)
         deployment.require_all(state)
         check_hosts(state)
         check_takeover(state.desired, state.observed)
@@ -110,13 +110,13 @@ async def plan(spec: Spec, file: Path, *, approve: Approve, adopt: str | None = 
             raise risk
         check_passwordless(spec, state.addresses)
         check_firewall(state.desired, state.observed.hosts, state.addresses)
-        found = planned(deployment, state, tuple(await former.back(state)))
-        problems = [*await preflighted(deployment, state, found.plan), *_silent(state, found.plan)]
-        return replace(found, problems=tuple(problems))
+        report = plan_report(deployment, state, tuple(await former.back(state)))
+        problems = [*await run_preflight(deployment, state, report.plan), *_unresponsive(state, report.plan)]
+        return replace(report, problems=tuple(problems))
 
 
-async def look_with_restarts(deployment: Deployment) -> State:
-    """What was left of a restart that was interrupted is part of the plan."""
+async def observe_with_restarts(deployment: Deployment) -> State:
+    """Observes the deployment, and adds the remaining nodes of an interrupted restart to the desired state."""
     state = await deployment.look()
     if left := restarts_left(deployment.unfinished, state.observed):
         deployment.renew = left
@@ -124,7 +124,7 @@ async def look_with_restarts(deployment: Deployment) -> State:
     return state
 
 
-def planned(deployment: Deployment, state: State, back: Sequence[str] = ()) -> Planned:
+def plan_report(deployment: Deployment, state: State, back: Sequence[str] = ()) -> PlanReport:
     """``back``: hosts that the file does not name, and that still have their old servers."""
     spec = deployment.spec
     steps = whole_plan(state.desired, state.observed)
@@ -132,8 +132,8 @@ def planned(deployment: Deployment, state: State, back: Sequence[str] = ()) -> P
     engine = deployment.expected
     notes = [*_kernel_notes(state), *_port_notes(state), *deployment.vault.notes]
     notes += left_behind(state.desired, state.observed)
-    # servers that were released run without a record
-    existing = memory_of(state.observed.hosts) is not None or bool(state.observed.views)
+    # released servers run without an identity file
+    existing = stored_membership(state.observed.hosts) is not None or bool(state.observed.views)
     if existing and not identities(state.observed.hosts) and not state.observed.adopted:
         notes.append("these servers run without Redkeep (redkeep release): redkeep apply operates them again")
     old_servers = (*deployment.returned, *back)
@@ -145,19 +145,21 @@ def planned(deployment: Deployment, state: State, back: Sequence[str] = ()) -> P
     if steps and spec.backup and spec.backup.every:
         notes.append(_backup_note(spec, engine))
     notes += rotation_lines(deployment.contents)
-    notes += _renewed_authority(deployment, state)
-    if unused := unused_hosts(zoned(spec, state.observed.hosts), deployment.placement):
+    notes += _ca_renewal_notes(deployment, state)
+    if unused := unused_hosts(with_network_zones(spec, state.observed.hosts), deployment.placement):
         notes.append(unused)
-    if evicted := evictions(tight(state.desired, state.observed)):
+    if evicted := evictions(memory_overflows(state.desired, state.observed)):
         notes.append(evicted.what)
     if warning := engine.warning():
         notes.append(warning)
     if spec.mode == "sentinel" and (limit := publishing_note(engine)):
         notes.append(limit)
-    return Planned(
+    return PlanReport(
         spec=spec,
         plan=steps,
-        survives=survives(zoned(deployment.spec, state.observed.hosts), deployment.placement, roles or None),
+        survives=survives(
+            with_network_zones(deployment.spec, state.observed.hosts), deployment.placement, roles or None
+        ),
         rules=security_group_rules(spec, deployment.placement, state.addresses),
         way=state.addresses.why,
         tls=f"{'on' if state.tls.on else 'off'}: {state.tls.why}",
@@ -175,33 +177,33 @@ def planned(deployment: Deployment, state: State, back: Sequence[str] = ()) -> P
             *unfinished_lines(deployment.unfinished, state.observed),
             *suggested_restarts(state.desired, state.observed),
         ),
-        applications=applications_of(deployment, state, steps),
+        applications=application_impact(deployment, state, steps),
         old_servers=old_servers,
-        moves=freight(state.desired, state.observed),
-        copies=copying(state.desired, state.observed, steps),
+        moves=total_move_size(state.desired, state.observed),
+        copies=sync_size(state.desired, state.observed, steps),
         shards=() if existing else tuple(tuple(n.name for n in s) for s in deployment.placement.shards),
         sentinels=() if existing else tuple(n.name for n in deployment.placement.sentinels),
     )
 
 
-def applications_of(deployment: Deployment, state: State, plan: Plan) -> tuple[str, ...]:
-    """What applications must be changed for, in lines. A change of passwords or the CA that goes on was approved before."""
+def application_impact(deployment: Deployment, state: State, plan: Plan) -> tuple[str, ...]:
+    """Returns the changes that applications must adapt to. Omits a rotation in progress, which was already approved."""
     rotating = deployment.contents.phases
-    lines = applications_change(state.desired, state.observed, plan, rotating=rotating)
+    lines = application_changes(state.desired, state.observed, plan, rotating=rotating)
     authorities = _authorities(state)
     if CA in rotating or not authorities or any(a.public_key() == b.public_key() for a, b in authorities):
-        return lines  # a single host with another CA was restored from an old copy: applications have the right one
+        return lines  # a single host with another CA was restored from an old copy; applications are fine
     return (*lines, f"they need the new CA file: {deployment.vault.folder / 'pki/ca.crt'}")
 
 
 def require_room(state: State, file: Path) -> None:
-    """Raises ``RefusedError`` where the keys would not fit into fewer, or smaller, servers."""
+    """Raises ``RefusedError`` if the keys would not fit into fewer or smaller servers."""
     instead = "more shards" if state.desired.spec.mode == "cluster" else "leave it as it was"
-    check_room(tight(state.desired, state.observed), where=str(file), instead=instead)
+    check_room(memory_overflows(state.desired, state.observed), where=str(file), instead=instead)
 
 
 def _roles(state: State, plan: Plan) -> dict[str, Role]:
-    """As observed; of those that start for the first time, as they will be when the plan is carried out."""
+    """Returns each node's role after the plan has run; empty if no node answers."""
     roles: dict[str, Role] = {n: v.role for n, v in state.observed.views.items()}
     if not roles:
         return {}
@@ -213,12 +215,12 @@ def _roles(state: State, plan: Plan) -> dict[str, Role]:
     return roles
 
 
-def _silent(state: State, plan: Plan) -> Iterator[Finding]:
-    """Nodes that run, as far as is known, and tell nothing of themselves: the plan cannot know what they need."""
-    in_hand = {s.node for s in plan if s.action in ("start", "start-anew", "restart")}
+def _unresponsive(state: State, plan: Plan) -> Iterator[Finding]:
+    """Yields a warning for each node that may be running but does not answer, so that its steps cannot be planned."""
+    starting = {s.node for s in plan if s.action in ("start", "start-anew", "restart")}
     for node in state.desired.nodes:
         view = state.observed.nodes.get(node.name)
-        if isinstance(view, Unreachable) and not view.refused and node.name not in in_hand:
+        if isinstance(view, Unreachable) and not view.refused and node.name not in starting:
             yield Finding(
                 rule="plan-silent",
                 severity="warning",
@@ -230,8 +232,8 @@ def _silent(state: State, plan: Plan) -> Iterator[Finding]:
 
 
 def _authorities(state: State) -> list[tuple[Certificate, Certificate]]:
-    """For each host with TLS the CA that its servers trust, and the one that they should trust."""
-    found = []
+    """Returns (current CA, desired CA) for each host with TLS."""
+    pairs = []
     for name, facts in state.observed.facts.items():
         host = state.desired.hosts.get(name)
         wanted = next((f.content for f in host.files if f.path == host.layout.ca), b"") if host else b""
@@ -240,12 +242,12 @@ def _authorities(state: State) -> list[tuple[Certificate, Certificate]]:
 
             with suppress(ValueError):  # a damaged file
                 now = x509.load_pem_x509_certificate(facts.certificates.encode())
-                found.append((now, x509.load_pem_x509_certificate(wanted)))
-    return found
+                pairs.append((now, x509.load_pem_x509_certificate(wanted)))
+    return pairs
 
 
-def _renewed_authority(deployment: Deployment, state: State) -> list[str]:
-    """Applications have copies of the CA file, which end as well."""
+def _ca_renewal_notes(deployment: Deployment, state: State) -> list[str]:
+    """Returns a note if the CA certificate is renewed, because the applications' copies of the old one expire."""
     for old, new in _authorities(state):
         if old != new and old.public_key() == new.public_key():
             path = deployment.vault.folder / "pki/ca.crt"
@@ -260,11 +262,11 @@ def _backup_note(spec: Spec, engine: Engine) -> str:
     if spec.stores_writes(engine):
         return "backup: servers keep an append-only file, and its new part is stored each minute"
     why = f"persistence: {spec.persistence}" if not spec.aof else f"{engine} cannot store single writes"
-    return f"backup: snapshots only ({why}). What was written since the last one is lost if all hosts are"
+    return f"backup: snapshots only ({why}). Losing all hosts loses the writes since the last one"
 
 
 def _port_notes(state: State) -> list[str]:
-    """Hosts that cannot have the firewall which keeps other users from answering in a server's place."""
+    """Warns about hosts without the firewall that stops local users from taking a server's port."""
     return [
         f"{name}: nft does not work there. While a server is stopped, any user of that host can listen on its port and gets "
         "the passwords that are sent to it. Install nftables there, or use an engine with TLS"
@@ -275,7 +277,7 @@ def _port_notes(state: State) -> list[str]:
 
 
 def _kernel_notes(state: State) -> list[str]:
-    """What a host's kernel should be told and we may not tell it, as in a container."""
+    """Warns about kernel settings that should change but are read-only, as in a container."""
     notes = []
     for name, facts in state.observed.facts.items():
         if (

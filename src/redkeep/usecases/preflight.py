@@ -1,4 +1,4 @@
-"""Tries the network and judges the hosts, before anything is changed."""
+"""Checks the network and the hosts before anything is changed."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from redkeep.planning.provision import started
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.engines.common import fits
 
-#: What belongs to others: refused, not failed.
+#: Conflicts with software that Redkeep does not own. They raise ``RefusedError`` instead of a failure.
 _NOT_OURS = frozenset({"preflight-port-taken", "preflight-other-redis"})
-#: Number of further problems that are named.
-_NAMED = 5
+#: Maximum number of additional errors in one message.
+_MAX_LISTED = 5
 
 
-async def preflighted(deployment: Deployment, state: State, plan: Plan) -> list[Finding]:
-    """What speaks against the plan. Where no process is started for the first time, that is memory which is not there."""
+async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> list[Finding]:
+    """Returns the problems that affect the plan. If the plan starts no new process, checks only memory."""
     starting = {s.node for s in plan if s.action == "start"} - _started(state)
     if not starting:
         growing = {s.host for s in plan if "maxmemory" in s.args.get("settings", ())}
@@ -30,20 +30,20 @@ async def preflighted(deployment: Deployment, state: State, plan: Plan) -> list[
     wanted = tuple(
         w
         for w in wanted
-        if w.target not in deployment.returned  # its old firewall goes with its old servers
+        if w.target not in deployment.returned  # its old firewall is removed with its old servers
         and not _closed_by_us(state, plan, w.source, w.target, w.purpose)
     )
     probes = await probe(deployment.fleet.hosts, wanted)
     by_hand = starting & state.observed.views.keys()
     running = [n.name for n in state.desired.nodes if n.name not in starting - by_hand]
-    found = preflight(
+    findings = preflight(
         deployment.spec, deployment.placement, state.addresses, probes, state.observed.hosts, running=running
     )
-    return [*_another_engine(deployment), *map(_started_by_hand, sorted(by_hand)), *found]
+    return [*_engine_mismatch(deployment), *map(_started_by_hand, sorted(by_hand)), *findings]
 
 
 def _started(state: State) -> set[str]:
-    """Nodes whose processes run, and have their ports."""
+    """Returns the nodes that are already running, and so hold their ports."""
     desired, facts = state.desired, state.observed.facts
     return {
         n.name for n in desired.nodes if n.host in facts and started(n, desired.hosts[n.host], facts[n.host])
@@ -51,7 +51,7 @@ def _started(state: State) -> set[str]:
 
 
 def _started_by_hand(node: str) -> Finding:
-    """It answers to our password, and systemd does not run it."""
+    """Returns the finding for a server that accepts our password but does not run under systemd."""
     return Finding(
         rule="preflight-started-by-hand",
         severity="error",
@@ -62,8 +62,8 @@ def _started_by_hand(node: str) -> Finding:
     )
 
 
-def _another_engine(deployment: Deployment) -> Iterator[Finding]:
-    """What the source brings, as far as it is known before it is installed, is not what the file asks for."""
+def _engine_mismatch(deployment: Deployment) -> Iterator[Finding]:
+    """Yields an error if a bundled or tarball source has another flavor or version than the file requests."""
     want, engine = deployment.want, deployment.expected
     if want.source not in ("bundled", "tarball") or fits(want, engine):
         return
@@ -78,7 +78,7 @@ def _another_engine(deployment: Deployment) -> Iterator[Finding]:
 
 
 def _closed_by_us(state: State, plan: Plan, source: str, target: str, purpose: str) -> bool:
-    """A host's own firewall keeps a new host out until its rules are changed, which is a step of the plan."""
+    """Whether our own firewall on ``target`` blocks the new host ``source`` until the plan updates its rules."""
     facts, host = state.observed.facts.get(target), state.desired.hosts[target]
     new = state.observed.facts.get(source)
     return (
@@ -91,12 +91,12 @@ def _closed_by_us(state: State, plan: Plan, source: str, target: str, purpose: s
     )
 
 
-def refuse(found: list[Finding]) -> None:
-    """Raises the first error in full, the others in short. What is not ours to touch is a refusal."""
-    errors = [f for f in found if f.severity == "error"]
+def raise_for_errors(findings: list[Finding]) -> None:
+    """Raises the first error in full, with a summary of the others. Does nothing if there are no errors."""
+    errors = [f for f in findings if f.severity == "error"]
     if not errors:
         return
     first, rest = errors[0], errors[1:]
-    also = f"; also {listed((f'{f.subject}: {f.evidence}' for f in rest), _NAMED, '; ')}" if rest else ""
+    also = f"; also {listed((f'{f.subject}: {f.evidence}' for f in rest), _MAX_LISTED, '; ')}" if rest else ""
     kind = RefusedError if first.rule in _NOT_OURS else EngineError
     raise kind(f"{first.evidence}; {first.why}", where=f"{first.subject}{also}", next=first.fix)

@@ -1,4 +1,4 @@
-"""Gives a deployment back: ordinary services and configuration files, which need nothing of Redkeep. No server restarts."""
+"""Converts a deployment to plain services and configuration files that work without Redkeep. No server restarts."""
 
 from __future__ import annotations
 
@@ -11,56 +11,56 @@ from redkeep.model.events import Approval, Approve, confirm
 from redkeep.model.files import RemoteFile
 from redkeep.model.spec import Spec
 from redkeep.planning.desired import DesiredHost, DesiredNode
-from redkeep.planning.hostfiles.units import ordinary
+from redkeep.planning.hostfiles.units import released_unit
 from redkeep.planning.whole import plan as whole_plan
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.opening import opened
-from redkeep.run.preconditions import checked_look
-from redkeep.run.steps.departure import backups_off
+from redkeep.run.opening import open_deployment
+from redkeep.run.preconditions import observe_for_change
+from redkeep.run.steps.departure import remove_timers_script
 
-#: Seconds before a crashed server starts again where another one takes over meanwhile. Sooner, a primary with snapshots only
-#: would come back with old data, and its replicas would copy that.
+#: Restart delay after a crash, so that the failover happens first. Otherwise a primary that has only snapshots would
+#: come back with old data, and its replicas would copy that data.
 _RESTART_SECONDS = 60
 
 
 async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...]:
-    """Returns the names of the services. Raises ``RefusedError`` where the deployment is not as its file says."""
-    async with opened(spec, file, keep=False, approve=approve) as deployment:
+    """Returns the names of the services. Raises ``RefusedError`` if the deployment differs from its file."""
+    async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
         if not deployment.systemd:
             hint = "redkeep destroy stops the servers, and keeps their data"
             raise RefusedError("these servers are not services of systemd", where=str(file), next=hint)
         state = await deployment.look()
-        if not _begun(state):
-            state = await checked_look(deployment)
+        if not _was_interrupted(state):
+            state = await observe_for_change(deployment)
             if (
                 whole_plan(state.desired, state.observed)
                 or deployment.rotating
                 or deployment.unfinished.requests
             ):
                 raise RefusedError(
-                    "the deployment is not as its file says; nothing was changed",
+                    "the deployment differs from its file; nothing was changed",
                     where=str(file),
                     next="redkeep apply, then redkeep release",
                 )
-        asked = Approval(
+        approval = Approval(
             "ordinary",
             f"give {spec.name} back to you?",
-            "The servers run on, and applications notice nothing. Without Redkeep's scripts, a server that is stopped "
-            "does not hand over first, and a former primary does not ask the others before it starts",
+            "The servers keep running, and applications notice nothing. Without Redkeep's scripts, a server that is stopped "
+            "does not switch over first, and a former primary does not ask the others before it starts",
         )
-        await confirm(approve, asked, where=str(file), next="redkeep release asks again")
+        await confirm(approve, approval, where=str(file), next="redkeep release asks again")
         async with deployment.locked("release"):
             await asyncio.gather(
                 *(deployment.fleet.call(n, "CONFIG", "REWRITE") for n in state.desired.servers)
             )
             hosts = [(h, state.desired.on(h.name)) for h in state.desired.hosts.values()]
-            await asyncio.gather(*(_ordinary(deployment, host, nodes) for host, nodes in hosts))
-            await asyncio.gather(*(_forget(deployment, host) for host, _ in hosts))
+            await asyncio.gather(*(_install_plain_units(deployment, host, nodes) for host, nodes in hosts))
+            await asyncio.gather(*(_remove_own_files(deployment, host) for host, _ in hosts))
         return tuple(dict.fromkeys(n.paths.unit for n in state.desired.nodes))
 
 
-def _begun(state: State) -> bool:
-    """An earlier run was interrupted."""
+def _was_interrupted(state: State) -> bool:
+    """Whether an earlier release was interrupted."""
     return any(
         n.paths.gate_env not in facts.digests
         for n in state.desired.servers
@@ -68,19 +68,23 @@ def _begun(state: State) -> bool:
     )
 
 
-async def _ordinary(deployment: Deployment, host: DesiredHost, nodes: tuple[DesiredNode, ...]) -> None:
+async def _install_plain_units(
+    deployment: Deployment, host: DesiredHost, nodes: tuple[DesiredNode, ...]
+) -> None:
     spec, user = deployment.spec, host.layout.user
-    copied_back = spec.mode != "standalone" and spec.replicas and not spec.aof
-    seconds = _RESTART_SECONDS if copied_back else 1
+    needs_delay = spec.mode != "standalone" and spec.replicas and not spec.aof
+    seconds = _RESTART_SECONDS if needs_delay else 1
     machine = deployment.fleet.hosts[host.name]
     units = [
-        RemoteFile(f.path, ordinary(f.content.decode(), n.paths, restart_seconds=seconds).encode(), f.mode)
+        RemoteFile(
+            f.path, released_unit(f.content.decode(), n.paths, restart_seconds=seconds).encode(), f.mode
+        )
         for n in nodes
         for f in n.files
         if f.path == n.paths.unit_file
     ]
     await machine.write(units)
-    lines = ["systemctl daemon-reload", backups_off(host.layout)]
+    lines = ["systemctl daemon-reload", remove_timers_script(host.layout)]
     for node in nodes:
         paths = node.paths
         lines.append(f"rm -f {shlex.join([paths.managed, paths.gate_env])}")
@@ -89,7 +93,7 @@ async def _ordinary(deployment: Deployment, host: DesiredHost, nodes: tuple[Desi
     await machine.run("\n".join(lines))
 
 
-async def _forget(deployment: Deployment, host: DesiredHost) -> None:
+async def _remove_own_files(deployment: Deployment, host: DesiredHost) -> None:
     layout = host.layout
     scripts = [layout.gate, layout.leave, layout.crashed, f"{layout.base}/bin/backup"]
     records = [layout.unfinished, layout.secrets, layout.identity]

@@ -1,4 +1,4 @@
-"""Moves hash slots between shards while applications go on; run again, it finishes what was interrupted."""
+"""Moves hash slots between shards while applications keep running. Running it again finishes an interrupted move."""
 
 from __future__ import annotations
 
@@ -20,38 +20,38 @@ from redkeep.model.values import Value
 from redkeep.planning import reshard as planning
 from redkeep.planning.cluster import views_of
 from redkeep.planning.desired import Desired
-from redkeep.planning.reshard import By, Move, Shard, primary_of, towards, unsettled
-from redkeep.planning.room import check_room, evictions, tight
-from redkeep.run.converge import Look, converge
+from redkeep.planning.reshard import BalanceBy, Shard, SlotMove, primary_of, remaining_moves, unsettled_slots
+from redkeep.planning.room import check_room, evictions, memory_overflows
+from redkeep.run.converge import Round, converge
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.measure import Probed, probing
-from redkeep.run.moving.counting import counted, strays
-from redkeep.run.moving.staying import staying
-from redkeep.run.moving.traffic import MAX_LATENCY, Traffic
-from redkeep.run.opening import opened
-from redkeep.run.preconditions import checked_look
+from redkeep.run.measure import ProbeResult, probing
+from redkeep.run.moving.counting import stray_slots, with_key_counts
+from redkeep.run.moving.staying import keep_empty_shards
+from redkeep.run.moving.traffic import MAX_LATENCY, MoveState
+from redkeep.run.opening import open_deployment
+from redkeep.run.preconditions import observe_for_change
 from redkeep.run.steps import ACTIONS, Context
-from redkeep.run.unfinished import Goal
+from redkeep.run.unfinished import ReshardGoal
 from redkeep.run.verify import Check, Verified, verify
-from redkeep.usecases.apply import accepted
+from redkeep.usecases.apply import confirm_risk
 
-#: Seconds that servers which are just starting or failing over are waited for, and that views may take to agree.
-_WHOLE_LIMIT, _READY_LIMIT = 30.0, 60.0
-#: Keys and bytes in a second, for an estimate before anything was measured here.
+#: Seconds to wait for servers that are starting or failing over, and for the nodes to agree after the move.
+_HEALTHY_LIMIT, _READY_LIMIT = 30.0, 60.0
+#: Assumed throughput of each method, for time estimates.
 _KEYS_PER_SECOND = {"atomic": 300_000.0, "migrate": 80_000.0}
 _BYTES_PER_SECOND = {"atomic": 100e6, "migrate": 50e6}
 
 
-class Request(Value):
-    """What the user wants, by the names of nodes. Empty means: finish what is open.
+class ReshardRequest(Value):
+    """The command's options, with node names. An empty request finishes an interrupted reshard.
 
-    ``max_latency`` and ``max_pause``: in seconds, see ``Traffic``. ``probe``: measure what clients notice.
+    ``max_latency`` and ``max_pause`` are in seconds, see ``MoveState``. ``probe``: measure the effect on clients.
     """
 
     sources: tuple[str, ...] = ()
     target: str = ""
     slots: int | None = None
-    rebalance: By | None = None
+    rebalance: BalanceBy | None = None
     weights: Mapping[str, float] = field(default_factory=dict)
     empty: str = ""
     abandon: bool = False
@@ -71,10 +71,10 @@ class Request(Value):
         return ""
 
 
-class Leg(Value):
-    """One move as it is shown beforehand: keys counted, bytes in proportion to them."""
+class MoveEstimate(Value):
+    """One planned move. ``keys`` is counted; ``size`` (bytes) is estimated from it."""
 
-    move: Move
+    move: SlotMove
     keys: int
     size: float
     way: str
@@ -84,22 +84,22 @@ class Leg(Value):
         return max(self.keys / _KEYS_PER_SECOND[self.way], self.size / _BYTES_PER_SECOND[self.way])
 
 
-class Proposed(Value):
+class ReshardPreview(Value):
     name: str
     request: str
-    legs: tuple[Leg, ...]
+    legs: tuple[MoveEstimate, ...]
     #: slots in the middle of a move, or with keys at a node that does not own them
     open: tuple[int, ...]
-    going_on: bool
+    resumed: bool
 
 
-class Resharded(Verified, Value):
+class ReshardResult(Verified, Value):
     """``probed``: ``None`` if it was not measured."""
 
-    traffic: Traffic
+    traffic: MoveState
     seconds: float
     checks: tuple[Check, ...] = ()
-    probed: Probed | None = None
+    probed: ProbeResult | None = None
 
     @property
     def method(self) -> str | None:
@@ -122,18 +122,18 @@ class Resharded(Verified, Value):
         }
 
 
-Show = Callable[[Proposed], None]
+ShowPreview = Callable[[ReshardPreview], None]
 
 
 async def reshard(
     spec: Spec,
     file: Path,
-    request: Request,
+    request: ReshardRequest,
     *,
     approve: Approve,
     emit: Emit,
-    show: Show = lambda _: None,
-) -> Resharded:
+    show: ShowPreview = lambda _: None,
+) -> ReshardResult:
     """Raises ``UsageError`` for options that do not fit this deployment, ``RefusedError`` if another reshard is unfinished
     or this one was not approved, ``LockedError``, and the errors of observing and moving.
     """
@@ -143,91 +143,96 @@ async def reshard(
             where=f"{file}: mode",
             next="redkeep status shows what runs",
         )
-    async with opened(spec, file, keep=True, approve=approve) as deployment:
-        state = await _whole(deployment, emit)
+    async with open_deployment(spec, file, keep=True, approve=approve) as deployment:
+        state = await _wait_until_healthy(deployment, emit)
         known = None if request.abandon else deployment.unfinished.reshard
         stored = deployment.unfinished.requests
-        goal, going_on = await _goal(deployment, state, request, known)
-        stray = await strays(deployment.fleet, state.desired, state.observed)
+        goal, resumed = await _goal(deployment, state, request, known)
+        stray = await stray_slots(deployment.fleet, state.desired, state.observed)
         plan = _plan(state, goal, stray)
         if not plan:
             async with deployment.locked("reshard"):
-                _unchanged(deployment, stored)
+                _require_unchanged(deployment, stored)
                 await deployment.unfinished.put("reshard", None)
-            return Resharded(Traffic(), 0.0)
-        proposed = await _proposed(deployment, state, goal, stray, request, going_on=going_on)
+            return ReshardResult(MoveState(), 0.0)
+        proposed = await _preview(deployment, state, goal, stray, request, resumed=resumed)
         show(proposed)
-        await _fitting(proposed, state, spec, approve)
-        asked = Approval("ordinary", "move them?" if goal.slots else "put them right?")
-        await confirm(approve, asked, next="redkeep status shows the slots of each shard")
+        await _check_memory(proposed, state, spec, approve)
+        approval = Approval("ordinary", "move them?" if goal.slots else "repair them?")
+        await confirm(approve, approval, next="redkeep status shows the slots of each shard")
         async with deployment.locked("reshard"):
-            _unchanged(deployment, stored)
-            if goal.slots and not going_on:
+            _require_unchanged(deployment, stored)
+            if goal.slots and not resumed:
                 await deployment.unfinished.put_reshard(goal)
-            found = await _carry_out(deployment, goal, stray, request, approve, emit)
+            result = await _converge(deployment, goal, stray, request, approve, emit)
             await deployment.unfinished.put("reshard", None)
-            return found
+            return result
 
 
-async def _carry_out(
-    deployment: Deployment, goal: Goal, stray: Sequence[int], request: Request, approve: Approve, emit: Emit
-) -> Resharded:
-    """The loop, under the lock. What was stray before is looked at once more, and no longer afterwards."""
-    traffic = Traffic(request.max_latency, request.max_pause, deployment.vault.folder)
+async def _converge(
+    deployment: Deployment,
+    goal: ReshardGoal,
+    stray: Sequence[int],
+    request: ReshardRequest,
+    approve: Approve,
+    emit: Emit,
+) -> ReshardResult:
+    """Runs the converge loop under the lock. Only the first round repairs the ``stray`` slots."""
+    traffic = MoveState(request.max_latency, request.max_pause, deployment.vault.folder)
     state: State
 
-    async def look(after: str) -> Look[Context]:
+    async def observe(after: str) -> Round[Context]:
         nonlocal state
         state = await deployment.look(hosts=after == "", engine=False)
         deployment.require_all(state)
         plan = _plan(state, goal, () if after else stray)
         context = Context(deployment.fleet, state.desired, state.observed, approve, emit, {}, traffic)
-        return Look(plan, context)
+        return Round(plan, context)
 
-    first = await look("")
-    begun = time.monotonic()
-    async with staying(deployment, state, planning.emptied(_shards(state), _left(state, goal))):
-        slots = {f"hash slot {s}": s for s in planning.probed(_shards(state), first.plan)}
+    first = await observe("")
+    started = time.monotonic()
+    async with keep_empty_shards(
+        deployment, state, planning.emptied_shards(_shards(state), _remaining_moves(state, goal))
+    ):
+        slots = {f"hash slot {s}": s for s in planning.probe_slots(_shards(state), first.plan)}
         async with probing(deployment, state, slots) if request.probe else nullcontext() as measured:
             journal = deployment.journal("reshard")
             try:
-                await converge(first, look, emit=emit, journal=journal, done=[], actions=ACTIONS)
+                await converge(first, observe, emit=emit, journal=journal, done=[], actions=ACTIONS)
             except NodeUnreachable as error:
                 error.next = (
                     "once it is back, or a replica has taken over, redkeep reshard goes on where it stopped"
                 )
                 raise
-            seconds = time.monotonic() - begun
+            seconds = time.monotonic() - started
         checks = await verify(deployment, state, seconds=_READY_LIMIT)
-    return Resharded(traffic, seconds, tuple(checks), measured)
+    return ReshardResult(traffic, seconds, tuple(checks), measured)
 
 
-def _plan(state: State, goal: Goal, stray: Sequence[int]) -> Plan:
-    """First what is open, then what is left of the goal."""
+def _plan(state: State, goal: ReshardGoal, stray: Sequence[int]) -> Plan:
+    """Plans the repair of open slots, then the remaining moves."""
     steps = [
-        *planning.settling(state.desired, state.observed, also=stray),
-        *planning.moving(state.desired, _left(state, goal), why=f"redkeep reshard {goal.request}"),
+        *planning.settle_steps(state.desired, state.observed, also=stray),
+        *planning.move_steps(
+            state.desired, _remaining_moves(state, goal), why=f"redkeep reshard {goal.request}"
+        ),
     ]
     return Plan.of(steps)
 
 
-def _left(state: State, goal: Goal) -> tuple[Move, ...]:
-    """What is left of the goal."""
+def _remaining_moves(state: State, goal: ReshardGoal) -> tuple[SlotMove, ...]:
     wanted = {_shard(name, state): in_ranges(ranges) for name, ranges in goal.slots.items()}
-    return towards(_shards(state), wanted)
-
-
-# What is wanted -------------------------------------------------------------------------------------------------------
+    return remaining_moves(_shards(state), wanted)
 
 
 async def _goal(
-    deployment: Deployment, state: State, request: Request, unfinished: Goal | None
-) -> tuple[Goal, bool]:
-    """The absolute form of the request, and whether it was decided on before."""
+    deployment: Deployment, state: State, request: ReshardRequest, unfinished: ReshardGoal | None
+) -> tuple[ReshardGoal, bool]:
+    """Resolves the request to a target owner for each slot. Also returns whether that goal is from an earlier run."""
     if request.abandon:
-        return Goal("--abandon", {}), False
+        return ReshardGoal("--abandon", {}), False
     if unfinished is not None:
-        _still_there(state, unfinished)
+        _require_targets(state, unfinished)
     if unfinished is not None and (str(request) in ("", unfinished.request) or _plan(state, unfinished, ())):
         if str(request) not in ("", unfinished.request):
             raise RefusedError(
@@ -237,24 +242,24 @@ async def _goal(
             )
         return unfinished, True
     if not str(request):
-        return Goal("", {}), False
-    moves = _moves(await counted(deployment.fleet, state.desired, _shards(state)), state, request)
-    return Goal(str(request), planning.goals(moves)), False
+        return ReshardGoal("", {}), False
+    moves = _moves(await with_key_counts(deployment.fleet, state.desired, _shards(state)), state, request)
+    return ReshardGoal(str(request), planning.slots_by_target(moves)), False
 
 
-def _still_there(state: State, unfinished: Goal) -> None:
+def _require_targets(state: State, unfinished: ReshardGoal) -> None:
     """Raises ``RefusedError`` if a shard that was to get slots is gone: it is unknown where they should go instead."""
     gone = unfinished.slots.keys() - {n.name for n in state.desired.servers}
     if gone:
         raise RefusedError(
             f"an unfinished reshard was to bring slots to {', '.join(sorted(gone))}, which are no longer in this deployment",
             where=f"since {unfinished.at}: redkeep reshard {unfinished.request}",
-            next="redkeep reshard --abandon forgets it and puts open slots right; then say what you want",
+            next="redkeep reshard --abandon forgets it and repairs open slots; then start a new reshard",
         )
 
 
-def _unchanged(deployment: Deployment, stored: Mapping[str, Any]) -> None:
-    """No other reshard was started before we had the lock."""
+def _require_unchanged(deployment: Deployment, stored: Mapping[str, Any]) -> None:
+    """Raises ``RefusedError`` if another command started or ended before we took the lock."""
     if deployment.unfinished.requests != stored:
         raise RefusedError(
             "another command started or ended in the meantime",
@@ -267,15 +272,15 @@ def _shards(state: State) -> tuple[Shard, ...]:
     return planning.shards(state.desired, state.observed)
 
 
-def _moves(found: Sequence[Shard], state: State, request: Request) -> tuple[Move, ...]:
+def _moves(shards: Sequence[Shard], state: State, request: ReshardRequest) -> tuple[SlotMove, ...]:
     try:
         if request.empty:
-            return planning.empty(found, _shard(request.empty, state))
+            return planning.drain_shard(shards, _shard(request.empty, state))
         if request.rebalance:
             weights = {_shard(name, state): weight for name, weight in request.weights.items()}
-            return planning.rebalance(found, by=request.rebalance, weights=weights)
+            return planning.rebalance(shards, by=request.rebalance, weights=weights)
         sources = [_shard(name, state) for name in request.sources]
-        return planning.take(found, sources, _shard(request.target, state), request.slots or 0)
+        return planning.take_slots(shards, sources, _shard(request.target, state), request.slots or 0)
     except ValueError as error:
         raise UsageError(
             str(error), where=f"redkeep reshard {request}", next="redkeep status shows them"
@@ -283,56 +288,59 @@ def _moves(found: Sequence[Shard], state: State, request: Request) -> tuple[Move
 
 
 def _shard(name: str, state: State) -> str:
-    """The primary of a node's shard, now."""
+    """Returns the name of the current primary of a node's shard."""
     node = state.desired.server(name, "redkeep reshard")
-    found = primary_of(node.name, state.desired, state.observed)
-    if found is None:
+    primary = primary_of(node.name, state.desired, state.observed)
+    if primary is None:
         raise EngineError(
             f"it is unknown which shard {name} belongs to",
             where=name,
             next="redkeep status; is it running?",
         )
-    return found.name
+    return primary.name
 
 
-async def _proposed(
+async def _preview(
     deployment: Deployment,
     state: State,
-    goal: Goal,
+    goal: ReshardGoal,
     stray: Sequence[int],
-    request: Request,
+    request: ReshardRequest,
     *,
-    going_on: bool,
-) -> Proposed:
-    found = {s.name: s for s in await counted(deployment.fleet, state.desired, _shards(state))}
+    resumed: bool,
+) -> ReshardPreview:
+    shards = {s.name: s for s in await with_key_counts(deployment.fleet, state.desired, _shards(state))}
     wanted = {_shard(name, state): in_ranges(ranges) for name, ranges in goal.slots.items()}
     legs = []
-    for move in towards(list(found.values()), wanted):
-        shard = found[move.source]
+    for move in remaining_moves(list(shards.values()), wanted):
+        shard = shards[move.source]
         keys = int(sum(shard.sizes.get(slot, 0) for slot in in_ranges(move.slots)))
         size = shard.memory * keys / max(shard.keys, 1)
-        way = planning.way(state.observed, move.source, move.target, request.max_pause)
-        legs.append(Leg(move, keys, size, way))
-    open_ = {*unsettled(views_of(state.desired, state.observed)), *stray}
-    return Proposed(deployment.spec.name, goal.request, tuple(legs), tuple(sorted(open_)), going_on)
+        way = planning.move_method(state.observed, move.source, move.target, request.max_pause)
+        legs.append(MoveEstimate(move, keys, size, way))
+    open_ = {*unsettled_slots(views_of(state.desired, state.observed)), *stray}
+    return ReshardPreview(deployment.spec.name, goal.request, tuple(legs), tuple(sorted(open_)), resumed)
 
 
-async def _fitting(proposed: Proposed, state: State, spec: Spec, approve: Approve) -> None:
-    """Raises ``RefusedError`` where the targets have no room, or if keys would be evicted and this was not accepted."""
-    found = tight(state.desired, state.observed, ((leg.move, leg.keys, leg.size) for leg in proposed.legs))
+async def _check_memory(proposed: ReshardPreview, state: State, spec: Spec, approve: Approve) -> None:
+    """Raises ``RefusedError`` if the targets lack memory, or if keys would be evicted and the user does not accept
+    it.
+    """
+    shortages = memory_overflows(
+        state.desired, state.observed, ((leg.move, leg.keys, leg.size) for leg in proposed.legs)
+    )
     where = f"redkeep reshard {proposed.request}"
-    check_room(found, where=where, instead="another target, or fewer slots (--abandon gives this request up)")
-    if risk := evictions(found):
-        await accepted(approve, risk, spec)
+    check_room(
+        shortages, where=where, instead="another target, or fewer slots (--abandon gives this request up)"
+    )
+    if risk := evictions(shortages):
+        await confirm_risk(approve, risk, spec)
 
 
-# What must hold before ------------------------------------------------------------------------------------------------
-
-
-async def _whole(deployment: Deployment, emit: Emit) -> State:
-    """The first look; servers that are just starting or failing over are given time."""
-    state = await checked_look(deployment)
-    deadline, told = asyncio.get_running_loop().time() + _WHOLE_LIMIT, False
+async def _wait_until_healthy(deployment: Deployment, emit: Emit) -> State:
+    """Returns the first observation in which slots can move. Waits for servers that are starting or failing over."""
+    state = await observe_for_change(deployment)
+    deadline, notified = asyncio.get_running_loop().time() + _HEALTHY_LIMIT, False
     while problem := _problem(state.desired, state.observed):
         if asyncio.get_running_loop().time() > deadline:
             raise EngineError(
@@ -340,28 +348,30 @@ async def _whole(deployment: Deployment, emit: Emit) -> State:
                 where=problem[1],
                 next="redkeep check tells what to do about it; where nothing runs yet, redkeep apply",
             )
-        if not told:
+        if not notified:
             emit(Note(f"waiting: {problem[0]} ({problem[1]})"))
-            told = True
+            notified = True
         await asyncio.sleep(0.3)
         state = await deployment.look(hosts=False)
-    silent = [n for n in state.observed.nodes if n not in state.observed.views]
-    if silent:
-        emit(Note(f"warning  {', '.join(silent)}: no answer; it learns of the new owners when it is back"))
+    unreachable = [n for n in state.observed.nodes if n not in state.observed.views]
+    if unreachable:
+        emit(
+            Note(f"warning  {', '.join(unreachable)}: no answer; it learns of the new owners when it is back")
+        )
     return state
 
 
 def _problem(desired: Desired, observed: Observed) -> tuple[str, str] | None:
-    """Why no slot can be moved now: what, and where."""
-    seen = views_of(desired, observed)
-    silent = ", ".join(n for n in observed.nodes if n not in observed.views)
-    if not seen:
-        return "no server answers", silent
-    down = [n for n, v in seen.items() if not v.state_ok]
-    served = {slot for v in seen.values() if v.me.is_primary for slot in in_ranges(v.me.slots)}
-    missing = set(range(SLOTS)) - served - set(unsettled(seen))
-    if missing and not silent:
+    """Returns (what, where) if no slot can be moved now, else ``None``."""
+    views = views_of(desired, observed)
+    unreachable = ", ".join(n for n in observed.nodes if n not in observed.views)
+    if not views:
+        return "no server answers", unreachable
+    down = [n for n, v in views.items() if not v.state_ok]
+    served = {slot for v in views.values() if v.me.is_primary for slot in in_ranges(v.me.slots)}
+    missing = set(range(SLOTS)) - served - set(unsettled_slots(views))
+    if missing and not unreachable:
         return f"{len(missing)} hash slots have no owner", ranges_text(missing)[:80]
     if missing:
-        return f"{len(missing)} hash slots have no owner that answers", silent
-    return ("not every server says that the cluster is well", ", ".join(down)) if down else None
+        return f"{len(missing)} hash slots have no owner that answers", unreachable
+    return ("not every server reports a healthy cluster", ", ".join(down)) if down else None

@@ -1,8 +1,7 @@
-"""Restarts servers one after the other, without losing a write: a primary hands over first.
+"""Restarts servers one at a time without losing writes: a primary switches over first.
 
-"Restart" is relative, so what it comes to is stored on the hosts before anything is done (``unfinished``): the processes
-that are to be gone, by their run IDs. Run again after a cut it goes on with those that are still there, and so does
-``apply``.
+The run IDs of the processes to restart are first stored on the hosts (``unfinished``). After an interruption,
+``restart`` and ``apply`` continue with the processes that still have these IDs.
 """
 
 from __future__ import annotations
@@ -18,20 +17,20 @@ from redkeep.model.events import Approve, Emit, Note, confirm, question, steps_o
 from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.whole import plan as whole_plan
-from redkeep.run.converge import Done
+from redkeep.run.converge import StepResult
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.opening import opened
-from redkeep.run.preconditions import checked_look
+from redkeep.run.opening import open_deployment
+from redkeep.run.preconditions import observe_for_change
 from redkeep.run.unfinished import restarts_left
 from redkeep.run.verify import Check, Verified
-from redkeep.usecases.apply import Show, carry_through
-from redkeep.usecases.plan import planned
+from redkeep.usecases.apply import ShowPlan, run_plan
+from redkeep.usecases.plan import plan_report
 
 
-class Restarted(Verified, Value):
+class RestartResult(Verified, Value):
     nodes: tuple[str, ...]
     seconds: float
-    steps: tuple[Done, ...]
+    steps: tuple[StepResult, ...]
     checks: tuple[Check, ...]
 
     def as_json(self) -> dict[str, Any]:
@@ -39,36 +38,36 @@ class Restarted(Verified, Value):
 
 
 async def restart(
-    spec: Spec, file: Path, wanted: Sequence[str], *, approve: Approve, emit: Emit, show: Show
-) -> Restarted:
-    """``wanted``: nodes or hosts; none: everything. Raises ``RefusedError`` where the deployment is not as its file says."""
-    begun = time.monotonic()
-    async with opened(spec, file, keep=True, approve=approve) as deployment:
-        state = await _settled(deployment)
-        named = _named(state, wanted)
-        noted = deployment.unfinished.requests.get("restart", {})
+    spec: Spec, file: Path, wanted: Sequence[str], *, approve: Approve, emit: Emit, show: ShowPlan
+) -> RestartResult:
+    """Restarts the ``wanted`` nodes or hosts (default: all). Raises ``RefusedError`` if other changes are pending."""
+    started = time.monotonic()
+    async with open_deployment(spec, file, keep=True, approve=approve) as deployment:
+        state = await _require_applied(deployment)
+        named = _select_nodes(state, wanted)
+        stored = deployment.unfinished.requests.get("restart", {})
         left = restarts_left(deployment.unfinished, state.observed)
         if left:
             emit(Note(f"an earlier restart was interrupted; continuing with {', '.join(left)}"))
             # skip nodes that the interrupted run already restarted
-            named = [n for n in named if wanted and n not in noted]
+            named = [n for n in named if wanted and n not in stored]
         views = {n: state.observed.views.get(n) for n in named}
         deployment.renew = left | {name: view.run_id for name, view in views.items() if view is not None}
         state = await deployment.look()
         plan = whole_plan(state.desired, state.observed)
-        proposed = planned(deployment, state)
+        proposed = plan_report(deployment, state)
         show(replace(proposed, notes=()))
         count = len(list(plan))
-        asked = question(f"carry out {steps_of(count)}?", applications=proposed.applications)
-        await confirm(approve, asked, next="run it again")
-        names, request = tuple(deployment.renew), (noted if left else {}) | dict(deployment.renew)
-        done, _, checks = await carry_through(deployment, approve, emit, command="restart", restarts=request)
-        return Restarted(names, time.monotonic() - begun, tuple(done), tuple(checks))
+        approval = question(f"carry out {steps_of(count)}?", applications=proposed.applications)
+        await confirm(approve, approval, next="run it again")
+        names, request = tuple(deployment.renew), (stored if left else {}) | dict(deployment.renew)
+        done, _, checks = await run_plan(deployment, approve, emit, command="restart", restarts=request)
+        return RestartResult(names, time.monotonic() - started, tuple(done), tuple(checks))
 
 
-async def _settled(deployment: Deployment) -> State:
-    """A look at a deployment that is as its file says."""
-    state = await checked_look(deployment)
+async def _require_applied(deployment: Deployment) -> State:
+    """Observes the deployment. Raises ``RefusedError`` if it differs from its file, unless a restart is unfinished."""
+    state = await observe_for_change(deployment)
     left = [s for s in whole_plan(state.desired, state.observed) if s.stage != "restart"]
     if left and not restarts_left(deployment.unfinished, state.observed):
         raise RefusedError(
@@ -79,7 +78,7 @@ async def _settled(deployment: Deployment) -> State:
     return state
 
 
-def _named(state: State, wanted: Sequence[str]) -> list[str]:
+def _select_nodes(state: State, wanted: Sequence[str]) -> list[str]:
     nodes = state.desired.nodes
     for word in wanted:
         if not any(word in (n.name, n.host) for n in nodes):

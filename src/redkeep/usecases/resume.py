@@ -1,4 +1,4 @@
-"""``apply`` also finishes what ``reshard`` and ``switchover`` began, on whichever computer that was."""
+"""Lets ``apply`` finish an interrupted ``reshard`` or ``switchover``, even one started on another computer."""
 
 from __future__ import annotations
 
@@ -8,15 +8,19 @@ from pathlib import Path
 from redkeep.model.events import Approve, Emit
 from redkeep.model.spec import Spec
 from redkeep.usecases import reshard, switchover
-from redkeep.usecases.apply import Applied
+from redkeep.usecases.apply import ApplyResult
 
 
-async def resume(spec: Spec, file: Path, applied: Applied, *, approve: Approve, emit: Emit) -> Applied:
-    """``applied``: the deployment is as its file says, and some of these are left. Raises what those commands raise."""
+async def resume(
+    spec: Spec, file: Path, applied: ApplyResult, *, approve: Approve, emit: Emit
+) -> ApplyResult:
+    """Finishes the commands in ``applied.unfinished``. Raises the errors of those commands."""
     if "switchover" in applied.unfinished:
-        await switchover.switchover(spec, file, switchover.Request(resume=True), approve=approve, emit=emit)
+        await switchover.switchover(
+            spec, file, switchover.SwitchoverRequest(resume=True), approve=approve, emit=emit
+        )
     checks = applied.checks
     if "reshard" in applied.unfinished:
-        found = await reshard.reshard(spec, file, reshard.Request(), approve=approve, emit=emit)
-        checks = found.checks or checks
+        result = await reshard.reshard(spec, file, reshard.ReshardRequest(), approve=approve, emit=emit)
+        checks = result.checks or checks
     return replace(applied, changed=True, checks=checks)

@@ -1,4 +1,4 @@
-"""Replaces passwords and the CA while everything runs. What applications have works on until ``--finish``."""
+"""Rotates passwords and the CA without downtime. The applications' old credentials work until ``--finish``."""
 
 from __future__ import annotations
 
@@ -13,35 +13,36 @@ from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import ROLES
 from redkeep.planning.whole import plan as whole_plan
-from redkeep.run.converge import Done
+from redkeep.run.converge import StepResult
 from redkeep.run.deployment import Deployment
-from redkeep.run.opening import opened
-from redkeep.run.preconditions import checked_look
-from redkeep.run.rotation import begin, begin_authority, finish, named, under_way, waiting
-from redkeep.run.secretsfile import CA, DONE, END, USE, Contents, make_password
+from redkeep.run.opening import open_deployment
+from redkeep.run.preconditions import observe_for_change
+from redkeep.run.rotation import begin, begin_authority, describe_roles, finish, rotating_roles, waiting_roles
+from redkeep.run.secretsfile import CA, DONE, END, USE, SecretsFile, make_password
 from redkeep.run.verify import Check, Verified
-from redkeep.usecases.apply import carry_through
+from redkeep.usecases.apply import run_plan
 
 ALL = "all"
-#: What the command line takes.
+#: Valid arguments on the command line.
 KNOWN = (*ROLES, CA, ALL)
 
 
-class Rotated(Verified, Value):
-    """``roles`` (passwords by their users, and ``ca``) were replaced, or, with ``finished``, the former ones ended.
-    ``waiting``: those whose former ones still work. ``ca``: the CA file for applications, where they need the new one."""
+class RotateResult(Verified, Value):
+    """``roles``: the rotated secrets (user names and ``ca``). ``finished``: their old values were revoked.
+    ``waiting``: secrets whose old values still work. ``ca``: the new CA file, if applications need it.
+    """
 
     roles: tuple[str, ...]
     finished: bool
     waiting: tuple[str, ...]
     ca: str
     seconds: float
-    steps: tuple[Done, ...]
+    steps: tuple[StepResult, ...]
     checks: tuple[Check, ...]
 
     @property
     def names(self) -> str:
-        return named(self.roles, "old " if self.finished else "")
+        return describe_roles(self.roles, "old " if self.finished else "")
 
     def as_json(self) -> dict[str, Any]:
         return self.as_dict("roles", "finished", "waiting", "ca", "seconds", "steps", "verified")
@@ -49,22 +50,24 @@ class Rotated(Verified, Value):
 
 async def rotate(
     spec: Spec, file: Path, wanted: Sequence[str], *, end: bool, approve: Approve, emit: Emit
-) -> Rotated:
-    """New passwords and a new CA (``all``, or by name), or, with ``end``, the end of the former ones.
+) -> RotateResult:
+    """Rotates the ``wanted`` secrets (names or ``all``). With ``end``, revokes their old values instead.
 
-    A change that was interrupted is finished first, and that is all that is done then. Raises ``RefusedError`` where the
-    deployment is not as its file says, or where something from an earlier change still works.
+    If a rotation was interrupted, only finishes that one. Raises ``RefusedError`` if the deployment differs from its
+    file, or if an old value from an earlier rotation is still valid.
     """
-    begun = time.monotonic()
-    async with opened(spec, file, keep=True, approve=approve) as deployment:
+    started = time.monotonic()
+    async with open_deployment(spec, file, keep=True, approve=approve) as deployment:
         if deployment.vault.contents() is None:
             raise UsageError("this deployment does not exist yet", where=str(file), next="redkeep apply")
-        state = await checked_look(deployment)
-        unfinished = under_way(deployment.contents)
+        state = await observe_for_change(deployment)
+        unfinished = rotating_roles(deployment.contents)
         if unfinished:
             roles, phases = unfinished, deployment.contents.phases
             ending = phases.get("app") in (END, DONE) or phases.get(CA) in (USE, END, DONE)
-            asked = Approval("ordinary", f"go on with the change of {named(roles)} that was interrupted?")
+            approval = Approval(
+                "ordinary", f"go on with the change of {describe_roles(roles)} that was interrupted?"
+            )
         else:
             roles, ending = _roles(deployment, wanted, emit, end=end, tls=state.tls.on), end
             left = len(list(whole_plan(state.desired, state.observed)))
@@ -74,23 +77,31 @@ async def rotate(
                     where=str(file),
                     next="redkeep apply, then rotate",
                 )
-            deployment.take(_changed(deployment.contents, roles, end=end))
+            deployment.take(_new_contents(deployment.contents, roles, end=end))
             if not roles:
-                return Rotated((), end, (), "", time.monotonic() - begun, (), ())
-            asked = _ending(roles) if end else _beginning(roles, sentinels=spec.mode == "sentinel")
-        await confirm(approve, asked, next="run it again")
-        done, _, checks = await carry_through(deployment, approve, emit, command="rotate")
-        kept = waiting(deployment.contents)
+                return RotateResult((), end, (), "", time.monotonic() - started, (), ())
+            approval = (
+                _finish_question(roles) if end else _start_question(roles, sentinels=spec.mode == "sentinel")
+            )
+        await confirm(approve, approval, next="run it again")
+        done, _, checks = await run_plan(deployment, approve, emit, command="rotate")
+        kept = waiting_roles(deployment.contents)
         if unfinished and not end:
-            every = _roles(deployment, [ALL], emit, end=False, tls=state.tls.on)
-            if others := [r for r in every if r not in (*roles, *kept) and (ALL in wanted or r in wanted)]:
-                emit(Note(f"this was the change that was interrupted; run it again for {named(others)}"))
-        return Rotated(
+            all_roles = _roles(deployment, [ALL], emit, end=False, tls=state.tls.on)
+            if others := [
+                r for r in all_roles if r not in (*roles, *kept) and (ALL in wanted or r in wanted)
+            ]:
+                emit(
+                    Note(
+                        f"this was the change that was interrupted; run it again for {describe_roles(others)}"
+                    )
+                )
+        return RotateResult(
             roles,
             ending,
             kept,
             str(deployment.vault.folder / "pki/ca.crt") if CA in kept else "",
-            time.monotonic() - begun,
+            time.monotonic() - started,
             tuple(done),
             tuple(checks),
         )
@@ -99,7 +110,7 @@ async def rotate(
 def _roles(
     deployment: Deployment, wanted: Sequence[str], emit: Emit, *, end: bool, tls: bool
 ) -> tuple[str, ...]:
-    """Which secrets are meant. Passwords that come from elsewhere are changed there."""
+    """Returns the secrets to rotate. Passwords from an external source must be changed at that source."""
     for word in wanted:
         if word not in KNOWN:
             raise UsageError(
@@ -107,7 +118,7 @@ def _roles(
             )
     everything = ALL in wanted or not wanted
     if end:
-        return tuple(r for r in waiting(deployment.contents) if everything or r in wanted)
+        return tuple(r for r in waiting_roles(deployment.contents) if everything or r in wanted)
     if not wanted:
         raise UsageError(
             "rotate which password?",
@@ -115,7 +126,7 @@ def _roles(
             next=f"after a break-in: redkeep rotate {ALL}; else one of {', '.join(KNOWN)}",
         )
     open_to_all = deployment.secrets.app is None
-    found = []
+    roles = []
     for role in (*ROLES, CA) if everything else dict.fromkeys(wanted):
         if role in deployment.contents.given:
             text = f"the deployment file names where the password of {role} comes from"
@@ -128,42 +139,42 @@ def _roles(
         elif role == CA and not tls:
             text, hint = "the deployment has no CA, because TLS is off", "tls: true in the deployment file"
         else:
-            found.append(role)
+            roles.append(role)
             continue
         if not everything:
             raise RefusedError(text, where="tls" if role == CA else f"passwords.{role}", next=hint)
         if role != CA:
             emit(Note(f"{role} is left out: {text}"))
-    return tuple(found)
+    return tuple(roles)
 
 
-def _changed(contents: Contents, roles: Sequence[str], *, end: bool) -> Contents:
+def _new_contents(contents: SecretsFile, roles: Sequence[str], *, end: bool) -> SecretsFile:
     if end:
         return finish(contents, roles)
-    found = begin(contents, {role: make_password() for role in roles if role != CA})
-    return begin_authority(found) if CA in roles else found
+    updated = begin(contents, {role: make_password() for role in roles if role != CA})
+    return begin_authority(updated) if CA in roles else updated
 
 
-def _beginning(roles: Sequence[str], *, sentinels: bool) -> Approval:
+def _start_question(roles: Sequence[str], *, sentinels: bool) -> Approval:
     lines = ["No connection is cut, and no server is restarted."]
     if CA in roles and sentinels:
         lines = ["No connection to a server is cut. Sentinels restart, one after the other."]
-    if old := _of_applications(roles, "old"):
+    if old := _app_secrets(roles, "old"):
         lines.append(f"Applications can use {old} until redkeep rotate --finish.")
-    return Approval("ordinary", f"replace {named(roles)}?", "\n".join(lines))
+    return Approval("ordinary", f"replace {describe_roles(roles)}?", "\n".join(lines))
 
 
-def _ending(roles: Sequence[str]) -> Approval:
-    new = _of_applications(roles, "new")
+def _finish_question(roles: Sequence[str]) -> Approval:
+    new = _app_secrets(roles, "new")
     return question(
-        f"end {named(roles, 'old ')}?",
+        f"end {describe_roles(roles, 'old ')}?",
         "Connections to servers that are open now stay open.",
         applications=[f"without {new} they cannot connect any more"],
     )
 
 
-def _of_applications(roles: Sequence[str], age: str) -> str:
-    """What applications are given of these."""
-    found = {"app": "password", CA: "CA file"}
-    texts = [text for role, text in found.items() if role in roles]
+def _app_secrets(roles: Sequence[str], age: str) -> str:
+    """Names the secrets in ``roles`` that applications use: ``the old password and CA file``."""
+    labels = {"app": "password", CA: "CA file"}
+    texts = [text for role, text in labels.items() if role in roles]
     return f"the {age} {' and '.join(texts)}" if texts else ""

@@ -1,4 +1,4 @@
-"""What runs: nodes, roles, slots, memory, lag; each as it says itself."""
+"""The status of a deployment: nodes, roles, hash slots, memory and lag, as each node reports them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from redkeep.model.finding import listed
 from redkeep.model.spec import Spec
 from redkeep.model.topology import Address, HostFacts, NodeView, Observed, Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.clientlimit import full_servers, told
+from redkeep.planning.clientlimit import describe_top_client, full_servers
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.identity import check_owner
 from redkeep.planning.pressure import limit_of, pressures
@@ -27,20 +27,20 @@ from redkeep.planning.whole import steps_left
 from redkeep.run.backuptimes import backup_times
 from redkeep.run.deployment import State
 from redkeep.run.lock import operator_of
-from redkeep.run.opening import opened
-from redkeep.run.preconditions import check_twins
-from redkeep.run.removed import removed
+from redkeep.run.opening import open_deployment
+from redkeep.run.preconditions import check_duplicate_hosts
+from redkeep.run.removed import contact_removed
 from redkeep.run.rotation import rotation_lines
 from redkeep.run.unfinished import MIGRATE, unfinished_lines
 
-#: ``apply`` replaces certificates earlier than this.
-_SOON = timedelta(days=14)
+#: Warn if a certificate expires within this time. ``apply`` renews certificates earlier than that.
+_EXPIRY_WARNING = timedelta(days=14)
 
 Health = Literal["ok", "degraded", "down"]
 
 
 class NodeStatus(Value):
-    """One node. What could not be asked is ``None``, and ``link`` says why."""
+    """One node. If it is unreachable, its values are ``None`` and ``link`` has the reason."""
 
     name: str
     host: str
@@ -63,9 +63,9 @@ class NodeStatus(Value):
         announced: str,
         view: NodeView,
         primary: str = "",
-        their: NodeView | None = None,
+        primary_view: NodeView | None = None,
     ) -> NodeStatus:
-        """A node that answers. ``primary`` and ``their``: name and view of the primary that it follows."""
+        """Returns the status of a reachable node. ``primary`` and ``primary_view`` describe the node's primary."""
         return cls(
             name,
             host,
@@ -76,7 +76,7 @@ class NodeStatus(Value):
             view.memory,
             limit_of(view),
             "up" if view.link_up else "syncing" if view.syncing else "down",
-            max(0, their.offset - view.offset) if their else None,
+            max(0, primary_view.offset - view.offset) if primary_view else None,
             str(view.engine),
         )
 
@@ -87,31 +87,31 @@ class Status(Value):
     engine: str
     state: Health
     nodes: tuple[NodeStatus, ...]
-    #: what can prevent a failover, each with the way to mend it
+    #: problems that can prevent a failover, each with its fix
     problems: tuple[str, ...] = ()
-    #: what one may want to do; nothing here is done by itself
+    #: optional actions; Redkeep does not run them automatically
     suggestions: tuple[str, ...] = ()
-    #: None: the hosts take none by themselves
+    #: None if the hosts take no scheduled backups
     backup: BackupTimes | None = None
 
 
 async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
-    """Asks every host and node; what is unreachable is shown as that, never left out.
+    """Queries every host and node, and lists unreachable ones as such.
 
-    Raises ``RefusedError`` where the hosts are another deployment's: servers that do not let us in are not down.
-    Raises ``HostUnreachable`` where no host answers: then nothing is known.
+    Raises ``RefusedError`` if the hosts belong to another deployment, whose servers would wrongly appear to be down.
+    Raises ``HostUnreachable`` if no host answers.
     """
     async with (
-        opened(spec, file, keep=False, approve=approve) as deployment,
-        removed(deployment) as former,
+        open_deployment(spec, file, keep=False, approve=approve) as deployment,
+        contact_removed(deployment) as former,
     ):
         if not deployment.fleet.answering:
             raise deployment.fleet.unreachable()
         state = await deployment.look()
         desired, observed = state.desired, state.observed
-        check_twins(state)
+        check_duplicate_hosts(state)
         check_owner(desired, observed, state.identity)
-        nodes = tuple(_node(n, desired, observed) for n in desired.everyone)
+        nodes = tuple(_node(n, desired, observed) for n in desired.all_nodes)
         problems: tuple[str, ...] = (
             *second_primary(spec, observed),
             *problems_of(observed),
@@ -123,7 +123,8 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
         )
         operator = operator_of(observed)[1]
         left = "" if operator or MIGRATE in deployment.unfinished.requests else _steps_left(state)
-        if left and not problems and deployment.unfinished.applied(spec):  # else these are why
+        # problems already explain the steps
+        if left and not problems and deployment.unfinished.applied(spec):
             problems = (*problems, f"the deployment differs from its file: redkeep apply ({left})")
         versions = {n.version for n in nodes} - {None}
         health = "down" if any(p.refused for p in pressures(observed)) else _health(desired, observed)
@@ -150,7 +151,7 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
 
 
 def second_primary(spec: Spec, observed: Observed) -> Iterator[str]:
-    """One of them loses its writes."""
+    """Yields a problem if a deployment that is not a Cluster has several primaries."""
     names = [name for name, view in observed.views.items() if view.role == "primary"]
     if spec.mode != "cluster" and len(names) > 1:
         yield (
@@ -160,30 +161,30 @@ def second_primary(spec: Spec, observed: Observed) -> Iterator[str]:
 
 
 def problems_of(observed: Observed) -> Iterator[str]:
-    """What can stop writes or applications, although the deployment is as its file says."""
+    """Yields problems that can stop writes or applications even if the deployment matches its file."""
     yield from (p.text for p in pressures(observed))
-    yield from _ending_certificates(observed)
+    yield from _expiring_certificates(observed)
     for name, view in full_servers(observed.nodes):
-        yield f"{name} accepts no new client: {told(view)}; redkeep apply closes them"
+        yield f"{name} accepts no new client: {describe_top_client(view)}; redkeep apply closes them"
 
 
-def _ending_certificates(observed: Observed) -> Iterator[str]:
+def _expiring_certificates(observed: Observed) -> Iterator[str]:
     for name, facts in observed.facts.items():
         if facts.certificates:
             from cryptography import x509
 
             with suppress(ValueError):  # a damaged file
-                found = x509.load_pem_x509_certificates(facts.certificates.encode())
-                end = min(c.not_valid_after_utc for c in found)
-                if end - datetime.now(UTC) < _SOON:
+                certificates = x509.load_pem_x509_certificates(facts.certificates.encode())
+                end = min(c.not_valid_after_utc for c in certificates)
+                if end - datetime.now(UTC) < _EXPIRY_WARNING:
                     yield f"{name}: a certificate ends on {end:%Y-%m-%d}; redkeep apply replaces it"
 
 
 def _steps_left(state: State) -> str:
-    """What ``apply`` would do: the number of steps. Empty without any, and where it cannot be known now."""
+    """Returns the number of steps that ``apply`` would run, as text. Empty if there are none or they are unknown."""
     try:
         steps = steps_left(state.desired, state.observed)
-    except RedkeepError:  # the file asks for something that is refused; plan says what
+    except RedkeepError:  # the deployment file is refused; redkeep plan shows why
         return "refused until the file is corrected"
     return f"{len(steps)} step{'s' if len(steps) > 1 else ''}" if steps else ""
 
@@ -208,15 +209,17 @@ def _health(desired: Desired, observed: Observed) -> Health:
     """``down``: some data cannot be written; ``degraded``: it can, but something that was planned is missing."""
     if not writable(desired, observed):
         return "down"
-    known = [v for n in desired.present if (v := observed.views.get(n.name))]
-    well = all((v := observed.views.get(n.name)) and v.link_up for n in desired.nodes)
+    views = [v for n in desired.present if (v := observed.views.get(n.name))]
+    linked = all((v := observed.views.get(n.name)) and v.link_up for n in desired.nodes)
     if desired.spec.mode == "cluster":
-        # fewer replicas than the file says: one was cut short in a move, or follows another shard's primary
-        lines = [v.cluster.me for v in known if v.cluster]
-        followed = Counter(line.primary_id for line in lines if not line.is_primary)
-        whole = all(
-            followed[line.id] >= desired.spec.replicas for line in lines if line.is_primary and line.slots
+        # a shard may lack a replica whose move was interrupted, or that replicates from another shard's primary
+        lines = [v.cluster.me for v in views if v.cluster]
+        replica_counts = Counter(line.primary_id for line in lines if not line.is_primary)
+        complete = all(
+            replica_counts[line.id] >= desired.spec.replicas
+            for line in lines
+            if line.is_primary and line.slots
         )
     else:
-        whole = sum(v.role == "primary" for v in known) == 1
-    return "ok" if well and whole else "degraded"
+        complete = sum(v.role == "primary" for v in views) == 1
+    return "ok" if linked and complete else "degraded"

@@ -1,10 +1,10 @@
 """A planned change of primary, without losing a write.
 
-A request is relative ("shard 2: another node"), so what it comes to is stored on the hosts before anything is done
-(``unfinished``): these primaries hand over to these replicas. Run again after a cut, it goes on to that. Once done the note
-is gone, and the next request is a new one. A request that names its node (``switchover local:7000``: away from there;
-``--to local:7003``: to there) can be repeated: where that holds already there is nothing to do. It overrules what an earlier
-run began.
+A request such as "shard 2" is first resolved to pairs of primary and replica, which are stored on the hosts
+(``unfinished``) until they are done. After an interruption, the next run continues with these pairs.
+
+A request that names a node (``switchover local:7000`` or ``--to local:7003``) is idempotent, and overrides an
+unfinished switchover.
 """
 
 from __future__ import annotations
@@ -25,38 +25,38 @@ from redkeep.model.values import Value
 from redkeep.planning.applications import change_of_primary
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.switchover import (
-    Move,
-    asks_again,
+    PrimaryChange,
     check_known,
-    choose,
-    displaced,
-    exists,
-    leads,
+    choose_candidate,
+    is_primary,
+    needs_new_approval,
+    nodes_exist,
     primary_of,
+    replica_to_promote,
+    restoring_switchovers,
     switchover_step,
-    without_primary,
 )
-from redkeep.run.converge import Done, Look, converge
+from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.measure import primaries, probing, shard_name
-from redkeep.run.opening import opened
+from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_majority
 from redkeep.run.steps import ACTIONS, Context
 
 
-class Request(Value):
-    """``what``: a shard's number, a node, or a host (all primaries there); empty where there is one shard."""
+class SwitchoverRequest(Value):
+    """``what``: a shard number, a node, or a host (all of its primaries). May be empty if there is only one shard."""
 
     what: str = ""
     to: str | None = None
     restore: bool = False
     probe: bool = False
-    #: only what an earlier run began
+    #: only finish an interrupted switchover
     resume: bool = False
 
 
-class Moved(Value):
-    """``window_ms``, ``acknowledged`` and ``lost`` only where a probe wrote meanwhile. ``seconds`` until all is settled."""
+class ShardResult(Value):
+    """One finished switchover, which took ``seconds``. ``window_ms``, ``acknowledged`` and ``lost`` need a probe."""
 
     shard: int
     primary: str
@@ -78,10 +78,10 @@ class Moved(Value):
         }
 
 
-class Switched(Value):
-    """What changed. ``at``: where things stood already, if nothing had to be done."""
+class SwitchoverResult(Value):
+    """The finished switchovers. If there are none, ``at`` explains why."""
 
-    moves: tuple[Moved, ...]
+    moves: tuple[ShardResult, ...]
     at: str = ""
 
     @property
@@ -89,7 +89,7 @@ class Switched(Value):
         return not any(m.lost for m in self.moves)
 
     def as_json(self) -> dict[str, Any]:
-        """One move's keys at the top as well; with several or none they are null there."""
+        """Repeats the keys of a single move at the top level. They are null if there is not exactly one move."""
         keys = ("shard", "from", "to", "window_ms", "acknowledged", "lost")
         first = self.moves[0].as_json() if len(self.moves) == 1 else dict.fromkeys(keys)
         return {
@@ -100,34 +100,40 @@ class Switched(Value):
 
 
 async def switchover(
-    spec: Spec, file: Path, request: Request, *, approve: Approve, emit: Emit, base: str | None = None
-) -> Switched:
+    spec: Spec,
+    file: Path,
+    request: SwitchoverRequest,
+    *,
+    approve: Approve,
+    emit: Emit,
+    base: str | None = None,
+) -> SwitchoverResult:
     """Raises ``UsageError`` for unknown names, ``RefusedError`` if it would not be safe or was not confirmed."""
-    async with opened(spec, file, keep=True, approve=approve, base=base) as deployment:
+    async with open_deployment(spec, file, keep=True, approve=approve, base=base) as deployment:
         state = await deployment.look(engine=True)
         require_majority(deployment, state)
         _require_running(deployment, state)
         moves, unfinished = _targets(deployment, state, request, emit)
         if not moves:
-            if deployment.unfinished.switchover:  # apply would go on with it
+            if deployment.unfinished.switchover:  # clear it, or apply would resume it
                 async with deployment.locked("switchover"):
                     await deployment.unfinished.put_switchover(())
-            return Switched((), _where_things_stand(request))
+            return SwitchoverResult((), _no_change_reason(request))
         if not unfinished or {m.shard for m in moves} - {m.shard for m in unfinished}:
-            await _agreed(state.desired, moves, approve)
+            await _confirm(state.desired, moves, approve)
         async with deployment.locked("switchover"):
-            return await _carry_out(deployment, request, moves, unfinished, approve, emit)
+            return await _converge(deployment, request, moves, unfinished, approve, emit)
 
 
 def _require_running(deployment: Deployment, state: State) -> None:
-    if without_primary(state.desired, state.observed):
+    if replica_to_promote(state.desired, state.observed):
         raise RefusedError(
             "no server accepts writes",
             where=str(deployment.file),
-            next="redkeep apply promotes the replica that has most; then run this again",
+            next="redkeep apply promotes the most up-to-date replica; then run this again",
         )
     if deployment.vault.contents() is None or not any(
-        leads(state.observed, n) for n in state.desired.servers
+        is_primary(state.observed, n) for n in state.desired.servers
     ):
         deployment.require_all(state)
         raise RefusedError(
@@ -137,23 +143,21 @@ def _require_running(deployment: Deployment, state: State) -> None:
         )
 
 
-# What is wanted ------------------------------------------------------------------------------------------------------
-
 _TO = "redkeep switchover --to"
 
 
 def _targets(
-    deployment: Deployment, state: State, request: Request, emit: Emit
-) -> tuple[tuple[Move, ...], tuple[Move, ...]]:
-    """What to do, and which of it an earlier run began."""
+    deployment: Deployment, state: State, request: SwitchoverRequest, emit: Emit
+) -> tuple[tuple[PrimaryChange, ...], tuple[PrimaryChange, ...]]:
+    """Returns (all switchovers to run, those of them that an earlier run began)."""
     begun = [
         m
         for m in deployment.unfinished.switchover
-        if exists(state.desired, m) and not asks_again(state.desired, state.observed, m)
+        if nodes_exist(state.desired, m) and not needs_new_approval(state.desired, state.observed, m)
     ]
-    unfinished = tuple(move for m in begun if (move := _still_wanted(state, request, m)))
+    unfinished = tuple(move for m in begun if (move := _resumed_move(state, request, m)))
     for move in unfinished:
-        if leads(state.observed, state.desired.node(move.replica)):
+        if is_primary(state.observed, state.desired.node(move.replica)):
             emit(
                 Note(
                     f"an earlier switchover was interrupted after {move.replica} became the primary. It is finished, and "
@@ -166,7 +170,7 @@ def _targets(
         return unfinished, unfinished
     busy = {m.shard for m in unfinished}
     try:
-        wanted = _wanted(state, request, busy)
+        wanted = _requested_moves(state, request, busy)
     except RefusedError:
         if not unfinished:
             raise
@@ -174,71 +178,77 @@ def _targets(
     except UsageError:
         if not unfinished or request.what or request.to:
             raise
-        wanted = ()  # without a word: the unfinished one
+        wanted = ()  # no arguments: only finish the interrupted switchover
     return (*unfinished, *(m for m in wanted if m.shard not in busy)), unfinished
 
 
-def _still_wanted(state: State, request: Request, move: Move) -> Move | None:
-    """What an interrupted move comes to after this request. One that names nodes says where the primary may be: if it is
-    there, only the end of the move is left."""
+def _resumed_move(state: State, request: SwitchoverRequest, move: PrimaryChange) -> PrimaryChange | None:
+    """Adapts an interrupted switchover to the new request, or returns ``None`` to drop it.
+
+    If the new primary already satisfies the request, only the final part of the switchover remains.
+    """
     desired = state.desired
     servers = [n for n in desired.servers if n.shard == move.shard]
     primary = primary_of(desired, state.observed, move.shard)
-    # Sentinels promote a replica of their choice where a change was interrupted
-    now = move if primary is None or primary.name == move.replica else replace(move, primary=primary.name)
+    # after an interruption, the Sentinels may have promoted another replica
+    updated = move if primary is None or primary.name == move.replica else replace(move, primary=primary.name)
     if request.restore:
-        good = {n.name for n in servers if n.initial_role == "primary"}
+        allowed = {n.name for n in servers if n.initial_role == "primary"}
     elif request.to is not None and (node := desired.server(request.to, _TO)) in servers:
-        good = {node.name}
+        allowed = {node.name}
     elif any(request.what in (n.name, n.host) for n in servers):
-        good = {n.name for n in servers if request.what not in (n.name, n.host)}
+        allowed = {n.name for n in servers if request.what not in (n.name, n.host)}
     else:
-        return now
-    if primary is not None and primary.name in good:
+        return updated
+    if primary is not None and primary.name in allowed:
         return None if primary.name == move.primary else replace(move, replica=primary.name)
-    return now if move.replica in good else None
+    return updated if move.replica in allowed else None
 
 
-def _wanted(state: State, request: Request, busy: set[int]) -> tuple[Move, ...]:
+def _requested_moves(state: State, request: SwitchoverRequest, busy: set[int]) -> tuple[PrimaryChange, ...]:
     desired, observed = state.desired, state.observed
     if request.restore:
-        return displaced(desired, observed)
+        return restoring_switchovers(desired, observed)
     if request.to is not None:
         node = desired.server(request.to, _TO)
-        if request.what and node.shard not in _named(state, request.what):
+        if request.what and node.shard not in _select_shards(state, request.what):
             raise UsageError(
-                f"{request.to} is of shard {node.shard + 1}, not of {request.what}",
+                f"{request.to} belongs to shard {node.shard + 1}, not to {request.what}",
                 where=_TO,
                 next="redkeep status shows the replicas of each primary",
             )
-        if leads(observed, node):
+        if is_primary(observed, node):
             return ()
         primary = _primary(state, node.shard)
-        return (Move(node.shard, primary.name, choose(desired, observed, primary, to=node.name).name),)
+        return (
+            PrimaryChange(
+                node.shard, primary.name, choose_candidate(desired, observed, primary, to=node.name).name
+            ),
+        )
     elsewhere = request.what in desired.hosts
     return tuple(
-        Move(p.shard, p.name, choose(desired, observed, p, elsewhere=elsewhere).name)
+        PrimaryChange(p.shard, p.name, choose_candidate(desired, observed, p, elsewhere=elsewhere).name)
         for p in _sources(state, request.what)
         if p.shard not in busy
     )
 
 
 def _sources(state: State, what: str) -> list[DesiredNode]:
-    """The primaries that ``what`` stands for; none for a node that is no primary, which is what is wanted."""
+    """Returns the primaries that ``what`` selects. A node that is already a replica selects none."""
     desired = state.desired
     if what in desired.hosts or what in {n.name for n in desired.servers}:
         named = [n for n in desired.servers if what in (n.name, n.host)]
         check_known(desired, state.observed, named)
-        return [n for n in named if leads(state.observed, n)]
-    return [_primary(state, shard) for shard in sorted(_named(state, what))]
+        return [n for n in named if is_primary(state.observed, n)]
+    return [_primary(state, shard) for shard in sorted(_select_shards(state, what))]
 
 
-def _named(state: State, what: str) -> set[int]:
-    """The shards that ``what`` is about."""
+def _select_shards(state: State, what: str) -> set[int]:
+    """Returns the shards that ``what`` selects."""
     servers = state.desired.servers
     shards = {n.shard for n in servers}
-    if found := {n.shard for n in servers if what in (n.name, n.host)}:
-        return found
+    if matching := {n.shard for n in servers if what in (n.name, n.host)}:
+        return matching
     number = re.fullmatch(r"(?:shard[ -]?)?(\d+)", what)
     if number and int(number[1]) - 1 in shards:
         return {int(number[1]) - 1}
@@ -255,88 +265,85 @@ def _primary(state: State, shard: int) -> DesiredNode:
     primary = primary_of(state.desired, state.observed, shard)
     if primary is None:
         raise RefusedError(
-            "there is not one primary that answers, so a switchover without loss is impossible",
+            "the shard does not have exactly one reachable primary, so a switchover without loss is impossible",
             where=f"shard {shard + 1}",
             next="see redkeep status; a dead primary is replaced by the engine's own failover",
         )
     return primary
 
 
-def _where_things_stand(request: Request) -> str:
+def _no_change_reason(request: SwitchoverRequest) -> str:
     if request.restore:
-        return "every primary that can be is where the placement wants it"
+        return "all primaries are on their planned hosts, as far as possible"
     if request.to is not None:
         return f"{request.to} is the primary already"
     return f"there is no primary on {request.what}"
 
 
-async def _agreed(desired: Desired, moves: Sequence[Move], approve: Approve) -> None:
+async def _confirm(desired: Desired, moves: Sequence[PrimaryChange], approve: Approve) -> None:
     text = "; ".join(map(str, moves))
     detail = "Writes pause for a moment, and none is lost"
     changes = [line for m in moves for line in change_of_primary(desired, m.primary, m.replica)]
     if not changes:
         detail += ". Clients find the new primary by themselves"
-    asked = question(f"{text}: continue?", detail, applications=changes)
-    await confirm(approve, asked, next="redkeep switchover asks again")
+    approval = question(f"{text}: continue?", detail, applications=changes)
+    await confirm(approve, approval, next="redkeep switchover asks again")
 
 
-# Doing it ------------------------------------------------------------------------------------------------------------
-
-
-async def _carry_out(
+async def _converge(
     deployment: Deployment,
-    request: Request,
-    moves: tuple[Move, ...],
-    begun: tuple[Move, ...],
+    request: SwitchoverRequest,
+    moves: tuple[PrimaryChange, ...],
+    begun: tuple[PrimaryChange, ...],
     approve: Approve,
     emit: Emit,
-) -> Switched:
-    left, moved, done = list(moves), list[Moved](), list[Done]()
+) -> SwitchoverResult:
+    left, moved, done = list(moves), list[ShardResult](), list[StepResult]()
     state: State
 
-    async def look(after: str) -> Look[Context]:
+    async def observe(after: str) -> Round[Context]:
         nonlocal state
         state = await deployment.look(hosts=False)
         changed = {d.step.args["to"] for d in done if d.status == "done"}
         for move in list(left):
-            # one that was interrupted is gone through to its end once in any case
+            # always run an interrupted switchover once more, to complete its final part
             again = move in begun and move.replica not in changed
-            if leads(state.observed, state.desired.node(move.replica)) and not again:
+            if is_primary(state.observed, state.desired.node(move.replica)) and not again:
                 left.remove(move)
         await deployment.unfinished.put_switchover(left)
         plan = Plan.of(switchover_step(state.desired, m.primary, m.replica, "asked for") for m in left)
-        return Look(plan, Context(deployment.fleet, state.desired, state.observed, approve, emit))
+        return Round(plan, Context(deployment.fleet, state.desired, state.observed, approve, emit))
 
-    async def hand_over(context: Context, step: Step) -> None:
+    async def switch(context: Context, step: Step) -> None:
         move = next(m for m in left if m.replica == step.args["to"])
-        moved.append(await _measured(deployment, state, move, context, step, probe=request.probe))
+        moved.append(await _run_and_measure(deployment, state, move, context, step, probe=request.probe))
 
     try:
         await converge(
-            await look(""),
-            look,
+            await observe(""),
+            observe,
             emit=emit,
             journal=deployment.journal("switchover"),
             done=done,
-            actions={**ACTIONS, "hand-over": hand_over},
+            actions={**ACTIONS, "hand-over": switch},
         )
     except RefusedError:
         await deployment.unfinished.put_switchover(())  # nothing was changed: the next request is a new one
         raise
-    return Switched(tuple(moved), "" if moved else "it was done meanwhile")
+    return SwitchoverResult(tuple(moved), "" if moved else "it was done meanwhile")
 
 
-async def _measured(
-    deployment: Deployment, state: State, move: Move, context: Context, step: Step, *, probe: bool
-) -> Moved:
+async def _run_and_measure(
+    deployment: Deployment, state: State, move: PrimaryChange, context: Context, step: Step, *, probe: bool
+) -> ShardResult:
     name = shard_name(move.shard)
     slots = {name: (await primaries(deployment, state))[name][1]} if probe else {}
     async with probing(deployment, state, slots) if probe else nullcontext() as probed:
-        begun = time.monotonic()
+        started = time.monotonic()
         await ACTIONS["hand-over"](context, step)
-        seconds = time.monotonic() - begun
-    found = Moved(move.shard, move.primary, move.replica, seconds)
+        seconds = time.monotonic() - started
+    result = ShardResult(move.shard, move.primary, move.replica, seconds)
     if probed is None:
-        return found
-    seen = probed.audit
-    return replace(found, window_ms=probed.window_ms, acknowledged=seen.acknowledged, lost=seen.lost)
+        return result
+    audit = probed.audit
+    return replace(result, window_ms=probed.window_ms, acknowledged=audit.acknowledged, lost=audit.lost)

@@ -13,9 +13,9 @@ from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import ADMIN, APP, WATCH
 from redkeep.planning.hostfiles.quoting import redis_url
-from redkeep.planning.identity import decided
+from redkeep.planning.identity import stored_decisions
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.opening import opened
+from redkeep.run.opening import open_deployment
 from redkeep.run.vault import Vault
 
 User = Literal["app", "admin", "watch"]
@@ -23,7 +23,7 @@ _LOGINS: dict[User, str] = {"app": APP, "admin": ADMIN, "watch": WATCH}
 
 
 class Endpoint(Value):
-    """An address that clients are given: of a server, or of a Sentinel."""
+    """The address of a server or Sentinel, as announced to clients."""
 
     node: str
     kind: Literal["server", "sentinel"]
@@ -34,7 +34,7 @@ class Endpoint(Value):
 
 
 class Urls(Value):
-    """Connection URLs for one user; the password only where it was asked for. ``roles``: of each URL's server."""
+    """Connection URLs for one user, with the password only if ``revealed``. ``roles``: the role of each URL's server."""
 
     urls: tuple[str, ...]
     user: str
@@ -61,7 +61,7 @@ class Urls(Value):
 
 
 def endpoints(deployment: Deployment, state: State) -> tuple[Endpoint, ...]:
-    """Of servers and Sentinels, as clients are given them."""
+    """Returns the client addresses of all servers and Sentinels."""
     hosts = state.addresses
     return tuple(
         Endpoint(n.name, n.kind, Address(hosts[n.host].for_clients, n.port))
@@ -69,27 +69,27 @@ def endpoints(deployment: Deployment, state: State) -> tuple[Endpoint, ...]:
     )
 
 
-def _servers(found: Sequence[Endpoint], state: State) -> list[Endpoint]:
-    """The primary first: without Sentinels or Cluster, applications are given that address only."""
-    servers = [e for e in found if e.kind == "server"]
+def _servers(nodes: Sequence[Endpoint], state: State) -> list[Endpoint]:
+    """Returns the servers for clients. Outside a Cluster the primary is first: standalone clients use only that one."""
+    servers = [e for e in nodes if e.kind == "server"]
     if state.desired.spec.mode == "cluster":
-        # one that knows no other node has not joined: a client that asks it first finds no keys
+        # skip nodes that have not joined: a client that contacts one first finds no keys
         views = {name: view.cluster for name, view in state.observed.views.items() if view.cluster}
         alone = {name for name, view in views.items() if len(view.nodes) == 1 and not view.me.slots}
         return [e for e in servers if e.node not in alone] or servers
-    leading = {name for name, view in state.observed.views.items() if view.role == "primary"}
-    return sorted(servers, key=lambda e: e.node not in leading)
+    primaries = {name for name, view in state.observed.views.items() if view.role == "primary"}
+    return sorted(servers, key=lambda e: e.node not in primaries)
 
 
 def application_lines(deployment: Deployment, state: State) -> tuple[str, ...]:
-    """What an application of this mode is configured with; the password is left out."""
-    found = endpoints(deployment, state)
+    """Returns the connection details for applications as lines of text, without the password."""
+    nodes = endpoints(deployment, state)
     spec, tls = deployment.spec, state.tls.on
-    servers = _servers(found, state)
+    servers = _servers(nodes, state)
     password = "" if deployment.secrets.app is None else "PASSWORD"
     lines = []
     if spec.mode == "sentinel":
-        lines.append(f"Sentinels: {','.join(str(e.address) for e in found if e.kind == 'sentinel')}")
+        lines.append(f"Sentinels: {','.join(str(e.address) for e in nodes if e.kind == 'sentinel')}")
         lines.append(f"name of the primary there: {spec.name}")
     elif spec.mode == "cluster":
         lines.append(f"Cluster nodes: {','.join(str(e.address) for e in servers)}")
@@ -105,24 +105,26 @@ def application_lines(deployment: Deployment, state: State) -> tuple[str, ...]:
 
 async def url(spec: Spec, file: Path, *, approve: Approve, user: User = "app", reveal: bool = False) -> Urls:
     """Raises ``UsageError`` before the first apply: there are no passwords yet."""
-    async with opened(spec, file, keep=False, approve=approve) as deployment:
+    async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
         if deployment.vault.contents() is None:
             raise UsageError("this deployment does not exist yet", where=str(file), next="redkeep apply")
-        deployment.vault.ensure()  # applications are given the path of the CA file, so it has to be there
+        deployment.vault.ensure()  # the CA file must exist, because we print its path
         state = await deployment.look()
-        if decided(state.observed.hosts) is None:  # else the others know what a silent host announces
+        if (
+            stored_decisions(state.observed.hosts) is None
+        ):  # otherwise the other hosts have the addresses on record
             deployment.require_all(state)
-        found = [e for e in endpoints(deployment, state) if e.address.host]
+        nodes = [e for e in endpoints(deployment, state) if e.address.host]
         secrets, login = deployment.secrets, _LOGINS[user]
         password = {"app": secrets.app, "admin": secrets.admin, "watch": secrets.watch}[user]
         shown = password if reveal else None if password is None else "PASSWORD"
-        servers = _servers(found, state)
+        servers = _servers(nodes, state)
         return Urls(
             urls=tuple(redis_url(e.address, user=login, password=shown, tls=state.tls.on) for e in servers),
             user=login,
             password=password,
             mode=spec.mode,
-            sentinels=tuple(str(e.address) for e in found if e.kind == "sentinel"),
+            sentinels=tuple(str(e.address) for e in nodes if e.kind == "sentinel"),
             primary_name=spec.name if spec.mode == "sentinel" else "",
             tls=state.tls.on,
             ca=str(deployment.vault.folder / "pki/ca.crt") if state.tls.on else "",
@@ -131,11 +133,11 @@ async def url(spec: Spec, file: Path, *, approve: Approve, user: User = "app", r
             roles=tuple(
                 view.role if (view := state.observed.views.get(e.node)) else "no answer" for e in servers
             ),
-            sentinel_addresses=tuple(e.address for e in found if e.kind == "sentinel"),
+            sentinel_addresses=tuple(e.address for e in nodes if e.kind == "sentinel"),
         )
 
 
 def stored_password(spec: Spec, file: Path) -> str:
-    """That of applications, if Redkeep has operated this deployment from here; else empty."""
+    """Returns the application password stored on this computer, or an empty string."""
     known = Vault(file, spec.name).contents()
     return known.made.get("app", "") if known and spec.auth == "password" else ""

@@ -1,8 +1,8 @@
-"""``redkeep watch``: tries writes, tells people when clients cannot write, and remembers what happened.
+"""``redkeep watch``: probes writes, sends alerts when they fail, and records incidents.
 
-watching.py    the loop that connects the others with a deployment
-probe.py       one shard: does it take writes, and has it a replica in sync?
-incidents.py   which faults belong together, and when a message is due. Pure
+watching.py    the main loop
+probe.py       tests whether a shard accepts writes and has a replica in sync
+incidents.py   groups faults into incidents, and decides when to alert. Pure
 words.py       incidents as text. Pure
 messages.py    sends a text through Apprise
 history.py     incidents in SQLite, for redkeep history

@@ -1,4 +1,4 @@
-"""``redkeep drill alert``: one shard takes no writes for some seconds, to see whether the messages of the watch arrive."""
+"""``redkeep drill alert``: pauses writes on one shard, to test that the alerts of ``redkeep watch`` arrive."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from redkeep.errors import RedkeepError, RefusedError
 from redkeep.model.events import Approval, Approve, Emit, Note
 from redkeep.model.values import Value
 from redkeep.run import measure
-from redkeep.run.opening import opened
+from redkeep.run.opening import open_deployment
 from redkeep.watch import history
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import NO_WRITES
@@ -20,11 +20,11 @@ if TYPE_CHECKING:
     from redkeep.model.spec import Spec
     from redkeep.watch.incidents import Incident
 
-#: Seconds without writes: enough for a message. Seconds that the second message may take, after many other incidents.
-_HOLD, _LIMIT = NO_WRITES + 2, 900.0
+#: Seconds: the pause, long enough for an alert; the wait for the recovery message, which recent incidents delay.
+_PAUSE, _TIMEOUT = NO_WRITES + 2, 900.0
 
 
-class Alerted(Value):
+class AlertResult(Value):
     """``delivered``: name of the variable with the address -> number of messages."""
 
     incident: Incident
@@ -34,13 +34,15 @@ class Alerted(Value):
         return as_json(self.incident)
 
 
-async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Alerted:
-    """Nothing is lost: clients wait, and the server ends the pause by itself. Raises ``RedkeepError`` where a message did
-    not arrive."""
-    # a Sentinel publishes a greeting every two seconds, waits for that too, and takes the primary for dead
-    if spec.mode == "sentinel" and spec.timing.detection_ms <= _HOLD * 1000:
+async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> AlertResult:
+    """Pauses writes, and waits for both messages. Raises ``RedkeepError`` if one does not arrive.
+
+    No write is lost: clients wait, and the server ends the pause by itself.
+    """
+    # The pause also blocks the hello that a Sentinel publishes every two seconds, so the primary would seem down.
+    if spec.mode == "sentinel" and spec.timing.detection_ms <= _PAUSE * 1000:
         raise RefusedError(
-            f"the Sentinels would take a pause of {_HOLD:.0f} s for a failure",
+            f"the Sentinels would take a pause of {_PAUSE:.0f} s for a failure",
             where=f"{file}: failover",
             next="redkeep watch --test sends a message without a fault",
         )
@@ -53,35 +55,35 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Aler
         raise RefusedError(
             "the deployment file has no address for messages", where=str(file), next="add alerts:"
         )
-    async with opened(spec, file, keep=False, approve=approve) as deployment:
+    async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
         state = await deployment.look()
         deployment.require_all(state)
         (shard, (node, _)), *_ = (await measure.primaries(deployment, state)).items()
         question = Approval(
             "ordinary",
-            f"hold all writes to {shard} of {spec.name} for {_HOLD:.0f} s?",
+            f"hold all writes to {shard} of {spec.name} for {_PAUSE:.0f} s?",
             "Clients wait meanwhile.",
         )
         if not await approve(question):
             raise RefusedError("nothing was done", next="redkeep drill alert asks again")
         began = now()
-        await deployment.fleet.call(node, "CLIENT", "PAUSE", int(_HOLD * 1000), "WRITE")
+        await deployment.fleet.call(node, "CLIENT", "PAUSE", int(_PAUSE * 1000), "WRITE")
         emit(
             Note(
-                f"{node.name} holds writes for {_HOLD:.0f} s; the second message comes when all has been well for a while"
+                f"{node.name} holds writes for {_PAUSE:.0f} s; the second message comes once the deployment is stable again"
             )
         )
-    wanted = [to.env for to in spec.alerts.to]
+    recipients = [to.env for to in spec.alerts.to]
     incident = None
-    while now() - began < _LIMIT:
+    while now() - began < _TIMEOUT:
         await asyncio.sleep(1)
         incidents, _ = history.read(file, spec.name, began - 1)
         incident = next((i for i in incidents if not i.planned), None)
-        if incident and all(incident.delivered.get(name, 0) >= 2 for name in wanted):
-            return Alerted(incident, incident.delivered)
-    missing = [name for name in wanted if not incident or incident.delivered.get(name, 0) < 2]
+        if incident and all(incident.delivered.get(name, 0) >= 2 for name in recipients):
+            return AlertResult(incident, incident.delivered)
+    missing = [name for name in recipients if not incident or incident.delivered.get(name, 0) < 2]
     raise RedkeepError(
-        f"messages did not arrive within {_LIMIT / 60:.0f} minutes",
+        f"messages did not arrive within {_TIMEOUT / 60:.0f} minutes",
         where=f"alerts.to: {', '.join(missing)}",
         next=f"why: journalctl -u redkeep-watch-{spec.name} -n 20; then redkeep watch --test",
     )

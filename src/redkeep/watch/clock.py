@@ -1,4 +1,4 @@
-"""The time in seconds since 1970 that does not jump when the machine's clock is set: lengths of outages stay right."""
+"""Unix time that does not jump when the system clock is set, so that outage durations stay correct."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ import time
 
 #: Seconds by which a short sleep may be late before that counts.
 _TOLERATED = 0.1
-#: Seconds for which this program was stopped or too busy, all together. Servers are not to blame for them.
+#: Total seconds for which this process was suspended or overloaded. They do not count as server delays.
 late = 0.0
 
-_ahead = time.time() - time.monotonic()
+_offset = time.time() - time.monotonic()
 
 
 def now() -> float:
-    return time.monotonic() + _ahead
+    return time.monotonic() + _offset
 
 
-def follow() -> None:
-    """Takes over the machine's clock; only while nothing is being measured."""
-    global _ahead
-    _ahead = time.time() - time.monotonic()
+def resync() -> None:
+    """Resynchronizes with the system clock. Call it only while nothing is being measured."""
+    global _offset
+    _offset = time.time() - time.monotonic()
 
 
 async def measure_own_delays() -> None:

@@ -1,4 +1,4 @@
-"""What ``redkeep watch`` saw, in ``.redkeep/NAME/history.sqlite``: incidents, and the times when it ran."""
+"""Stores incidents, per-minute metrics and the uptime of ``redkeep watch`` in ``.redkeep/NAME/history.sqlite``."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ create table if not exists minute (shard integer, time integer, commands integer
 """
 
 
-#: Seconds for which minutes are kept: 30 days.
-KEPT = 30 * 86400
+#: Seconds for which per-minute metrics are kept.
+RETENTION = 30 * 86400
 #: Shard -> time, commands per second, slowest write (ms) and memory.
 Columns = dict[int, list[tuple[int, int, int, int]]]
 
 
 class History:
-    """Writes the history. Errors of the disk are returned as text, because watching goes on without a history."""
+    """Writes the history. Disk errors are returned as text, not raised, so that monitoring continues."""
 
     def __init__(self, file: Path, name: str) -> None:
         self._file, self._name = file, name
@@ -48,7 +48,7 @@ class History:
     def minute(self, shard: int, commands: int, slowest: int, memory: int) -> str:
         """``commands`` per second, the ``slowest`` write in milliseconds, ``memory`` in bytes."""
         time = int(now()) // 60 * 60
-        self._write("delete from minute where shard = ? and time < ?", shard, time - KEPT)
+        self._write("delete from minute where shard = ? and time < ?", shard, time - RETENTION)
         return self._write(
             "insert or replace into minute values (?, ?, ?, ?, ?)", shard, time, commands, slowest, memory
         )
@@ -83,12 +83,12 @@ class History:
 
 
 @contextmanager
-def only_watch(file: Path, name: str) -> Iterator[None]:
-    """Two watches would send every message twice, and mix their histories. Raises ``RefusedError``."""
+def watch_lock(file: Path, name: str) -> Iterator[None]:
+    """Raises ``RefusedError`` if another watch runs: two would send every message twice, and mix their histories."""
     try:
         with Vault(file, name).locked():  # makes the folder
             lock = os.open(path(file, name).with_name("watch.lock"), os.O_RDWR | os.O_CREAT, 0o600)
-    except OSError:  # watching goes on without a history, and says why
+    except OSError:  # continue without a history; the error is reported on the first write
         yield
         return
     try:
@@ -100,7 +100,7 @@ def only_watch(file: Path, name: str) -> Iterator[None]:
                 where=str(path(file, name)),
                 next=f"stop it first: {os.read(lock, 200).decode()}",
             ) from None
-        unit = f"systemctl stop redkeep-watch-{name}"  # which would start it anew
+        unit = f"systemctl stop redkeep-watch-{name}"  # after a kill, systemd would restart it
         with suppress(OSError):  # the disk may be full
             os.truncate(lock, 0)
             os.write(lock, (unit if "NOTIFY_SOCKET" in os.environ else f"kill {os.getpid()}").encode())
@@ -114,20 +114,20 @@ def path(file: Path, name: str) -> Path:
 
 
 def read(file: Path, name: str, since: float) -> tuple[list[Incident], list[tuple[float, float]]]:
-    """Incidents, and the times when the watch ran; the oldest first. Raises ``RedkeepError`` where it never ran."""
-    incidents, watched = stored(file, name, since)
-    seen = max((ended for _, ended in watched), default=0.0)
-    if now() - seen > GAP:  # known up to here: the watch ended before the incident
+    """Returns incidents and monitored periods, oldest first. Raises ``RedkeepError`` if there is no history."""
+    incidents, watched = read_raw(file, name, since)
+    last_alive = max((ended for _, ended in watched), default=0.0)
+    if now() - last_alive > GAP:  # the watch has stopped: close its open incidents at that time
         for incident in incidents:
             if not incident.ended:
-                incident.ended = max(seen, incident.began)
+                incident.ended = max(last_alive, incident.began)
                 for outage in incident.down:
                     outage.ended = incident.ended
     return incidents, watched
 
 
-def stored(file: Path, name: str, since: float) -> tuple[list[Incident], list[tuple[float, float]]]:
-    """As ``read``, but incidents that were not over when the watch ended have no end."""
+def read_raw(file: Path, name: str, since: float) -> tuple[list[Incident], list[tuple[float, float]]]:
+    """Like ``read``, but leaves unfinished incidents open."""
     where = path(file, name)
     if not where.exists():
         raise RedkeepError(
@@ -146,8 +146,8 @@ def stored(file: Path, name: str, since: float) -> tuple[list[Incident], list[tu
 
 
 def minutes(file: Path, name: str, since: float, step: int) -> Columns:
-    """One for every ``step`` seconds. Raises ``RedkeepError``."""
-    found: Columns = {}
+    """Returns each shard's metrics, aggregated per ``step`` seconds. Raises ``RedkeepError``."""
+    columns: Columns = {}
     try:
         with closing(sqlite3.connect(path(file, name))) as database:
             rows = database.execute(
@@ -156,10 +156,10 @@ def minutes(file: Path, name: str, since: float, step: int) -> Columns:
                 (step, since),
             )
             for shard, time, commands, slowest, memory in rows:
-                found.setdefault(shard, []).append((time, round(commands), slowest, memory))
+                columns.setdefault(shard, []).append((time, round(commands), slowest, memory))
     except sqlite3.Error as error:
         raise _unusable(file, name, error) from error
-    return found
+    return columns
 
 
 def _unusable(file: Path, name: str, error: Exception) -> RedkeepError:

@@ -1,4 +1,4 @@
-"""Sends messages through Apprise, in a process of its own for each: the library takes more memory than the whole watch."""
+"""Sends messages through Apprise. Each uses a subprocess, since the library needs more memory than the whole watch."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ if TYPE_CHECKING:
     from redkeep.model.spec import Spec
 
 _PROGRAM = "from apprise.cli import main; main()"
-#: Seconds that sending may take, and before it is tried again.
-_LIMIT, _RETRIES = 60, (10, 30, 60, 300, 300, 900, 900, 900)
+#: Seconds: the timeout of one attempt, and the delays between attempts.
+_TIMEOUT, _RETRIES = 60, (10, 30, 60, 300, 300, 900, 900, 900)
 
 
 def urls(spec: Spec, environment: Mapping[str, str] = os.environ) -> dict[str, str]:
-    """By the name of the variable. Raises ``RedkeepError`` where one is not set, or Apprise is not installed."""
+    """Returns variable name -> Apprise URL. Raises ``RedkeepError`` if a variable is unset or Apprise is missing."""
     names = [to.env for to in spec.alerts.to] if spec.alerts else []
     for name in names:
         if not environment.get(name):
@@ -41,25 +41,25 @@ def urls(spec: Spec, environment: Mapping[str, str] = os.environ) -> dict[str, s
 
 async def test(spec: Spec) -> list[str]:
     """Sends a message to all addresses, and returns the names of their variables. Raises ``RedkeepError``."""
-    if not (found := urls(spec)):
+    if not (recipients := urls(spec)):
         raise UsageError(
             "the deployment file has no address for messages",
             where="alerts",
             next="add a variable that holds an Apprise URL: alerts: {to: [{env: SHOP_ALERTS}]}",
         )
     text = "This is a test. redkeep watch sends a message like this when writes fail."
-    for name, url in found.items():
+    for name, url in recipients.items():
         if error := await send(url, f"{spec.name}: test message", text, "info"):
             raise RedkeepError(
                 f"the message was not delivered: {error}",
                 where=f"alerts.to: {name}",
                 next="compare the URL with https://github.com/caronc/apprise/wiki",
             )
-    return list(found)
+    return list(recipients)
 
 
 async def send(url: str, title: str, text: str, kind: str) -> str:
-    """``kind``: info, success, warning or failure. Returns what went wrong."""
+    """Sends one message, and returns the error text or "". ``kind``: info, success, warning or failure."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-c", _PROGRAM, "-v", "--title", title, "--notification-type", kind),
         # not an argument, because every user of this machine can read those
@@ -69,7 +69,7 @@ async def send(url: str, title: str, text: str, kind: str) -> str:
         stderr=asyncio.subprocess.STDOUT,
     )
     try:
-        async with asyncio.timeout(_LIMIT):
+        async with asyncio.timeout(_TIMEOUT):
             output, _ = await process.communicate(text.encode())
     except TimeoutError:
         process.kill()
@@ -79,12 +79,14 @@ async def send(url: str, title: str, text: str, kind: str) -> str:
         line.rpartition(" - WARNING - ")[2] for line in output.decode(errors="replace").strip().splitlines()
     ]
     if process.returncode and "You must specify at least one server URL" in "\n".join(lines):
-        return "Apprise cannot read this URL"  # its own words have the URL, which is a secret
+        return "Apprise cannot read this URL"  # Apprise's own message contains the secret URL
     return "" if process.returncode == 0 else (lines[-1] if lines else f"status {process.returncode}")
 
 
-async def beat(variable: str) -> str:
-    """Asks for the URL that the variable holds; returns what went wrong. A service that is asked no more tells people."""
+async def heartbeat(variable: str) -> str:
+    """Requests the heartbeat URL in ``variable``, whose service alerts when requests stop. Returns the error text or
+    "".
+    """
     try:
         await asyncio.to_thread(lambda: urlopen(os.environ[variable], timeout=10).close())  # noqa: S310
     except KeyError:
@@ -104,7 +106,7 @@ async def deliver(
     tell: Callable[[str], None],
     wanted: Callable[[], bool],
 ) -> bool:
-    """Whether it arrived. Tries again for an hour, while the message is still ``wanted``."""
+    """Sends a message, and retries for an hour while ``wanted()`` is true. Returns whether it was delivered."""
     for pause in (*_RETRIES, 0):
         if not (error := await send(url, title, text, kind)):
             return True

@@ -1,4 +1,4 @@
-"""One look, as ``redkeep watch --once`` shows it."""
+"""``redkeep watch --once``: probes every shard once."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from redkeep.model.values import Value
 from redkeep.watch import clock, history, words
-from redkeep.watch.source import Foreign, watched
-from redkeep.watch.watching import failover_possible, sentence, settled
+from redkeep.watch.source import ExternalDeployment, run_probes
+from redkeep.watch.watching import failover_possible, status_sentence, wait_for_probes
 
 if TYPE_CHECKING:
     from redkeep.model.events import Approve
@@ -18,23 +18,25 @@ if TYPE_CHECKING:
 _DAY = 86400
 
 
-class Look(Value):
-    """``state``: error where a shard takes no writes, warning where one has no replica in sync."""
+class WatchStatus(Value):
+    """``state``: error if a shard accepts no writes, warning if a shard has no replica in sync, otherwise ok."""
 
     state: str
     sentence: str
     findings: list[dict[str, str]]
-    #: of the last day, where the watch runs on this machine
+    #: incidents of the last day, if this machine has a history
     events: list[dict[str, Any]]
 
     def as_json(self) -> dict[str, Any]:
         return dict(self.__dict__)
 
 
-async def look(spec: Spec, file: Path, *, approve: Approve, foreign: Foreign | None = None) -> Look:
+async def check_once(
+    spec: Spec, file: Path, *, approve: Approve, foreign: ExternalDeployment | None = None
+) -> WatchStatus:
     probes: dict[int, Probe] = {}
-    async with watched(spec, file, approve, probes, foreign) as source:
-        await settled(probes)
+    async with run_probes(spec, file, approve, probes, foreign) as source:
+        await wait_for_probes(probes)
         text = words.Words("en", source.mode, foreign.check if foreign else "")
         failover = failover_possible(probes, source)
         findings = [
@@ -42,9 +44,9 @@ async def look(spec: Spec, file: Path, *, approve: Approve, foreign: Foreign | N
             for p in probes.values()
             if p.outages or p.alone_since
         ]
-        said = sentence(probes)
+        summary = status_sentence(probes)
     state = "error" if any(p.outages for p in probes.values()) else "warning" if findings else "ok"
     events = (
         history.read(file, spec.name, clock.now() - _DAY)[0] if history.path(file, spec.name).exists() else []
     )
-    return Look(state, said, findings, [words.as_json(incident) for incident in events])
+    return WatchStatus(state, summary, findings, [words.as_json(incident) for incident in events])

@@ -1,6 +1,7 @@
-"""The page of ``redkeep watch``, in a thread of its own. It shows, and changes nothing.
+"""Serves the read-only status page of ``redkeep watch`` from a separate thread.
 
-``web/`` has the page itself. Once a second it asks for ``/state`` and ``/band`` (its columns). ``/metrics``: for Prometheus.
+The page is in ``web/``. It polls ``/state`` and ``/band`` (the chart data) every second. ``/metrics`` is for
+Prometheus.
 """
 
 from __future__ import annotations
@@ -32,8 +33,8 @@ if TYPE_CHECKING:
 PORT = 7777
 #: Hours that the page can show, and the seconds that one column stands for.
 _STEPS = {1: 60, 24: 600, 720: 4 * 3600}
-#: Seconds after which a state counts no more, as in ``page.js``.
-_OLD = 30
+#: Seconds after which the state is stale, as in ``page.js``.
+_STALE_SECONDS = 30
 _TYPES = {
     "html": "text/html; charset=utf-8",
     "css": "text/css",
@@ -42,7 +43,7 @@ _TYPES = {
 }
 _FILES = ("index.html", "page.css", "page.js", "text.woff2", "bold.woff2", "mono.woff2")
 _HEADERS = {
-    # nothing from elsewhere, and no scripts within texts; names and logs are other people's
+    # No external resources or inline scripts: node names and logs are untrusted.
     "Content-Security-Policy": "default-src 'self'; img-src data:; frame-ancestors 'none'",
     "Cache-Control": "no-store",
     "X-Content-Type-Options": "nosniff",
@@ -50,7 +51,7 @@ _HEADERS = {
 
 
 @dataclass
-class Page:
+class StatusPage:
     spec: Spec
     file: Path
     port: int = PORT
@@ -59,13 +60,15 @@ class Page:
     full: dict[int, float | None] = field(default_factory=dict)
     #: none before the first redkeep check, and after an incident until the next one
     findings: list[dict[str, str]] | None = None
-    #: in each language, for this deployment
+    #: language -> message formatter
     words: dict[str, Words] = field(default_factory=lambda: {"en": Words("en"), "zh": Words("zh")})
-    #: seconds of a column -> the minute in which the columns were read, and what they are
-    _read: dict[int, tuple[float, Columns]] = field(default_factory=dict)
+    #: cache: seconds per column -> (minute of the last read, columns)
+    _cache: dict[int, tuple[float, Columns]] = field(default_factory=dict)
 
     def start(self) -> str:
-        """Returns its address. Raises ``UsageError`` where the port is taken, and ``RedkeepError`` without the packages."""
+        """Starts the server and returns its URL. Raises ``RedkeepError`` if the port is in use or a package is
+        missing.
+        """
         try:
             import uvicorn
             from starlette.applications import Starlette
@@ -96,16 +99,16 @@ class Page:
                 Route("/", _static),
                 Route("/{name}", _static),
             ],
-            # a foreign name that leads here would let any web page read this one
+            # Prevents DNS rebinding, which would let any website read this page.
             middleware=[Middleware(TrustedHostMiddleware, allowed_hosts=["127.0.0.1", "localhost"])],
         )
         server = uvicorn.Server(uvicorn.Config(app, log_level="error", access_log=False, lifespan="off"))
-        work = threading.Thread(target=lambda: asyncio.run(server.serve([listening])), daemon=True)
-        work.start()
+        thread = threading.Thread(target=lambda: asyncio.run(server.serve([listening])), daemon=True)
+        thread.start()
         return f"http://127.0.0.1:{listening.getsockname()[1]}"
 
     def show(self, probes: Collection[Probe], incident: Incident | None, engine: str) -> None:
-        """Call it after each look."""
+        """Updates the displayed state from the probes."""
         down = [p.shard for p in probes if p.down_since is not None]
         alone = [p.shard for p in probes if p.alone_since is not None]
         unseen = incident is not None and bool(incident.down) and incident.unseen
@@ -114,18 +117,21 @@ class Page:
             "engine": engine,
             "looked": now(),
             "state": "error" if down else "warning" if alone else "ok",
-            "sentence": self._each(lambda words: words.sentence(len(probes), down, alone, unseen=unseen)),
-            "reason": self._each(lambda words: words.since(incident) if incident else ""),
+            "sentence": self._translated(
+                lambda words: words.sentence(len(probes), down, alone, unseen=unseen)
+            ),
+            "reason": self._translated(lambda words: words.since(incident) if incident else ""),
             "shards": [self._shard(probe) for probe in probes],
         }
 
     def check(self, findings: list[dict[str, str]]) -> None:
-        """What redkeep check says, without what was accepted. In Chinese, a finding has the summary of its page."""
+        """Stores the errors and warnings of ``redkeep check``. Their Chinese text is the summary of the rule's page."""
         pages = files("redkeep").joinpath("pages", "zh")
         self.findings = [
-            one | {"zh": pages.joinpath(f"{one['rule']}.md").read_text(encoding="utf-8").split("\n\n")[1]}
-            for one in findings
-            if one["severity"] != "info"
+            finding
+            | {"zh": pages.joinpath(f"{finding['rule']}.md").read_text(encoding="utf-8").split("\n\n")[1]}
+            for finding in findings
+            if finding["severity"] != "info"
         ]
 
     def _shard(self, probe: Probe) -> dict[str, Any]:
@@ -146,9 +152,9 @@ class Page:
         }
 
     def _length(self, seconds: float) -> dict[str, object]:
-        return self._each(lambda words: words.length(seconds))
+        return self._translated(lambda words: words.length(seconds))
 
-    def _each(self, text: Callable[[Words], object]) -> dict[str, object]:
+    def _translated(self, text: Callable[[Words], object]) -> dict[str, object]:
         return {code: text(words) for code, words in self.words.items()}
 
     def _incident(self, incident: Incident) -> dict[str, Any]:
@@ -156,38 +162,38 @@ class Page:
         return {
             "began": incident.began,
             "lost": bool(incident.outages),
-            "text": self._each(lambda words: planned + words.summary(incident)),
-            "steps": self._each(lambda words: words.steps(incident)[:14]),
+            "text": self._translated(lambda words: planned + words.summary(incident)),
+            "steps": self._translated(lambda words: words.steps(incident)[:14]),
         }
 
     async def _state(self, _request: Request) -> Response:
-        incidents = self._incidents(now() - history.KEPT)
+        incidents = self._incidents(now() - history.RETENTION)
         age = now() - self.state.get("looked", 0)  # the browser's clock may be wrong
         return _json(
             {
                 **self.state,
                 "age": age,
-                "incidents": [self._incident(one) for one in incidents[:-31:-1]],
+                "incidents": [self._incident(incident) for incident in incidents[:-31:-1]],
                 "findings": self.findings,
             }
         )
 
     def _incidents(self, since: float) -> list[Incident]:
-        """None where the history cannot be read: the page still says whether writes work."""
+        """Returns an empty list if the history is unreadable, so that the page still shows the current state."""
         try:
             return history.read(self.file, self.spec.name, since)[0]
         except RedkeepError:
             return []
 
     def _minutes(self, since: float, step: int) -> Columns:
-        """Read once a minute: 30 days of a large Cluster take a second."""
+        """Returns the metrics, cached for a minute: reading 30 days of a large Cluster takes a second."""
         minute = now() // 60
-        read, found = self._read.get(step, (0, {}))
-        if read != minute:
+        cached_at, columns = self._cache.get(step, (0, {}))
+        if cached_at != minute:
             with suppress(RedkeepError):
-                found = history.minutes(self.file, self.spec.name, since, step)
-            self._read[step] = minute, found
-        return found
+                columns = history.minutes(self.file, self.spec.name, since, step)
+            self._cache[step] = minute, columns
+        return columns
 
     async def _band(self, request: Request) -> Response:
         hours = {"24": 24, "720": 720}.get(request.query_params.get("hours", ""), 1)
@@ -210,13 +216,13 @@ class Page:
         )
 
     async def _metrics(self, _: Request) -> Response:
-        """Only what Redkeep knows; redis_exporter has the rest."""
+        """Serves Redkeep's own metrics; redis_exporter provides the rest."""
         from starlette.responses import PlainTextResponse
 
-        looked, name = self.state.get("looked", 0), f'deployment="{self.spec.name}"'
-        lines = [f"redkeep_watch_last_look_seconds{{{name}}} {looked:.0f}"]
-        # an old value would look like a well deployment
-        for shard in self.state["shards"] if now() - looked < _OLD else ():
+        updated, name = self.state.get("looked", 0), f'deployment="{self.spec.name}"'
+        lines = [f"redkeep_watch_last_look_seconds{{{name}}} {updated:.0f}"]
+        # Omit stale values: they could make a failed deployment look healthy.
+        for shard in self.state["shards"] if now() - updated < _STALE_SECONDS else ():
             labels = f'{{{name},shard="{shard["number"]}"}}'
             lines += [
                 f"redkeep_shard_writable{labels} {int(shard['writable'])}",

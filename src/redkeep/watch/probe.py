@@ -19,15 +19,15 @@ from redkeep.watch.words import SILENT
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
-#: Seconds between two writes, and those that one may take before all servers of the shard are tried. What takes less is a
-#: slow write and no outage: clients wait that long.
-INTERVAL, LIMIT = 0.1, 1.0
+#: Seconds between writes, and the write timeout, after which all servers of the shard are tried. A shorter delay is
+#: not an outage: clients wait that long.
+INTERVAL, WRITE_TIMEOUT = 0.1, 1.0
 #: Seconds that a first write may take, with new sessions and connections.
-FIRST = 3.0
-#: Seconds between two looks at the replicas, and since a replica's last sign of life until it counts as lost.
-LOOK, LAG = 1.0, 10
-#: Seconds after which healthy servers have answered, and what is said of those that have not.
-_SILENCE, _UNSEEN = 2.0, ("host: ", "no answer in time", "connection failed")
+FIRST_TIMEOUT = 3.0
+#: Seconds between replica checks, and the lag at which a replica counts as lost.
+INFO_INTERVAL, MAX_LAG = 1.0, 10
+#: Seconds within which healthy servers answer, and the error prefixes of unreachable ones.
+_SILENCE, _UNREACHABLE = 2.0, ("host: ", "no answer in time", "connection failed")
 
 
 @dataclass
@@ -38,7 +38,9 @@ class _Primary:
 
 
 class Probe:
-    """``run`` goes on until it is cancelled, and may be called again, with other ``nodes`` and ``connect``."""
+    """Probes one shard. ``run`` continues until cancelled, and may be called again with other ``nodes`` and
+    ``connect``.
+    """
 
     def __init__(self, shard: int) -> None:
         self.shard = shard
@@ -46,10 +48,10 @@ class Probe:
         self.connect: Callable[[str], Awaitable[Client]]
         self.cluster = False
         self.interval = INTERVAL
-        #: those that have begun; the reader removes them
+        #: new outages; the reader removes them
         self.outages: list[Outage] = []
         self.primary = ""
-        #: without a replica in sync since then; ``None`` with one, or where the deployment has no replicas
+        #: since when no replica is in sync; ``None`` if one is, or if none is configured
         self.alone_since: float | None = None
         #: replicas that the deployment should have, and that are not in sync
         self.missing = 0
@@ -59,11 +61,11 @@ class Probe:
         self.commands, self.memory, self.limit = 0, 0, 0
         #: a cache: full memory is its normal state
         self.evicts = False
-        #: seconds; whoever reads it sets it to 0
+        #: slowest write in seconds; the reader resets it to 0
         self.slowest = 0.0
         self._outage: Outage | None = None
         self._errors: dict[str, str] = {}
-        self._looked = 0.0
+        self._info_time = 0.0
 
     @property
     def down_since(self) -> float | None:
@@ -71,19 +73,19 @@ class Probe:
 
     @property
     def silent(self) -> set[str]:
-        """Servers that did not answer in the outage that is not over yet."""
+        """Servers that have not answered during the current outage."""
         return {name for name, error in self._errors.items() if self._outage and error.startswith(SILENT)}
 
     @property
     def unseen(self) -> bool:
-        """For a while, no server has said anything, not even that it is a replica."""
+        """Whether no server has sent any reply for a while, not even an error."""
         if self._outage is None or now() - self._outage.began < _SILENCE:
             return False
-        return all(self._errors.get(node, _UNSEEN[0]).startswith(_UNSEEN) for node in self.nodes)
+        return all(self._errors.get(node, _UNREACHABLE[0]).startswith(_UNREACHABLE) for node in self.nodes)
 
     @property
     def candidate(self) -> bool:
-        """A replica was in sync before the outage, and answers. After a start during the outage, that is not known."""
+        """Whether a replica was in sync before the outage, and answers. False if the probe started during the outage."""
         replicas = (error for node, error in self._errors.items() if node != self.primary)
         return (
             bool(self.primary)
@@ -92,91 +94,95 @@ class Probe:
         )
 
     @property
-    def unseen_hosts(self) -> set[str]:
-        """Hosts without any answer in the outage that is not over yet."""
+    def silent_hosts(self) -> set[str]:
+        """Hosts that have not answered at all during the current outage."""
         if self._outage is None:
             return set()
-        answered = {_host(n) for n in self.nodes if not self._errors.get(n, _UNSEEN[0]).startswith(_UNSEEN)}
+        answered = {
+            _host(n) for n in self.nodes if not self._errors.get(n, _UNREACHABLE[0]).startswith(_UNREACHABLE)
+        }
         return {_host(node) for node in self.nodes} - answered
 
     @property
     def known(self) -> bool:
-        """The state of the shard is known."""
-        return self._outage is not None or (self.answered > 0 and (len(self.nodes) == 1 or self._looked > 0))
+        """Whether the state of the shard has been determined."""
+        return self._outage is not None or (
+            self.answered > 0 and (len(self.nodes) == 1 or self._info_time > 0)
+        )
 
     async def run(self) -> None:
-        found: _Primary | None = None
+        primary: _Primary | None = None
         try:
             while True:
-                began, late, before, sure = now(), clock.late, "", self._outage is not None
-                if found is not None:
+                began, late, before, confirmed = now(), clock.late, "", self._outage is not None
+                if primary is not None:
                     try:
-                        await self._write(found)
+                        await self._write(primary)
                     except (RedkeepError, OSError) as error:
-                        self._errors = {found.name: _text(error)}
-                        found.client.close()
-                        # silence says little where this program itself was too busy to hear an answer
-                        before, sure = (
-                            found.name,
+                        self._errors = {primary.name: _text(error)}
+                        primary.client.close()
+                        # A timeout proves nothing if this process itself was delayed.
+                        before, confirmed = (
+                            primary.name,
                             not _text(error).startswith("no answer") or clock.late == late,
                         )
-                        found = None
-                if found is None and not sure:
-                    found = await self._look_again(began, before)
-                if found is None:
-                    found = await self._wait(began)
+                        primary = None
+                if primary is None and not confirmed:
+                    primary = await self._find_primary(began, before)
+                if primary is None:
+                    primary = await self._wait(began)
                 self.answered = now()
                 await asyncio.sleep(self.interval - (now() - began))
         finally:
-            if found is not None:
-                found.client.close()
+            if primary is not None:
+                primary.client.close()
 
-    async def _look_again(self, began: float, before: str) -> _Primary | None:
-        """The primary, unless there is none. It was an outage if it is another one than ``before``, or is slow to answer."""
+    async def _find_primary(self, began: float, before: str) -> _Primary | None:
+        """Searches for the primary briefly. Records an outage if it differs from ``before``, or answers slowly."""
         for _ in range(3):
             start, late = now(), clock.late
-            found = await self._search_for(FIRST)
+            primary = await self._search_for(FIRST_TIMEOUT)
             waited = now() - start - (clock.late - late)
-            if found is not None:
-                if before and (found.name != before or waited >= LIMIT):
-                    self.outages.append(Outage(self.shard, began, before, now(), found.name, self._errors))
-                return found
-            if waited >= FIRST / 4:
+            if primary is not None:
+                if before and (primary.name != before or waited >= WRITE_TIMEOUT):
+                    self.outages.append(Outage(self.shard, began, before, now(), primary.name, self._errors))
+                return primary
+            if waited >= FIRST_TIMEOUT / 4:
                 break
         return None
 
     async def _wait(self, began: float) -> _Primary:
-        """Until the outage is over."""
+        """Records an outage, and waits until a server accepts writes."""
         if self._outage is None:
             self._outage = Outage(self.shard, began, self.primary, errors=self._errors)
             self.outages.append(self._outage)
         self._errors = self._outage.errors
-        found = await self._search()
-        self._outage.ended, self._outage.primary_after = now(), found.name
-        self._outage, self._errors, self._looked = None, {}, 0.0
-        return found
+        primary = await self._search()
+        self._outage.ended, self._outage.primary_after = now(), primary.name
+        self._outage, self._errors, self._info_time = None, {}, 0.0
+        return primary
 
     async def _write(self, primary: _Primary) -> None:
-        """It changes nothing and makes no key, and is refused where a real write would be."""
+        """Sends an empty SETRANGE: it creates no key, but is refused whenever a real write would be."""
         began = now()
         await primary.client.call("SETRANGE", primary.key, 0, "")
         self.slowest = max(self.slowest, now() - began)
-        if now() - self._looked <= LOOK * self.interval / INTERVAL:
+        if now() - self._info_time <= INFO_INTERVAL * self.interval / INTERVAL:
             return
         info = replies.info(await primary.client.call("INFO"))
-        self._looked = now()
+        self._info_time = now()
         # some services hide these
         self.commands = int(info.get("instantaneous_ops_per_sec") or 0)
         self.memory = int(info.get("used_memory") or 0)
         self.limit = int(info.get("maxmemory") or 0)
         self.evicts = info.get("maxmemory_policy", "").startswith("allkeys-")
         if len(self.nodes) > 1:
-            synced = [r for r in replies.replica_lines(info) if r.state == "online" and r.lag <= LAG]
+            synced = [r for r in replies.replica_lines(info) if r.state == "online" and r.lag <= MAX_LAG]
             self.missing = max(0, len(self.nodes) - 1 - len(synced))
             if synced:
                 self.alone_since = None
             elif self.alone_since is None:
-                self.alone_since = self._looked
+                self.alone_since = self._info_time
 
     async def _search_for(self, seconds: float) -> _Primary | None:
         try:
@@ -186,7 +192,7 @@ class Probe:
             return None
 
     async def _search(self) -> _Primary:
-        """The first server of the shard that takes a write; all are tried at the same time, again and again."""
+        """Tries all servers of the shard in parallel until one accepts a write, and returns it."""
         tries = [asyncio.create_task(self._try(node)) for node in self.nodes]
         first: asyncio.Task[_Primary] | None = None
         try:
@@ -201,7 +207,7 @@ class Probe:
 
     async def _try(self, node: str) -> _Primary:
         client: Client | None = None
-        found: _Primary | None = None
+        primary: _Primary | None = None
         try:
             while True:
                 try:
@@ -209,18 +215,18 @@ class Probe:
                         client = await self.connect(node)
                     key = await self._key(client, node)
                     await client.call("SETRANGE", key, 0, "")
-                    client.timeout = LIMIT
-                    found = _Primary(node, client, key)
-                    return found
+                    client.timeout = WRITE_TIMEOUT
+                    primary = _Primary(node, client, key)
+                    return primary
                 except (RedkeepError, OSError) as error:
                     self._errors[node] = _text(error)
                 await asyncio.sleep(INTERVAL)
         finally:
-            if client is not None and found is None:
+            if client is not None and primary is None:
                 client.close()
 
     async def _key(self, client: Client, node: str) -> str:
-        """Another one each time, because writes to a slot that moves are redirected."""
+        """Returns a key that the node owns. Its slot is random, because writes to a migrating slot are redirected."""
         if not self.cluster:
             return "redkeep:probe"
         view = replies.cluster_view(*await client.all([("CLUSTER", "NODES"), ("CLUSTER", "INFO")]))
@@ -234,6 +240,6 @@ def _host(node: str) -> str:
 
 
 def _text(error: RedkeepError | OSError) -> str:
-    """``host: ...`` where not even the host was reached."""
+    """Returns the error's first line, prefixed with ``host:`` if the host is unreachable."""
     text = str(error).partition("\n")[0]
     return f"host: {text}" if isinstance(error, HostError) else text

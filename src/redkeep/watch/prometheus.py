@@ -1,5 +1,7 @@
-"""``redkeep watch --prometheus``: what to scrape, alert rules and a Grafana dashboard. They fit every mode, a Cluster too:
-none of them counts primaries, and redis_exporter is asked about each server by name."""
+"""``redkeep watch --prometheus``: writes a scrape configuration, alert rules and a Grafana dashboard.
+
+They work in every mode: no rule counts primaries, and redis_exporter scrapes each server by name.
+"""
 
 from __future__ import annotations
 
@@ -13,17 +15,17 @@ import yaml
 from redkeep.errors import UsageError
 from redkeep.usecases.url import url
 from redkeep.watch.page import PORT
-from redkeep.watch.source import watched
+from redkeep.watch.source import run_probes
 
 if TYPE_CHECKING:
     from redkeep.model.events import Approve
     from redkeep.model.spec import Spec
     from redkeep.watch.probe import Probe
-    from redkeep.watch.source import Foreign
+    from redkeep.watch.source import ExternalDeployment
 
 #: Where redis_exporter listens.
 _EXPORTER = "127.0.0.1:9121"
-#: alert -> severity, for how long it has to be true, when, and what it says
+#: alert -> (severity, duration, expression, summary)
 _RULES = {
     "NoWrites": (
         "critical",
@@ -70,31 +72,31 @@ PANELS = (
 
 
 async def write(
-    spec: Spec, file: Path, folder: Path, page: int, *, approve: Approve, foreign: Foreign | None
+    spec: Spec, file: Path, folder: Path, page: int, *, approve: Approve, foreign: ExternalDeployment | None
 ) -> dict[Path, str]:
-    """Returns the files, each with what it is for. Raises ``UsageError`` where the folder cannot be written."""
+    """Writes the files, and returns path -> purpose. Raises ``UsageError`` if the folder is not writable."""
     if foreign:
         probes: dict[int, Probe] = {}
-        async with watched(spec, file, approve, probes, foreign):
+        async with run_probes(spec, file, approve, probes, foreign):
             servers = [name for probe in probes.values() for name in probe.nodes]
         access, tls = foreign.access, foreign.targets[0].tls
         user, password, ca = access.user, access.password, str(access.ca.resolve()) if access.ca else ""
     else:
-        found = await url(spec, file, approve=approve, user="watch")
-        servers, tls = [str(address) for address in found.servers], found.tls
-        user, password, ca = found.user, found.password or "", found.ca
+        urls = await url(spec, file, approve=approve, user="watch")
+        servers, tls = [str(address) for address in urls.servers], urls.tls
+        user, password, ca = urls.user, urls.password or "", urls.ca
     targets = [f"redis{'s' if tls else ''}://{server}" for server in servers]
     login = {"REDIS_USER": user, "REDIS_PASSWORD": password, "REDIS_EXPORTER_TLS_CA_CERT_FILE": ca}
     files = {
         "prometheus.yml": (
-            _yaml(_scraping(spec.name, targets, page or PORT)),
+            _yaml(_scrape_config(spec.name, targets, page or PORT)),
             "start Prometheus with it, or copy its jobs",
         ),
         "redkeep-rules.yml": (_yaml(_rules()), "alert rules"),
         "dashboard.json": (json.dumps(_dashboard(), indent=1), "import it in Grafana"),
         "exporter.env": (
             "".join(f"{name}={value}\n" for name, value in login.items() if value),
-            "environment of redis_exporter, with a password that may only look",
+            "environment of redis_exporter, with a password",
         ),
     }
     _store(folder, {name: text for name, (text, _) in files.items()})
@@ -114,7 +116,7 @@ def _store(folder: Path, files: Mapping[str, str]) -> None:
         ) from None
 
 
-def _scraping(name: str, targets: list[str], page: int) -> dict[str, Any]:
+def _scrape_config(name: str, targets: list[str], page: int) -> dict[str, Any]:
     return {
         "global": {"scrape_interval": "5s", "evaluation_interval": "5s"},
         "rule_files": ["redkeep-rules.yml"],
@@ -138,12 +140,12 @@ def _rules() -> dict[str, Any]:
     rules = [
         {
             "alert": alert,
-            "expr": when,
-            "for": lasting,
+            "expr": expression,
+            "for": duration,
             "labels": {"severity": severity},
             "annotations": {"summary": f"{{{{ $labels.deployment }}}}: {text}"},
         }
-        for alert, (severity, lasting, when, text) in _RULES.items()
+        for alert, (severity, duration, expression, text) in _RULES.items()
     ]
     return {"groups": [{"name": "redkeep", "rules": rules}]}
 
@@ -200,5 +202,5 @@ def _dashboard() -> dict[str, Any]:
     }
 
 
-def _yaml(found: dict[str, Any]) -> str:
-    return yaml.safe_dump(found, sort_keys=False, width=120)
+def _yaml(document: dict[str, Any]) -> str:
+    return yaml.safe_dump(document, sort_keys=False, width=120)

@@ -18,18 +18,18 @@ from redkeep.watch.messages import urls
 
 if TYPE_CHECKING:
     from redkeep.model.spec import Spec
-    from redkeep.watch.source import Foreign
+    from redkeep.watch.source import ExternalDeployment
 
 
 def notify(state: str) -> None:
-    """Tells systemd, where it started us (sd_notify(3))."""
+    """Notifies systemd, if it started this process (sd_notify(3))."""
     if address := os.environ.get("NOTIFY_SOCKET"):
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as line:
-            line.sendto(state.encode(), re.sub("^@", "\0", address))
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
+            sock.sendto(state.encode(), re.sub("^@", "\0", address))
 
 
-async def install(spec: Spec, file: Path, page: int = 0, foreign: Foreign | None = None) -> str:
-    """Starts it now and at each boot, and returns the unit's name. ``page``: the port of the page, or none."""
+async def install(spec: Spec, file: Path, page: int = 0, foreign: ExternalDeployment | None = None) -> str:
+    """Installs, enables and starts the unit, and returns its name. ``page``: port of the status page, or 0."""
     name, host = f"redkeep-watch-{spec.name}", LocalHost(sudo=False)
     await host.write(_files(name, spec, file, page, foreign))
     started = await host.run(
@@ -44,18 +44,20 @@ async def install(spec: Spec, file: Path, page: int = 0, foreign: Foreign | None
     return name
 
 
-def _files(name: str, spec: Spec, file: Path, page: int, foreign: Foreign | None) -> list[RemoteFile]:
-    """It runs as the owner of the ``.redkeep`` folder, because that user has the SSH keys of the hosts."""
-    named = foreign.arguments if foreign else ("-f", str(file.resolve()))
+def _files(
+    name: str, spec: Spec, file: Path, page: int, foreign: ExternalDeployment | None
+) -> list[RemoteFile]:
+    """Returns the unit and its environment file. It runs as the owner of ``.redkeep``, who has the SSH keys."""
+    arguments = foreign.arguments if foreign else ("-f", str(file.resolve()))
     if os.geteuid() or not Path("/run/systemd/system").is_dir():
         raise RefusedError(
             "only root can install a systemd service, and only where systemd runs",
             where=f"user ID {os.geteuid()}",
-            next=f"sudo --preserve-env {Path(sys.argv[0]).resolve()} watch --install {' '.join(named)}",
+            next=f"sudo --preserve-env {Path(sys.argv[0]).resolve()} watch --install {' '.join(arguments)}",
         )
     folder = Vault(file, spec.name).folder
-    place = file.absolute().parent  # with a URL there is no file
-    user = pwd.getpwuid(next(p for p in (folder, file, place) if p.exists()).stat().st_uid)
+    directory = file.absolute().parent  # with a URL there is no file
+    user = pwd.getpwuid(next(p for p in (folder, file, directory) if p.exists()).stat().st_uid)
     beat = spec.alerts.heartbeat if spec.alerts else None
     variables = (
         urls(spec)
@@ -63,7 +65,7 @@ def _files(name: str, spec: Spec, file: Path, page: int, foreign: Foreign | None
         | {source.env: os.environ[source.env] for _, source in spec.passwords if source and source.env}
         | (foreign.environment if foreign else {})
     )
-    command = [sys.executable, "-m", "redkeep", "watch", *named, *(["--page", str(page)] if page else [])]
+    command = [sys.executable, "-m", "redkeep", "watch", *arguments, *(["--page", str(page)] if page else [])]
     unit = f"""\
 # Written by redkeep watch --install.
 [Unit]
@@ -75,7 +77,7 @@ After=network-online.target
 Type=notify
 User={user.pw_name}
 EnvironmentFile=/etc/redkeep/{name}.env
-WorkingDirectory={str(place).replace("%", "%%")}
+WorkingDirectory={str(directory).replace("%", "%%")}
 ExecStart={" ".join(_quoted(word).replace("%", "%%").replace("$", "$$") for word in command)}
 Restart=always
 RestartSec=5
@@ -92,5 +94,5 @@ WantedBy=multi-user.target
 
 
 def _quoted(text: str) -> str:
-    """As units and environment files read it."""
+    """Quotes a value for systemd units and environment files."""
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'

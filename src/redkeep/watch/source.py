@@ -1,4 +1,4 @@
-"""Connects the probes with a deployment: through its hosts, or by URL where Redkeep did not make it."""
+"""Connects the probes to a deployment: through its hosts, or by URL if Redkeep did not create it."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from redkeep.model.topology import Address, HostFacts
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import WATCH
 from redkeep.planning.identity import check_owner
-from redkeep.run.opening import opened
+from redkeep.run.opening import open_deployment
 from redkeep.watch import clock
 from redkeep.watch.probe import INTERVAL, Probe
 from redkeep.wire.client import Client, Login, direct
@@ -39,14 +39,15 @@ if TYPE_CHECKING:
 _HOLDER = re.compile(r"(?P<user>\S+) since (?P<since>[-0-9]+ [:0-9]+) UTC \((?P<command>.*)\)")
 #: With more shards than this, each is tried less often: a hundred writes a second in all.
 _SHARDS = 10
-#: What hosts store of commands that have begun, and the seconds after which one that does not run counts as interrupted.
-_REQUESTS, _LEFT = ("restart", "reshard", "restore", "switchover"), 30.0
+#: Commands that are recorded in unfinished.json, and the seconds after which a stopped one counts as interrupted.
+_REQUESTS, _INTERRUPTED_AFTER = ("restart", "reshard", "restore", "switchover"), 30.0
 
 
 class Changes(Value):
-    """``planned``: the last command that changed the deployment, and its user. ``since``, ``until``: when it began and ended
-    (infinity: it runs). ``changed``: the deployment has become another since the probes began. ``interrupted``: a command
-    that was cut off."""
+    """``planned``: the last command that changed the deployment, and its user. ``since``, ``until``: its start and
+    end (infinity while it runs). ``changed``: the deployment has changed since the probes started. ``interrupted``:
+    the name of an interrupted command.
+    """
 
     planned: str = ""
     since: float = inf
@@ -56,7 +57,7 @@ class Changes(Value):
 
 
 @dataclass
-class Source:
+class WatchSource:
     engine: str
     mode: str
     changes: Callable[[], Coroutine[Any, Any, Changes]]
@@ -64,9 +65,10 @@ class Source:
     sentinels: tuple[str, ...] = ()
 
 
-class Foreign(Value):
-    """A deployment that Redkeep did not make, by some of its addresses. ``arguments``: the same on the command line, but for
-    the password, which is in ``environment``."""
+class ExternalDeployment(Value):
+    """A deployment that Redkeep did not create. ``arguments``: the command-line form of ``targets`` and ``access``,
+    without the password, which is in ``environment``.
+    """
 
     targets: tuple[Target, ...]
     access: Access
@@ -78,45 +80,53 @@ class Foreign(Value):
 
     @property
     def check(self) -> str:
-        """The command that finds out more."""
+        """The ``redkeep check`` command for this deployment."""
         return f"redkeep check {' '.join(self.arguments)}"
 
 
-def watched(
-    spec: Spec, file: Path, approve: Approve, probes: dict[int, Probe], foreign: Foreign | None
-) -> AbstractAsyncContextManager[Source]:
-    """Probes write to every shard while the block runs; those that are missing are made."""
-    return _at_urls(foreign.targets, foreign.access, probes) if foreign else _own(spec, file, approve, probes)
+def run_probes(
+    spec: Spec, file: Path, approve: Approve, probes: dict[int, Probe], foreign: ExternalDeployment | None
+) -> AbstractAsyncContextManager[WatchSource]:
+    """Probes every shard while the block runs. Adds missing probes to ``probes``."""
+    return (
+        _probe_external(foreign.targets, foreign.access, probes)
+        if foreign
+        else _probe_managed(spec, file, approve, probes)
+    )
 
 
 @asynccontextmanager
-async def _own(spec: Spec, file: Path, approve: Approve, probes: dict[int, Probe]) -> AsyncIterator[Source]:
-    async with opened(spec, file, keep=False, approve=approve) as deployment:
-        sight = await deployment.look()
-        check_owner(sight.desired, sight.observed, sight.identity)
-        if all(isinstance(facts, HostFacts) and not facts.set_up for facts in sight.observed.hosts.values()):
+async def _probe_managed(
+    spec: Spec, file: Path, approve: Approve, probes: dict[int, Probe]
+) -> AsyncIterator[WatchSource]:
+    async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
+        state = await deployment.look()
+        check_owner(state.desired, state.observed, state.identity)
+        if all(isinstance(facts, HostFacts) and not facts.set_up for facts in state.observed.hosts.values()):
             raise RefusedError("nothing runs yet", where=str(file), next="redkeep apply")
         fleet = deployment.fleet
-        fleet.failed.clear()  # a host that does not answer now is called again with each try
+        fleet.failed.clear()  # retry unreachable hosts on every attempt
         fleet.login = Login(WATCH, deployment.secrets.watch)
-        nodes = {node.name: node for node in sight.desired.servers}
+        nodes = {node.name: node for node in state.desired.servers}
         shards: dict[int, list[str]] = {}
         for node in nodes.values():
             shards.setdefault(node.shard, []).append(node.name)
-        sentinels = tuple(node.host for node in sight.desired.sentinels)
-        source = Source(str(deployment.expected), spec.mode, _Own(deployment).changes, sentinels)
-        del sight  # of many servers, it takes megabytes
+        sentinels = tuple(node.host for node in state.desired.sentinels)
+        source = WatchSource(
+            str(deployment.expected), spec.mode, _ChangePoller(deployment).changes, sentinels
+        )
+        del state  # takes megabytes with many servers
         async with _probing(
-            probes, [shards[n] for n in sorted(shards)], source, lambda n: fleet.another(nodes[n])
+            probes, [shards[n] for n in sorted(shards)], source, lambda n: fleet.new_client(nodes[n])
         ):
             yield source
 
 
 @asynccontextmanager
-async def _at_urls(
+async def _probe_external(
     targets: Sequence[Target], access: Access, probes: dict[int, Probe]
-) -> AsyncIterator[Source]:
-    """Passwords go only to servers that ``Policy`` allows (``planning/evidence/trust.py``)."""
+) -> AsyncIterator[WatchSource]:
+    """Passwords go only to servers that ``PasswordPolicy`` allows (``planning/evidence/trust.py``)."""
     from redkeep.observe.discovery import explore
     from redkeep.observe.routes import Visitors
     from redkeep.observe.visits import visitor_for
@@ -126,18 +136,18 @@ async def _at_urls(
         return await explore("", [t.address for t in targets], Visitors(visitor), names)
 
     async def changes() -> Changes:
-        found = await survey(visitor_for(targets, access))
-        shards = _shards(found)
+        current = await survey(visitor_for(targets, access))
+        shards = _shards(current)
         # a server that does not answer may still belong to the deployment; a new one may be the next primary
-        known = len(found.seen) == len(found.nodes) or not set(chain(*shards)) <= set(chain(*begun))
-        return Changes(changed=known and shards != begun)
+        reliable = len(current.seen) == len(current.nodes) or not set(chain(*shards)) <= set(chain(*initial))
+        return Changes(changed=reliable and shards != initial)
 
     visitor = visitor_for(targets, access)
     checkup = await survey(visitor)
     if not checkup.servers:
-        said = [v.login_detail or v.detail or v.ping for v in checkup.visits.values()]
+        errors = [v.login_detail or v.detail or v.ping for v in checkup.visits.values()]
         raise WireError(
-            f"no server can be asked: {next(filter(None, said), 'no answer')}",
+            f"no server can be asked: {next(filter(None, errors), 'no answer')}",
             where=str(targets[0]),
             next=f"redkeep check {targets[0]}",
         )
@@ -147,7 +157,7 @@ async def _at_urls(
             where=str(targets[0]),
             next="name the one to watch: sentinel://HOST:PORT/NAME",
         )
-    begun = _shards(checkup)
+    initial = _shards(checkup)
     visits = {str(address): visit for address, visit in checkup.visits.items()}
 
     async def connect(name: str) -> Client:
@@ -155,7 +165,7 @@ async def _at_urls(
         address = Address(host.strip("[]"), int(port))
         if (
             name not in visits or not visits[name].connects
-        ):  # it was down: whether it gets the password is not known
+        ):  # it was down, so it is not yet known whether it may get the password
             visits[name] = await visitor.visit(address, vouched=True)
         visit = visits[name]
         return await Client.open(
@@ -168,8 +178,8 @@ async def _at_urls(
 
     view = checkup.servers[0][1]
     mode = "cluster" if view.cluster else "sentinel" if checkup.sentinels else "standalone"
-    source = Source(str(view.engine), mode, changes)
-    async with _probing(probes, begun, source, connect):
+    source = WatchSource(str(view.engine), mode, changes)
+    async with _probing(probes, initial, source, connect):
         yield source
 
 
@@ -186,7 +196,7 @@ def _shards(checkup: Checkup) -> list[list[str]]:
             if n.address not in sentinels and not (n.seen and n.seen.role == "sentinel")
         ]
         return [sorted(n.name for n in others)]
-    names = {n.id: str(found.address if (found := checkup.by_id(n.id)) else n.address) for n in view.nodes}
+    names = {n.id: str(node.address if (node := checkup.by_id(n.id)) else n.address) for n in view.nodes}
     primaries = sorted((n for n in view.nodes if n.slots), key=lambda n: n.slots[0].first)
     return [sorted(names[n.id] for n in view.nodes if p.id in (n.id, n.primary_id)) for p in primaries]
 
@@ -195,7 +205,7 @@ def _shards(checkup: Checkup) -> list[list[str]]:
 async def _probing(
     probes: dict[int, Probe],
     shards: Sequence[Sequence[str]],
-    source: Source,
+    source: WatchSource,
     connect: Callable[[str], Awaitable[Client]],
 ) -> AsyncIterator[None]:
     numbered = dict(enumerate(shards, 1 if len(shards) > 1 else 0))
@@ -205,7 +215,7 @@ async def _probing(
         probe.interval = INTERVAL * max(1, len(numbered) / _SHARDS)
     for gone in probes.keys() - numbered.keys():
         del probes[gone]
-    # a probe that fails ends everything, and systemd starts it anew
+    # A crashed probe ends the process, and systemd restarts it.
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(probe.run()) for probe in probes.values()]
         tasks.append(group.create_task(clock.measure_own_delays()))
@@ -216,13 +226,13 @@ async def _probing(
                 task.cancel()
 
 
-class _Own:
-    """What the hosts say about commands that change the deployment."""
+class _ChangePoller:
+    """Polls the hosts for commands that change the deployment."""
 
     def __init__(self, deployment: Deployment) -> None:
         layout = deployment.layout
         lock = quote(f"{layout.base}/{OPERATOR_LOCK}")
-        # trying to take the lock would hinder others
+        # Read /proc/locks: trying to take the lock could block an operator.
         self._script = f"""
 age=$(echo "$(date +%s.%N) $(stat -c %.3Y {lock})" | awk '{{print $1 - $2}}')
 [ -e {lock} ] && grep -q ":$(stat -c %i {lock}) " /proc/locks && age=-1
@@ -231,30 +241,30 @@ echo "$age|$(cat {lock})|$request|$(cat {quote(layout.unfinished)} {quote(layout
 """
         self._hosts: list[Host] = list(deployment.fleet.hosts.values())
         self._unfinished = deployment.unfinished
-        self._first, self._left, self._since = "", "", 0.0
+        self._digest, self._pending, self._since = "", "", 0.0
 
     async def changes(self) -> Changes:
         for host in list(self._hosts):
             try:
                 output = (await host.run(self._script, timeout=5)).stdout
                 age, holder, request, digest = output.split("|", 3)
-                self._first, runs = self._first or digest, float(age) < 0
-                left = "" if runs or not request else await self._interrupted()
-                if left != self._left:
-                    self._left, self._since = left, clock.now()
-                found = _HOLDER.fullmatch(holder)
+                self._digest, running = self._digest or digest, float(age) < 0
+                pending = "" if running or not request else await self._interrupted()
+                if pending != self._pending:
+                    self._pending, self._since = pending, clock.now()
+                match = _HOLDER.fullmatch(holder)
                 return Changes(
-                    f"redkeep {found['command']} by {found['user']}" if found else "",
-                    datetime.fromisoformat(f"{found['since']}+00:00").timestamp() if found else inf,
-                    inf if runs else clock.now() - float(age),
-                    digest != self._first and not runs,
-                    left if clock.now() - self._since > _LEFT else "",
+                    f"redkeep {match['command']} by {match['user']}" if match else "",
+                    datetime.fromisoformat(f"{match['since']}+00:00").timestamp() if match else inf,
+                    inf if running else clock.now() - float(age),
+                    digest != self._digest and not running,
+                    pending if clock.now() - self._since > _INTERRUPTED_AFTER else "",
                 )
             except (RedkeepError, ValueError):
                 self._hosts.append(self._hosts.pop(0))
         return Changes()
 
     async def _interrupted(self) -> str:
-        """A host that was away may have an old file: what counts is what most of them say."""
+        """Returns the unfinished command according to most hosts: a host that was down may have a stale file."""
         await self._unfinished.read()
         return next((name for name in _REQUESTS if name in self._unfinished.requests), "")

@@ -10,16 +10,16 @@ from typing import Any
 
 from redkeep.model.finding import listed
 from redkeep.watch.clock import now
-from redkeep.watch.incidents import Event, Incident, Outage
+from redkeep.watch.incidents import Incident, IncidentEvent, Outage
 
-#: Seconds between two signs of life after which the watch did not run.
+#: A gap between liveness records of more than this many seconds means that the watch was not running.
 GAP = 60.0
 #: The cause where no host at all can be reached.
 _NO_HOST = "no host"
-#: Errors of servers that say nothing.
+#: Error prefixes of servers that do not answer.
 SILENT = ("no server listens", "no answer in time", "connection failed", "host: ")
 
-#: How a server's error begins -> what that means, in English and Chinese, and what to do. The first that fits counts.
+#: Error prefix -> ((English, Chinese) explanation, key of the advice). The first match is used.
 _WHY: dict[str, tuple[tuple[str, str], str]] = {
     "OOM": (
         (
@@ -75,7 +75,7 @@ _TEXTS = {
         "Still {}: one more failure would stop them again.\n{}",
         "但{}，再发生一次故障又会中断写入。\n{}",
     ),
-    "well": ("well again. {}", "已恢复正常。{}"),
+    "well": ("recovered. {}", "已恢复正常。{}"),
     "times": ("From {} to {}. {}", "{} 至 {}。{}"),
     "nothing": ("Nothing to do.", "无需处理。"),
     "missing": (
@@ -98,11 +98,11 @@ _TEXTS = {
         "删除不需要的键，或者调大 redkeep.yaml 中的 maxmemory，再执行 redkeep apply",
     ),
     "disk": ("Make room on that host's disk", "清理该主机的磁盘"),
-    "loading": ("Writes work again once it has", "加载完成后即可写入"),
+    "loading": ("Writes work again when loading has finished", "加载完成后即可写入"),
     "script": ("End the script: redkeep cli {} SCRIPT KILL", "结束该脚本：redkeep cli {} SCRIPT KILL"),
     "users": ("Let Redkeep write its users again: redkeep apply", "重新设置用户和密码：redkeep apply"),
     "network": (
-        "If its own network works: redkeep status",
+        "If this machine's network works: redkeep status",
         "先检查这台机器的网络。如果正常，查看状态：redkeep status",
     ),
     "manual": (
@@ -128,7 +128,7 @@ _TEXTS = {
 
 
 class Words:
-    """``check``: how to find out more where Redkeep did not make the deployment, so that ``redkeep apply`` is no answer."""
+    """Formats incidents in one language. ``check``: the command to suggest if Redkeep does not manage the deployment."""
 
     def __init__(self, language: str = "en", mode: str = "sentinel", check: str = "") -> None:
         self.mode, self.check = mode, check
@@ -141,18 +141,20 @@ class Words:
     def sentence(
         self, total: int, down: Collection[int], alone: Collection[int], *, unseen: bool = False
     ) -> str:
-        """How all is now. ``unseen``: as in ``Incident``."""
+        """Describes the current state in one sentence. ``unseen``: as in ``Incident``."""
         if unseen:
-            found = self.say("unseen")
+            text = self.say("unseen")
         elif down:
-            found = self.say("down", self.shards(down), count=len(down))
+            text = self.say("down", self.shards(down), count=len(down))
         else:
-            found = self.say("all work", total) if total > 1 else self.say("works")
-            found = self.say("but", found, self.say("alone", self.shards(alone))) if alone else found
-        return self.say("sentence", _capital(found))
+            text = self.say("all work", total) if total > 1 else self.say("works")
+            text = self.say("but", text, self.say("alone", self.shards(alone))) if alone else text
+        return self.say("sentence", _capital(text))
 
-    def message(self, name: str, incident: Incident, event: Event) -> tuple[str, str]:
-        """Title and text. The title begins with the deployment's name: DingTalk's robots can demand that as a keyword."""
+    def message(self, name: str, incident: Incident, event: IncidentEvent) -> tuple[str, str]:
+        """Returns (title, text). The title starts with the deployment's name, which DingTalk bots can require as a
+        keyword.
+        """
         began, alone = _time(incident.began), self.say("alone", self.shards(incident.alone))
         if event == "down":
             down = incident.down
@@ -178,26 +180,26 @@ class Words:
         return self.say("title", name, title), text
 
     def full_soon(self, name: str, shard: int, seconds: float) -> tuple[str, str]:
-        """Title and text."""
+        """Returns (title, text) of the warning that memory will be full."""
         title = self.say("full", self.shards([shard]), self.length(seconds))
         return self.say("title", name, title), self.say("pace", self._todo("memory"))
 
     def interrupted(self, name: str, command: str) -> tuple[str, str]:
-        """Title and text."""
+        """Returns (title, text) of the warning about an interrupted command."""
         title = self.say("title", name, self.say("interrupted", command))
         return title, self.say("finish", command if command == "restore" else "apply")
 
     def reason(
         self, down: Iterable[Outage], *, unseen: bool = False, failover: bool = False
     ) -> tuple[str, str]:
-        """Why, and what to do."""
-        begin, node = (_NO_HOST, "") if unseen else _cause(down)
-        why, todo = _WHY[begin]
+        """Returns (cause, advice)."""
+        prefix, node = (_NO_HOST, "") if unseen else _cause(down)
+        why, todo = _WHY[prefix]
         usual = "manual" if self.mode == "standalone" else "automatic" if failover else "stuck"
         return why[self._chinese].format(node), self._todo(todo or usual, node)
 
     def since(self, incident: Incident) -> str:
-        """Why writes fail, since when, and what comes next, for the page; empty where they do not."""
+        """Returns duration, cause and advice of the current outage for the status page, or an empty string."""
         if not (down := incident.down):
             return ""
         length = self.length(max(o.seconds(now()) for o in down))
@@ -205,7 +207,7 @@ class Words:
         return self.say("for", length, *reason)
 
     def summary(self, incident: Incident) -> str:
-        """One line."""
+        """Describes an incident in one line."""
         lengths = incident.without_writes(now())
         if incident.unseen and lengths:
             return _capital(self.say("unseen for", self.length(max(lengths.values()))))
@@ -216,34 +218,34 @@ class Words:
         return reduce(partial(self.say, "joined"), parts)
 
     def steps(self, incident: Incident) -> list[tuple[float, str]]:
-        """What happened when, with what the servers' logs say."""
-        found = [(at, f"{node}: {text}") for at, node, text in incident.log]
+        """Returns the incident's timeline, including server log events."""
+        timeline = [(at, f"{node}: {text}") for at, node, text in incident.log]
         for outage in incident.outages:
             shard = self.shards([outage.shard])
-            found.append((outage.began, self.say("stop", shard, self.reason([outage])[0])))
+            timeline.append((outage.began, self.say("stop", shard, self.reason([outage])[0])))
             if outage.ended:
-                found.append((outage.ended, self.say("again", _capital(shard), outage.primary_after)))
+                timeline.append((outage.ended, self.say("again", _capital(shard), outage.primary_after)))
         if incident.ended:
-            found.append((incident.ended, self.say("over")))
-        return sorted(found)
+            timeline.append((incident.ended, self.say("over")))
+        return sorted(timeline)
 
     def shards(self, shards: Iterable[int]) -> str:
-        """Shard 0: the deployment has no others, and its users do not speak of shards."""
-        found = [str(shard) for shard in sorted(shards)]
-        if found == ["0"]:
+        """Names the shards. Shard 0 stands for an unsharded deployment, and is called "the primary"."""
+        numbers = [str(shard) for shard in sorted(shards)]
+        if numbers == ["0"]:
             return self.say("primary")
-        names = listed(found, 8)
+        names = listed(numbers, 8)
         if self._chinese:  # a blank between a digit and the Chinese character that follows
-            names = "、".join(found[:8]) + (f" 等 {len(found)} 个" if len(found) > 8 else " ")
-        return self.say("shards", names, count=len(found))
+            names = "、".join(numbers[:8]) + (f" 等 {len(numbers)} 个" if len(numbers) > 8 else " ")
+        return self.say("shards", names, count=len(numbers))
 
     def lengths(self, shards: dict[int, float]) -> str:
-        """Shards with the same length, as in an outage of everything, share it."""
+        """Describes the outage duration of each shard. Shards with equal durations are grouped."""
         groups: dict[str, list[int]] = {}
         for shard, seconds in shards.items():
             groups.setdefault(self.length(seconds), []).append(shard)
-        found = [self.say("length", self.shards(its), text) for text, its in groups.items()]
-        return _capital(reduce(partial(self.say, "joined"), found))
+        parts = [self.say("length", self.shards(group), text) for text, group in groups.items()]
+        return _capital(reduce(partial(self.say, "joined"), parts))
 
     def length(self, seconds: float) -> str:
         if seconds < 100:
@@ -255,19 +257,18 @@ class Words:
 
 
 def _cause(down: Iterable[Outage]) -> tuple[str, str]:
-    """How the error begins that explains them, or nothing, and its server: the former primary, if that one says more than
-    that the whole Cluster is down."""
+    """Returns (error prefix, node) that explains the outages, or empty strings. Prefers the former primary's error."""
     errors = [(o.primary, o.errors.get(o.primary, "")) for o in down]
     errors += [pair for o in down for pair in o.errors.items()]
-    found = ((b, node) for node, error in errors for b in _WHY if b and error.startswith(b))
-    return next(found, ("", ""))
+    matches = ((b, node) for node, error in errors for b in _WHY if b and error.startswith(b))
+    return next(matches, ("", ""))
 
 
 ENGLISH = Words()
 
 
 def finding(words: Words, shard: int, outages: list[Outage], *, failover: bool) -> dict[str, str]:
-    """Of one shard that takes no writes; without ``outages``, that has no replica in sync."""
+    """Returns the finding for a shard that accepts no writes or, without ``outages``, has no replica in sync."""
     why, todo = (
         words.reason(outages, failover=failover)
         if outages
@@ -295,7 +296,7 @@ def as_json(incident: Incident) -> dict[str, Any]:
 def history(
     name: str, incidents: Sequence[Incident], watched: Sequence[tuple[float, float]], days: float
 ) -> str:
-    """In local time, the newest day last, as logs are."""
+    """Formats the history in local time, oldest first."""
     faults = [i for i in incidents if not i.planned]
     first = f"{name}: {len(faults) or 'no'} incident{'s' * (len(faults) != 1)} in the last {days:g} days."
     total: dict[int, float] = {}
@@ -303,9 +304,9 @@ def history(
         for shard, seconds in incident.without_writes(now()).items():
             total[shard] = total.get(shard, 0.0) + seconds
     lines = [first, *([f"{ENGLISH.lengths(total)} in total."] if total else [])]
-    for day, its in groupby(incidents, lambda i: datetime.fromtimestamp(i.began).date()):
+    for day, group in groupby(incidents, lambda i: datetime.fromtimestamp(i.began).date()):
         lines.append(f"\n{day:%A, %Y-%m-%d}")
-        for i in its:
+        for i in group:
             change = f"{i.planned}: " if i.planned else ""
             lines.append(
                 f"  {_time(i.began)}  {change}{ENGLISH.summary(i)}" + (" (not over)" if not i.ended else "")

@@ -1,7 +1,7 @@
-"""A connection to one server: the only place that knows the client library.
+"""A connection to one server. This is the only module that imports the protocol library.
 
-It speaks RESP2 over any pair of streams (a socket here, a channel through SSH), packs and parses with hiredis,
-and puts a time limit on everything. It has no retries and no pool, so that failures are seen.
+It speaks RESP2 over any pair of streams (a local socket, an SSH channel), packs and parses with hiredis, and puts a
+timeout on everything. It has no retries and no pool, so failures stay visible.
 """
 
 from __future__ import annotations
@@ -40,11 +40,11 @@ Opener = Callable[[], Awaitable[tuple[Any, Any]]]
 _CHUNK = 1 << 16
 
 #: An array that claims ten million elements or more.
-_ABSURD = re.compile(rb"\r\n[*%~>]\d{8,}\r\n")
+_HUGE_ARRAY = re.compile(rb"\r\n[*%~>]\d{8,}\r\n")
 
 
 class Login(Value):
-    """Who we are to a server. An empty password means no AUTH."""
+    """Credentials for a server. An empty password means no AUTH."""
 
     user: str = "default"
     password: str = field(default="", repr=False)
@@ -64,7 +64,7 @@ class Client:
         certificate: str = "",
         limit: int = 0,
     ) -> None:
-        """``limit``: bytes that the answers to one call may take, for unknown servers; 0: no limit."""
+        """``limit``: maximum bytes of the replies to one call, for untrusted servers; 0: no limit."""
         self._reader = reader
         self._writer = writer
         self._parser = hiredis.Reader(replyError=ReplyError)
@@ -73,7 +73,7 @@ class Client:
         self.timeout = timeout
         #: SHA-256 of the certificate (DER) that the server presented; empty without TLS.
         self.certificate = certificate
-        #: the last error reply: what a server says before it hangs up
+        #: The last error reply. It may explain why the server closed the connection.
         self.refusal: ReplyError | None = None
         self._closed = False
         self.limit = limit
@@ -92,9 +92,9 @@ class Client:
         name: str | None = None,
         timeout: float = 5.0,
     ) -> Client:
-        """Connects, and speaks TLS if told; ``name`` as for ``over_tls``.
+        """Connects, with TLS if ``tls`` is given. For ``name``, see ``over_tls``.
 
-        Logs in together with the first command, which saves a round trip.
+        AUTH is sent together with the first command, which saves a round trip.
 
         Raises ``NodeUnreachable`` (``where`` names the server).
         """
@@ -109,7 +109,7 @@ class Client:
         return cls(reader, writer, where=where, timeout=timeout, login=login, certificate=certificate)
 
     async def call(self, *command: Arg) -> Reply:
-        """One command, its reply; an error reply is raised."""
+        """Sends one command and returns its reply. Raises an error reply."""
         (reply,) = await self.pipeline([command])
         if isinstance(reply, ReplyError):
             reply.where = self._where
@@ -119,38 +119,38 @@ class Client:
     async def pipeline(
         self, commands: Sequence[Sequence[Arg]], *, timeout: float | None = None
     ) -> list[Reply]:
-        """All commands in one write, all replies in order; error replies are returned as ``ReplyError`` values.
+        """Sends all commands in one write and returns the replies in order, with errors as ``ReplyError`` values.
 
-        A login that is refused is raised, and the connection closed.
+        If authentication fails, closes the connection and raises the error.
         """
         limit = self.timeout if timeout is None else timeout
-        login, self._login = self._login, None  # the task that comes first takes the turn first
+        login, self._login = self._login, None  # the first task to get here also gets the lock first
         first = [("AUTH", login.user, login.password)] if login else []
         self._taken = 0
-        ours = False
+        locked = False
         try:
             async with self._turn, asyncio.timeout(limit):
-                ours = True
+                locked = True
                 self._writer.write(
                     b"".join(hiredis.pack_command(cast(Any, tuple(c))) for c in [*first, *commands])
                 )
                 await self._writer.drain()
-                welcome = await self._next() if login else None
-                if isinstance(welcome, ReplyError):
-                    welcome.where = self._where
+                auth_reply = await self._next() if login else None
+                if isinstance(auth_reply, ReplyError):
+                    auth_reply.where = self._where
                     self.close()
-                    raise welcome
+                    raise auth_reply
                 return [await self._next() for _ in commands]
         except (OSError, TimeoutError, EOFError) as error:
             self.close()
             raise _unreachable(self._where, error) from error
         except asyncio.CancelledError:
-            if ours:
-                self.close()  # replies that are under way would be taken for those of the next command
+            if locked:
+                self.close()  # pending replies would be mistaken for those of the next command
             raise
 
     async def all(self, commands: Sequence[Sequence[Arg]], *, timeout: float | None = None) -> list[Reply]:
-        """A pipeline in which the first error reply is raised. Nothing is sent where there is nothing to ask."""
+        """Like ``pipeline``, but raises the first error reply. Sends nothing if there are no commands."""
         answers = await self.pipeline(commands, timeout=timeout) if commands else []
         for answer in answers:
             if isinstance(answer, ReplyError):
@@ -159,7 +159,7 @@ class Client:
         return answers
 
     async def tell(self, *command: Arg) -> None:
-        """A command that the server does not answer (REPLCONF GETACK)."""
+        """Sends a command that has no reply (REPLCONF GETACK)."""
         if self._login is not None:
             await self.call("PING")
         try:
@@ -176,10 +176,10 @@ class Client:
                 data = await self._reader.read(_CHUNK)
                 if not data:
                     raise EOFError("connection closed by the server")
-                # the parser makes room for as many elements as an array claims to have, before they are there
+                # The parser allocates an array at its claimed length before the elements arrive.
                 self._taken += len(data)
-                if self.limit and (self._taken > self.limit or _ABSURD.search(self._tail + data)):
-                    raise EOFError("answers without end")
+                if self.limit and (self._taken > self.limit or _HUGE_ARRAY.search(self._tail + data)):
+                    raise EOFError("the reply is too large")
                 self._tail = data[-16:]
                 self._parser.feed(data)
         except hiredis.HiredisError as error:
@@ -189,7 +189,7 @@ class Client:
         return reply
 
     async def message(self, *, timeout: float) -> Reply:
-        """What the server sends by itself to a subscriber; ``None`` when nothing came in time."""
+        """Returns the next Pub/Sub message, or ``None`` on timeout."""
         try:
             async with asyncio.timeout(timeout):
                 return await self._next()
@@ -205,7 +205,7 @@ class Client:
 
     @property
     def was_answered(self) -> bool:
-        """Whether anything came back for the last commands, be it not all of it."""
+        """Whether the last commands got at least a partial reply."""
         return self._taken > 0
 
     def close(self) -> None:
@@ -242,11 +242,11 @@ def _unreachable(where: str, error: BaseException) -> NodeUnreachable:
             str(error), where=where, next="as root, ss -ltnp shows the program: end it, then redkeep apply"
         )
     if isinstance(error, ConnectionRefusedError):
-        found = NodeUnreachable(
+        failure = NodeUnreachable(
             "no server listens there (connection refused)", where=where, next="is the server running?"
         )
-        found.refused = True
-        return found
+        failure.refused = True
+        return failure
     return NodeUnreachable(
         f"connection failed: {error}", where=where, next="is the server running, and does it use TLS?"
     )

@@ -1,4 +1,4 @@
-"""What the doctor asks a server beyond its view of itself. Everything here reads; nothing is written."""
+"""Collects the details that the doctor needs in addition to a server's ``NodeView``. All commands are read-only."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from typing import Any
 from redkeep.errors import NodeUnreachable, ReplyError, WireError
 from redkeep.model.checkup import (
     FLUSH,
+    AclLogEntry,
     Details,
-    Greeting,
-    Refusal,
     Sample,
+    SentinelHello,
     SlotOwner,
     SlowCommand,
 )
@@ -24,11 +24,11 @@ from redkeep.model.topology import Address, ClusterView, NodeView
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
-#: Commands that take a server over or down, which some installations rename.
+#: Commands that can take over or stop a server. Some installations rename them.
 TAKEOVER = ("config", "module", "debug", "replicaof", "shutdown")
 
-#: Right -> the command by which a Sentinel uses it: to watch a server, and in one transaction to give it another role
-#: (sentinelSendReplicaOf in sentinel.c). Where one of the latter is denied, the whole transaction is, and no failover ends.
+#: ACL permission -> a command that a Sentinel needs to monitor a server or change its role. A role change is one
+#: transaction (sentinelSendReplicaOf in sentinel.c), so a single denied command keeps every failover from finishing.
 NEEDED_BY_SENTINELS: dict[str, tuple[str, ...]] = {
     "ping": ("PING",),
     "info": ("INFO",),
@@ -42,8 +42,8 @@ NEEDED_BY_SENTINELS: dict[str, tuple[str, ...]] = {
 }
 
 _SLOTS, _SENTINEL_ID = ("CLUSTER", "SLOTS"), ("SENTINEL", "MYID")
-#: What is asked of every server, by the name that ``Details.refused`` has for it; the first ones belong to its view.
-_ASKED: dict[str, tuple[str, ...]] = {
+#: Commands sent to every server, by their key in ``Details.refused``. The first four are part of its view.
+_QUERIES: dict[str, tuple[str, ...]] = {
     "config": ("CONFIG", "GET", "*"),
     "acl": ("ACL", "LIST"),
     "cluster": ("CLUSTER", "NODES"),
@@ -56,7 +56,7 @@ _ASKED: dict[str, tuple[str, ...]] = {
     "slow": ("SLOWLOG", "GET", "128"),
     "calls": ("INFO", "commandstats"),
 }
-COMMANDS = (*list(_ASKED.values())[4:], _SLOTS, _SENTINEL_ID)
+COMMANDS = (*list(_QUERIES.values())[4:], _SLOTS, _SENTINEL_ID)
 
 #: Keys that the known attacks use (honeypot reports; Redis exploits that write cron and SSH files).
 KNOWN_KEYS = (
@@ -64,7 +64,7 @@ KNOWN_KEYS = (
     "trojan4", "1", "x", "xx", "xxx", "ssh_key", "sshkey", "kinsing", "watchdog", "bash1", "bash2", "bash3",
 )  # fmt: skip
 
-#: Other keys that are looked at, and the size of values that may hold a cron line or an SSH key.
+#: Number of other keys to sample; size range of values that may hold a cron line or SSH key; bytes read of each.
 _KEYS, _SMALLEST, _LARGEST, _PREFIX = 200, 16, 4096, 1024
 
 #: Hello messages come every two seconds.
@@ -72,33 +72,33 @@ _HELLO_SECONDS = 2.3
 
 
 async def examine(client: Client, view: NodeView, answers: Mapping[tuple[str, ...], Any]) -> Details:
-    """What a server tells beside its view. ``answers``: to ``COMMANDS``.
+    """Returns a server's details. ``answers``: its replies to ``COMMANDS``.
 
-    Raises ``WireError`` only where the connection is lost.
+    Raises ``WireError`` only if the connection is lost.
     """
-    asked = _ASKED | ({"own": _SENTINEL_ID} if view.role == "sentinel" else {})
+    queries = _QUERIES | ({"own": _SENTINEL_ID} if view.role == "sentinel" else {})
     if view.role != "sentinel" and view.cluster:
-        asked |= {"own": _SLOTS}
-    found = {name: answers[command] for name, command in asked.items()}
-    own = found.get("own")
-    refused = {name: a.what for name, a in found.items() if isinstance(a, ReplyError)}
-    denied = refusals(found["refusals"])
-    users = sentinel_users(found["clients"]) | {
+        queries |= {"own": _SLOTS}
+    results = {name: answers[command] for name, command in queries.items()}
+    own = results.get("own")
+    refused = {name: a.what for name, a in results.items() if isinstance(a, ReplyError)}
+    denied = refusals(results["refusals"])
+    users = sentinel_users(results["clients"]) | {
         r.user for r in denied if r.reason == "command" and r.client.startswith("sentinel-")
     }
     samples, refusal = await _samples(client, view) if view.role != "sentinel" else ((), "")
     return Details(
         slot_owners=slot_owners(own) if view.cluster else (),
-        modules=modules(found["modules"]),
+        modules=modules(results["modules"]),
         samples=samples,
-        commands=command_names(found["commands"]),
-        stalls=stalls(found["latency"]),
+        commands=command_names(results["commands"]),
+        stalls=stalls(results["latency"]),
         sentinel_users=users,
-        sentinels_lack=await _lacking(client, users),
+        sentinels_lack=await _missing_rights(client, users),
         refusals=denied,
-        slow=slow(found["slow"]),
-        flushes=(flushes := flushes_of(found["calls"])),
-        flushed=flushed(await client.call("CLIENT", "LIST")) if flushes else (),
+        slow=slow_commands(results["slow"]),
+        flushes=(flushes := flush_count(results["calls"])),
+        flushed=recent_flushes(await client.call("CLIENT", "LIST")) if flushes else (),
         open_keys=await _open_keys(client, view.cluster) if view.cluster else {},
         sentinel_id=replies.text(own) if view.role == "sentinel" and isinstance(own, bytes) else "",
         refused=refused | ({"data": refusal} if refusal else {}),
@@ -113,41 +113,41 @@ QUEUES = {
     "Celery": "_kombu.binding.*",
     "RQ": "rq:queue*",
 }
-#: SCAN looks at so many keys a call (some ms), and is called so many times.
-_SCANNED, _CALLS = 5_000, 20
+#: Keys per SCAN call (a few ms each), and the maximum number of calls.
+_SCAN_COUNT, _SCAN_CALLS = 5_000, 20
 
 
 async def _queues(client: Client) -> tuple[str, ...]:
-    """The programs whose queues are among the keys; of a large database only a part is looked at."""
-    found: dict[str, None] = {}
+    """Returns the job queue programs that have keys here. Scans only a part of a large database."""
+    programs: dict[str, None] = {}
     for program, pattern in QUEUES.items():
         cursor: Any = "0"
-        for _ in range(_CALLS):
-            (reply,) = await client.pipeline([("SCAN", cursor, "MATCH", pattern, "COUNT", _SCANNED)])
+        for _ in range(_SCAN_CALLS):
+            (reply,) = await client.pipeline([("SCAN", cursor, "MATCH", pattern, "COUNT", _SCAN_COUNT)])
             if not isinstance(reply, list) or len(reply) != 2:
                 break
             cursor = reply[0]
             if reply[1]:
-                found[program] = None
+                programs[program] = None
             if reply[1] or cursor in (b"0", "0"):
                 break
-    return tuple(found)
+    return tuple(programs)
 
 
 def slot_owners(reply: Any) -> tuple[SlotOwner, ...]:
-    """Each server that CLUSTER SLOTS names, once: by name or address, whatever clients are told to prefer."""
-    found = {}
+    """Returns each server in CLUSTER SLOTS once, with the host name or address that clients should prefer."""
+    owners = {}
     for entry in reply if isinstance(reply, list) else ():
         for server in entry[2:] if isinstance(entry, list) else ():
             match server:
                 case [bytes() | None as host, int(port), bytes(node_id), *_]:
-                    found[host, port, node_id] = _owner(host, port, node_id)
-    return tuple(found.values())
+                    owners[host, port, node_id] = _owner(host, port, node_id)
+    return tuple(owners.values())
 
 
 @lru_cache(maxsize=1 << 14)
 def _owner(host: bytes | None, port: int, node_id: bytes) -> SlotOwner:
-    """What N nodes say of N servers is mostly the same, and one object."""
+    """Cached, so that identical entries from different nodes share one object."""
     return SlotOwner(Address(replies.text(host or b""), port), replies.text(node_id), host is None)
 
 
@@ -157,8 +157,8 @@ async def _open_keys(client: Client, cluster: ClusterView) -> dict[int, int]:
     return {slot: count for slot, count in zip(slots, counts, strict=True) if isinstance(count, int)}
 
 
-async def later(client: Client, details: Details, since: float, least: float) -> Details:
-    """INFO replication again, at least ``seconds`` after the first look, which was at ``since`` (monotonic)."""
+async def resample_replication(client: Client, details: Details, since: float, least: float) -> Details:
+    """Adds a second sample of INFO replication, ``least`` seconds or more after the first at ``since`` (monotonic)."""
     await asyncio.sleep(max(0.0, least - (time.monotonic() - since)))
     seconds = time.monotonic() - since
     try:
@@ -170,24 +170,24 @@ async def later(client: Client, details: Details, since: float, least: float) ->
 
 def modules(reply: Any) -> tuple[str, ...]:
     """Names of loaded modules."""
-    found = []
+    names = []
     for entry in reply if isinstance(reply, Sequence) and not isinstance(reply, bytes) else ():
         try:
-            found.append(replies.flat_map(entry[:4])["name"])
+            names.append(replies.flat_map(entry[:4])["name"])
         except (ValueError, KeyError, TypeError):
             continue
-    return tuple(found)
+    return tuple(names)
 
 
 def command_names(reply: Any) -> frozenset[str] | None:
-    """Which of the commands that were asked for exist; ``None`` where that may not be asked."""
+    """Returns the commands that exist according to COMMAND INFO, or ``None`` if that was refused."""
     if not isinstance(reply, list):
         return None
     return frozenset(replies.text(e[0]).lower() for e in reply if isinstance(e, list) and e)
 
 
 def _clients(reply: Any) -> list[dict[str, str]]:
-    """Of CLIENT LIST."""
+    """Parses CLIENT LIST."""
     return list(map(replies.words, replies.text(reply).splitlines())) if isinstance(reply, bytes) else []
 
 
@@ -197,67 +197,69 @@ def sentinel_users(reply: Any) -> frozenset[str]:
     return frozenset(c.get("user", "default") for c in clients if c.get("name", "").startswith("sentinel-"))
 
 
-async def _lacking(client: Client, users: frozenset[str]) -> dict[str, tuple[str, ...]]:
-    """Asks the server itself, which runs none of it. Nothing of users that may not be asked for."""
-    found = {}
+async def _missing_rights(client: Client, users: frozenset[str]) -> dict[str, tuple[str, ...]]:
+    """Returns user -> the Sentinel permissions that it lacks, using ACL DRYRUN. Omits users for which that is
+    refused.
+    """
+    missing = {}
     for user in users:
-        replied = await client.pipeline([("ACL", "DRYRUN", user, *w) for w in NEEDED_BY_SENTINELS.values()])
-        if not any(isinstance(r, ReplyError) and "DRYRUN" in r.what.upper() for r in replied):
-            found[user] = tuple(
-                "&__sentinel__:hello" if "channel" in said else right
-                for right, reply in zip(NEEDED_BY_SENTINELS, replied, strict=True)
-                if (said := replies.text(reply) if isinstance(reply, bytes) else "OK") != "OK"
+        answers = await client.pipeline([("ACL", "DRYRUN", user, *w) for w in NEEDED_BY_SENTINELS.values()])
+        if not any(isinstance(r, ReplyError) and "DRYRUN" in r.what.upper() for r in answers):
+            missing[user] = tuple(
+                "&__sentinel__:hello" if "channel" in result else right
+                for right, reply in zip(NEEDED_BY_SENTINELS, answers, strict=True)
+                if (result := replies.text(reply) if isinstance(reply, bytes) else "OK") != "OK"
             )
-    return found
+    return missing
 
 
-def refusals(reply: Any) -> tuple[Refusal, ...]:
-    """Of ACL LOG, the newest first."""
-    found = []
+def refusals(reply: Any) -> tuple[AclLogEntry, ...]:
+    """Parses ACL LOG, newest entry first."""
+    entries = []
     for entry in reply if isinstance(reply, list) else ():
-        said = replies.flat_map(entry)
-        client = replies.words(said.get("client-info", ""))
-        found.append(
-            Refusal(
-                said["reason"],
-                said["username"],
-                said["object"],
+        fields = replies.flat_map(entry)
+        client = replies.words(fields.get("client-info", ""))
+        entries.append(
+            AclLogEntry(
+                fields["reason"],
+                fields["username"],
+                fields["object"],
                 client.get("name", ""),
                 _host(client.get("addr", "")),
-                replies.integer(said["count"]),
-                float(said["age-seconds"]),
+                replies.integer(fields["count"]),
+                float(fields["age-seconds"]),
             )
         )
-    return tuple(found)
+    return tuple(entries)
 
 
 def _host(address: str) -> str:
     return address.rpartition(":")[0].strip("[]")
 
 
-def slow(reply: Any) -> tuple[SlowCommand, ...]:
-    """SLOWLOG GET: number, time, microseconds, words, and since 4.0 the client's address and name."""
-    found = []
+def slow_commands(reply: Any) -> tuple[SlowCommand, ...]:
+    """Parses SLOWLOG GET: ID, time, microseconds, arguments, and since 4.0 the client's address and name."""
+    commands = []
     for entry in reply if isinstance(reply, list) else ():
         match entry:
             case [_, int(at), int(micros), [bytes(name), *_], bytes(address), *_]:
                 command = replies.text(name).upper()
-                found.append(
+                commands.append(
                     SlowCommand(
                         command, _host(replies.text(address)), micros / 1e6, max(0.0, time.time() - at)
                     )
                 )
-    return tuple(found)
+    return tuple(commands)
 
 
-def flushes_of(reply: Any) -> int:
+def flush_count(reply: Any) -> int:
     calls = replies.info(reply) if isinstance(reply, bytes) else {}
-    found = (re.match(r"calls=(\d+)", calls.get(f"cmdstat_{name.lower()}", "")) for name in FLUSH)
-    return sum(int(match[1]) for match in found if match)
+    matches = (re.match(r"calls=(\d+)", calls.get(f"cmdstat_{name.lower()}", "")) for name in FLUSH)
+    return sum(int(match[1]) for match in matches if match)
 
 
-def flushed(reply: Any) -> tuple[SlowCommand, ...]:
-    """Clients whose last command deleted all keys; it is as old as they are idle."""
+def recent_flushes(reply: Any) -> tuple[SlowCommand, ...]:
+    """Returns the flushes that were a client's last command. The client's idle time gives their age."""
     clients = _clients(reply)
     return tuple(
         SlowCommand(name, _host(c.get("addr", "")), 0.0, float(c.get("idle", 0)))
@@ -267,7 +269,7 @@ def flushed(reply: Any) -> tuple[SlowCommand, ...]:
 
 
 def stalls(reply: Any) -> dict[str, int]:
-    """LATENCY LATEST: name, time, latest and longest in milliseconds, of each kind of event."""
+    """Returns event -> longest latency in ms. An entry of LATENCY LATEST has name, time, latest and longest."""
     entries = reply if isinstance(reply, list) else []
     return {
         replies.text(e[0]): e[3]
@@ -277,7 +279,9 @@ def stalls(reply: Any) -> dict[str, int]:
 
 
 async def _samples(client: Client, view: NodeView) -> tuple[tuple[Sample, ...], str]:
-    """The beginnings of small text values: those with notorious keys, and of some others; and why some are missing."""
+    """Returns prefixes of small string values, from ``KNOWN_KEYS`` and some others, and the error if access was
+    refused.
+    """
     names: list[bytes | str] = [key for key in KNOWN_KEYS if view.keys]
     if not names:
         return (), ""
@@ -290,29 +294,29 @@ async def _samples(client: Client, view: NodeView) -> tuple[tuple[Sample, ...], 
         n for n, s in zip(names, sizes, strict=True) if isinstance(s, int) and _SMALLEST <= s <= _LARGEST
     ]
     values = await client.pipeline([("GETRANGE", name, 0, _PREFIX) for name in small]) if small else []
-    found = {
+    prefixes = {
         replies.text(name): replies.text(value)
         for name, value in zip(small, values, strict=True)
         if isinstance(value, bytes)
     }
-    return tuple(Sample(key, text) for key, text in found.items()), _refusal([scanned, *sizes, *values])
+    return tuple(Sample(key, text) for key, text in prefixes.items()), _refusal([scanned, *sizes, *values])
 
 
 def _refusal(answers: Sequence[Any]) -> str:
-    """A command that is not for us, or that is renamed; not a key of another type, or of another shard."""
+    """Returns the first error about a denied or renamed command. Ignores errors about a key's type or shard."""
     errors = (a.what for a in answers if isinstance(a, ReplyError))
     return next((e for e in errors if e.startswith(("NOPERM", "ERR unknown command"))), "")
 
 
-async def hello_sentinels(client: Client, count: int) -> tuple[Greeting, ...]:
-    """The Sentinels that greet each other through this server, up to a limit.
+async def hello_sentinels(client: Client, count: int) -> tuple[SentinelHello, ...]:
+    """Returns up to ``count`` Sentinels that publish hello messages on this server.
 
-    Ends the use of the connection for anything else.
+    The connection cannot be used for anything else afterwards.
     """
     await client.call("SUBSCRIBE", "__sentinel__:hello")
-    found: dict[str, Greeting] = {}
+    sentinels: dict[str, SentinelHello] = {}
     deadline = time.monotonic() + _HELLO_SECONDS
-    while len(found) < count and (left := deadline - time.monotonic()) > 0:
+    while len(sentinels) < count and (left := deadline - time.monotonic()) > 0:
         try:
             message = await client.message(timeout=left)
         except NodeUnreachable:
@@ -320,12 +324,12 @@ async def hello_sentinels(client: Client, count: int) -> tuple[Greeting, ...]:
         if isinstance(message, list) and len(message) == 3:
             parts = replies.text(message[2]).split(",")
             if len(parts) >= 8 and parts[1].isascii() and parts[1].isdigit() and len(parts[1]) < 6:
-                found[parts[2]] = Greeting(Address(parts[0], int(parts[1])), parts[2])
-    return tuple(found.values())
+                sentinels[parts[2]] = SentinelHello(Address(parts[0], int(parts[1])), parts[2])
+    return tuple(sentinels.values())
 
 
-async def listeners(client: Client) -> int:
-    """How many subscribers wait for Sentinels' greetings; 0 where that may not be asked."""
+async def hello_subscribers(client: Client) -> int:
+    """Returns the number of subscribers to the Sentinel hello channel, or 0 if the command is refused."""
     try:
         reply = await client.call("PUBSUB", "NUMSUB", "__sentinel__:hello")
     except ReplyError:

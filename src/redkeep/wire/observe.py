@@ -1,4 +1,4 @@
-"""Asks one server everything that a plan or a rule may want to know, in two round trips at most."""
+"""Reads the state of one server for plans and rules, in at most two round trips."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ _SERVER = (
 
 
 async def observe(client: Client) -> NodeView:
-    """A server's view of itself.
+    """Returns a server's view of itself. Fields that the user may not read stay empty.
 
-    What an account may not read stays empty. Raises ``NodeUnreachable``, ``ReplyError`` where not even INFO is
-    allowed or the server is still loading, ``WireError`` where the answers are not those of Redis or Valkey.
+    Raises ``NodeUnreachable``; ``ReplyError`` if INFO is denied or the server is still loading; ``WireError`` if the
+    replies are not those of Redis or Valkey.
     """
     view, _ = await observe_with(client, ())
     return view
@@ -36,19 +36,19 @@ async def observe(client: Client) -> NodeView:
 async def observe_with(
     client: Client, more: Sequence[tuple[str, ...]]
 ) -> tuple[NodeView, dict[tuple[str, ...], Any]]:
-    """The same with the answers to ``more`` commands, and to those of the view, in the same round trip."""
+    """Like ``observe``, but also sends ``more`` in the same round trip, and returns all replies by command."""
     commands = (*_SERVER, *more)
-    told = await client.pipeline(commands)
-    answers = told[: len(_SERVER)]
+    results = await client.pipeline(commands)
+    answers = results[: len(_SERVER)]
     if isinstance(answers[0], ReplyError):
         raise answers[0]
     for answer in answers:
-        # INFO is answered while data are loaded, and the rest is not: half a view would look like a whole one.
+        # A loading server answers INFO but not the rest. The partial view would look complete.
         if isinstance(answer, ReplyError) and answer.code == "LOADING":
             raise answer
-    found_info, config, acl, nodes, cluster_info, primaries = answers
+    raw_info, config, acl, nodes, cluster_info, primaries = answers
     try:
-        info = replies.info(found_info)
+        info = replies.info(raw_info)
         monitored, peer_password, announce = await _monitored(client, primaries)
         view = replace(
             _view(info, config, acl, nodes, cluster_info, monitored),
@@ -56,7 +56,7 @@ async def observe_with(
             peer_password=peer_password,
             announce=announce,
         )
-        return view, dict(zip(commands, told, strict=True))
+        return view, dict(zip(commands, results, strict=True))
     except (ValueError, KeyError, TypeError, AttributeError, EngineError) as error:
         raise WireError(
             f"unexpected replies: {error!r:.120}", next="is this a Redis or Valkey server?"
@@ -64,20 +64,21 @@ async def observe_with(
 
 
 async def _monitored(client: Client, primaries: Any) -> tuple[tuple[SentinelEntry, ...], str, str]:
-    """What a Sentinel watches, the digest of the password that it sends to others, and the address that it announces
-    (both shown since 6.2)."""
+    """Returns the primaries that a Sentinel monitors, the digest of its peer password, and its announced address. The
+    last two are available since 6.2.
+    """
     if isinstance(primaries, ReplyError) or not primaries:
         return (), "", ""
     entries = [replies.flat_map(e) for e in primaries]
-    asked = [("SENTINEL", kind, e["name"]) for e in entries for kind in ("SLAVES", "SENTINELS")]
+    queries = [("SENTINEL", kind, e["name"]) for e in entries for kind in ("SLAVES", "SENTINELS")]
     own = [("SENTINEL", "CONFIG", "GET", name) for name in ("sentinel-pass", "announce-ip")]
-    *answers, secret, address = await client.pipeline([*asked, *own])
-    found = tuple(
+    *answers, secret, address = await client.pipeline([*queries, *own])
+    monitored = tuple(
         replies.sentinel_entry(e, answers[2 * i], answers[2 * i + 1]) for i, e in enumerate(entries)
     )
     password = "" if isinstance(secret, ReplyError) else replies.flat_map(secret).get("sentinel-pass", "")
     announce = "" if isinstance(address, ReplyError) else replies.flat_map(address).get("announce-ip", "")
-    return found, hashlib.sha256(password.encode()).hexdigest() if password else "", announce
+    return monitored, hashlib.sha256(password.encode()).hexdigest() if password else "", announce
 
 
 def _view(
@@ -117,5 +118,5 @@ def _view(
 
 
 def unreachable(error: WireError) -> Unreachable:
-    """A failed look as a value."""
+    """Converts the error of a failed observation to a value."""
     return Unreachable(error.what, refused=isinstance(error, NodeUnreachable) and error.refused)

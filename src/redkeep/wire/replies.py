@@ -1,4 +1,4 @@
-"""Parsers of what servers say: bytes in, values out, nothing else. Hostile input gives ``ValueError``, never a hang."""
+"""Pure parsers for server replies. Hostile input raises ``ValueError`` and never causes a hang."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from typing import Any
 
 from redkeep.errors import ReplyError
 from redkeep.model.slots import SlotRange
-from redkeep.model.topology import Address, ClusterNode, ClusterView, ReplicaLine, SentinelEntry, Watched
+from redkeep.model.topology import Address, ClusterNode, ClusterView, ReplicaLine, SentinelEntry, SentinelPeer
 
 _TOO_LARGE = 1 << 64
 
-#: Nodes that one server may tell of. A Cluster has a thousand at most; a server that names more invents them.
-_MOST = 2000
+#: Maximum number of nodes in one reply. A Cluster has at most a thousand, so more than this is invalid.
+_MAX_NODES = 2000
 
 
 def text(value: Any) -> str:
@@ -24,12 +24,12 @@ def text(value: Any) -> str:
     return str(value)
 
 
-def integer(said: str | int) -> int:
-    """A number as servers have them, of 64 bits. Raises ``ValueError``."""
-    found = int(said)
-    if abs(found) >= _TOO_LARGE:
-        raise ValueError(f"a number of {len(str(found))} digits")
-    return found
+def integer(value: str | int) -> int:
+    """Parses a 64-bit integer. Raises ``ValueError`` for anything else."""
+    number = int(value)
+    if abs(number) >= _TOO_LARGE:
+        raise ValueError(f"a number of {len(str(number))} digits")
+    return number
 
 
 def info(reply: Any) -> dict[str, str]:
@@ -38,7 +38,7 @@ def info(reply: Any) -> dict[str, str]:
 
 
 def seconds(reply: Any) -> float:
-    """TIME: what the server's clock says, since the epoch. Raises the error that the server answered instead."""
+    """Parses TIME into Unix seconds. Raises an error reply."""
     if isinstance(reply, ReplyError):
         raise reply
     whole, microseconds = reply
@@ -46,13 +46,13 @@ def seconds(reply: Any) -> float:
 
 
 def flat_map(reply: Any) -> dict[str, str]:
-    """CONFIG GET and each entry of SENTINEL: names and values in turn."""
+    """Parses alternating names and values, as in CONFIG GET and the entries of SENTINEL replies."""
     if isinstance(reply, Mapping):
         return {text(k): text(v) for k, v in reply.items()}
     if not isinstance(reply, Sequence) or isinstance(reply, str | bytes) or len(reply) % 2:
         raise ValueError(f"not a list of pairs: {reply!r:.80}")
     try:
-        # one decoding for all: CONFIG GET has five hundred words
+        # Decode all at once for speed: CONFIG GET returns five hundred strings.
         words = b"\0".join(reply).decode().split("\0")
     except (UnicodeDecodeError, TypeError):
         words = []
@@ -71,14 +71,14 @@ def words(line: str) -> dict[str, str]:
     return dict(part.split("=", 1) for part in line.split() if "=" in part)
 
 
-def replica_lines(found: Mapping[str, str]) -> tuple[ReplicaLine, ...]:
+def replica_lines(values: Mapping[str, str]) -> tuple[ReplicaLine, ...]:
     """The ``slave0:``, ``slave1:`` ... lines of a primary's INFO replication."""
     lines = []
-    named = [key for key in found if key[:5] == "slave" and key[5:].isdecimal()]
-    if len(named) > _MOST:
-        raise ValueError(f"{len(named)} replicas of one server")
-    for key in named:
-        f = fields(found[key])
+    keys = [key for key in values if key[:5] == "slave" and key[5:].isdecimal()]
+    if len(keys) > _MAX_NODES:
+        raise ValueError(f"{len(keys)} replicas of one server")
+    for key in keys:
+        f = fields(values[key])
         lines.append(
             ReplicaLine(
                 Address(f["ip"], integer(f["port"])),
@@ -92,9 +92,9 @@ def replica_lines(found: Mapping[str, str]) -> tuple[ReplicaLine, ...]:
 
 @lru_cache(maxsize=1 << 14)
 def cluster_node(line: str) -> ClusterNode:
-    """One line of CLUSTER NODES: ``id ip:port@bus[,hostname] flags primary ping pong epoch link slot...``.
+    """Parses a line of CLUSTER NODES: ``id ip:port@bus[,hostname] flags primary ping pong epoch link slot...``.
 
-    Kept, because N nodes send N lines each, and most of these are the same: the same line gives the same object.
+    Cached, because N nodes send N lines each and most are identical. The same line returns the same object.
     """
     parts = line.split(" ")
     if len(parts) < 8:
@@ -127,25 +127,25 @@ def cluster_node(line: str) -> ClusterNode:
     )
 
 
-#: What changes all the time in a line of CLUSTER NODES, and tells nothing here: when PING was sent and PONG received.
+#: The PING and PONG timestamps in a line of CLUSTER NODES. They change constantly and are not needed.
 _TIMES = re.compile(r" \d+ \d+ (?=\d+ (?:dis)?connected)")
 
 
 def cluster_nodes(reply: Any) -> tuple[ClusterNode, ...]:
-    """CLUSTER NODES."""
-    told = text(reply)
-    if told.count("\n") > _MOST:
-        raise ValueError(f"{told.count(chr(10))} nodes of one Cluster")
-    return tuple([cluster_node(line) for line in _TIMES.sub(" 0 0 ", told).splitlines() if line])
+    """Parses CLUSTER NODES."""
+    output = text(reply)
+    if output.count("\n") > _MAX_NODES:
+        raise ValueError(f"{output.count(chr(10))} nodes of one Cluster")
+    return tuple([cluster_node(line) for line in _TIMES.sub(" 0 0 ", output).splitlines() if line])
 
 
 def cluster_view(nodes_reply: Any, info_reply: Any) -> ClusterView:
     nodes, state = cluster_nodes(nodes_reply), info(info_reply)
-    mine = next((n.id for n in nodes if "myself" in n.flags), None)
-    if mine is None:
+    my_id = next((n.id for n in nodes if "myself" in n.flags), None)
+    if my_id is None:
         raise ValueError("CLUSTER NODES has no line for the node itself")
     return ClusterView(
-        my_id=mine,
+        my_id=my_id,
         state_ok=state.get("cluster_state") == "ok",
         slots_assigned=integer(state.get("cluster_slots_assigned", 0)),
         current_epoch=integer(state.get("cluster_current_epoch", 0)),
@@ -154,7 +154,7 @@ def cluster_view(nodes_reply: Any, info_reply: Any) -> ClusterView:
 
 
 def sentinel_entry(entry: Mapping[str, str], replicas: Any, sentinels: Any) -> SentinelEntry:
-    """One of SENTINEL MASTERS with its SENTINEL REPLICAS and SENTINEL SENTINELS."""
+    """Parses one entry of SENTINEL MASTERS, with its SENTINEL REPLICAS and SENTINEL SENTINELS."""
     return SentinelEntry(
         name=entry["name"],
         address=Address(entry["ip"], integer(entry["port"])),
@@ -169,12 +169,12 @@ def sentinel_entry(entry: Mapping[str, str], replicas: Any, sentinels: Any) -> S
     )
 
 
-def _watched(reply: Any) -> tuple[Watched, ...]:
+def _watched(reply: Any) -> tuple[SentinelPeer, ...]:
     entries = [flat_map(e) for e in reply] if isinstance(reply, Sequence) else []
-    if len(entries) > _MOST:
+    if len(entries) > _MAX_NODES:
         raise ValueError(f"{len(entries)} nodes of one primary")
     return tuple(
-        Watched(
+        SentinelPeer(
             Address(e["ip"], integer(e["port"])),
             e.get("runid", ""),
             frozenset(e.get("flags", "").split(",")),

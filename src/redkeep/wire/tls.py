@@ -13,7 +13,7 @@ _CHUNK = 1 << 16
 
 
 class _TlsStream:
-    """Both halves of an encrypted stream, with the few methods that a client uses of a reader and a writer."""
+    """An encrypted stream that acts as both reader and writer, with only the methods that ``Client`` uses."""
 
     def __init__(self, reader: Any, writer: Any, context: ssl.SSLContext, name: str | None = None) -> None:
         self._reader = reader
@@ -47,7 +47,7 @@ class _TlsStream:
             try:
                 return self._tls.read(n if n > 0 else _CHUNK)
             except ssl.SSLWantReadError:
-                await self._flush()  # a key update may want to answer
+                await self._flush()  # a key update may need a response
                 if not await self._fill():
                     return b""
             except ssl.SSLZeroReturnError:
@@ -82,10 +82,11 @@ class _TlsStream:
 async def over_tls(
     reader: Any, writer: Any, context: ssl.SSLContext, name: str | None = None
 ) -> tuple[Any, Any, str]:
-    """Shakes hands; returns the encrypted pair, and the SHA-256 of the peer's certificate (DER).
+    """Does the TLS handshake. Returns the encrypted reader and writer, and the SHA-256 of the peer's certificate
+    (DER).
 
-    ``name`` is what the certificate must name, where the context checks that. Raises ``ssl.SSLError`` (an ``OSError``)
-    when that fails.
+    ``name`` must be in the certificate if the context checks host names. Raises ``ssl.SSLError`` (an ``OSError``) on
+    failure.
     """
     stream = _TlsStream(reader, writer, context, name)
     try:
@@ -101,10 +102,10 @@ _ANY_DATE = 0x200000
 
 
 def client_context(trusted: bytes, *, names: bool = False) -> ssl.SSLContext:
-    """Trusts these certificates (PEM), and those that they issued, whatever the date is.
+    """Returns a context that trusts these certificates (PEM) and those that they issued, ignoring validity dates.
 
-    Ended certificates, or a wrong clock, must not prevent the repair. ``names``: the
-    certificate has to name what ``over_tls`` is told.
+    An expired certificate or a wrong clock must not prevent a repair. ``names``: also check the host name passed to
+    ``over_tls``.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = names
@@ -114,7 +115,9 @@ def client_context(trusted: bytes, *, names: bool = False) -> ssl.SSLContext:
 
 
 def tls_context(ca: Path | None) -> ssl.SSLContext:
-    """A CA that the user gave vouches for whatever name; the system's only for the name that was used."""
+    """Returns a context that trusts ``ca`` for any host name. Without ``ca``, uses the system CAs and checks the
+    name.
+    """
     if ca is None:
         return ssl.create_default_context()
     try:

@@ -43,7 +43,7 @@ def tencent(wheel: str) -> dict[str, Any]:
 
 
 def _fields(objects: Any, name: str, depth: int = 3) -> dict[str, Any]:
-    """Of a parameter that is an object: its own, and what they hold in turn."""
+    """Returns the fields of an object parameter, recursively."""
     if name not in objects or not depth:
         return {}
     return {"fields": {m["name"]: _fields(objects, m["member"], depth - 1) for m in objects[name]["members"]}}

@@ -1,4 +1,4 @@
-"""Which backups the receipts in the store make."""
+"""Building the list of backups from the receipts in the store."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from redkeep.backup.backups import backups
 
 
 def stored(id_: str, name: str, slots: str, keys: int = 5, kind: str = "timer") -> list[dict[str, Any]]:
-    """A receipt and its proof."""
+    """Returns a receipt and its verification record."""
     about = {"id": id_, "name": name}
     receipt = {"kind": kind, "slots": slots, "time": "2026-12-22T10:00:00Z", "seconds": 1}
     return [
@@ -17,7 +17,7 @@ def stored(id_: str, name: str, slots: str, keys: int = 5, kind: str = "timer") 
     ]
 
 
-def test_a_slot_that_two_nodes_stored_ends_the_proof() -> None:
+def test_backup_is_not_verified_if_two_nodes_stored_the_same_slot() -> None:
     shards = stored("20261222-100000", "a11-7000", "0-8000") + stored(
         "20261222-100000", "a12-7000", "8001-16383"
     )
@@ -37,10 +37,10 @@ def test_restore_without_an_id_takes_no_empty_replaced_or_future_state() -> None
             *stored("29991222-120000", "a11-7000", "all"),  # a host's clock was ahead
         ]
     )
-    assert [b.id for b in found if b.newest_choice] == ["20261222-100000"]
+    assert [b.id for b in found if b.can_be_default] == ["20261222-100000"]
 
 
-def test_rubbish_in_the_store_hides_no_backup() -> None:
+def test_invalid_files_in_the_store_hide_no_backup() -> None:
     rubbish = [{}, {"id": "20261222-110000", "name": "a11-7000"}, *stored("20261222-120000", "a11-7000", "x")]
     assert [b.id for b in backups([*rubbish, *stored("20261222-100000", "a11-7000", "all")])] == [
         "20261222-100000"

@@ -1,4 +1,4 @@
-"""Which stored writes bring back a second, and where they are cut off."""
+"""Point-in-time restore: which chains of stored writes are used, and where they are cut."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.backup.chains import at, chains, cut, moment
+from redkeep.backup.chains import backup_at, chains, parse_time, truncate_aof
 from redkeep.errors import UsageError
 
 
@@ -19,49 +19,49 @@ def stored(name: str, id_: str, since: int, *pieces: str, slots: str = "all", **
     return "\n".join([*lines, *(f"{name}/{id_}/{piece}.aof.gz" for piece in pieces)]) + "\n"
 
 
-def used(text: str, second: int) -> list[str]:
-    """The chains that bring it back, or the seconds that are offered instead."""
+def chains_used(text: str, second: int) -> list[str]:
+    """Returns the chains that restore this time, or the times that are suggested instead."""
     try:
-        return [part.chain.id for part in at(chains(text), second).parts if part.chain]
+        return [part.chain.id for part in backup_at(chains(text), second).parts if part.chain]
     except UsageError as error:
         offered = [word for word in error.next.split() if word[:2] == "19"]
         return [f"{datetime.fromisoformat(word).astimezone(UTC):%H:%M:%S}" for word in offered]
 
 
-def test_after_a_gap_nothing_counts() -> None:
+def test_writes_after_a_gap_are_ignored() -> None:
     text = stored("a-1", "20261224-100000", 100, "0-50-160", "50-70-220", "80-90-340", "90-90-400")
-    assert used(text, 220) == ["20261224-100000"]
-    assert used(text, 221) == ["00:03:40"]
-    assert used(text, 99) == ["00:01:40"]
+    assert chains_used(text, 220) == ["20261224-100000"]
+    assert chains_used(text, 221) == ["00:03:40"]
+    assert chains_used(text, 99) == ["00:01:40"]
 
 
-def test_of_two_pieces_the_one_that_was_cut_short_does_not_count() -> None:
-    assert used(stored("a-1", "20261224-100000", 100, "0-50-160", "0-70-220", "70-70-280"), 280)
+def test_truncated_duplicate_piece_is_ignored() -> None:
+    assert chains_used(stored("a-1", "20261224-100000", 100, "0-50-160", "0-70-220", "70-70-280"), 280)
 
 
-def test_a_proof_closes_the_time_until_the_next_base() -> None:
+def test_verified_chain_covers_the_time_until_the_next_base() -> None:
     first = stored("a-1", "20261224-100000", 100, "0-50-160")
     second = stored("a-1", "20261224-110000", 200, "0-0-260")
-    assert used(first + second, 180) == ["00:02:40", "00:03:20"]
+    assert chains_used(first + second, 180) == ["00:02:40", "00:03:20"]
     first = stored("a-1", "20261224-100000", 100, "0-50-160", proved=199)
-    assert used(first + second, 180) == ["20261224-100000"]
-    assert used(first + second, 200) == ["20261224-110000"]
+    assert chains_used(first + second, 180) == ["20261224-100000"]
+    assert chains_used(first + second, 200) == ["20261224-110000"]
 
 
 def test_times_after_the_clock_was_set_back_do_not_count() -> None:
     first = stored("a-1", "20261224-100000", 100, "0-50-800", limit=200)
     second = stored("a-1", "20261224-110000", 800, "0-0-900")
-    assert used(first + second, 200) == ["20261224-100000"]
-    assert used(first + second, 800) == ["20261224-110000"]
-    assert used(first + second, 201) == ["00:03:20", "00:13:20"]
+    assert chains_used(first + second, 200) == ["20261224-100000"]
+    assert chains_used(first + second, 800) == ["20261224-110000"]
+    assert chains_used(first + second, 201) == ["00:03:20", "00:13:20"]
 
 
 def test_every_slot_needs_a_chain() -> None:
     left = stored("a-1", "20261224-100000", 100, "0-50-300", slots="0-8000")
     right = stored("b-1", "20261224-100001", 150, "0-50-200", slots="8001-16383")
-    assert len(used(left + right, 200)) == 2
-    assert used(left + right, 250) == ["00:03:20"]
-    assert used(left, 200) == []
+    assert len(chains_used(left + right, 200)) == 2
+    assert chains_used(left + right, 250) == ["00:03:20"]
+    assert chains_used(left, 200) == []
 
 
 def test_commands_are_cut_at_a_second_and_not_in_a_value(tmp_path: Path) -> None:
@@ -70,17 +70,17 @@ def test_commands_are_cut_at_a_second_and_not_in_a_value(tmp_path: Path) -> None
     whole = b"#TS:5\r\n" + one + b"#TS:6\r\n" + one
     for second, length in {4: 0, 5: 7 + len(one), 6: len(whole), 7: len(whole)}.items():
         file.write_bytes(whole + b"*2\r\n$3\r\nGET\r\n$10\r\nhal")
-        cut(file, second)
+        truncate_aof(file, second)
         assert file.read_bytes() == whole[:length]
 
 
-def test_times_as_people_write_them() -> None:
+def test_time_formats() -> None:
     now = datetime(2026, 12, 24, 9, 30, tzinfo=UTC)
     for text, expected in {
         "yesterday 14:03": datetime(2026, 12, 23, 14, 3, tzinfo=UTC),
         "09:03:05": datetime(2026, 12, 24, 9, 3, 5, tzinfo=UTC),
         "2026-12-20T14:03:05+08:00": datetime(2026, 12, 20, 6, 3, 5, tzinfo=UTC),
     }.items():
-        assert moment(text, now) == expected.timestamp()
+        assert parse_time(text, now) == expected.timestamp()
     with pytest.raises(UsageError):
-        moment("tomorrow", now)
+        parse_time("tomorrow", now)

@@ -1,4 +1,4 @@
-"""The verdicts of ``redkeep bench compare`` on made-up rounds, of which the truth is known."""
+"""Verdicts of ``redkeep bench compare`` on synthetic rounds with a known difference."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from typing import Any, cast
 
 import pytest
 
-from redkeep.bench.compare import LOOKS, Compared, interval
-from redkeep.bench.target import Target
+from redkeep.bench.compare import CHECKPOINTS, BenchComparison, interval
+from redkeep.bench.target import BenchTarget
 
 
 def verdict(
@@ -22,10 +22,10 @@ def verdict(
     busy: float = 1,
     most: float = math.inf,
 ) -> str:
-    """Of rounds whose throughput varies by ``noise``, and at times drops further, where B is ``better`` than A."""
-    nothing = cast(Target, None)
-    found = Compared(nothing, nothing, [])
-    for number in range(1, LOOKS[-1] + 1):
+    """Returns the verdict for rounds where B is ``better`` than A. Throughput varies by ``noise``, with some drops."""
+    nothing = cast(BenchTarget, None)
+    found = BenchComparison(nothing, nothing, [])
+    for number in range(1, CHECKPOINTS[-1] + 1):
         for of in "abba" if number % 2 else "baab":
 
             def noisy(noise: float = noise) -> float:
@@ -39,7 +39,7 @@ def verdict(
                 "server_busy": busy,
             }
             found.rounds.append({"of": of, **values})
-        if number in LOOKS and found.decided[0] != "undecided":
+        if number in CHECKPOINTS and found.decided[0] != "undecided":
             break
     return found.decided[0]
 
@@ -62,7 +62,7 @@ def test_no_verdict_if_a_server_slows_down() -> None:
 
 
 def test_no_verdict_if_servers_were_not_at_their_limit() -> None:
-    """Both may do what the network lets through."""
+    """Both servers may be limited by the network."""
     assert verdict(random.Random(4), 0.01, 0) == "equal"
     assert verdict(random.Random(4), 0.01, 0, busy=0.1) == "undecided"
 
@@ -73,7 +73,7 @@ def test_a_difference_that_the_load_hides_is_found() -> None:
 
 
 def test_the_interval_is_that_of_the_signed_rank_test() -> None:
-    """Tables give 7 for 12 values and 1 %: the interval goes from the 8th mean of two values to the 8th last."""
+    """The critical value for n = 12 at 1% is 7, so the interval spans the 8th lowest to 8th highest pairwise mean."""
     found = interval([math.exp(i / 100) for i in range(12)], error=0.01)
     assert [round(100 * math.log(1 + end / 100), 9) for end in (found.low, found.high)] == [2, 9]
     assert interval([1.2] * 5, error=0.01).verdict == "undecided"

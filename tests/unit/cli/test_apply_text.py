@@ -1,4 +1,4 @@
-"""What apply and restart tell on the way and in the end."""
+"""Progress and final output of apply and restart."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from redkeep.model.events import StageStarted
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address
 from redkeep.planning.pressure import pressures
-from redkeep.usecases.apply import Applied
+from redkeep.usecases.apply import ApplyResult
 from redkeep.usecases.status import problems_of
 from redkeep.usecases.url import Endpoint
 
@@ -25,7 +25,7 @@ def test_apply_reports_a_full_disk_like_status() -> None:
     problems = tuple(problems_of(full))
     assert problems == tuple(p.text for p in pressures(full)) != ()
     endpoint = Endpoint("h1:6379", "server", Address("10.0.0.1", 6379))
-    said = _text(Applied(False, 1.0, (), (), (endpoint,), problems=problems), "shop")
+    said = _text(ApplyResult(False, 1.0, (), (), (endpoint,), problems=problems), "shop")
     assert "has problems:" in said
     assert "of disk are free" in said
 
@@ -33,4 +33,4 @@ def test_apply_reports_a_full_disk_like_status() -> None:
 def test_restart_of_a_former_primary_is_listed_once() -> None:
     steps = [Step("restart", action, "h1", "h1:6379") for action in ("hand-over", "restart")]
     lines = [line_of(StageStarted("restart", (step,)), verbose=False) for step in steps]
-    assert lines == ["hand over a primary: h1:6379", "restart servers: h1:6379"]
+    assert lines == ["switch over a primary: h1:6379", "restart servers: h1:6379"]

@@ -16,7 +16,7 @@ import pytest
 from redkeep.model.deploymentfile import load
 
 COMMAND = "from redkeep.cli.main import main; main()"
-#: A use case that tells and asks, run as the command line runs one.
+#: A sample use case that emits events and asks for confirmation, run through the command line.
 USE_CASE = """
 import sys
 from redkeep.errors import RefusedError
@@ -124,7 +124,7 @@ def test_init_without_answers(tmp_path: Path) -> None:
 
 
 def test_init_asks(tmp_path: Path) -> None:
-    """At a terminal: a short answer is enough, a wrong one is asked again."""
+    """A terminal prompt accepts an abbreviation, and repeats after an invalid answer."""
     operator, terminal = pty.openpty()
     command = [sys.executable, "-c", COMMAND, "init"]
     with subprocess.Popen(command, cwd=tmp_path, stdin=terminal, stderr=terminal, stdout=terminal) as process:
@@ -221,7 +221,7 @@ def test_events_as_lines(tmp_path: Path) -> None:
         ("clear-text", True, "write accept_risk: true"),
     ],
 )
-def test_nobody_to_ask(kind: str, yes: bool, hint: str, tmp_path: Path) -> None:
+def test_confirmation_without_a_terminal(kind: str, yes: bool, hint: str, tmp_path: Path) -> None:
     done = use_case(kind, *(["--yes"] if yes else []), cwd=tmp_path)
     assert done.returncode == 4
     assert done.stderr.splitlines()[-3:] == [
@@ -310,7 +310,7 @@ def test_interrupted(tmp_path: Path) -> None:
     assert out == ""
 
 
-def test_reader_goes_away(tmp_path: Path) -> None:
+def test_closed_output_pipe(tmp_path: Path) -> None:
     reading, writing = os.pipe()
     os.close(reading)
     try:
@@ -327,7 +327,7 @@ def test_reader_goes_away(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("arguments", [("schema",), ("schema", "--json"), ("--help",)])
-def test_an_output_without_room(arguments: tuple[str, ...], tmp_path: Path) -> None:
+def test_output_to_a_full_disk(arguments: tuple[str, ...], tmp_path: Path) -> None:
     with Path("/dev/full").open("w") as full:
         done = subprocess.run(
             [sys.executable, "-c", COMMAND, *arguments],
@@ -342,7 +342,7 @@ def test_an_output_without_room(arguments: tuple[str, ...], tmp_path: Path) -> N
     assert len(done.stderr.splitlines()) == 3
 
 
-def test_a_terminal_that_cannot_show_every_letter(tmp_path: Path) -> None:
+def test_terminal_with_a_limited_encoding(tmp_path: Path) -> None:
     (tmp_path / "redkeep.yaml").write_text(
         "mode: \u201cstandalone\u201d\U0001f600\u00e9\nhosts: [local]\n", encoding="utf-8"
     )
@@ -388,7 +388,7 @@ def test_without_standard_input(tmp_path: Path) -> None:
     )
 
 
-def test_a_folder_that_was_deleted_under_our_feet(tmp_path: Path) -> None:
+def test_deleted_working_directory(tmp_path: Path) -> None:
     gone = tmp_path / "gone"
     gone.mkdir()
     script = f"cd {gone} && rmdir {gone} && exec {sys.executable} -c '{COMMAND}' plan"
@@ -421,7 +421,7 @@ def test_client_settings_before_the_first_apply(tmp_path: Path) -> None:
 
 
 def test_no_warning_of_a_library_reaches_the_user(tmp_path: Path) -> None:
-    """asyncssh's import made cryptography print 20 lines, before every command that uses SSH."""
+    """Regression: importing asyncssh made cryptography print 20 lines before every command that uses SSH."""
     noisy = "import warnings; from redkeep.cli import commandline\n"
     noisy += "def run(arguments): import redkeep.hosts.ssh; warnings.warn('old', UserWarning); return 0\n"
     done = redkeep("status", cwd=tmp_path, code=noisy + "commandline.run = run\n" + COMMAND)

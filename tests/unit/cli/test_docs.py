@@ -1,4 +1,4 @@
-"""What the documents say can be typed, and their links lead somewhere."""
+"""Commands, examples and links in the documentation are valid."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def test_links_lead_to_files(page: Path) -> None:
         assert "://" in target or (page.parent / target).exists(), target
 
 
-def test_reference_of_the_commands_is_as_their_help() -> None:
+def test_command_reference_matches_the_help() -> None:
     made = runpy.run_path(str(ROOT / "docs/generate.py"))["commands"]()
     assert (ROOT / "docs/commands.md").read_text(encoding="utf-8") == made, "run: make docs"
 

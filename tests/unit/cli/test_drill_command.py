@@ -1,4 +1,4 @@
-"""``redkeep drill`` without a deployment: what is on record, and what is refused before anything is broken."""
+"""``redkeep drill`` without a deployment: stored records, and errors raised before any fault is injected."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_damaged_drill_records_are_skipped(run: Redkeep) -> None:
     assert "primary-kill" in run("drill", "--history").ok().stdout
 
 
-def test_a_place_for_the_report_that_is_not_there(run: Redkeep) -> None:
+def test_missing_report_directory(run: Redkeep) -> None:
     place = run.folder / "nowhere" / "drill.html"
     run("drill", "primary-kill", "--html", str(place), "--yes").error(
         2, "could not be written there", str(place), "nothing was broken"

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from redkeep.cli.findings import changes_text, checked_text, merged
-from redkeep.doctor.rules import Checked
+from redkeep.cli.findings import changes_text, checked_text, merge_findings
+from redkeep.doctor.rules import CheckResult
 from redkeep.model.finding import Command, Finding, Report, Severity, fix_lines
 
 
@@ -12,17 +12,19 @@ def finding(subject: str, *, fix: str = "do it", evidence: str = "seen") -> Find
 
 
 def test_equal_findings_of_several_nodes_are_merged() -> None:
-    (one,) = merged([finding(f"n{i}", fix=f"do {i}") for i in range(8)])
+    (one,) = merge_findings([finding(f"n{i}", fix=f"do {i}") for i in range(8)])
     assert one.subject == "n0, n1, n2, n3, n4, n5 and 2 more"
     assert one.fix == "do 0\n(and so on for each)"
-    assert [f.subject for f in merged([finding("a"), finding("b", evidence="else"), finding("c")])] == [
+    assert [
+        f.subject for f in merge_findings([finding("a"), finding("b", evidence="else"), finding("c")])
+    ] == [
         "a, c",
         "b",
     ]
 
 
 def test_similar_findings_of_several_nodes_are_merged() -> None:
-    (one,) = merged([finding(f"n{i}", evidence=f"announces 127.0.0.{i}") for i in range(6)])
+    (one,) = merge_findings([finding(f"n{i}", evidence=f"announces 127.0.0.{i}") for i in range(6)])
     assert one.evidence == "announces 127.0.0.0; the others are alike (--json)"
 
 
@@ -38,7 +40,7 @@ def test_consequences_are_listed_below_their_cause() -> None:
 
 def test_text_from_servers_is_escaped_and_wrapped() -> None:
     report = Report.of("redis://h:1", [finding("a\x1b[2J\nb", evidence="x " * 200, fix="y" * 90)])
-    text = checked_text(Checked(report, 1, 0, ((finding("z"), "we know"),)))
+    text = checked_text(CheckResult(report, 1, 0, ((finding("z"), "we know"),)))
     assert "\x1b" not in text
     assert "some-rule  a\\x1b[2J\\x0ab" in text
     assert [line for line in text.splitlines() if len(line) > 80] == [f"    fix   {'y' * 90}"]
@@ -49,7 +51,7 @@ def test_a_command_is_one_line_of_its_own() -> None:
     command = Command(f"redis-cli {'x ' * 60}PING 'a\n  reboot'")
     one = finding("a", fix=fix_lines(("first look\n  rm -rf /", command, "then rest")))
     assert one.commands == (f"redis-cli {'x ' * 60}PING 'a\\x0a  reboot'",)
-    lines = checked_text(Checked(Report.of("a", [one]), 1, 0)).splitlines()
+    lines = checked_text(CheckResult(Report.of("a", [one]), 1, 0)).splitlines()
     begin = lines.index("    fix   first look\\x0a  rm -rf /")
     assert lines[begin + 1 : begin + 3] == [f"{' ' * 10}{one.commands[0]}", f"{' ' * 10}then rest"]
 
@@ -58,8 +60,8 @@ def _found(rule: str, evidence: str, severity: Severity = "warning") -> Finding:
     return Finding(rule, severity, "10.0.0.11:6379", evidence, "why", "fix")
 
 
-def _checked(*findings: Finding) -> Checked:
-    return Checked(Report.of("a", list(findings)), 1, 0)
+def _checked(*findings: Finding) -> CheckResult:
+    return CheckResult(Report.of("a", list(findings)), 1, 0)
 
 
 def test_changed_numbers_are_no_new_findings() -> None:

@@ -19,7 +19,7 @@ TYPED: dict[str, Callable[[str], set[str]]] = {
 
 
 @pytest.mark.parametrize("what", TYPED)
-def test_both_readmes_have_it(root: Path, what: str) -> None:
+def test_both_readmes_have_the_command(root: Path, what: str) -> None:
     english, chinese = ((root / name).read_text(encoding="utf-8") for name in ("README.md", "README.zh.md"))
     assert TYPED[what](english)
     assert TYPED[what](english) == TYPED[what](chinese)

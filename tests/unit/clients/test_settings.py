@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from redkeep.clients import LIBRARIES, ClientFacts, Library, find, quoted, settings
-from redkeep.clients.pace import pace
+from redkeep.clients.pace import client_timeouts
 from redkeep.clients.template import render
 from redkeep.errors import UsageError
 from redkeep.model.timing import timing_of
@@ -28,7 +28,7 @@ def facts(mode: str = "sentinel", **changes: Any) -> ClientFacts:
         "ca": "",
         "login": True,
         "password": None,
-        "pace": pace(timing_of("balanced", cluster=mode == "cluster")),
+        "pace": client_timeouts(timing_of("balanced", cluster=mode == "cluster")),
     }
     return ClientFacts(**(values | changes))
 
@@ -62,7 +62,7 @@ def test_the_password_is_there_only_when_it_was_asked_for(library: Library) -> N
 
 @pytest.mark.parametrize("name", ["spring-boot", "spring-boot-2.1"])
 @pytest.mark.parametrize("mode", ["standalone", "sentinel", "cluster"])
-def test_what_spring_reads_is_yaml(name: str, mode: str) -> None:
+def test_spring_settings_are_valid_yaml(name: str, mode: str) -> None:
     files = {
         file.name.rpartition("/")[2]: file.text
         for file in settings(find(name), facts(mode, ca="/ca.crt", password=SECRET))
@@ -98,9 +98,9 @@ def test_an_unknown_name_gets_the_list() -> None:
 
 @pytest.mark.parametrize("failover", ["fast", "balanced", "patient", 200, 600_000])
 @pytest.mark.parametrize("cluster", [True, False])
-def test_one_answer_is_short_and_all_tries_outlast_a_failover(failover: str | int, cluster: bool) -> None:
+def test_timeout_is_short_and_retries_outlast_a_failover(failover: str | int, cluster: bool) -> None:
     timing = timing_of(failover, cluster=cluster)
-    found = pace(timing)
+    found = client_timeouts(timing)
     assert 1_000 <= found["command_ms"] <= 3_000
     assert found["command_ms"] < found["user_timeout_ms"]
     assert found["retry_for_ms"] > timing.detection_ms + 1_000
@@ -126,6 +126,6 @@ def test_unknown_name_in_a_template_is_an_error() -> None:
 
 
 def test_comments_only_describe_printed_settings() -> None:
-    """What is printed for one mode says nothing of another's settings."""
+    """The output for one mode does not mention settings of another mode."""
     text = settings(find("lettuce"), facts("cluster"))[0].text
-    assert not re.search("Sentinel(?!s know)", text)
+    assert not re.search("Sentinel(?!s use)", text)

@@ -1,6 +1,6 @@
-"""For every rule there is a test with real servers that sees its finding, and sees it gone after the fix.
+"""Every rule has a test with real servers, in which its finding appears and is gone after the fix.
 
-Read from the tests' own text: such a test names the rule, and asserts in the same function that something is not found.
+Detected from the source code: such a test names the rule, and asserts that something is absent.
 """
 
 from __future__ import annotations
@@ -16,13 +16,12 @@ from redkeep.doctor.rules import RULES
 from redkeep.doctor.rules.unchecked import NOT_CHECKED
 
 TESTS = Path(__file__).parents[2]
-#: Asserts that a Cluster has no finding of its families.
+#: Helpers that assert the absence of Cluster findings.
 ABSENCE = frozenset({"whole"})
 
 
 @cache
-def proved() -> dict[str, list[str]]:
-    """Rule -> the tests that see it come and go."""
+def covering_tests() -> dict[str, list[str]]:
     found: dict[str, list[str]] = {}
     for path in sorted([*(TESTS / "live").glob("test_*.py"), *(TESTS / "lab").glob("test_*.py")]):
         for test in _tests(ast.parse(path.read_text())):
@@ -51,4 +50,4 @@ def _is_absence(node: ast.AST) -> bool:
 
 @pytest.mark.parametrize("rule", [*RULES, NOT_CHECKED])
 def test_rule_is_tested(rule: str) -> None:
-    assert proved().get(rule), f"no test in tests/live or tests/lab sees {rule} and its end"
+    assert covering_tests().get(rule), f"no test in tests/live or tests/lab sees {rule} and its end"

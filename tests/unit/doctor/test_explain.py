@@ -38,7 +38,7 @@ HEADINGS = {
     "en": ["What it means", "Background", "Check it yourself", "Fix it", "Prevent it"],
     "zh": ["含义", "背景", "手工查看", "修复", "预防"],
 }
-#: Commands that stop a server, lose data or refuse clients, and those that stand for one choice of several.
+#: Commands that stop a server, lose data, refuse clients, or are one of several alternatives.
 ALONE = re.compile(
     r"SHUTDOWN NOSAVE|REPLICAOF NO ONE|SET port 0|min-replicas-to-write 1|requirepass$|<\$OLD|swapoff|--cluster fix"
     r"|SENTINEL FAILOVER|systemctl stop|start-anyway|redkeep (switchover|reshard|rotate|restart|drill|apply --lost)",
@@ -97,7 +97,7 @@ def test_commands_are_in_code_blocks(lang: str, topic: str) -> None:
     text = page(topic, lang).text
     by_hand = text.split(f"## {HEADINGS[lang][2]}\n")[1].split("\n## ")[0]
     assert "```sh\n" in by_hand
-    if topic not in ("second-computer", "backup-overdue"):  # no server knows of these
+    if topic not in ("second-computer", "backup-overdue"):  # these topics do not concern servers
         assert any(code and "redis-cli" in line for code, line in lines(by_hand))
     for code, line in lines(text):
         assert code or not re.match(r"\s*(redis-cli|sysctl|systemctl|openssl|printf) ", line), line
@@ -132,7 +132,7 @@ def test_references_lead_somewhere(lang: str, topic: str) -> None:
 
 @pytest.mark.parametrize("lang", LANGUAGES)
 def test_pages_on_stopped_servers_fit_deployments_of_redkeep(lang: str) -> None:
-    """There, the distribution's unit is off on purpose."""
+    """In these deployments, the distribution's unit is disabled on purpose."""
     for topic in ("host-down", "start-failed"):
         text = page(topic, lang).text
         assert "redkeep apply" in text
@@ -145,13 +145,13 @@ def test_explain_is_the_page() -> None:
     assert explain(" No_Password ").startswith("# no-password\n")
 
 
-def test_unknown_topic_with_a_near_one() -> None:
+def test_unknown_topic_suggests_a_similar_one() -> None:
     with pytest.raises(UsageError) as raised:
         explain("no-pasword")
     assert raised.value.next == "did you mean no-password or weak-password?"
 
 
-def test_unknown_topic_with_none_near() -> None:
+def test_unknown_topic_without_a_suggestion() -> None:
     with pytest.raises(UsageError) as raised:
         explain("../../errors")
     assert raised.value.next == "redkeep explain lists the pages"

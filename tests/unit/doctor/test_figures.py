@@ -1,4 +1,4 @@
-"""What the pages compute: the shard of a key, the replica that is promoted, and how many must agree."""
+"""Figures on the explain pages: a key's shard, the replica that is promoted, and the number of votes needed."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ import pytest
 
 from redkeep.doctor.explain import LANGUAGES
 from redkeep.doctor.figures import TOPICS, figures, sentences
-from redkeep.doctor.figures.keys import compared
-from redkeep.doctor.figures.shape import Figure, Member, Shape, example
+from redkeep.doctor.figures.keys import compare_hashing
+from redkeep.doctor.figures.shape import DeploymentShape, Figure, Member, example
 from redkeep.model.slots import SlotRange
 
 
@@ -19,10 +19,10 @@ def one(found: tuple[Figure, ...], key: str) -> Figure:
     return figure
 
 
-def sentinel(*replicas: Member, **more: object) -> Shape:
+def sentinel(*replicas: Member, **more: object) -> DeploymentShape:
     members = (Member("p", "h0", "primary", 0, offset=1000), *replicas)
     voters = {"s1": "h0", "s2": "h1", "s3": "h2"}
-    shape = Shape("shop", "sentinel", "seen", members, voters, 1000, quorum=2)
+    shape = DeploymentShape("shop", "sentinel", "seen", members, voters, 1000, quorum=2)
     return replace(shape, **more)  # type: ignore[arg-type]
 
 
@@ -53,11 +53,12 @@ def test_no_replica_can_be_elected() -> None:
     assert one(figures("election", replace(sentinel(replica("a")), mode="standalone")), "election.none").key
 
 
-def cluster(offsets: tuple[int, ...], *, at_once: bool) -> Shape:
+def cluster(offsets: tuple[int, ...], *, at_once: bool) -> DeploymentShape:
     replicas = [replica(f"r{i}", offset, id=f"{9 - i}") for i, offset in enumerate(offsets)]
     primary = Member("p", "h0", "primary", 0, (SlotRange(0, 16383),), 1000)
     return replace(
-        Shape("c", "cluster", "seen", (primary, *replicas), {"p": "h0"}, 2000), elects_at_once=at_once
+        DeploymentShape("c", "cluster", "seen", (primary, *replicas), {"p": "h0"}, 2000),
+        elects_at_once=at_once,
     )
 
 
@@ -97,7 +98,7 @@ def test_votes() -> None:
     assert one(figures("quorum", high), "quorum.sentinel").values["spare"] == 0
 
 
-def test_a_new_shard_takes_its_share_from_the_slots_that_there_are() -> None:
+def test_new_shard_takes_its_share_of_the_existing_slots() -> None:
     found = one(figures("slots", example()), "slots.change").values
     assert (found["shards"], found["wanted"], found["slots"]) == (3, 4, 4096)
     members = (
@@ -111,13 +112,13 @@ def test_a_new_shard_takes_its_share_from_the_slots_that_there_are() -> None:
 
 
 def test_share_of_keys_that_each_method_moves() -> None:
-    grown, shrunk = compared(4, 5), compared(4, 3)
+    grown, shrunk = compare_hashing(4, 5), compare_hashing(4, 3)
     assert grown["slots"].moved == pytest.approx(1 / 5, abs=0.02)
     assert grown["ring"].moved == pytest.approx(1 / 5, abs=0.05)
     assert grown["modulo"].moved == pytest.approx(4 / 5, abs=0.02)
     assert shrunk["slots"].moved == pytest.approx(1 / 4, abs=0.02)
     assert grown["slots"].uneven < grown["ring"].uneven
-    assert compared(1, 2)["slots"].moved == pytest.approx(1 / 2, abs=0.02)
+    assert compare_hashing(1, 2)["slots"].moved == pytest.approx(1 / 2, abs=0.02)
 
 
 def test_lost_writes_of_the_last_drill_of_each_fault() -> None:

@@ -1,4 +1,4 @@
-"""What ``check --fix`` plans, and what it leaves alone: from views that were made by hand."""
+"""Repairs that ``check --fix`` plans or skips, tested with hand-written node views."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from redkeep.doctor.repairs import Case, Repair, Secret, machine_repairs, repairs, steps
-from redkeep.doctor.repairs.base import Knows, Linked, Listed
-from redkeep.doctor.rules import RULES, judge
-from redkeep.doctor.rules.logins import Login
+from redkeep.doctor.repairs.base import AddressListed, LinkUp, SentinelReady
+from redkeep.doctor.rules import RULES, run_rules
+from redkeep.doctor.rules.logins import ReplicaLogin
 from redkeep.model.checkup import Checkup, Details, HostView, Node, Visit
 from redkeep.model.engine import Engine, Version
 from redkeep.model.finding import Finding
@@ -26,9 +26,9 @@ from redkeep.model.topology import (
     NodeView,
     ReplicaLine,
     SentinelEntry,
-    Watched,
+    SentinelPeer,
 )
-from redkeep.planning.evidence.trust import Policy
+from redkeep.planning.evidence.trust import PasswordPolicy
 
 STRONG = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
 OTHER = "0d7f61e5a8b94c2f9e33c7d1b6a2f480"
@@ -56,16 +56,16 @@ def checkup(*nodes: Node, visit: Visit = KNOWN, visits: dict[Address, Visit] | N
 def case(*nodes: Node, **more: Any) -> Case:
     given = more.pop("given", None)
     named = frozenset(more.pop("named", (n.address for n in nodes)))
-    policy = more.pop("policy", Policy(frozenset(a.host for a in named)))
+    policy = more.pop("policy", PasswordPolicy(frozenset(a.host for a in named)))
     return Case(seen := checkup(*nodes, **more), findings(seen), given, policy, named)
 
 
 def findings(seen: Checkup) -> tuple[Finding, ...]:
-    """As judged, and one more of every rule: what is planned depends on what was seen."""
-    return (*judge(seen).report.findings, *(Finding(rule, "info", "", "", "", "") for rule in RULES))
+    """Returns the real findings plus one for every rule, so that repairs depend only on the observation."""
+    return (*run_rules(seen).report.findings, *(Finding(rule, "info", "", "", "", "") for rule in RULES))
 
 
-def told(found: Case) -> list[tuple[str, str, str]]:
+def planned_repairs(found: Case) -> list[tuple[str, str, str]]:
     return [(r.rule, r.node, r.shown) for r in repairs(found)]
 
 
@@ -75,7 +75,7 @@ def acl(*passwords: str) -> tuple[str, ...]:
 
 
 def pair(primary_auth: str = "", replica_auth: str = STRONG, accepts: str = STRONG) -> tuple[Node, Node]:
-    """A primary and its replica, which accept one password and have these ones."""
+    """Returns a primary and its replica with the given ``masterauth`` values. Both accept ``accepts``."""
     primary = node("10.0.0.1", config={"masterauth": primary_auth}, acl=acl(accepts))
     replica = node(
         "10.0.0.2",
@@ -99,7 +99,7 @@ class TestLogins:
         assert found.resolve(repair.commands[0][3]) == STRONG
         assert "/etc/redis.conf" in repair.keeps
 
-    def test_no_secret_is_in_a_step_or_its_words(self) -> None:
+    def test_steps_and_their_descriptions_contain_no_secret(self) -> None:
         found = case(*pair())
         plan, by_id = steps(found, repairs(found))
         assert STRONG not in f"{list(plan)}{by_id}{plan.ids}"
@@ -118,36 +118,39 @@ class TestLogins:
         )
         view = replace(replica.view, acl=users, config={**replica.view.config, "masteruser": "copy"})
         assert "CONFIG SET masteruser copy; CONFIG SET masterauth PASSWORD" in str(
-            told(case(primary, replace(replica, view=view)))
+            planned_repairs(case(primary, replace(replica, view=view)))
         )
 
     def test_no_masterauth_that_the_replicas_would_refuse(self) -> None:
-        assert told(case(*pair(replica_auth=OTHER))) == []
+        assert planned_repairs(case(*pair(replica_auth=OTHER))) == []
 
     def test_the_users_password_where_no_server_knows_it(self) -> None:
-        found = case(*pair(primary_auth=STRONG, replica_auth=""), given=Login("", STRONG))
-        assert told(found) == [
+        found = case(*pair(primary_auth=STRONG, replica_auth=""), given=ReplicaLogin("", STRONG))
+        assert planned_repairs(found) == [
             ("replication-auth", "10.0.0.2:6379", "CONFIG SET masterauth PASSWORD; CONFIG REWRITE")
         ]
-        assert told(case(*pair(primary_auth=STRONG, replica_auth=""))) == []
-        assert told(case(*pair(primary_auth=STRONG, replica_auth=""), given=Login("", OTHER))) == []
+        assert planned_repairs(case(*pair(primary_auth=STRONG, replica_auth=""))) == []
+        assert (
+            planned_repairs(case(*pair(primary_auth=STRONG, replica_auth=""), given=ReplicaLogin("", OTHER)))
+            == []
+        )
 
     def test_no_password_for_a_server_that_is_not_trusted(self) -> None:
         rogue = {Address("10.0.0.1", 6379): Visit("open", ping="PONG")}
         named = [Address("10.9.9.9", 6379)]
-        assert told(case(*pair(), visits=rogue, named=named)) == []
+        assert planned_repairs(case(*pair(), visits=rogue, named=named)) == []
 
     def test_in_clear_text_over_a_public_address_only_with_consent(self) -> None:
         sentinel = node("203.0.113.5", 26379, role="sentinel")
         open_ = {sentinel.address: OPEN}
-        assert not case(sentinel, visits=open_).may_see(sentinel)
-        agreed = Policy(frozenset({"203.0.113.5"}), allow_clear_text=True)
-        assert case(sentinel, visits=open_, policy=agreed).may_see(sentinel)
+        assert not case(sentinel, visits=open_).trusts(sentinel)
+        agreed = PasswordPolicy(frozenset({"203.0.113.5"}), allow_clear_text=True)
+        assert case(sentinel, visits=open_, policy=agreed).trusts(sentinel)
 
 
 class TestSettings:
     def test_keepalive(self) -> None:
-        assert told(case(node("10.0.0.1", config={"tcp-keepalive": "0"}))) == [
+        assert planned_repairs(case(node("10.0.0.1", config={"tcp-keepalive": "0"}))) == [
             ("keepalive-off", "10.0.0.1:6379", "CONFIG SET tcp-keepalive 60; CONFIG REWRITE")
         ]
 
@@ -173,21 +176,21 @@ def entry(address: Address, **more: Any) -> SentinelEntry:
     return replace(SentinelEntry("shop", address, frozenset({"master"}), 2, 0, (), (), settings), **more)
 
 
-def ghost(host: str) -> Watched:
-    return Watched(Address(host, 6379), "", frozenset({"slave", "s_down"}), {})
+def stale_entry(host: str) -> SentinelPeer:
+    return SentinelPeer(Address(host, 6379), "", frozenset({"slave", "s_down"}), {})
 
 
 #: A Sentinel that was retired.
-GONE = Watched(Address("10.0.0.8", 26379), "gone", frozenset({"sentinel", "s_down"}), {})
+GONE = SentinelPeer(Address("10.0.0.8", 26379), "gone", frozenset({"sentinel", "s_down"}), {})
 
 
-def watching(*entries: SentinelEntry, count: int = 3) -> list[Node]:
-    """So many Sentinels that know each other and see the same."""
+def sentinel_nodes(*entries: SentinelEntry, count: int = 3) -> list[Node]:
+    """Returns Sentinels that know each other and have the same view."""
     names = [(f"10.0.0.{i}", f"id-{i}") for i in range(11, 11 + count)]
     found = []
     for host, own in names:
         peers = tuple(
-            Watched(Address(other, 26379), other_id, frozenset({"sentinel"}), {})
+            SentinelPeer(Address(other, 26379), other_id, frozenset({"sentinel"}), {})
             for other, other_id in names
             if other != host
         )
@@ -207,69 +210,69 @@ class TestSentinels:
         return entry(address or self.PRIMARY.address, settings=settings, **more)
 
     def case(self, *entries: SentinelEntry, **more: Any) -> Case:
-        return case(self.PRIMARY, self.REPLICA, *watching(*entries), **more)
+        return case(self.PRIMARY, self.REPLICA, *sentinel_nodes(*entries), **more)
 
-    def test_ghosts_are_forgotten_one_sentinel_at_a_time(self) -> None:
+    def test_stale_entries_are_removed_one_sentinel_at_a_time(self) -> None:
         resets = repairs(self.case(self.entry(watched_sentinels=(GONE,))))
         assert [r.shown for r in resets] == ["SENTINEL RESET shop"] * 3
         assert {r.stage for r in resets} == {"in-turn"}
-        assert resets[0].settled == Knows(resets[0].node, "shop", replicas=1, sentinels=2)
+        assert resets[0].settled == SentinelReady(resets[0].node, "shop", replicas=1, sentinels=2)
 
     def test_a_server_that_is_off_may_be_a_former_primary(self) -> None:
         """Only a Sentinel that lists it makes it a replica when it comes back."""
-        off = self.entry(watched_replicas=(ghost("10.0.0.7"),), watched_sentinels=(GONE,))
-        assert "RESET" not in str(told(self.case(off)))
+        off = self.entry(watched_replicas=(stale_entry("10.0.0.7"),), watched_sentinels=(GONE,))
+        assert "RESET" not in str(planned_repairs(self.case(off)))
 
     @pytest.mark.parametrize("flag", ["s_down", "o_down", "failover_in_progress"])
-    def test_not_while_the_primary_is_down(self, flag: str) -> None:
+    def test_no_reset_while_the_primary_is_down(self, flag: str) -> None:
         flags = frozenset({"master", flag})
-        assert told(self.case(self.entry(flags=flags, watched_sentinels=(GONE,)))) == []
+        assert planned_repairs(self.case(self.entry(flags=flags, watched_sentinels=(GONE,)))) == []
 
-    def test_sentinel_that_still_sends_hello_messages_is_no_ghost(self) -> None:
+    def test_sentinel_that_still_sends_hello_messages_is_not_stale(self) -> None:
         def listed(silent: str) -> Case:
             fields = {"last-hello-message": silent}
-            alive = Watched(Address("127.0.0.1", 26379), "b" * 40, frozenset({"sentinel"}), fields)
+            alive = SentinelPeer(Address("127.0.0.1", 26379), "b" * 40, frozenset({"sentinel"}), fields)
             return self.case(self.entry(watched_sentinels=(alive,)))
 
-        assert "SENTINEL RESET shop" not in str(told(listed("900")))
-        assert "SENTINEL RESET shop" in str(told(listed("90000")))
+        assert "SENTINEL RESET shop" not in str(planned_repairs(listed("900")))
+        assert "SENTINEL RESET shop" in str(planned_repairs(listed("90000")))
 
     def test_no_reset_by_a_name_that_is_a_pattern(self) -> None:
         entry = replace(self.entry(watched_sentinels=(GONE,)), name="*")
-        assert "RESET" not in str(told(self.case(entry)))
+        assert "RESET" not in str(planned_repairs(self.case(entry)))
 
     def test_no_quorum_unless_all_sentinels_were_asked(self) -> None:
         """A Sentinel that just began to watch does not know the others yet."""
-        (sentinel, *_) = watching(self.entry())
-        assert told(case(self.PRIMARY, self.REPLICA, sentinel)) == []
+        (sentinel, *_) = sentinel_nodes(self.entry())
+        assert planned_repairs(case(self.PRIMARY, self.REPLICA, sentinel)) == []
 
     def test_no_reset_if_the_primary_still_lists_the_replica(self) -> None:
-        """The primary lists it: it has to announce another address first."""
+        """The replica must announce another address first."""
         line = ReplicaLine(Address("127.0.0.1", 6379), "online", 1, 0)
         primary = node("10.0.0.1", replicas=(line,))
-        alive = Watched(line.address, "", frozenset({"slave"}), {})
-        sentinels = watching(self.entry(watched_replicas=(alive,)))
-        assert "SENTINEL RESET shop" not in str(told(case(primary, *sentinels)))
+        alive = SentinelPeer(line.address, "", frozenset({"slave"}), {})
+        sentinels = sentinel_nodes(self.entry(watched_replicas=(alive,)))
+        assert "SENTINEL RESET shop" not in str(planned_repairs(case(primary, *sentinels)))
 
-    def test_the_quorum_is_the_majority_and_waits_for_ghosts(self) -> None:
-        found = told(self.case(self.entry(quorum=1)))
+    def test_quorum_becomes_the_majority_after_stale_entries_are_removed(self) -> None:
+        found = planned_repairs(self.case(self.entry(quorum=1)))
         assert found[0] == ("quorum-too-low", "10.0.0.11:26379", "SENTINEL SET shop quorum 2")
         assert len(found) == 3
         haunted = self.entry(quorum=1, watched_sentinels=(GONE,))
-        assert {rule for rule, _, _ in told(self.case(haunted))} == {"sentinel-ghost"}
+        assert {rule for rule, _, _ in planned_repairs(self.case(haunted))} == {"sentinel-ghost"}
         # a replica that is off stays in the list, and has no vote
-        off = self.entry(quorum=1, watched_replicas=(ghost("10.0.0.7"),))
-        assert {rule for rule, _, _ in told(self.case(off))} == {"quorum-too-low"}
-        # its primary lists it as well, so that no reset helps, and it has no vote
-        stays = self.entry(quorum=1, watched_replicas=(ghost("127.0.0.1"),))
+        off = self.entry(quorum=1, watched_replicas=(stale_entry("10.0.0.7"),))
+        assert {rule for rule, _, _ in planned_repairs(self.case(off))} == {"quorum-too-low"}
+        # The primary lists the replica too, so a reset would not help. It has no vote.
+        stays = self.entry(quorum=1, watched_replicas=(stale_entry("127.0.0.1"),))
         lines = [ReplicaLine(Address(host, 6379), "online", 1, 0) for host in ("10.0.0.2", "127.0.0.1")]
         primary = node("10.0.0.1", replicas=tuple(lines))
-        staying = case(primary, self.REPLICA, *watching(stays))
-        assert {rule for rule, _, _ in told(staying)} == {"quorum-too-low"}
+        staying = case(primary, self.REPLICA, *sentinel_nodes(stays))
+        assert {rule for rule, _, _ in planned_repairs(staying)} == {"quorum-too-low"}
 
-    def test_watches_the_right_address_with_all_it_knew(self) -> None:
+    def test_sentinel_monitors_the_right_address_and_keeps_its_settings(self) -> None:
         wrong = self.entry(Address("127.0.0.1", 6379))
-        first, *_ = repairs(self.case(wrong, given=Login("", STRONG)))
+        first, *_ = repairs(self.case(wrong, given=ReplicaLogin("", STRONG)))
         assert first.rule == "announce-loopback"
         assert first.shown == (
             "SENTINEL REMOVE shop; SENTINEL MONITOR shop 10.0.0.1 6379 2; SENTINEL SET shop auth-pass PASSWORD; "
@@ -282,25 +285,25 @@ class TestSentinels:
     @pytest.mark.parametrize(
         "more",
         [
-            {"config_epoch": 1},  # what others say with an epoch would win over what is told anew
+            {"config_epoch": 1},  # the other Sentinels' epoch would override the new address
             {"flags": frozenset({"master", "o_down"})},
             {"settings": {"client-reconfig-script": "/bin/x"}},
         ],
     )
     def test_no_repair_that_would_lose_settings_of_the_sentinel(self, more: dict[str, Any]) -> None:
         wrong = self.entry(Address("127.0.0.1", 6379), **more)
-        assert told(self.case(wrong, given=Login("", STRONG))) == []
+        assert planned_repairs(self.case(wrong, given=ReplicaLogin("", STRONG))) == []
 
     def test_no_repair_without_the_password_of_the_primary(self) -> None:
         wrong = self.entry(Address("127.0.0.1", 6379))
-        assert told(self.case(wrong)) == []  # a password is needed, and it is not known
-        assert "PASSWORD" not in str(told(self.case(wrong, visit=OPEN)))
+        assert planned_repairs(self.case(wrong)) == []  # a password is needed, and it is not known
+        assert "PASSWORD" not in str(planned_repairs(self.case(wrong, visit=OPEN)))
 
-    def test_the_password_of_its_file(self) -> None:
+    def test_password_from_the_sentinels_file_is_used(self) -> None:
         lines = (f'auth-pass shop "{STRONG}"', "auth-user shop watcher")
         sentinels = [
             replace(s, process=ProcessFacts(settings={"sentinel": lines}))
-            for s in watching(self.entry(Address("127.0.0.1", 6379)))
+            for s in sentinel_nodes(self.entry(Address("127.0.0.1", 6379)))
         ]
         found = case(self.PRIMARY, self.REPLICA, *sentinels)
         (secret,) = {w for r in repairs(found)[:1] for c in r.commands for w in c if isinstance(w, Secret)}
@@ -327,7 +330,7 @@ class TestAnnouncements:
         assert repair.shown == (
             "CONFIG SET replica-announce-ip 10.0.0.2; CONFIG REWRITE; CLIENT KILL TYPE master"
         )
-        assert repair.settled == Linked("10.0.0.2:6379", "10.0.0.1:6379", Address("10.0.0.2", 6379))
+        assert repair.settled == LinkUp("10.0.0.2:6379", "10.0.0.1:6379", Address("10.0.0.2", 6379))
 
     def test_an_address_that_leads_to_another_server(self) -> None:
         other = {Address("10.0.0.9", 6379): replace(OPEN, run_id="run-10.0.0.1-6379")}
@@ -336,12 +339,12 @@ class TestAnnouncements:
         assert "replica-announce-ip 10.0.0.2" in repair.shown
 
     def test_no_repair_of_a_replica_behind_a_port_mapping(self) -> None:
-        assert told(case(*self.replica(**{"replica-announce-port": "7000"}))) == []
+        assert planned_repairs(case(*self.replica(**{"replica-announce-port": "7000"}))) == []
 
     def test_no_repair_if_only_loopback_is_known(self) -> None:
         primary, replica = self.replica()
         here = replace(replica, address=Address("127.0.0.1", 6379))
-        assert told(case(primary, here)) == []
+        assert planned_repairs(case(primary, here)) == []
 
 
 def cluster_node(host: str, mine: str, lines: list[ClusterNode], **more: Any) -> Node:
@@ -374,13 +377,13 @@ class TestCluster:
             "in-turn",
             "CONFIG SET cluster-announce-ip 10.0.0.1; CONFIG REWRITE",
         )
-        assert first.settled == Listed(Address("10.0.0.1", 6379), ("10.0.0.2:6379",))
+        assert first.settled == AddressListed(Address("10.0.0.1", 6379), ("10.0.0.2:6379",))
         assert first.undo[0] == ("CONFIG", "SET", "cluster-announce-ip", "")
         assert second.node == "10.0.0.2:6379"
 
-    def test_not_where_some_node_was_not_asked(self) -> None:
+    def test_no_repair_unless_all_nodes_were_asked(self) -> None:
         first, _ = self.nodes(("127.0.0.1", "127.0.0.1"))
-        assert told(case(first)) == []
+        assert planned_repairs(case(first)) == []
 
     def moved(self, keys: dict[str, int], *, both: bool = True, owner: str = "a") -> Case:
         lines = [line("a", "10.0.0.1", 0, 8191), line("b", "10.0.0.2", 8192, 16383)]
@@ -407,10 +410,10 @@ class TestCluster:
 
     @pytest.mark.parametrize("keys", [{"a": 5, "b": 1}, {"a": 0, "b": 5}, {"a": 5}, {}])
     def test_no_repair_if_the_importing_side_may_have_keys(self, keys: dict[str, int]) -> None:
-        assert told(self.moved(keys)) == []
+        assert planned_repairs(self.moved(keys)) == []
 
     def test_no_repair_if_nodes_disagree_on_the_owner(self) -> None:
-        assert told(self.moved({"a": 0, "b": 0}, owner="b")) == []
+        assert planned_repairs(self.moved({"a": 0, "b": 0}, owner="b")) == []
 
     def stale(
         self, *, flags: str = "fail", slots: tuple[SlotRange, ...] = (), known_to: int = 1, keys: int = 9
@@ -425,8 +428,8 @@ class TestCluster:
         )
 
     def test_node_forgotten_by_some_is_removed_from_all(self) -> None:
-        assert told(self.stale()) == [("node-stale", "10.0.0.1:6379", "CLUSTER FORGET c")]
-        assert len(told(self.stale(flags="noaddr", known_to=2))) == 2
+        assert planned_repairs(self.stale()) == [("node-stale", "10.0.0.1:6379", "CLUSTER FORGET c")]
+        assert len(planned_repairs(self.stale(flags="noaddr", known_to=2))) == 2
 
     @pytest.mark.parametrize(
         "more",
@@ -434,16 +437,16 @@ class TestCluster:
             {"flags": "fail?"},
             {"flags": "handshake"},
             {"slots": (SlotRange(0, 1),)},
-            {"known_to": 2},  # down, and perhaps back tomorrow
+            {"known_to": 2},  # down, but may return
             {"keys": 0},  # its primary is empty, so that it may be the last copy
         ],
     )
     def test_node_that_may_come_back_is_not_forgotten(self, more: dict[str, Any]) -> None:
-        assert told(self.stale(**more)) == []
+        assert planned_repairs(self.stale(**more)) == []
 
 
 def test_all_replicas_announce_an_address_or_none() -> None:
-    """One that announces an address, because a NAT is in between: then all do."""
+    """If one replica must announce an address because of NAT, all replicas do."""
     watched = SentinelEntry("shop", Address("203.0.113.1", 6379), frozenset(), 2, 0, (), (), {})
     sentinel = node("203.0.113.1", 26379, role="sentinel", monitored=(watched,))
     line = ReplicaLine(Address("203.0.113.2", 6379), "online", 0, 0)
@@ -455,20 +458,20 @@ def test_all_replicas_announce_an_address_or_none() -> None:
         link_up=True,
         config={"replica-announce-ip": "203.0.113.2"},
     )
-    found = [t for t in told(case(sentinel, primary, replica)) if t[0] == "announce-differs"]
+    found = [t for t in planned_repairs(case(sentinel, primary, replica)) if t[0] == "announce-differs"]
     say = "CONFIG SET replica-announce-ip 203.0.113.1; CONFIG REWRITE"
     assert found == [("announce-differs", "203.0.113.1:6379", say)]
 
 
 class TestData:
-    def test_a_backlog_for_what_is_written(self) -> None:
+    def test_backlog_is_sized_for_the_write_rate(self) -> None:
         info = {"repl_backlog_size": str(2**20), "instantaneous_output_repl_kbps": "100"}
         config = {"repl-backlog-size": str(2**20)}
         later = Details(later={"master_repl_offset": str(100 * 1024)}, seconds=1.0)
         line = ReplicaLine(Address("10.0.0.2", 6379), "online", 0, 0)
         primary = node("10.0.0.1", info=info, config=config, details=later, replicas=(line,))
         replica = node("10.0.0.2", role="replica", primary=primary.address, config=config, link_up=True)
-        found = [t for t in told(case(primary, replica)) if t[0] == "backlog-too-small"]
+        found = [t for t in planned_repairs(case(primary, replica)) if t[0] == "backlog-too-small"]
         say = f"CONFIG SET repl-backlog-size {2**24}; CONFIG REWRITE"
         assert [(n, s) for _, n, s in found] == [("10.0.0.1:6379", say), ("10.0.0.2:6379", say)]
 
@@ -479,18 +482,18 @@ class TestData:
         return case(primary, replace(replica, process=process))
 
     def test_a_replica_whose_file_names_no_primary(self) -> None:
-        (found,) = told(self.replica(port=("6379",)))
+        (found,) = planned_repairs(self.replica(port=("6379",)))
         assert found == ("replication-not-persisted", "10.0.0.2:6379", "CONFIG REWRITE")
 
     @pytest.mark.parametrize(
         "settings",
         [
-            {"replicaof": ("10.0.0.9 6379",)},  # its file names another one
-            {"port": ("6380",)},  # it would settle that as well
+            {"replicaof": ("10.0.0.9 6379",)},  # the file names another primary
+            {"port": ("6380",)},  # CONFIG REWRITE would save this difference too
         ],
     )
     def test_no_repair_if_the_file_has_other_differences(self, settings: dict[str, tuple[str, ...]]) -> None:
-        assert not told(self.replica(**settings))
+        assert not planned_repairs(self.replica(**settings))
 
     def test_no_replicaof_to_an_unverified_server(self) -> None:
         found = self.replica(port=("6379",))

@@ -1,4 +1,4 @@
-"""How rules are run: what the deployment file accepts, what could not be looked at; and views that are hard to build."""
+"""Running rules: accepted findings, skipped checks, and states that are hard to cause on real servers."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from redkeep.doctor.rules import RULES, Found, judge
+from redkeep.doctor.rules import RULES, Found, run_rules
 from redkeep.doctor.rules.registry import Rule
 from redkeep.doctor.rules.words import on_host
 from redkeep.model.checkup import Checkup, Details, HostView, Node, Visit
@@ -25,8 +25,8 @@ from redkeep.model.topology import (
     NodeView,
     ReplicaLine,
     SentinelEntry,
+    SentinelPeer,
     Unreachable,
-    Watched,
 )
 
 ENGINE = Engine("redis", Version(7, 0, 15))
@@ -50,13 +50,13 @@ def spec(more: str = "") -> Spec:
 
 
 def rules(found: Checkup) -> dict[str, str]:
-    return {f.rule: f.severity for f in judge(found).report.findings}
+    return {f.rule: f.severity for f in run_rules(found).report.findings}
 
 
-def test_what_the_file_accepts_is_information_with_the_reason() -> None:
+def test_accepted_findings_become_info_with_their_reason() -> None:
     exposed = node(6379)
     assert rules(checkup(exposed))["public-exposure"] == "warning"
-    accepted = judge(checkup(exposed, spec=spec("tls: false\n"))).report.findings
+    accepted = run_rules(checkup(exposed, spec=spec("tls: false\n"))).report.findings
     (finding,) = (f for f in accepted if f.rule == "public-exposure")
     assert finding.severity == "info"
     assert finding.why.startswith("Accepted: the deployment file says tls: false. ")
@@ -64,7 +64,7 @@ def test_what_the_file_accepts_is_information_with_the_reason() -> None:
 
 def test_suppressed_findings_keep_their_reason() -> None:
     suppress = 'suppress: [{rule: no-password, subject: "203.0.113.11:*", because: a test server}]\n'
-    judged = judge(checkup(node(6379), node(6380, host="203.0.113.12"), spec=spec(suppress)))
+    judged = run_rules(checkup(node(6379), node(6380, host="203.0.113.12"), spec=spec(suppress)))
     assert [(f.subject, because) for f, because in judged.suppressed] == [
         ("203.0.113.11:6379", "a test server")
     ]
@@ -90,14 +90,14 @@ def test_refused_command_is_reported_once_for_all_nodes() -> None:
     refused = [
         replace(node(p, config={}), details=Details(refused={"config": "NOPERM no"})) for p in (6379, 6380)
     ]
-    told = [f for f in judge(checkup(*refused)).report.findings if f.rule == "not-checked"]
+    told = [f for f in run_rules(checkup(*refused)).report.findings if f.rule == "not-checked"]
     (config,) = (f for f in told if f.evidence.startswith("CONFIG GET"))
     assert config.evidence == "CONFIG GET: NOPERM no"
     assert config.subject == "203.0.113.11:6379, 203.0.113.11:6380"
     assert "keepalive-off" in config.why
 
 
-#: What is no number, or none that a server has.
+#: Values that are not numbers, or are out of range.
 NONSENSE = (
     "\u00b2",
     "9" * 5000,
@@ -135,8 +135,8 @@ SETTINGS = (
 
 
 @pytest.mark.parametrize("nonsense", NONSENSE)
-def test_nonsense_in_place_of_numbers_is_no_reason_to_fail(nonsense: str) -> None:
-    """No rule fails, which would be told as ``not-checked``."""
+def test_invalid_numbers_do_not_break_rules(nonsense: str) -> None:
+    """A failed rule would be reported as ``not-checked``."""
     replicas = (ReplicaLine(Address("203.0.113.12", 6379), "online", 1, 1),)
     fields: dict[str, Any] = dict.fromkeys(HostFacts.__annotations__, ()) | {
         "system": "debian",
@@ -163,7 +163,7 @@ def test_nonsense_in_place_of_numbers_is_no_reason_to_fail(nonsense: str) -> Non
                 info=info,
                 replicas=replicas,
             )
-            found = judge(
+            found = run_rules(
                 replace(checkup(replace(one, details=details, process=process)), hosts=hosts)
             ).report.findings
             assert not [f for f in found if "unexpected reply" in f.evidence], (name, setting, found)
@@ -175,7 +175,7 @@ def test_failed_rule_is_reported_and_others_continue() -> None:
 
     RULES["broken"] = Rule("broken", "error", (), broken)
     try:
-        findings = judge(checkup(node(6379))).report.findings
+        findings = run_rules(checkup(node(6379))).report.findings
     finally:
         del RULES["broken"]
     (found,) = (f for f in findings if "broken" in f.why)
@@ -185,11 +185,11 @@ def test_failed_rule_is_reported_and_others_continue() -> None:
 
 
 def test_a_primary_that_would_refuse_its_own_login() -> None:
-    """Its replicas were not asked, and mostly have the same password as it has."""
+    """The replicas were not queried, but usually have the primary's password."""
     replicas = (ReplicaLine(Address("10.0.0.2", 6379), "online", 1, 1),)
     for login, wrong in (("", True), ("another", True), ("secret", False)):
         one = node(6379, config={"requirepass": "secret", "masterauth": login}, replicas=replicas)
-        found = [f for f in judge(checkup(one)).report.findings if f.rule == "primary-cannot-rejoin"]
+        found = [f for f in run_rules(checkup(one)).report.findings if f.rule == "primary-cannot-rejoin"]
         assert bool(found) is wrong
         assert all("its replicas could not be asked" in f.evidence for f in found)
     alone = node(6379, config={"requirepass": "secret", "masterauth": ""})
@@ -199,7 +199,7 @@ def test_a_primary_that_would_refuse_its_own_login() -> None:
 def test_restart_policy_of_a_container_is_unknown() -> None:
     def told(supervisor: str) -> list[str]:
         one = replace(node(6379), process=ProcessFacts(pid=1, supervisor=supervisor))
-        every = judge(checkup(one)).report.findings
+        every = run_rules(checkup(one)).report.findings
         return [f.why for f in every if f.evidence.startswith("what starts the server again")]
 
     (why,) = told("container")
@@ -228,7 +228,7 @@ def test_replicaof_in_the_unit_counts_as_persisted() -> None:
 
 def test_an_unreachable_node_is_named() -> None:
     lost = Node("b", Address("203.0.113.12", 6379), "203.0.113.12", Unreachable("no answer in time"))
-    told = [f for f in judge(checkup(node(6379), lost)).report.findings if f.rule == "not-checked"]
+    told = [f for f in run_rules(checkup(node(6379), lost)).report.findings if f.rule == "not-checked"]
     assert any(f.subject == "b" and f.evidence == "no answer in time" for f in told)
 
 
@@ -237,7 +237,7 @@ def test_sentinels_without_a_known_id() -> None:
 
     def sentinel(host: str, other: str, sentinel_id: str) -> Node:
         address = Address(other, 26379)
-        watched = Watched(address, "d" * 40, frozenset({"sentinel"}), {})
+        watched = SentinelPeer(address, "d" * 40, frozenset({"sentinel"}), {})
         primary = Address("10.0.0.9", 6379)
         entry = SentinelEntry("shop", primary, frozenset(), 2, 0, (), (address,), {}, (), (watched,))
         view = NodeView(
@@ -263,7 +263,7 @@ def test_nodes_of_a_cluster_that_disagree_are_one_finding_for_each_node() -> Non
         others = (line("node-0", wrong if number % 2 else right, "master"),) if number else ()
         lines = (line(f"node-{number}", me, "myself", "master"), *others)
         nodes.append(node(7000 + number, cluster=ClusterView(f"node-{number}", True, 16384, 1, lines)))
-    found = [f for f in judge(checkup(*nodes)).report.findings if f.rule == "announce-differs"]
+    found = [f for f in run_rules(checkup(*nodes)).report.findings if f.rule == "announce-differs"]
     assert len(found) == 1
     assert found[0].subject == "203.0.113.11:7000"
     assert "10.0.0.11:7000 by " in found[0].evidence
@@ -272,22 +272,22 @@ def test_nodes_of_a_cluster_that_disagree_are_one_finding_for_each_node() -> Non
 
 
 def test_more_memory_is_advised_than_is_used() -> None:
-    """One large script had taken it to three times the limit."""
+    """One large script raised memory use to three times the limit."""
     mib = 1024**2
     info = {"maxmemory_policy": "noeviction", "total_system_memory": str(4096 * mib)}
     info["used_memory"] = str(183 * mib)
     full = node(6379, config={"maxmemory": str(64 * mib)}, info=info)
-    (finding,) = (f for f in judge(checkup(full, spec=spec())).report.findings if f.rule == "memory-full")
+    (finding,) = (f for f in run_rules(checkup(full, spec=spec())).report.findings if f.rule == "memory-full")
     assert "maxmemory: 274MiB" in finding.fix
 
 
 def test_two_primaries_are_one_finding() -> None:
     """Sentinels list one of them as a replica of the other."""
     first, second = node(6379), node(6380)
-    watched = (Watched(second.address, "", frozenset(), {}),)
+    watched = (SentinelPeer(second.address, "", frozenset(), {}),)
     entry = SentinelEntry("shop", first.address, frozenset(), 1, 0, (second.address,), (), {}, watched)
     sentinel = node(26379, role="sentinel", monitored=(entry,))
-    found = judge(checkup(first, second, sentinel, spec=spec())).report.findings
+    found = run_rules(checkup(first, second, sentinel, spec=spec())).report.findings
     assert [f.subject for f in found if f.rule == "wrong-primary"] == [second.name]
 
 
@@ -303,22 +303,24 @@ def test_commands_for_a_host_trust_the_keys_that_redkeep_trusts() -> None:
     assert said == "ssh -o GlobalKnownHostsFile=.redkeep/known_hosts ssh://ops@203.0.113.11:2222 'free -m'"
 
 
-def test_a_lost_host_of_a_deployment_is_given_to_apply() -> None:
-    """Not to commands that are for servers which Redkeep did not deploy."""
+def test_apply_is_suggested_for_a_lost_host() -> None:
+    """The fix must not suggest commands meant for servers that Redkeep did not deploy."""
     lost = replace(node(6379), host="h1", view=Unreachable("timeout"))
     replica = node(6380, role="replica", primary=lost.address, info={"db0": "keys=1"})
     hosts = "replicas: 1\nhosts: [{name: h1}, {name: h2}]"
     found = checkup(lost, replica, spec=load(f"mode: standalone\n{hosts}"))
     found = replace(found, visits={**found.visits, lost.address: Visit("timeout")})
-    (finding,) = (f for f in judge(found).report.findings if f.rule == "host-down")
+    (finding,) = (f for f in run_rules(found).report.findings if f.rule == "host-down")
     assert finding.fix.endswith("redkeep apply --lost h1")
 
 
-def test_the_unit_of_a_deployment_is_mended_by_apply() -> None:
+def test_unit_of_a_deployment_is_repaired_by_apply() -> None:
     process = ProcessFacts(supervisor="redkeep-shop-6379.service", restart="always", starts_at_boot=False)
     disabled = replace(node(6379), process=process)
     fixes = [
-        next(f.fix for f in judge(checkup(disabled, spec=s)).report.findings if f.rule == "not-supervised")
+        next(
+            f.fix for f in run_rules(checkup(disabled, spec=s)).report.findings if f.rule == "not-supervised"
+        )
         for s in (None, spec())
     ]
     assert "systemctl enable redkeep-shop-6379.service" in fixes[0]

@@ -1,4 +1,4 @@
-"""The doctor's rules on 200 nodes whose views differ: every difference is named, and once."""
+"""The doctor's rules on 200 nodes whose views differ: each difference is reported once."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from redkeep.doctor.rules import judge
+from redkeep.doctor.rules import run_rules
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.engine import Engine, Version
 from redkeep.model.finding import Finding
@@ -40,8 +40,8 @@ def lines() -> list[ClusterNode]:
     return found
 
 
-def seen(known: Iterable[ClusterNode], number: int) -> Node:
-    """The node of that number, with what it knows."""
+def node_with_view(known: Iterable[ClusterNode], number: int) -> Node:
+    """Returns the node with this number and this view of the Cluster."""
     own = f"{number:040x}"
     told = tuple(replace(n, flags=n.flags | {"myself"}) if n.id == own else n for n in known)
     me = next(n for n in told if n.id == own)
@@ -57,35 +57,35 @@ def seen(known: Iterable[ClusterNode], number: int) -> Node:
     return Node(str(me.address), me.address, me.address.host, view)
 
 
-def found(nodes: list[Node]) -> dict[str, list[Finding]]:
+def findings_by_rule(nodes: list[Node]) -> dict[str, list[Finding]]:
     rules = ("slots-disputed", "slots-uncovered", "slots-open", "node-", "foreign-node", "epoch-collision")
     by_rule: dict[str, list[Finding]] = {}
-    for finding in judge(Checkup("test", datetime(2026, 1, 1, tzinfo=UTC), tuple(nodes))).report.findings:
+    for finding in run_rules(Checkup("test", datetime(2026, 1, 1, tzinfo=UTC), tuple(nodes))).report.findings:
         if finding.rule.startswith(rules):
             by_rule.setdefault(finding.rule, []).append(finding)
     return by_rule
 
 
-def test_nothing_where_all_agree() -> None:
+def test_no_findings_if_all_nodes_agree() -> None:
     healthy = lines()
-    assert found([seen(healthy, i) for i in range(200)]) == {}
+    assert findings_by_rule([node_with_view(healthy, i) for i in range(200)]) == {}
 
 
 @pytest.mark.timeout(60)
 def test_every_difference_once() -> None:
-    """75 of 200 views differ, in four ways: 15,000 lines, and the findings are five."""
+    """75 of 200 views differ in four ways. Their 15,000 lines give five findings."""
     healthy = lines()
-    nodes = [seen(healthy, i) for i in range(200)]
+    nodes = [node_with_view(healthy, i) for i in range(200)]
     for i in range(100, 130):  # have not heard that slot 0 went to the second primary
-        nodes[i] = seen([_slots(n, 0, 1, i) for n in healthy], i)
-    for i in range(130, 150):  # hold two of the nodes for failing
-        nodes[i] = seen([_marked(n, {5, 6}) for n in healthy], i)
+        nodes[i] = node_with_view([_slots(n, 0, 1, i) for n in healthy], i)
+    for i in range(130, 150):  # flag two nodes as failing
+        nodes[i] = node_with_view([_marked(n, {5, 6}) for n in healthy], i)
     for i in range(150, 170):  # have forgotten three
-        nodes[i] = seen([n for n in healthy if int(n.id, 16) not in (7, 8, 190)], i)
-    for i in range(170, 175):  # try a node that does not exist
-        nodes[i] = seen([*healthy, _handshake(i)], i)
+        nodes[i] = node_with_view([n for n in healthy if int(n.id, 16) not in (7, 8, 190)], i)
+    for i in range(170, 175):  # in handshake with a node that does not exist
+        nodes[i] = node_with_view([*healthy, _handshake(i)], i)
     started = time.monotonic()
-    by_rule = found(nodes)
+    by_rule = findings_by_rule(nodes)
     took = time.monotonic() - started
     assert {rule: len(findings) for rule, findings in by_rule.items()} == {
         "slots-disputed": 2,
@@ -108,7 +108,7 @@ def test_every_difference_once() -> None:
 
 
 def _slots(line: ClusterNode, slot: int, owner: int, _: int) -> ClusterNode:
-    """Slot 0, the first one of the first primary, belongs to another one."""
+    """Moves slot 0 from the first primary to another one."""
     if line.id == f"{0:040x}":
         return replace(line, slots=(SlotRange(slot + 1, line.slots[0].last),))
     return replace(line, slots=(SlotRange(slot, slot), *line.slots)) if line.id == f"{owner:040x}" else line

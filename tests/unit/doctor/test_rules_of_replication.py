@@ -1,4 +1,4 @@
-"""Logins of servers without ACL, and rates that a single burst must not fake."""
+"""Replication rules: authentication with and without ACL, and rates that ignore a single burst."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from redkeep.doctor.rules import judge
-from redkeep.doctor.rules.logins import Login, refusal
+from redkeep.doctor.rules import run_rules
+from redkeep.doctor.rules.logins import ReplicaLogin, refusal
 from redkeep.model.checkup import Checkup, Details, Node
 from redkeep.model.engine import Engine, Version
 from redkeep.model.topology import Address, NodeView, ReplicaLine
@@ -34,28 +34,28 @@ def server(config: dict[str, str], **more: object) -> Node:
     ],
 )
 def test_login_before_acl(required: str, password: str, words: str) -> None:
-    said = refusal(server({"requirepass": required}), Login("", password))
+    said = refusal(server({"requirepass": required}), ReplicaLogin("", password))
     assert words in said
     assert bool(words) == bool(said)
 
 
 def test_no_finding_from_unknown_settings() -> None:
-    assert refusal(server({}), Login("", "secret")) == ""
+    assert refusal(server({}), ReplicaLogin("", "secret")) == ""
 
 
 @pytest.mark.parametrize(
     ("login", "words"),
     [
-        (Login("copy", "secret"), ""),
-        (Login("copy", "other"), "it takes another password (ACL LIST)"),
-        (Login("nobody", "secret"), "it has no user nobody"),
-        (Login("off", "secret"), "it has switched off the user off"),
-        (Login("", "secret"), "its default user has no password"),
-        (Login("", ""), ""),
-        (Login("default", "secret"), ""),
+        (ReplicaLogin("copy", "secret"), ""),
+        (ReplicaLogin("copy", "other"), "it takes another password (ACL LIST)"),
+        (ReplicaLogin("nobody", "secret"), "it has no user nobody"),
+        (ReplicaLogin("off", "secret"), "it has switched off the user off"),
+        (ReplicaLogin("", "secret"), "its default user has no password"),
+        (ReplicaLogin("", ""), ""),
+        (ReplicaLogin("default", "secret"), ""),
     ],
 )
-def test_login_with_acl(login: Login, words: str) -> None:
+def test_login_with_acl(login: ReplicaLogin, words: str) -> None:
     digest = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b"
     acl = (
         "user default on nopass ~* &* +@all",
@@ -81,10 +81,10 @@ def replicating(later: int, average: str, *, offset: int = MIB, acked: int = MIB
 
 
 def rules(checkup: Checkup) -> set[str]:
-    return {f.rule for f in judge(checkup).report.findings}
+    return {f.rule for f in run_rules(checkup).report.findings}
 
 
-def test_a_burst_between_two_looks_is_no_rate() -> None:
+def test_burst_between_two_observations_is_not_a_rate() -> None:
     burst = replicating(2 * MIB, "30.5")
     node = burst.nodes[0]
     assert node.seen is not None
@@ -101,7 +101,7 @@ def test_bytes_of_the_last_second_are_no_lag() -> None:
 
 
 @pytest.mark.parametrize("nonsense", ["", "x", "²", "9" * 5000, "-1"])
-def test_nonsense_of_servers_is_no_number(nonsense: str) -> None:
+def test_invalid_numbers_are_ignored(nonsense: str) -> None:
     info = {
         "master_link_down_since_seconds": nonsense,
         "slave_priority": nonsense,

@@ -1,4 +1,4 @@
-"""Whom a partition separates, and whether the deployment would come through it."""
+"""Which hosts a partition separates, and whether the deployment would survive it."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_groups(text: str, groups: tuple[tuple[str, ...], tuple[str, ...]]) -> N
         ("h0/h1/h2", "more than two groups"),
     ],
 )
-def test_groups_that_make_no_sense(text: str, what: str) -> None:
+def test_invalid_groups(text: str, what: str) -> None:
     with pytest.raises(UsageError, match=what) as raised:
         parse_groups(text, HOSTS)
     assert "h0, h1, h2, h3" in raised.value.next

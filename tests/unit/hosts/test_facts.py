@@ -1,4 +1,4 @@
-"""What machines answer: a Debian with systemd, one that has neither ss nor ip, Alpine, CentOS 7, and nonsense."""
+"""Parsing host facts: Debian with systemd, a host without ss and ip, Alpine, CentOS 7, and invalid output."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from redkeep.errors import HostError
-from redkeep.hosts.facts import KERNEL, Look, parse
+from redkeep.hosts.facts import KERNEL, FactsQuery, parse
 from redkeep.model.topology import HostFacts, Listener
 
 DEBIAN = r"""@os
@@ -246,7 +246,7 @@ def test_centos() -> None:
         ("Id=redkeep-main-6380.service\n", ""),
     ],
 )
-def test_answers_that_make_no_sense(old: str, new: str) -> None:
+def test_invalid_values(old: str, new: str) -> None:
     assert old in DEBIAN
     with pytest.raises(HostError) as raised:
         parsed(DEBIAN.replace(old, new))
@@ -254,7 +254,7 @@ def test_answers_that_make_no_sense(old: str, new: str) -> None:
 
 
 @pytest.mark.parametrize("noise", ["Last login: Tue Nov 24\n", "*** Authorized use only @ACME ***\n\n"])
-def test_what_a_login_prints_first_does_not_matter(noise: str) -> None:
+def test_login_banner_is_ignored(noise: str) -> None:
     assert parsed(noise + DEBIAN) == parsed(DEBIAN)
 
 
@@ -279,14 +279,14 @@ def test_damaged_answers(start: int, inserted: str, removed: int) -> None:
 @pytest.mark.skipif(not Path("/proc/meminfo").exists(), reason="hosts are Linux, and this machine is not")
 @pytest.mark.parametrize("path", [os.environ.get("PATH", ""), "/bare"])
 def test_this_machine(tmp_path: Path, path: str) -> None:
-    """The script as it is, in a folder whose name is no single word; and where there is no ss, ip or getconf."""
+    """Runs the real script in a folder with a space in its name, and also without ss, ip and getconf."""
     base = tmp_path / "a base"
     data = base / "6379" / "data"
     data.mkdir(parents=True)
     (data / "node.conf").write_text("")
     (base / "identity").write_text("{}\n")
     (data / "supervisor.pid").write_text(f"{os.getpid()}\n")
-    look = Look(
+    look = FactsQuery(
         str(base),
         files=[f"{base}/identity", f"{base}/none"],
         present=[str(data), f"{data}/nodes.conf"],

@@ -1,4 +1,4 @@
-"""What a host prints of its servers, as facts; the script itself runs in the live and the lab tests."""
+"""Parsing the facts about a host's server processes. The script itself runs in the live and lab tests."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def test_a_service_of_systemd() -> None:
     )
 
 
-def test_a_folder_by_another_way() -> None:
+def test_folder_reached_by_another_path() -> None:
     text = DEBIAN.replace(":slave-priority 10", ":dir /data/redis/")
     assert (only(text).settings or {})["dir"] == ("/var/lib/redis",)
     assert (only(text.replace("fe01:12 /data", "fe01:13 /data")).settings or {})["dir"] == ("/data/redis/",)

@@ -1,4 +1,4 @@
-"""``application:`` in the deployment file. What servers make of the rules: tests/live/test_acl_live.py."""
+"""``application:`` in the deployment file. tests/live/test_acl_live.py tests the rules on real servers."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ REDIS_62, REDIS_70 = Engine("redis", Version(6, 2, 14)), Engine("redis", Version
 VALKEY_91 = Engine("valkey", Version(9, 1, 2))
 
 
-def given(text: str) -> Application:
+def parse_application(text: str) -> Application:
     return load(f"mode: standalone\nhosts: [local]\napplication: {{{text}}}\n").application
 
 
@@ -33,7 +33,7 @@ def given(text: str) -> Application:
 )
 def test_refused(text: str, what: str, next: str) -> None:
     with pytest.raises(SpecError) as caught:
-        given(text)
+        parse_application(text)
     assert what in caught.value.what
     assert next in caught.value.next
 
@@ -53,21 +53,23 @@ def test_refused(text: str, what: str, next: str) -> None:
         "script|debug",
     ],
 )
-def test_no_list_gives_the_server_away(harmful: str) -> None:
+def test_dangerous_commands_cannot_be_allowed(harmful: str) -> None:
     with pytest.raises(SpecError, match="refused"):
-        given(f'allow: ["{harmful}"]')
+        parse_application(f'allow: ["{harmful}"]')
     assert harmful not in allowed(Application().rules(VALKEY_91), VALKEY_91)
 
 
-def test_the_more_precise_word_wins() -> None:
-    found = given('deny: [client, "@scripting", slowlog], allow: ["CLIENT KILL", eval, "slowlog|get"]')
+def test_more_specific_rule_wins() -> None:
+    found = parse_application(
+        'deny: [client, "@scripting", slowlog], allow: ["CLIENT KILL", eval, "slowlog|get"]'
+    )
     left = allowed(found.rules(REDIS_70), REDIS_70)
     assert {"client|kill", "eval", "slowlog|get", "flushdb"} <= left
     assert not {"client|list", "evalsha", "slowlog|len"} & left
 
 
 def test_commands_of_other_versions_are_left_out() -> None:
-    rules = given("deny: [hexpire, commandlog]")
+    rules = parse_application("deny: [hexpire, commandlog]")
     assert not {"-hexpire", "-commandlog"} & {*rules.rules(REDIS_70)}
     assert {"-hexpire", "-commandlog"} <= {*rules.rules(VALKEY_91)}
     with pytest.raises(UsageError, match="limit single commands"):

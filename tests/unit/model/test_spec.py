@@ -63,11 +63,11 @@ class TestDefaults:
             ("", "redis", "package"),
         ],
     )
-    def test_half_an_engine(self, engine: str, flavor: str, source: str) -> None:
+    def test_partial_engine_settings(self, engine: str, flavor: str, source: str) -> None:
         spec = load(f"mode: cluster\nengine: {engine}\n" + THREE)
         assert (spec.engine.flavor, spec.engine.source) == (flavor, source)
 
-    def test_values_made_in_code_get_the_same(self) -> None:
+    def test_specs_built_in_code_get_the_same_defaults(self) -> None:
         made = Spec(mode="cluster", hosts=(HostSpec(name="local"),))
         assert made == load("mode: cluster\n" + LOCAL)
 
@@ -279,7 +279,7 @@ BAD = [
         "mode: cluster\npasswords: {app: hunter2}\n" + LOCAL,
         2,
         "passwords.app",
-        "never stands in this file",
+        "must not be written in this file",
         "env: NAME",
     ),
     ("mode: cluster\npasswords: hunter2\n" + LOCAL, 2, "passwords", "not a mapping", ""),
@@ -294,7 +294,7 @@ BAD = [
         "mode: cluster\npasswords: {app: {env: A, command: b}}\n" + LOCAL,
         2,
         "passwords.app",
-        "never stands",
+        "must not be written",
         "",
     ),
     (
@@ -440,7 +440,7 @@ def test_bad_input(text: str, line: int, key: str, what: str, next: str) -> None
     assert "\nalso " not in error.next
 
 
-def test_host_with_bad_address_as_the_message_stands() -> None:
+def test_exact_message_for_a_bad_host_address() -> None:
     error = refused("mode: cluster\n\n" + THREE.replace("10.0.0.3", "10.0.0"))
     assert str(error) == (
         "not an IP address: 10.0.0\nredkeep.yaml:6: hosts[2].private\nwrite an IPv4 or IPv6 address, such as 10.0.0.11"
@@ -458,7 +458,7 @@ def test_all_problems_at_once_in_the_order_of_the_file() -> None:
     ]
 
 
-def test_no_password_is_repeated() -> None:
+def test_errors_do_not_show_passwords() -> None:
     for text in ("passwords: {app: hunter2}", "passwords: hunter2", "passwords: {app: {env: hunter2-x}}"):
         assert "hunter2" not in str(refused(f"mode: cluster\n{text}\n{LOCAL}"))
 

@@ -1,4 +1,4 @@
-"""Targets as people write them."""
+"""Parsing targets."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_targets(text: str, target: Target) -> None:
         "redis://[::1",
     ],
 )
-def test_no_targets(text: str) -> None:
+def test_invalid_targets(text: str) -> None:
     with pytest.raises(UsageError) as caught:
         parse_target(text)
     assert "redis://HOST:PORT" in caught.value.next
@@ -51,7 +51,7 @@ def test_no_targets(text: str) -> None:
 
 @pytest.mark.parametrize("password", ["se#cret", "p@ss#word", "12/34", "pa?ss", "a@b/c"])
 def test_special_characters_of_a_password_in_a_url(password: str) -> None:
-    """What follows ``@`` in it would be looked up as a name, or asked."""
+    """The part of a password after ``@`` must not be resolved or contacted as a host."""
     for text in (f"redis://:{password}@db.example:6379", f"rediss://boss:{password}@db.example/0"):
         with pytest.raises(UsageError) as caught:
             parse_target(text)

@@ -46,7 +46,7 @@ def test_values_can_be_keys_and_changed_copies() -> None:
     assert copy.copy(Point(1, 2)) == pickle.loads(pickle.dumps(Point(1, 2))) == Point(1, 2)
 
 
-def test_values_stay_what_they_are() -> None:
+def test_values_are_immutable() -> None:
     point = Point(1)
     with pytest.raises(FrozenInstanceError):
         point.x = 2  # type: ignore[misc]

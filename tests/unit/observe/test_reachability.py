@@ -1,4 +1,4 @@
-"""What bash says about a connection, and probes from hosts that answer oddly."""
+"""Parsing bash's connection errors, and probes from hosts with unusual output."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ def test_outcome(status: int, message: str, expected: Outcome) -> None:
     assert outcome(status, message) == expected
 
 
-class Answering(LocalHost):
-    """A host that has its answer ready."""
+class FixedOutputHost(LocalHost):
+    """A host that returns fixed output."""
 
     def __init__(self, answer: str | None) -> None:
         super().__init__("h1")
@@ -57,21 +57,21 @@ WANTED = [Probe("h1", "h2", "10.0.0.2", port, "server") for port in (6379, 6380,
 
 async def test_answers_in_any_order_and_noise() -> None:
     said = f"Welcome\n2 124 \n0 0 \n1 1 {REFUSED}\n"
-    found = await probe({"h1": Answering(said)}, WANTED)
+    found = await probe({"h1": FixedOutputHost(said)}, WANTED)
     assert [(p.port, p.outcome) for p in found] == [(6381, "timeout"), (6379, "open"), (6380, "refused")]
     assert found[2].detail == "Connection refused"
 
 
 @pytest.mark.parametrize("answer", [None, "", "no bash here\n", "99 0 \n"])
 async def test_a_source_that_is_lost_gives_no_probes(answer: str | None) -> None:
-    assert await probe({"h1": Answering(answer)}, WANTED) == []
+    assert await probe({"h1": FixedOutputHost(answer)}, WANTED) == []
 
 
 async def test_real_connections_from_here_and_from_a_shell() -> None:
     with socket.socket() as listening, socket.socket() as closed:
         listening.bind(("127.0.0.1", 0))
         listening.listen()
-        closed.bind(("127.0.0.1", 0))  # bound, and nobody listens
+        closed.bind(("127.0.0.1", 0))  # bound, but not listening
         ports = [listening.getsockname()[1], closed.getsockname()[1]]
         wanted = [Probe(source, "h2", "127.0.0.1", p, "client") for source in (HERE, "h1") for p in ports]
         found = await asyncio.wait_for(probe({"h1": LocalHost("h1")}, wanted), 30)

@@ -1,4 +1,4 @@
-"""Hosts that are named on the command line: what they are called, and what is no login at all. Nobody is connected to."""
+"""Vantage points from the command line: their names, and invalid logins. No SSH session is opened."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ import pytest
 from redkeep.errors import HostUnreachable, UsageError
 from redkeep.hosts.hostkeys import refuse
 from redkeep.hosts.local import LocalHost
-from redkeep.observe.vantages import VantagePoints, Wanted, vantage_points
+from redkeep.observe.vantages import HostSelection, VantagePoints, vantage_points
 
 
-async def found(wanted: Wanted, **ready: LocalHost) -> VantagePoints:
+async def open_points(wanted: HostSelection, **ready: LocalHost) -> VantagePoints:
     failed = {"down": HostUnreachable("down did not answer in time", next="look there")}
     async with vantage_points(wanted, refuse, {**ready, "down": LocalHost("down")}, failed) as points:
         return points
@@ -21,28 +21,28 @@ async def found(wanted: Wanted, **ready: LocalHost) -> VantagePoints:
 )
 async def test_invalid_ssh_logins(login: str) -> None:
     with pytest.raises(UsageError, match="not an SSH login"):
-        await found(Wanted((login,)))
+        await open_points(HostSelection((login,)))
 
 
-async def test_this_machine_is_a_place_to_look_from() -> None:
-    points = await found(Wanted(("here", "app")), app=LocalHost("app"))
+async def test_this_machine_is_a_vantage_point() -> None:
+    points = await open_points(HostSelection(("here", "app")), app=LocalHost("app"))
     assert points.names == ("here", "app")
     assert list(points.vantages) == ["app"]
 
 
-async def test_nothing_is_opened_where_nothing_is_wanted() -> None:
-    points = await found(Wanted())
+async def test_no_connection_without_vantage_points() -> None:
+    points = await open_points(HostSelection())
     assert (points.names, points.vantages, points.machines, points.errors) == ((), {}, {}, {})
 
 
 async def test_failed_vantage_point_is_reported() -> None:
-    points = await found(Wanted(("down", "app"), ("down",)), app=LocalHost("app"))
+    points = await open_points(HostSelection(("down", "app"), ("down",)), app=LocalHost("app"))
     assert points.names == ("app",)
     assert list(points.errors) == ["down"]
     assert [(o.name, o.need) for o in points.left_out] == [("down", "vantage"), ("down", "host")]
 
 
 async def test_unreachable_host_of_the_file_is_no_error() -> None:
-    points = await found(Wanted(described=("down",)))
+    points = await open_points(HostSelection(described=("down",)))
     assert points.errors == {}
     assert [o.need for o in points.left_out] == ["host"]

@@ -1,12 +1,12 @@
-"""A deployment that exists on paper only: what each step of a plan changes, and what a look at it then finds.
+"""A simulated deployment: the effect of each plan step, and the resulting observation.
 
     setup = Setup.of(spec)
     world = bare(setup)
-    for step in plan_of(setup, world): world = carry_out(setup, world, step)
+    for step in plan_of(setup, world): world = run_step(setup, world, step)
     assert not plan_of(setup, world)
 
-It knows of a server what planners ask about: its files, whether it runs, with which settings, whom it follows, which
-hash slots it owns and whom it knows. Copies are instant, votes are won, and nothing fails unless a test says so.
+It models only what planners use: a server's files, process, settings, primary, hash slots and known nodes.
+Replication is instant, elections succeed, and nothing fails unless a test makes it fail.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cache
 
-from redkeep.model.engine import Engine, EngineWant, Installed, Version
+from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.model.plan import Plan, Step
 from redkeep.model.slots import SLOTS, SlotRange, in_ranges, to_ranges
 from redkeep.model.spec import Spec
@@ -34,14 +34,14 @@ from redkeep.model.topology import (
 )
 from redkeep.planning import whole
 from redkeep.planning.cluster import in_creation
-from redkeep.planning.compose import HostCertificate, Parts, compose
+from redkeep.planning.compose import ComposeInputs, HostCertificate, compose
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
 from redkeep.planning.hostfiles.acl import Secrets
-from redkeep.planning.hostfiles.config import haste, sentinel_settings
+from redkeep.planning.hostfiles.config import creation_settings, sentinel_settings
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.planning.identity import Identity, merged
+from redkeep.planning.identity import Identity, merge_identities
 from redkeep.planning.placing.addresses import addresses, decide_tls
-from redkeep.planning.placing.lineup import Lineup, Memory, Seen, lineup
+from redkeep.planning.placing.lineup import Lineup, ObservedRole, StoredMembership, lineup
 from redkeep.planning.placing.placement import Placement, place
 from redkeep.planning.replication import current_primary
 
@@ -54,7 +54,7 @@ _TUNED = {"vm.overcommit_memory": "1", "transparent_hugepage": "madvise", "net.c
 
 @dataclass(frozen=True)
 class Setup:
-    """What somebody wants, and the engine that its source brings."""
+    """A deployment file, and the engine that its source installs."""
 
     spec: Spec
     placement: Placement
@@ -62,7 +62,7 @@ class Setup:
     secrets: Secrets = SECRETS
     #: counts renewals of the hosts' certificates
     certificate: int = 1
-    #: what was composed before, by engines and primary: the tests plan very often
+    #: cache by engines and primary, because the tests plan very often
     _composed: dict[object, Desired] = field(default_factory=dict, init=False, repr=False, compare=False)
     _lineups: dict[object, Lineup] = field(default_factory=dict, init=False, repr=False, compare=False)
 
@@ -83,7 +83,7 @@ class Setup:
 
 @dataclass(frozen=True)
 class Machine:
-    """A host: its engine, the files that its nodes share, and what else ``prepare-host`` sees to."""
+    """A host: its engine, the files that its nodes share, and the other results of ``prepare-host``."""
 
     engine: Engine | None = None
     files: Mapping[str, str] = field(default_factory=dict)
@@ -92,7 +92,7 @@ class Machine:
     firewall: bool = False
     identity: str = ""
     certificate: str = ""
-    #: nobody reaches it, and nothing runs there
+    #: unreachable, with no running process
     dead: bool = False
 
 
@@ -114,7 +114,7 @@ class Server:
     knows: frozenset[str] = frozenset()
     watched: tuple[str, int] | None = None
     watch_settings: Mapping[str, str] = field(default_factory=dict)
-    #: of a Sentinel: addresses of nodes that are gone, and that it still lists
+    #: Sentinels only: addresses of removed nodes that are still listed
     remembers: frozenset[tuple[str, int]] = frozenset()
     peer_password: str = ""
     # the process
@@ -130,11 +130,11 @@ class Server:
 class World:
     machines: Mapping[str, Machine]
     servers: Mapping[str, Server]
-    #: identities that no node has any more, and where the others believe them to be
-    ghosts: Mapping[str, Address] = field(default_factory=dict)
+    #: stale node entries: node ID -> the address that other nodes list for it
+    stale_entries: Mapping[str, Address] = field(default_factory=dict)
 
-    def having(self, name: str, **changes: object) -> World:
-        """The same with another state of one node."""
+    def with_server(self, name: str, **changes: object) -> World:
+        """Returns a copy with one node changed."""
         changed = replace(self.servers[name], **changes)  # type: ignore[arg-type]
         return replace(self, servers={**self.servers, name: changed})
 
@@ -144,25 +144,25 @@ class World:
 
 
 def bare(setup: Setup) -> World:
-    """Hosts on which nothing was ever done."""
+    """Returns a world of empty hosts."""
     return World(
         {h.name: Machine() for h in setup.spec.hosts}, {n.name: Server() for n in setup.placement.nodes}
     )
 
 
-def joined_by(setup: Setup, world: World) -> World:
-    """With the bare hosts and nodes that this file adds."""
+def with_new_nodes(setup: Setup, world: World) -> World:
+    """Returns the world plus the empty hosts and nodes that this deployment file adds."""
     machines = {h.name: Machine() for h in setup.spec.hosts} | dict(world.machines)
     world = replace(world, machines=machines)
     servers = {n.name: Server() for n in lineup_of(setup, world).nodes} | dict(world.servers)
     return replace(world, servers=servers)
 
 
-# What is wanted -----------------------------------------------------------------------------------------------------
+# Desired state ----------------------------------------------------------------------------------------------
 
 
 def desired_of(setup: Setup, world: World) -> Desired:
-    """As a look composes it: from the engines that are installed, and the primary that is found."""
+    """Composes the desired state from the installed engines and the current primary."""
     desired = _composed(setup, world, None)
     if setup.spec.mode != "cluster" and any(s.runs for s in world.servers.values()):
         desired = _composed(
@@ -172,7 +172,7 @@ def desired_of(setup: Setup, world: World) -> Desired:
 
 
 def lineup_of(setup: Setup, world: World) -> Lineup:
-    """Who is to be there and who leaves, by what the hosts of the file remember."""
+    """Returns which nodes stay, join and leave, based on the hosts' records."""
     if not any(s.started_once for s in world.servers.values()):
         return Lineup(setup.placement)
     identities = tuple(world.machines[h.name].identity for h in setup.spec.hosts)
@@ -180,7 +180,7 @@ def lineup_of(setup: Setup, world: World) -> Lineup:
     shards = {n: p[0] for n, p in memory.places.items()} if memory else {}
     ids = {s.id: n for n, s in world.servers.items() if s.id}
     seen = {
-        n: Seen(
+        n: ObservedRole(
             "sentinel" if s.watched else "replica" if s.follows or s.primary else "primary",
             shards.get(ids.get(s.follows, n), shards.get(n)),
             bool(s.slots),
@@ -195,8 +195,8 @@ def lineup_of(setup: Setup, world: World) -> Lineup:
 
 
 @cache
-def _memory(identities: tuple[str, ...]) -> Memory | None:
-    return merged(found for text in identities if (found := Identity.parse(text)))
+def _memory(identities: tuple[str, ...]) -> StoredMembership | None:
+    return merge_identities(found for text in identities if (found := Identity.parse(text)))
 
 
 def _composed(setup: Setup, world: World, primary: tuple[str, int] | None) -> Desired:
@@ -208,7 +208,9 @@ def _composed(setup: Setup, world: World, primary: tuple[str, int] | None) -> De
     return setup._composed[key]
 
 
-def _parts(setup: Setup, world: World, primary: tuple[str, int] | None, found_lineup: Lineup) -> Parts:
+def _parts(
+    setup: Setup, world: World, primary: tuple[str, int] | None, found_lineup: Lineup
+) -> ComposeInputs:
     spec, layout = setup.spec, setup.layout
     installed = {
         name: Installed(f"/usr/bin/{m.engine.server}", f"/usr/bin/{m.engine.cli}", m.engine)
@@ -216,10 +218,10 @@ def _parts(setup: Setup, world: World, primary: tuple[str, int] | None, found_li
         if m.engine is not None and _fits(setup, m.engine)
     }
     found = [i.engine for i in installed.values()]
-    expected = min(found, key=lambda e: e.version) if found else _presumed(setup)
+    expected = min(found, key=lambda e: e.version) if found else _expected_engine(setup)
     plan = addresses(spec, None, expected)
     tls = decide_tls(spec, plan, expected).on
-    return Parts(
+    return ComposeInputs(
         spec=spec,
         lineup=found_lineup,
         addresses=plan,
@@ -227,7 +229,7 @@ def _parts(setup: Setup, world: World, primary: tuple[str, int] | None, found_li
         secrets=setup.secrets,
         identity=Identity.of(spec, found_lineup, "d-1", plan, tls=tls),
         layout=layout,
-        want=EngineWant(spec.engine.flavor, spec.engine.source, spec.engine.version),
+        want=EngineRequest(spec.engine.flavor, spec.engine.source, spec.engine.version),
         expected=expected,
         installed=installed,
         certificates={h.name: _certificate(h.name, setup.certificate) for h in spec.hosts} if tls else {},
@@ -247,7 +249,7 @@ def _fits(setup: Setup, engine: Engine) -> bool:
     return pinned is None or engine.version == Version.parse(pinned)
 
 
-def _presumed(setup: Setup) -> Engine:
+def _expected_engine(setup: Setup) -> Engine:
     pinned = setup.spec.engine.version
     if pinned:
         return Engine(setup.engine.flavor, Version.parse(pinned), setup.engine.tls)
@@ -259,7 +261,7 @@ def _certificate(host: str, number: int) -> HostCertificate:
     return HostCertificate(b"ca", f"{host} {number}".encode(), b"key", _digest(f"{host} {number}"))
 
 
-# What is found ------------------------------------------------------------------------------------------------------
+# Observation ------------------------------------------------------------------------------------------------
 
 
 def observe(setup: Setup, world: World) -> Observed:
@@ -271,11 +273,11 @@ def _observed(setup: Setup, world: World, desired: Desired) -> Observed:
         name: Unreachable("no route") if world.machines[name].dead else _facts(setup, world, desired, name)
         for name in world.machines
     }
-    return Observed(hosts, {n.name: _view(setup, world, desired, n) for n in desired.everyone})
+    return Observed(hosts, {n.name: _view(setup, world, desired, n) for n in desired.all_nodes})
 
 
 def _facts(setup: Setup, world: World, desired: Desired, name: str) -> HostFacts:
-    machine, nodes = world.machines[name], [n for n in desired.everyone if n.host == name]
+    machine, nodes = world.machines[name], [n for n in desired.all_nodes if n.host == name]
     present, services, enabled = set(machine.folders), {}, set()
     digests = dict(machine.files)
     for node in nodes:
@@ -348,7 +350,7 @@ def _view(setup: Setup, world: World, desired: Desired, node: DesiredNode) -> No
         server.id,
         {},
         server.config,
-        primary=_followed(world, desired, server) if follows else None,
+        primary=_primary_address(world, desired, server) if follows else None,
         cluster=cluster,
         acl=server.acl,
         keys=1,
@@ -356,7 +358,7 @@ def _view(setup: Setup, world: World, desired: Desired, node: DesiredNode) -> No
     )
 
 
-def _followed(world: World, desired: Desired, server: Server) -> Address | None:
+def _primary_address(world: World, desired: Desired, server: Server) -> Address | None:
     if server.primary:
         return Address(*server.primary)
     by_id = {s.id: name for name, s in world.servers.items()}
@@ -368,7 +370,7 @@ def _monitored(setup: Setup, world: World, desired: Desired, server: Server) -> 
         return ()
     others = tuple(
         Address(*n.announced)
-        for n in desired.everyone
+        for n in desired.all_nodes
         if n.sentinel and world.servers[n.name].runs and world.servers[n.name].id != server.id
     ) + tuple(Address(*a) for a in server.remembers)
     settings = dict(server.watch_settings)
@@ -399,13 +401,13 @@ def _cluster_view(world: World, desired: Desired, server: Server) -> ClusterView
             lines.append(
                 _line(world, other.id, "" if other.runs else "fail", other, Address(*node.announced))
             )
-    for ghost, address in world.ghosts.items():
-        if ghost in server.knows:
-            # Who answers there under another identity takes the address from the old one (Redis 7.0, Valkey 9.1).
+    for stale_id, address in world.stale_entries.items():
+        if stale_id in server.knows:
+            # A node that answers with a new ID takes the address from the old entry (Redis 7.0, Valkey 9.1).
             successor = desired.at(address)
             taken = successor is not None and world.servers[successor.name].runs
             lines.append(
-                _line(world, ghost, "noaddr" if taken else "fail", Server(), None if taken else address)
+                _line(world, stale_id, "noaddr" if taken else "fail", Server(), None if taken else address)
             )
     owned = sum(line.slot_count for line in lines)
     return ClusterView(server.id, owned == SLOTS, owned, 1, tuple(lines))
@@ -430,7 +432,7 @@ def _line(
     )
 
 
-# What steps change --------------------------------------------------------------------------------------------------
+# Effects of steps -------------------------------------------------------------------------------------------
 
 
 def plan_of(setup: Setup, world: World) -> Plan:
@@ -440,18 +442,18 @@ def plan_of(setup: Setup, world: World) -> Plan:
     return plan
 
 
-def carry_out(setup: Setup, world: World, step: Step) -> World:
+def run_step(setup: Setup, world: World, step: Step) -> World:
     return _ACTIONS[step.action](setup, world, desired_of(setup, world), step)
 
 
-def carry_out_all(setup: Setup, world: World) -> World:
-    """Until nothing is left to do, stage by stage as the loop does it."""
+def apply_all(setup: Setup, world: World) -> World:
+    """Runs stage after stage, like the real loop, until the plan is empty."""
     for _ in range(20):
         plan = plan_of(setup, world)
         if not plan:
             return world
         for step in plan.stages[0].steps:
-            world = carry_out(setup, world, step)
+            world = run_step(setup, world, step)
     raise AssertionError(f"there is always something left: {sorted(plan.ids)}")
 
 
@@ -499,7 +501,7 @@ def _write_files(setup: Setup, world: World, desired: Desired, step: Step) -> Wo
             found = re.search(r"^replicaof (\S+) (\d+)", seed, re.MULTILINE)
         if found:
             changes["watched" if node.sentinel else "primary"] = (found[1], int(found[2]))
-    return world.having(step.node, **changes)
+    return world.with_server(step.node, **changes)
 
 
 def _start(setup: Setup, world: World, desired: Desired, step: Step) -> World:
@@ -507,8 +509,8 @@ def _start(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     machine = world.machines[node.host]
     assert server.seeded, "a server without its file"
     assert machine.engine, "a server without an engine"
-    new = _digest(f"{node.name} {len(world.ghosts)}")[:40]
-    return world.having(
+    new = _digest(f"{node.name} {len(world.stale_entries)}")[:40]
+    return world.with_server(
         node.name,
         runs=True,
         enabled=True,
@@ -524,7 +526,7 @@ def _start(setup: Setup, world: World, desired: Desired, step: Step) -> World:
 
 def _restart(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     """Its files are written while it is down."""
-    world = _write_files(setup, world.having(step.node, runs=False), desired, step)
+    world = _write_files(setup, world.with_server(step.node, runs=False), desired, step)
     return _start(setup, world, desired, step)
 
 
@@ -534,7 +536,7 @@ def _assign_slots(setup: Setup, world: World, desired: Desired, step: Step) -> W
     slots = step.args["slots"]
     owned = {slot for s in world.servers.values() for r in s.slots for slot in r}
     assert not owned & {slot for r in slots for slot in r}, "slots that somebody owns"
-    return world.having(step.node, slots=server.slots + slots, epoch=int(step.args["epoch"]))
+    return world.with_server(step.node, slots=server.slots + slots, epoch=int(step.args["epoch"]))
 
 
 def _meet(setup: Setup, world: World, desired: Desired, step: Step) -> World:
@@ -545,8 +547,8 @@ def _meet(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     for node in members:
         server = world.servers[node.name]
         assert server.runs, "a server that does not run meets nobody"
-        short = haste(node.settings, len(desired.servers)) if hasty else {}
-        world = world.having(node.name, knows=known, config={**server.config, **short})
+        short = creation_settings(node.settings, len(desired.servers)) if hasty else {}
+        world = world.with_server(node.name, knows=known, config={**server.config, **short})
     return world
 
 
@@ -555,62 +557,62 @@ def _replicate(setup: Setup, world: World, desired: Desired, step: Step) -> Worl
     assert world.servers[step.node].runs
     assert world.servers[primary].runs
     if setup.spec.mode != "cluster":
-        return world.having(step.node, primary=desired.node(primary).announced)
+        return world.with_server(step.node, primary=desired.node(primary).announced)
     assert not world.servers[step.node].slots, "an owner of slots becomes no replica"
     joins = desired.node(primary).shard in desired.joining
     assert world.servers[primary].slots or joins, "a replica of nobody's slots"
     assert world.servers[primary].id in world.servers[step.node].knows, "a stranger's replica"
-    return world.having(step.node, follows=world.servers[primary].id)
+    return world.with_server(step.node, follows=world.servers[primary].id)
 
 
 def _set(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     node, server = desired.node(step.node), world.servers[step.node]
     wanted = {name: node.settings[name] for name in step.args["settings"]}
-    return world.having(step.node, config={**server.config, **wanted})
+    return world.with_server(step.node, config={**server.config, **wanted})
 
 
 def _set_users(setup: Setup, world: World, desired: Desired, step: Step) -> World:
-    return world.having(step.node, acl=desired.node(step.node).acl)
+    return world.with_server(step.node, acl=desired.node(step.node).acl)
 
 
 def _reload_tls(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     node = desired.node(step.node)
     assert "tls-cert-file" in node.settings, "a Sentinel cannot be told to read its certificate again"
-    return world.having(step.node, certificate=world.machines[node.host].certificate)
+    return world.with_server(step.node, certificate=world.machines[node.host].certificate)
 
 
 def _monitor(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     primary = desired.node(step.args["primary"]).announced
-    return world.having(step.node, watched=primary, watch_settings=sentinel_settings(setup.spec))
+    return world.with_server(step.node, watched=primary, watch_settings=sentinel_settings(setup.spec))
 
 
 def _watch_again(setup: Setup, world: World, desired: Desired, step: Step) -> World:
-    """All forget the primary and watch it at its new address, with nothing remembered from before."""
-    for node in desired.everyone:
+    """All Sentinels drop their state and monitor the primary at its new address."""
+    for node in desired.all_nodes:
         if node.sentinel and world.servers[node.name].runs:
             world = _monitor(setup, world, desired, replace(step, node=node.name))
-            world = world.having(node.name, remembers=frozenset())
+            world = world.with_server(node.name, remembers=frozenset())
     return world
 
 
 def _set_sentinel(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     wanted = sentinel_settings(setup.spec)
     told = {name: wanted[name] for name in step.args["settings"]}
-    return world.having(step.node, watch_settings={**world.servers[step.node].watch_settings, **told})
+    return world.with_server(step.node, watch_settings={**world.servers[step.node].watch_settings, **told})
 
 
 def _set_sentinel_password(setup: Setup, world: World, desired: Desired, step: Step) -> World:
-    return world.having(step.node, peer_password=desired.node(step.node).peer_password)
+    return world.with_server(step.node, peer_password=desired.node(step.node).peer_password)
 
 
 def _forget(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     for name, server in world.servers.items():
-        world = world.having(name, knows=server.knows - {step.args["id"]})
+        world = world.with_server(name, knows=server.knows - {step.args["id"]})
     return world
 
 
 def _move_slots(setup: Setup, world: World, desired: Desired, step: Step) -> World:
-    """A primary that has given away its last slot follows who took it, and its replicas as well (both engines)."""
+    """A primary that loses its last slot replicates from the new owner, and so do its replicas (both engines)."""
     source, target = step.args["from"], step.args["to"]
     moved = set(in_ranges(step.args["slots"]))
     had, has = set(in_ranges(world.servers[source].slots)), set(in_ranges(world.servers[target].slots))
@@ -620,21 +622,21 @@ def _move_slots(setup: Setup, world: World, desired: Desired, step: Step) -> Wor
     assert world.servers[target].id in world.servers[source].knows
     epoch = max(s.epoch for s in world.servers.values()) + 1
     old, new = world.servers[source].id, world.servers[target].id
-    world = world.having(source, slots=to_ranges(had - moved), follows="" if had - moved else new)
-    world = world.having(target, slots=to_ranges(has | moved), epoch=epoch)
+    world = world.with_server(source, slots=to_ranges(had - moved), follows="" if had - moved else new)
+    world = world.with_server(target, slots=to_ranges(has | moved), epoch=epoch)
     for name, server in world.servers.items():
         if server.follows == old and not had - moved:
-            world = world.having(name, follows=new)
+            world = world.with_server(name, follows=new)
     return world
 
 
-def _hand_over(setup: Setup, world: World, desired: Desired, step: Step) -> World:
+def _switchover(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     old, new = step.args["from"], step.args["to"]
     assert world.servers[old].runs
     assert world.servers[new].runs
     if setup.spec.mode == "cluster":
         assert world.servers[new].follows == world.servers[old].id, "the successor is no replica"
-        return hand_over(world, old, new)
+        return switch_over(world, old, new)
     assert world.servers[new].primary == desired.node(old).announced, "the successor is no replica"
     return _promoted(world, desired, new)
 
@@ -647,23 +649,23 @@ def _remove_node(setup: Setup, world: World, desired: Desired, step: Step) -> Wo
     )
     if not node.sentinel and setup.spec.mode != "cluster":
         assert server.primary or not server.runs, "the primary is taken away"
-    ghosts = dict(world.ghosts)
+    stale_entries = dict(world.stale_entries)
     if server.id and setup.spec.mode == "cluster":
-        ghosts[server.id] = Address(*node.announced)
-    world = replace(world, servers={**world.servers, step.node: Server()}, ghosts=ghosts)
+        stale_entries[server.id] = Address(*node.announced)
+    world = replace(world, servers={**world.servers, step.node: Server()}, stale_entries=stale_entries)
     for name, other in world.servers.items():
         if other.watched:
-            world = world.having(name, remembers=other.remembers | {node.announced})
+            world = world.with_server(name, remembers=other.remembers | {node.announced})
     folders = world.machines[node.host].folders - {node.paths.data}
     return world.with_machine(node.host, folders=folders)
 
 
 def _reset_sentinel(setup: Setup, world: World, desired: Desired, step: Step) -> World:
-    return world.having(step.node, remembers=frozenset())
+    return world.with_server(step.node, remembers=frozenset())
 
 
 def _clean_host(setup: Setup, world: World, desired: Desired, step: Step) -> World:
-    left = [n for n in desired.everyone if n.host == step.host and world.servers[n.name].seeded]
+    left = [n for n in desired.all_nodes if n.host == step.host and world.servers[n.name].seeded]
     assert not left, "a host with nodes is cleaned"
     return world.with_machine(step.host, files={}, identity="", firewall=False)
 
@@ -673,7 +675,7 @@ def _tidy(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     assert settled
     assert not [n for n in desired.leaving if world.servers[n.name].seeded and not _dead(world, n)]
     for node in settled.on(step.host):
-        world = world.having(node.name, files={f.path: f.digest for f in node.files})
+        world = world.with_server(node.name, files={f.path: f.digest for f in node.files})
     return _prepare_host(setup, world, settled, step)
 
 
@@ -699,7 +701,7 @@ _ACTIONS: dict[str, Callable[[Setup, World, Desired, Step], World]] = {
     "set-sentinel-password": _set_sentinel_password,
     "forget": _forget,
     "move-slots": _move_slots,
-    "hand-over": _hand_over,
+    "hand-over": _switchover,
     "remove-node": _remove_node,
     "reset-sentinel": _reset_sentinel,
     "clean-host": _clean_host,
@@ -707,11 +709,11 @@ _ACTIONS: dict[str, Callable[[Setup, World, Desired, Step], World]] = {
 }
 
 
-# What happens by itself ---------------------------------------------------------------------------------------------
+# Events outside of plans ------------------------------------------------------------------------------------
 
 
-def hand_over(world: World, name: str, to: str = "") -> World:
-    """A Cluster's primary becomes the replica of its first running replica (or of ``to``); alone, it stays what it is."""
+def switch_over(world: World, name: str, to: str = "") -> World:
+    """Swaps a Cluster primary with ``to`` or its first running replica. Does nothing if it has no replica."""
     server = world.servers[name]
     successors = [n for n, s in world.servers.items() if s.runs and s.follows == server.id and server.slots]
     if not successors:
@@ -719,16 +721,16 @@ def hand_over(world: World, name: str, to: str = "") -> World:
     successor, *others = sorted(successors, key=lambda n: n != to)
     new = world.servers[successor].id
     epoch = max(s.epoch for s in world.servers.values()) + 1
-    world = world.having(successor, slots=server.slots, follows="", epoch=epoch)
+    world = world.with_server(successor, slots=server.slots, follows="", epoch=epoch)
     for other in others:
-        world = world.having(other, follows=new)
-    return world.having(name, slots=(), follows=new)
+        world = world.with_server(other, follows=new)
+    return world.with_server(name, slots=(), follows=new)
 
 
 def fail_over(setup: Setup, world: World, name: str) -> World:
-    """The primary ``name`` is replaced by a replica of its own and comes back as that one's."""
+    """Promotes a replica of the primary ``name``, which returns as a replica."""
     if setup.spec.mode == "cluster":
-        return hand_over(world, name)
+        return switch_over(world, name)
     desired = desired_of(setup, world)
     old = desired.node(name)
     successor = next(n for n in desired.servers if world.servers[n.name].primary == old.announced)
@@ -736,31 +738,31 @@ def fail_over(setup: Setup, world: World, name: str) -> World:
 
 
 def _promoted(world: World, desired: Desired, name: str) -> World:
-    """All others follow it, and Sentinels watch it."""
+    """Makes the other servers replicate from the successor, and the Sentinels monitor it."""
     successor = desired.node(name)
-    for node in desired.everyone:
+    for node in desired.all_nodes:
         server = world.servers[node.name]
         if node.sentinel and server.watched:
-            world = world.having(node.name, watched=successor.announced)
+            world = world.with_server(node.name, watched=successor.announced)
         if not node.sentinel and server.seeded:
-            world = world.having(node.name, primary=None if node == successor else successor.announced)
+            world = world.with_server(node.name, primary=None if node == successor else successor.announced)
     return world
 
 
 def stop(world: World, name: str) -> World:
-    """The process is gone, its disk is as it was."""
-    return world.having(name, runs=False)
+    """Stops the process and keeps its disk."""
+    return world.with_server(name, runs=False)
 
 
 def lose_disk(setup: Setup, world: World, name: str) -> World:
-    """The node's folder is gone, and what it was in a Cluster with it."""
+    """Deletes the node's folder, including its Cluster identity."""
     desired = desired_of(setup, world)
     node, server = desired.node(name), world.servers[name]
     machine = world.machines[node.host]
-    ghosts = dict(world.ghosts)
+    stale_entries = dict(world.stale_entries)
     if server.id and setup.spec.mode == "cluster":
-        ghosts[server.id] = Address(*node.announced)
-    world = replace(world, servers={**world.servers, name: Server()}, ghosts=ghosts)
+        stale_entries[server.id] = Address(*node.announced)
+    world = replace(world, servers={**world.servers, name: Server()}, stale_entries=stale_entries)
     return world.with_machine(node.host, folders=machine.folders - {node.paths.data})
 
 

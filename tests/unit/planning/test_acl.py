@@ -14,7 +14,7 @@ from redkeep.planning.hostfiles.acl import (
     aclfile,
     sentinel_users,
     server_users,
-    users_of_others,
+    unmanaged_users,
 )
 from redkeep.planning.hostfiles.gate import Mode
 
@@ -46,7 +46,7 @@ def test_every_line_stands_alone_and_holds_no_password(engine: Engine) -> None:
         assert "-pw" not in aclfile(lines)
 
 
-def test_passwords_are_digests_and_both_hold_while_one_is_changed() -> None:
+def test_passwords_are_hashed_and_both_work_during_a_rotation() -> None:
     rotating = replace(SECRETS, previous={"app": "old-pw", "admin": "admin-pw"})
     found = users(REDIS_70, secrets=rotating)
     assert found["default"][4:6] == [digest("app-pw"), digest("old-pw")]
@@ -84,7 +84,7 @@ def test_primary_is_spelled_as_the_engine_knows_it() -> None:
     assert "get-primary-addr-by-name" in aclfile(sentinel_users(VALKEY_81, SECRETS, gate_rules="+ping"))
 
 
-def test_secrets_do_not_show_themselves() -> None:
+def test_secrets_are_not_shown() -> None:
     assert "pw" not in repr(replace(SECRETS, previous={"app": "old-pw"}))
 
 
@@ -111,7 +111,7 @@ H = digest("x")
         ),
     ],
 )
-def test_the_same_rights_in_other_words_do_not_differ(wanted: str, listed: str) -> None:
+def test_equivalent_rules_do_not_differ(wanted: str, listed: str) -> None:
     assert not acl_changes([wanted], [listed], REDIS_70)
 
 
@@ -145,4 +145,4 @@ def test_users_of_others_keep_the_words_of_the_file() -> None:
     """Up to Redis 7.0 a server prints single commands in another order after each start."""
     listed = ("user default on nopass +@all", "user exporter on #1 -@all +info +ping", "user b on #2 +get")
     saved = ("user exporter on #1 -@all +ping +info", "user b on #2 +set")
-    assert users_of_others(listed, saved) == (listed[2], saved[0])
+    assert unmanaged_users(listed, saved) == (listed[2], saved[0])

@@ -1,4 +1,4 @@
-"""What ACL LIST says that a user may do."""
+"""Reading a user's permissions from ACL LIST."""
 
 from __future__ import annotations
 

@@ -12,7 +12,13 @@ from redkeep.errors import SpecError
 from redkeep.model.engine import Engine, Version
 from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Unreachable
-from redkeep.planning.placing.addresses import AddressPlan, Decided, Way, addresses, decide_tls
+from redkeep.planning.placing.addresses import (
+    AddressMode,
+    AddressPlan,
+    NetworkDecisions,
+    addresses,
+    decide_tls,
+)
 
 REDIS = Engine("redis", Version(7, 0, 15))
 VALKEY = Engine("valkey", Version(8, 1, 1))
@@ -140,7 +146,7 @@ def test_announced_addresses_of_each_kind_of_network(
     mode: str,
     clients: str,
     engine: Engine | None,
-    way: Way,
+    way: AddressMode,
     announce: str,
     client: str,
     crossing: list[str],
@@ -153,11 +159,11 @@ def test_announced_addresses_of_each_kind_of_network(
     assert plan.why
 
 
-def stored(plan: AddressPlan, clients: str, *, tls: bool = True) -> Decided:
-    return Decided(plan.way, clients, tls, {name: its.announce for name, its in plan.hosts.items()})
+def stored(plan: AddressPlan, clients: str, *, tls: bool = True) -> NetworkDecisions:
+    return NetworkDecisions(plan.way, clients, tls, {name: its.announce for name, its in plan.hosts.items()})
 
 
-def test_what_was_decided_stays_when_hosts_die_leave_or_come() -> None:
+def test_decisions_are_kept_when_hosts_fail_leave_or_join() -> None:
     spec = spec_of(TWO_NETWORKS, "sentinel")
     before = stored(addresses(spec, None, REDIS), "private")
     facts: dict[str, HostFacts | Unreachable] = {f"h{i}": facts_of(f"10.0.0.{i}") for i in (1, 2, 4)}
@@ -202,7 +208,7 @@ def test_a_host_that_gets_another_address_keeps_the_one_it_announces() -> None:
 
 
 def test_a_cluster_keeps_public_addresses_when_its_engine_changes() -> None:
-    """Redis 7.0 would tell clients the private address of a Valkey that has another one for them."""
+    """Redis 7.0 would give clients the private address of a Valkey node that has a separate client address."""
     spec = spec_of(ONE_NETWORK, clients="public")
     before = addresses(spec, None, REDIS)
     kept = addresses(spec, None, VALKEY, stored(before, "public"))
@@ -284,7 +290,7 @@ def test_an_address_that_the_host_does_not_have_is_refused() -> None:
 def test_several_networks_need_public_addresses() -> None:
     hosts = (host(1), host(2, "tencent", 1, public=None, ssh="ops@bastion.example"))
     with pytest.raises(
-        SpecError, match="no public address is known of h2, and the others are reached by theirs"
+        SpecError, match="no public address is known of h2, and the others use public addresses"
     ) as caught:
         addresses(spec_of(hosts, "standalone", replicas=1))
     assert "network:" in caught.value.next
@@ -300,7 +306,7 @@ def test_networks_without_a_name_come_from_the_discovered_address() -> None:
 
 
 def test_a_public_address_on_an_interface_is_bound() -> None:
-    """A host with a card for each network: what goes out takes the card of the default route."""
+    """The host has one interface per network. Outgoing traffic uses the interface of the default route."""
     facts = {f"h{i}": facts_of(f"203.0.113.{i}", f"10.0.0.{i}", outgoing=f"203.0.113.{i}") for i in (1, 2, 3)}
     outside = addresses(spec_of(ONE_NETWORK, clients="public"), facts, REDIS)
     assert outside.way == "public"
@@ -355,13 +361,13 @@ def test_tls_that_the_engine_does_not_have_is_refused() -> None:
 def test_how_connections_appear_at_the_other_host() -> None:
     inside = addresses(spec_of(ONE_NETWORK), None, REDIS)
     assert inside.seen_as("h1", "h2") == ("10.0.0.1",)
-    assert not inside.turns_round("h1")
+    assert not inside.uses_hairpin("h1")
     split = addresses(spec_of(ONE_NETWORK, clients="public"), None, VALKEY)
     assert split.seen_as("h1", "h2") == ("10.0.0.1",)
     outside = addresses(spec_of(TWO_NETWORKS, clients="public"), None, REDIS)
     assert outside.seen_as("h1", "h2") == ("203.0.113.1", "10.0.0.1")
     assert outside.seen_as("h1", "h3") == ("203.0.113.1",)
-    assert outside.turns_round("h1")
+    assert outside.uses_hairpin("h1")
 
 
 @given(

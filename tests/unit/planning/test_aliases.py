@@ -1,4 +1,4 @@
-"""Addresses under which others know a node that was asked elsewhere."""
+"""Recognizing a node that other nodes list under a different address."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from dataclasses import replace
 from tests.unit.doctor.test_repairs import checkup, node
 
 from redkeep.model.checkup import Checkup
-from redkeep.model.topology import Address, ReplicaLine, SentinelEntry, Unreachable, Watched
-from redkeep.planning.evidence.aliases import line_of, recognised
+from redkeep.model.topology import Address, ReplicaLine, SentinelEntry, SentinelPeer, Unreachable
+from redkeep.planning.evidence.aliases import listed_address, merge_aliases
 
 PRIVATE = Address("10.0.0.2", 6379)
 OTHER = Address("203.0.113.3", 6379)
@@ -23,7 +23,7 @@ def shop(*more: Address, sentinel_knows: str = "") -> Checkup:
     unseen = [replace(node(a.host, a.port), view=Unreachable("no route")) for a in (PRIVATE, *more)]
     nodes = [primary, replica, *unseen, replace(node("10.0.0.1"), view=Unreachable("no route"))]
     if sentinel_knows:
-        watched = Watched(PRIVATE, sentinel_knows, frozenset({"slave"}), {})
+        watched = SentinelPeer(PRIVATE, sentinel_knows, frozenset({"slave"}), {})
         entry = SentinelEntry("shop", primary.address, frozenset(), 2, 0, (), (), {}, (watched,))
         nodes.append(node("203.0.113.9", 26379, role="sentinel", monitored=(entry,)))
     return checkup(*nodes)
@@ -34,27 +34,27 @@ def names(found: Checkup) -> set[str]:
 
 
 def test_replica_line_with_the_same_port_is_recognised() -> None:
-    found = recognised(shop(), ())
+    found = merge_aliases(shop(), ())
     assert names(found) == {"203.0.113.1:6379", "203.0.113.2:6379"}
     assert found.at(PRIVATE) is found.nodes[1]
     assert found.primary_of(found.nodes[1]) is found.nodes[0]
 
 
 def test_two_replica_lines_with_the_same_port_are_ambiguous() -> None:
-    found = recognised(shop(OTHER), ())
+    found = merge_aliases(shop(OTHER), ())
     assert str(PRIVATE) in names(found)
-    assert line_of(found, found.nodes[0], found.nodes[1]) is None
+    assert listed_address(found, found.nodes[0], found.nodes[1]) is None
 
 
 def test_replica_line_is_recognised_by_its_run_id() -> None:
-    found = recognised(shop(OTHER, sentinel_knows="run-203.0.113.2-6379"), ())
+    found = merge_aliases(shop(OTHER, sentinel_knows="run-203.0.113.2-6379"), ())
     assert names(found) == {"203.0.113.1:6379", "203.0.113.2:6379", str(OTHER), "203.0.113.9:26379"}
 
 
 def test_replica_line_with_another_run_id_is_another_server() -> None:
-    found = recognised(shop(sentinel_knows="somebody-else"), ())
+    found = merge_aliases(shop(sentinel_knows="somebody-else"), ())
     assert str(PRIVATE) in names(found)
 
 
 def test_named_address_is_always_shown() -> None:
-    assert str(PRIVATE) in names(recognised(shop(), {PRIVATE}))
+    assert str(PRIVATE) in names(merge_aliases(shop(), {PRIVATE}))

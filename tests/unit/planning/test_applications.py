@@ -1,4 +1,4 @@
-"""What applications are told before a plan is carried out that would lock them out."""
+"""Warnings before a plan that would lock applications out."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.unit.planning.simulate import Setup, World, bare, carry_out_all, desired_of, observe, plan_of
+from tests.unit.planning.simulate import Setup, World, apply_all, bare, desired_of, observe, plan_of
 
 from redkeep.model.spec import Spec
-from redkeep.planning.applications import applications_change
+from redkeep.planning.applications import application_changes
 from redkeep.planning.hostfiles.acl import digest
 
 HOSTS = [{"name": f"h{i}", "private": f"10.0.0.{i}", "public": f"203.0.113.{i}"} for i in range(1, 7)]
@@ -21,14 +21,16 @@ def setup_of(mode: str = "standalone", hosts: str = "123", **keys: Any) -> Setup
     return Setup.of(Spec.model_validate({"mode": mode, "hosts": named, "tls": False, **keys}))
 
 
-def told(before: Setup, after: Setup, change: Callable[[World], World] = lambda w: w) -> tuple[str, ...]:
-    """A deployment as ``before`` says, changed by hand, and then planned as ``after`` says."""
-    world = carry_out_all(before, bare(before))
+def warnings_for(
+    before: Setup, after: Setup, change: Callable[[World], World] = lambda w: w
+) -> tuple[str, ...]:
+    """Deploys ``before``, applies a manual change, and returns the warnings for planning ``after``."""
+    world = apply_all(before, bare(before))
     new = bare(after)
     world = change(
         replace(world, machines={**new.machines, **world.machines}, servers={**new.servers, **world.servers})
     )
-    return applications_change(desired_of(after, world), observe(after, world), plan_of(after, world))
+    return application_changes(desired_of(after, world), observe(after, world), plan_of(after, world))
 
 
 def by_hand(
@@ -37,7 +39,7 @@ def by_hand(
     def change(world: World) -> World:
         server = world.servers["h1:6379"]
         lines = tuple(line.replace(*acl) if "user default " in line else line for line in server.acl)
-        return world.having("h1:6379", config={**server.config, **(config or {})}, acl=lines)
+        return world.with_server("h1:6379", config={**server.config, **(config or {})}, acl=lines)
 
     return change
 
@@ -57,7 +59,7 @@ CLUSTER: Any = {"mode": "cluster", "replicas": 0}
     ],
 )
 def test_nothing_changes_for_applications(before: Setup, after: Setup, change: Any) -> None:
-    assert told(before, after, change) == ()
+    assert warnings_for(before, after, change) == ()
 
 
 @pytest.mark.parametrize(
@@ -120,13 +122,13 @@ def test_nothing_changes_for_applications(before: Setup, after: Setup, change: A
     ],
 )
 def test_changes_that_applications_need(before: Setup, after: Setup, change: Any, expected: str) -> None:
-    assert expected in " | ".join(told(before, after, change))
+    assert expected in " | ".join(warnings_for(before, after, change))
 
 
 def test_approved_end_of_a_password_is_not_asked_again() -> None:
-    world = carry_out_all(SAME, bare(SAME))
+    world = apply_all(SAME, bare(SAME))
     world = by_hand(acl=("reset on #", f"reset on #{digest('former')} #"))(world)
     plan = plan_of(SAME, world)
     desired, observed = desired_of(SAME, world), observe(SAME, world)
-    assert applications_change(desired, observed, plan)
-    assert not applications_change(desired, observed, plan, rotating={"app"})
+    assert application_changes(desired, observed, plan)
+    assert not application_changes(desired, observed, plan, rotating={"app"})

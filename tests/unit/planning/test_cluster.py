@@ -1,4 +1,4 @@
-"""A Cluster's own steps, case by case: what is planned for what was seen."""
+"""The Cluster steps that are planned for each observed state."""
 
 from __future__ import annotations
 
@@ -9,21 +9,21 @@ import pytest
 from tests.unit.planning.simulate import (
     Setup,
     World,
+    apply_all,
     bare,
-    carry_out,
-    carry_out_all,
     desired_of,
     fail_over,
     lose_disk,
     observe,
     plan_of,
+    run_step,
     stop,
 )
 
 from redkeep.model.slots import SLOTS, SlotRange, in_ranges
 from redkeep.model.spec import Spec
 from redkeep.model.topology import Address, Observed, Unreachable
-from redkeep.planning.cluster import FULL_MESH, cluster, in_creation, introductions, joined_again
+from redkeep.planning.cluster import FULL_MESH, cluster, forget_rejoined, in_creation, introductions
 
 
 def setup_of(**keys: Any) -> Setup:
@@ -32,7 +32,7 @@ def setup_of(**keys: Any) -> Setup:
 
 
 SETUP = setup_of()
-UP = carry_out_all(SETUP, bare(SETUP))
+UP = apply_all(SETUP, bare(SETUP))
 PRIMARIES = [n.name for n in SETUP.placement.servers if n.initial_role == "primary"]
 REPLICAS = {n.shard: n.name for n in SETUP.placement.servers if n.initial_role == "replica"}
 
@@ -72,21 +72,21 @@ def test_nothing_to_do_after_a_failover() -> None:
 
 def test_slots_that_were_moved_stay() -> None:
     one, two = PRIMARIES[:2]
-    moved = UP.having(one, slots=(SlotRange(0, 99),)).having(two, slots=(SlotRange(100, 10922),))
+    moved = UP.with_server(one, slots=(SlotRange(0, 99),)).with_server(two, slots=(SlotRange(100, 10922),))
     assert ids(moved) == set()
-    emptied = UP.having(one, slots=()).having(two, slots=(SlotRange(0, 10922),))
+    emptied = UP.with_server(one, slots=()).with_server(two, slots=(SlotRange(0, 10922),))
     assert ids(emptied) == set()
 
 
 def test_slots_without_an_owner_go_to_a_primary_without_slots() -> None:
     one = PRIMARIES[0]
-    assert ids(UP.having(one, slots=())) == {f"assign-slots:{one}:epoch=1,slots=0-5460"}
-    taken = UP.having(one, slots=()).having(PRIMARIES[1], slots=(SlotRange(5000, 10922),))
+    assert ids(UP.with_server(one, slots=())) == {f"assign-slots:{one}:epoch=1,slots=0-5460"}
+    taken = UP.with_server(one, slots=()).with_server(PRIMARIES[1], slots=(SlotRange(5000, 10922),))
     assert ids(taken) == {f"assign-slots:{one}:epoch=1,slots=0-4999"}
 
 
 def test_a_stopped_node_is_waited_for() -> None:
-    """It knows its place itself; nothing is planned around it, and nobody gets short timeouts for it."""
+    """The node rejoins by itself, so no Cluster steps or short timeouts are planned."""
     for name in (PRIMARIES[0], replica_of(PRIMARIES[0])):
         world = stop(UP, name)
         assert ids(world) == set()
@@ -115,7 +115,7 @@ def test_node_that_does_not_answer_is_not_replaced() -> None:
 
 
 def test_a_replica_with_an_empty_disk() -> None:
-    """Met, made a replica again, and its old identity forgotten: planned before it runs, and the same when it does."""
+    """The plan is meet, replicate, and forget the old ID, both before and after the node starts."""
     primary = PRIMARIES[0]
     lost = replica_of(primary)
     old = UP.servers[lost].id
@@ -124,28 +124,28 @@ def test_a_replica_with_an_empty_disk() -> None:
     assert ids(world) == wanted
     for action in ("prepare-host", "write-files", "start"):
         step = next(s for s in plan_of(SETUP, world) if s.action == action)
-        world = carry_out(SETUP, world, step)
+        world = run_step(SETUP, world, step)
         assert ids(world) == wanted, action
     assert world.servers[lost].id != old
     assert not in_creation(desired_of(SETUP, world), observe(SETUP, world)), (
         "a Cluster that serves keeps its timeouts"
     )
-    assert plan_of(SETUP, carry_out_all(SETUP, world)).ids == set()
+    assert plan_of(SETUP, apply_all(SETUP, world)).ids == set()
 
 
 def test_former_primary_with_an_empty_disk_follows_its_successor() -> None:
     lost, successor = PRIMARIES[0], replica_of(PRIMARIES[0])
     world = lose_disk(SETUP, stop(fail_over(SETUP, UP, lost), lost), lost)
     assert f"replicate:{lost}:primary={successor}" in ids(world)
-    world = carry_out_all(SETUP, world)
+    world = apply_all(SETUP, world)
     assert world.servers[lost].follows == world.servers[successor].id
-    # and the same while the successor is away, which the others remember
+    # The same while the successor is down, because the other nodes still list it.
     world = lose_disk(SETUP, stop(fail_over(SETUP, UP, lost), lost), lost)
     assert f"replicate:{lost}:primary={successor}" in ids(stop(world, successor))
 
 
 def test_an_owner_that_lost_its_disk_without_a_replica_is_not_forgotten() -> None:
-    """Its slots still stand under the old identity: to take them is a decision for a person."""
+    """The old node ID still owns the slots. The operator must decide whether to reassign them."""
     lost = PRIMARIES[0]
     observed = observe(SETUP, UP)
     view = observed.nodes[PRIMARIES[1]]
@@ -172,7 +172,7 @@ def test_an_owner_that_lost_its_disk_without_a_replica_is_not_forgotten() -> Non
     ],
 )
 def test_unknown_nodes_that_are_forgotten(flags: set[str], address: str, forgotten: bool) -> None:
-    """Only who cannot be anybody: a stranger's node that has an address of its own is not ours to forget."""
+    """Only stale entries are forgotten, not a foreign node with its own address."""
     observed = observe(SETUP, UP)
     view = observed.nodes[PRIMARIES[0]]
     assert not isinstance(view, Unreachable)
@@ -197,9 +197,9 @@ def test_a_removed_host_that_joined_again_is_forgotten() -> None:
     cluster_view = replace(view.cluster, nodes=(*view.cluster.nodes, again))
     observed = replace(observed, nodes={**observed.nodes, PRIMARIES[0]: replace(view, cluster=cluster_view)})
     desired = desired_of(SETUP, UP)
-    assert [s.args["id"] for s in joined_again(desired, observed, {"10.9.9.9"})] == [again.id]
+    assert [s.args["id"] for s in forget_rejoined(desired, observed, {"10.9.9.9"})] == [again.id]
     members = {n.announced[0] for n in desired.servers}
-    assert list(joined_again(desired, observed, members)) == []
+    assert list(forget_rejoined(desired, observed, members)) == []
 
 
 def test_nodes_without_an_address_are_forgotten_if_all_nodes_answer() -> None:
@@ -217,7 +217,7 @@ def test_nodes_without_an_address_are_forgotten_if_all_nodes_answer() -> None:
 
 @pytest.mark.parametrize("count", [1, 2, 6, FULL_MESH, FULL_MESH + 1, 100, 1000])
 def test_all_nodes_are_introduced(count: int) -> None:
-    """Nodes tell each other of the nodes that they know, so it is enough that the introductions hang together."""
+    """Gossip spreads the rest, so the introductions only have to form a connected graph."""
     pairs = introductions(count)
     assert all(a != b for a, b in pairs)
     reached, edge = {0}, {0}

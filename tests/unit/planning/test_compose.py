@@ -1,4 +1,4 @@
-"""A deployment as it shall be: which files, whose, and with which secrets in them."""
+"""The desired state of a deployment: its files, their owners, and the secrets in them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.unit.planning.simulate import SECRETS, Setup, World, bare, carry_out_all, desired_of
+from tests.unit.planning.simulate import SECRETS, Setup, World, apply_all, bare, desired_of
 
 from redkeep.model.engine import Engine, Version
 from redkeep.model.files import RemoteFile
@@ -78,14 +78,14 @@ def test_a_sentinel() -> None:
     assert set(files(node)) == {"users.acl", f"redkeep-main-sentinel-{node.port}.service", "sentinel.conf"}
 
 
-def test_seeds_of_replicas_follow_the_primary_of_now() -> None:
+def test_seeds_of_replicas_name_the_current_primary() -> None:
     setup = setup_of("standalone", replicas=2)
     seeds = {n.name: n.seed.content.decode() for n in desired(setup).nodes}
     assert "replicaof" not in seeds["h1:6379"]
     assert seeds["h2:6379"].endswith("replicaof 10.0.0.1 6379\n")
-    world = carry_out_all(setup, bare(setup))
-    moved = world.having("h1:6379", primary=("10.0.0.2", 6379)).having("h2:6379", primary=None)
-    moved = moved.having("h3:6379", primary=("10.0.0.2", 6379))
+    world = apply_all(setup, bare(setup))
+    moved = world.with_server("h1:6379", primary=("10.0.0.2", 6379)).with_server("h2:6379", primary=None)
+    moved = moved.with_server("h3:6379", primary=("10.0.0.2", 6379))
     seeds = {n.name: n.seed.content.decode() for n in desired_of(setup, moved).nodes}
     assert "replicaof" not in seeds["h2:6379"]
     assert seeds["h1:6379"].endswith("replicaof 10.0.0.2 6379\n")
@@ -96,16 +96,16 @@ def test_node_conf_of_a_cluster_has_no_replicaof() -> None:
 
 
 def test_failover_changes_no_file() -> None:
-    """Else a failover would be followed by a plan."""
+    """Otherwise the plan would not be empty after a failover."""
     for mode in ("standalone", "sentinel"):
         setup = setup_of(mode, replicas=2)
-        world = carry_out_all(setup, bare(setup))
+        world = apply_all(setup, bare(setup))
         moved = world
         for name in ("h1:6379", "h3:6379"):
-            moved = moved.having(name, primary=("10.0.0.2", 6379))
-        moved = moved.having("h2:6379", primary=None)
+            moved = moved.with_server(name, primary=("10.0.0.2", 6379))
+        moved = moved.with_server("h2:6379", primary=None)
         for sentinel in setup.placement.sentinels:
-            moved = moved.having(sentinel.name, watched=("10.0.0.2", 6379))
+            moved = moved.with_server(sentinel.name, watched=("10.0.0.2", 6379))
         before, after = desired_of(setup, world), desired_of(setup, moved)
         assert [n.files for n in before.nodes] == [n.files for n in after.nodes]
         assert {n: h.files for n, h in before.hosts.items()} == {n: h.files for n, h in after.hosts.items()}
@@ -145,8 +145,8 @@ def test_addresses_find_their_nodes() -> None:
     assert found.at(Address(node.wire.announce, 1)) is None
 
 
-def test_files_before_a_package_is_installed_are_those_after() -> None:
-    """So that an upgrade's plan says before what is done after."""
+def test_files_are_the_same_before_and_after_a_package_is_installed() -> None:
+    """The plan of an upgrade must match what apply does."""
     setup = setup_of(engine=Engine("redis", Version(7, 0, 0)))
     before, after = desired_of(setup, bare(setup)), desired(setup)
     assert [n.files for n in before.nodes] == [n.files for n in after.nodes]

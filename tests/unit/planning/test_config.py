@@ -1,4 +1,4 @@
-"""Settings as values and as text, and when a running value is the one that is wanted."""
+"""Settings as values and as text, and comparing running values with desired ones."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 from redkeep.model.engine import Engine, Version
 from redkeep.model.spec import Spec
 from redkeep.planning.hostfiles.config import (
-    HASTE,
+    CREATION_SETTINGS,
     SECRET_SETTINGS,
-    Wire,
-    haste,
+    NodeNetwork,
+    creation_settings,
     same_value,
     sentinel_file,
     sentinel_settings,
@@ -28,10 +28,10 @@ PATHS = LAYOUT.node(6379, sentinel=False)
 REDIS_6 = Engine("redis", Version(6, 2, 14))
 REDIS = Engine("redis", Version(7, 0, 15))
 VALKEY = Engine("valkey", Version(9, 1, 2))
-PLAIN = Wire(6379, ("10.0.0.1", "127.0.0.1"), "10.0.0.1")
-TLS = Wire(6379, ("10.0.0.1", "127.0.0.1"), "203.0.113.1", tls=True)
-BOTH = Wire(6379, ("10.0.0.1",), "10.0.0.1", "203.0.113.1")
-BOTH_6 = Wire(6379, ("fd00::1",), "fd00::1", "2001:db8::1")
+PLAIN = NodeNetwork(6379, ("10.0.0.1", "127.0.0.1"), "10.0.0.1")
+TLS = NodeNetwork(6379, ("10.0.0.1", "127.0.0.1"), "203.0.113.1", tls=True)
+BOTH = NodeNetwork(6379, ("10.0.0.1",), "10.0.0.1", "203.0.113.1")
+BOTH_6 = NodeNetwork(6379, ("fd00::1",), "fd00::1", "2001:db8::1")
 
 
 def spec_of(mode: str = "standalone", **keys: Any) -> Spec:
@@ -40,7 +40,7 @@ def spec_of(mode: str = "standalone", **keys: Any) -> Spec:
 
 
 def settings_of(
-    mode: str = "standalone", wire: Wire = PLAIN, engine: Engine = REDIS, **keys: Any
+    mode: str = "standalone", wire: NodeNetwork = PLAIN, engine: Engine = REDIS, **keys: Any
 ) -> dict[str, str]:
     return server_settings(spec_of(mode, **keys), wire, engine, LAYOUT, PATHS, replication_password="r pw")
 
@@ -123,11 +123,11 @@ def test_the_file_of_a_server() -> None:
     assert server_file({"save": ""}).splitlines()[1:] == ['save ""']
 
 
-def test_no_secret_is_a_setting_that_is_shown() -> None:
+def test_shown_settings_contain_no_secret() -> None:
     assert {k for k, v in settings_of(wire=TLS).items() if v == "r pw"} <= SECRET_SETTINGS
 
 
-def seed(engine: Engine = REDIS, wire: Wire = PLAIN, **keys: Any) -> list[str]:
+def seed(engine: Engine = REDIS, wire: NodeNetwork = PLAIN, **keys: Any) -> list[str]:
     paths = LAYOUT.node(26379, sentinel=True)
     return sentinel_file(
         spec_of("sentinel", **keys),
@@ -231,12 +231,12 @@ def test_same_value_never_fails(key: str, wanted: str, running: str) -> None:
 
 def test_short_timeouts_during_a_creation() -> None:
     wanted = settings_of("cluster", replicas=2)
-    assert haste(wanted) == {"cluster-node-timeout": "500", "repl-diskless-sync-delay": "0"}
-    assert haste(settings_of("cluster", failover=500)) == {}
-    assert haste({}) == {}
-    assert set(haste(wanted)) <= set(HASTE)
+    assert creation_settings(wanted) == {"cluster-node-timeout": "500", "repl-diskless-sync-delay": "0"}
+    assert creation_settings(settings_of("cluster", failover=500)) == {}
+    assert creation_settings({}) == {}
+    assert set(creation_settings(wanted)) <= set(CREATION_SETTINGS)
 
 
 @pytest.mark.parametrize(("nodes", "timeout"), [(6, "500"), (100, "3000"), (1000, None)])
 def test_the_short_timeout_grows_with_the_fleet(nodes: int, timeout: str | None) -> None:
-    assert haste({"cluster-node-timeout": "15000"}, nodes).get("cluster-node-timeout") == timeout
+    assert creation_settings({"cluster-node-timeout": "15000"}, nodes).get("cluster-node-timeout") == timeout

@@ -1,4 +1,4 @@
-"""Where running settings, the file and the deployment file differ; spellings of one value are no difference."""
+"""Drift between running settings, the configuration file and the deployment file. Spelling does not count."""
 
 from __future__ import annotations
 
@@ -64,4 +64,4 @@ def test_the_command_line_wins_over_the_file() -> None:
 
 def test_secrets_are_not_shown() -> None:
     found = names({"masterauth": "one"}, {"masterauth": ("two",)}, {"masterauth": "two"})
-    assert found == ["masterauth is another one than in its file and in the deployment file"]
+    assert found == ["masterauth differs from the value in its file and in the deployment file"]

@@ -1,4 +1,4 @@
-"""Who owns a hash slot in the middle of a move, and where it shall be."""
+"""Finding the owner and destination of a hash slot whose move was interrupted."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from redkeep.model.slots import to_ranges
 from redkeep.model.topology import Address, ClusterNode, ClusterView
-from redkeep.planning.halfway import Lost, Verdict, verdicts
-from redkeep.planning.reshard import unsettled
+from redkeep.planning.halfway import SlotDecision, UndecidedSlot, decide_slots
+from redkeep.planning.reshard import unsettled_slots
 
 SLOT = 7
 
@@ -45,9 +45,9 @@ def view(
     return ClusterView(f"id-{me}", True, 16384, 9, tuple(nodes))
 
 
-def judged(**views: ClusterView) -> Verdict | Lost:
-    assert unsettled(views) == (SLOT,)
-    return verdicts(views, frozenset({SLOT}))[SLOT]
+def verdict_of(**views: ClusterView) -> SlotDecision | UndecidedSlot:
+    assert unsettled_slots(views) == (SLOT,)
+    return decide_slots(views, frozenset({SLOT}))[SLOT]
 
 
 A_HAS = {"a": (1, True), "b": (2, False)}
@@ -55,47 +55,49 @@ B_HAS = {"a": (1, False), "b": (3, True)}
 
 
 def test_a_move_that_both_sides_know_goes_on() -> None:
-    found = judged(a=view("a", A_HAS, migrating="b"), b=view("b", A_HAS, importing="a"))
-    assert found == Verdict("a", "b")
+    found = verdict_of(a=view("a", A_HAS, migrating="b"), b=view("b", A_HAS, importing="a"))
+    assert found == SlotDecision("a", "b")
 
 
 def test_slot_that_is_open_at_the_source_only_moves_on() -> None:
-    assert judged(a=view("a", A_HAS, migrating="b"), b=view("b", A_HAS)) == Verdict("a", "b")
+    assert verdict_of(a=view("a", A_HAS, migrating="b"), b=view("b", A_HAS)) == SlotDecision("a", "b")
 
 
 def test_slot_that_is_open_at_the_target_only_stays() -> None:
-    assert judged(a=view("a", A_HAS), b=view("b", A_HAS, importing="a")) == Verdict("a", "a")
+    assert verdict_of(a=view("a", A_HAS), b=view("b", A_HAS, importing="a")) == SlotDecision("a", "a")
 
 
 def test_of_two_owners_the_higher_epoch_wins() -> None:
     both = {"a": (1, True), "b": (3, True)}
-    assert judged(a=view("a", A_HAS, migrating="b"), b=view("b", both)) == Verdict("b", "b")
+    assert verdict_of(a=view("a", A_HAS, migrating="b"), b=view("b", both)) == SlotDecision("b", "b")
 
 
 def test_new_owner_that_does_not_know_it_yet() -> None:
     seen = {"a": view("a", B_HAS), "b": view("b", {"a": (1, True), "b": (2, False)}, importing="a")}
-    assert judged(**seen) == Verdict("b", "b")
+    assert verdict_of(**seen) == SlotDecision("b", "b")
 
 
 def test_open_slot_whose_target_failed_over() -> None:
-    """The target was ``old``, which now follows ``b``."""
+    """The target was ``old``, which now replicates from ``b``."""
     after = {"old": "b"}
-    found = judged(a=view("a", A_HAS, migrating="old", replicas=after), b=view("b", A_HAS, replicas=after))
-    assert found == Verdict("a", "b")
+    found = verdict_of(
+        a=view("a", A_HAS, migrating="old", replicas=after), b=view("b", A_HAS, replicas=after)
+    )
+    assert found == SlotDecision("a", "b")
 
 
 def test_open_slot_whose_target_does_not_answer() -> None:
     three = {**A_HAS, "c": (4, False)}
-    found = judged(a=view("a", three, migrating="c"), b=view("b", three))
-    assert isinstance(found, Lost)
+    found = verdict_of(a=view("a", three, migrating="c"), b=view("b", three))
+    assert isinstance(found, UndecidedSlot)
     assert "does not answer" in found.reason
 
 
 def test_open_slot_whose_target_is_gone() -> None:
-    assert judged(a=view("a", A_HAS, migrating="gone"), b=view("b", A_HAS)) == Verdict("a", "a")
+    assert verdict_of(a=view("a", A_HAS, migrating="gone"), b=view("b", A_HAS)) == SlotDecision("a", "a")
 
 
 def test_slot_without_an_owner() -> None:
     none = {"a": (1, False), "b": (2, False)}
-    found = judged(a=view("a", none), b=view("b", none, importing="a"))
-    assert found == Lost("no node owns it")
+    found = verdict_of(a=view("a", none), b=view("b", none, importing="a"))
+    assert found == UndecidedSlot("no node owns it")

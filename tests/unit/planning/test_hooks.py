@@ -1,4 +1,4 @@
-"""Parts of the hosts' scripts by themselves: what another server says is never executed."""
+"""Functions of the hook scripts never execute text received from another server."""
 
 from __future__ import annotations
 

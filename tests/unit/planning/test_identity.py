@@ -1,4 +1,4 @@
-"""Whose folder it is, and which changes of the file are refused before anything is touched."""
+"""Which deployment owns a folder, and which changes of the deployment file are refused up front."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.unit.planning.simulate import Setup, bare, carry_out_all, desired_of, observe
+from tests.unit.planning.simulate import Setup, apply_all, bare, desired_of, observe
 
 from redkeep.errors import RefusedError
 from redkeep.model.spec import Spec
@@ -18,13 +18,13 @@ from redkeep.planning.identity import (
     Identity,
     check_identity,
     former_members,
-    memory_of,
     removed_by,
-    returned,
+    returned_hosts,
     still_serving,
+    stored_membership,
 )
 from redkeep.planning.placing.addresses import addresses
-from redkeep.planning.placing.lineup import Lineup, Memory, lineup
+from redkeep.planning.placing.lineup import Lineup, StoredMembership, lineup
 from redkeep.planning.placing.placement import place
 from redkeep.planning.placing.survival import refusal
 
@@ -36,12 +36,12 @@ def spec_of(**keys: Any) -> Spec:
 
 
 SETUP = Setup.of(spec_of())
-UP = carry_out_all(SETUP, bare(SETUP))
+UP = apply_all(SETUP, bare(SETUP))
 MINE = Identity.of(SETUP.spec, Lineup(SETUP.placement), "d-1")
 
 
-def seen(**changes: Any) -> Observed:
-    """All hosts set up; ``changes`` to what was read on the first."""
+def observation(**changes: Any) -> Observed:
+    """Returns an observation of deployed hosts, with ``changes`` applied to the first host."""
     observed = observe(SETUP, UP)
     hosts: dict[str, HostFacts | Unreachable] = {}
     for name, facts in observed.hosts.items():
@@ -62,7 +62,7 @@ def check(spec: Spec, observed: Observed, *, tls: bool = False, identity: str = 
     )
 
 
-def test_text_and_back() -> None:
+def test_text_round_trip() -> None:
     assert Identity.parse(MINE.text()) == MINE
     assert Identity.parse(MINE.text() + "\n") == MINE
     assert "\n" not in MINE.text()
@@ -80,7 +80,7 @@ def test_garbage_is_no_identity(text: str) -> None:
 
 
 def test_its_own_folder_is_fine() -> None:
-    check(SETUP.spec, seen())
+    check(SETUP.spec, observation())
     check(SETUP.spec, observe(SETUP, bare(SETUP)))
 
 
@@ -91,9 +91,9 @@ def test_its_own_folder_is_fine() -> None:
         ({"port": 7000}, "changed"),
     ],
 )
-def test_changes_that_apply_does_not_do(keys: dict[str, Any], said: str) -> None:
+def test_refused_changes(keys: dict[str, Any], said: str) -> None:
     with pytest.raises(RefusedError) as raised:
-        check(spec_of(**keys), seen())
+        check(spec_of(**keys), observation())
     assert said in raised.value.what
     assert "nothing was changed" in raised.value.next
 
@@ -111,26 +111,26 @@ def test_changes_that_apply_does_not_do(keys: dict[str, Any], said: str) -> None
         {"hosts": HOSTS},
     ],
 )
-def test_changes_that_it_does(keys: dict[str, Any]) -> None:
-    check(spec_of(**keys), seen())
+def test_accepted_changes(keys: dict[str, Any]) -> None:
+    check(spec_of(**keys), observation())
 
 
-def test_tls_is_not_turned_on_under_way() -> None:
-    """Encrypted servers and plain ones do not talk with each other; what had been would be unreachable, node by node."""
+def test_tls_cannot_be_enabled_on_a_running_deployment() -> None:
+    """Servers with and without TLS cannot connect to each other, so nodes would become unreachable one by one."""
     with pytest.raises(RefusedError, match="TLS would be turned on") as raised:
-        check(SETUP.spec, seen(), tls=True)
+        check(SETUP.spec, observation(), tls=True)
     assert "tls: false" in raised.value.next
 
 
 def test_before_the_first_start_the_file_may_change() -> None:
-    observed = seen()
+    observed = observation()
     unset = {n: replace(f, set_up=frozenset()) for n, f in observed.hosts.items() if isinstance(f, HostFacts)}
     check(spec_of(shards=4), replace(observed, hosts=unset))
 
 
 def test_the_folder_of_another_deployment() -> None:
     with pytest.raises(RefusedError, match="another deployment") as raised:
-        check(SETUP.spec, seen(), identity="d-2")
+        check(SETUP.spec, observation(), identity="d-2")
     assert "d-1" in raised.value.where
 
 
@@ -142,23 +142,23 @@ def test_data_that_redkeep_did_not_write_is_refused() -> None:
         ({"identity": "not ours", "present": frozenset({paths.own})}, "did not make"),
     ):
         with pytest.raises(RefusedError, match=reason) as raised:
-            check(SETUP.spec, replace(seen(**changes), nodes={}))
+            check(SETUP.spec, replace(observation(**changes), nodes={}))
         assert paths.data in raised.value.where
 
 
 def test_servers_without_a_record_that_accept_our_password_are_ours() -> None:
     """``redkeep release`` deletes the record."""
     paths = desired_of(SETUP, UP).on("h1")[0].paths
-    check(SETUP.spec, seen(identity="", present=frozenset({paths.own})))
+    check(SETUP.spec, observation(identity="", present=frozenset({paths.own})))
 
 
-def test_data_in_a_place_that_we_do_not_need_are_left_alone() -> None:
-    check(SETUP.spec, seen(foreign=("/var/lib/redkeep/main/9999/data/dump.rdb",)))
+def test_data_in_an_unused_folder_is_ignored() -> None:
+    check(SETUP.spec, observation(foreign=("/var/lib/redkeep/main/9999/data/dump.rdb",)))
 
 
-def test_hosts_remember_who_was_placed_where() -> None:
-    assert memory_of(observe(SETUP, bare(SETUP)).hosts) is None
-    before = memory_of(seen().hosts)
+def test_hosts_record_the_placement() -> None:
+    assert stored_membership(observe(SETUP, bare(SETUP)).hosts) is None
+    before = stored_membership(observation().hosts)
     assert before is not None
     turned = spec_of(hosts=HOSTS[2::-1])
     assert {n.name: n.shard for n in lineup(turned, before).placement.nodes} == {
@@ -168,17 +168,17 @@ def test_hosts_remember_who_was_placed_where() -> None:
 
 @pytest.mark.parametrize("gone", [0, 1, 2])
 def test_each_of_three_hosts_can_be_replaced(gone: int) -> None:
-    """The new host may stand anywhere in the file; the primaries stay spread."""
+    """The primaries stay spread, wherever the new host is listed in the file."""
     old = place(spec_of(hosts=HOSTS[:3], shards=3))
     places = {n.name: (n.shard, n.initial_role) for n in old.nodes}
     rest = [h for i, h in enumerate(HOSTS[:3]) if i != gone]
     for hosts in ([*rest, HOSTS[3]], [HOSTS[3], *rest]):
         spec = spec_of(hosts=hosts, shards=3)
-        assert refusal(spec, lineup(spec, Memory(places)).placement) is None
+        assert refusal(spec, lineup(spec, StoredMembership(places)).placement) is None
 
 
 def test_an_address_that_no_server_announces_may_move() -> None:
-    """A public address of keepalived went from one host to the other, and status called the deployment degraded."""
+    """Regression: keepalived moved a public address to another host, and status reported degraded."""
 
     def with_public(address: str, announce: str) -> Identity:
         entry = {"entry": {}, "announce": announce, "private": "10.0.0.1", "public": address}
@@ -189,23 +189,25 @@ def test_an_address_that_no_server_announces_may_move() -> None:
     assert with_public("203.0.113.2", "203.0.113.2").after([first], ()).serial == 4
 
 
-def test_a_host_that_leaves_now_is_not_one_that_came_back() -> None:
-    """A removal that was killed early had reached h2 only, and the next run stopped h1's servers before they handed over."""
+def test_leaving_host_is_not_mistaken_for_a_returned_one() -> None:
+    """Regression: a killed removal had reached only h2, and the next run stopped h1's servers before their
+    switchover.
+    """
     entries: dict[str, dict[str, Any]] = {"h1": {"entry": {}}, "h2": {"entry": {}}}
     old = replace(MINE, hosts=entries, serial=1)
     leaving = replace(MINE, hosts=entries, leaving={"h1:6379": (0, "primary")}).after([old], ["h1"])
     gone = replace(MINE, hosts={"h2": entries["h2"]}, retired=leaving.retired, serial=leaving.serial + 1)
-    base = seen().hosts["h1"]
+    base = observation().hosts["h1"]
     assert isinstance(base, HostFacts)
     for newest, found in ((leaving, set()), (gone, {"h1"})):
         hosts = {"h1": replace(base, identity=old.text()), "h2": replace(base, identity=newest.text())}
-        assert set(returned(hosts, {"h1"})) == found
+        assert set(returned_hosts(hosts, {"h1"})) == found
 
 
-def test_the_others_let_a_removed_host_in_by_an_address_that_the_file_does_not_name() -> None:
-    """Its servers learn from them that there is another primary."""
+def test_removed_host_may_connect_from_an_address_that_is_not_in_the_file() -> None:
+    """The removed host's servers must learn that there is a new primary."""
     spec = spec_of(hosts=({"name": "h1"}, {"name": "h2"}))
-    facts = seen().hosts["h1"]
+    facts = observation().hosts["h1"]
     assert isinstance(facts, HostFacts)
     plan = addresses(spec, {f"h{i}": replace(facts, addresses=(f"10.0.0.{i}",)) for i in (1, 2)})
     before = Identity.of(spec, Lineup(place(spec)), "d-1", plan)
@@ -215,7 +217,7 @@ def test_the_others_let_a_removed_host_in_by_an_address_that_the_file_does_not_n
 def test_a_removed_host_that_is_in_the_file_under_another_name_is_in_use() -> None:
     old = replace(MINE, hosts={"h1": {"entry": {}}}, serial=1)
     newest = replace(old, retired={"h9": []}, serial=2)
-    base = seen().hosts["h1"]
+    base = observation().hosts["h1"]
     assert isinstance(base, HostFacts)
     hosts = {"h1": replace(base, identity=newest.text(), boot_id="1", addresses=("10.0.0.1",))}
     former = replace(base, identity=old.text(), boot_id="2", addresses=("10.0.0.9",))
@@ -225,7 +227,7 @@ def test_a_removed_host_that_is_in_the_file_under_another_name_is_in_use() -> No
 
 
 def test_one_host_cannot_remove_the_others() -> None:
-    """Somebody broke into h1 and raised the serial: with `--yes`, apply stopped all other servers."""
+    """Regression: an intruder on h1 raised the serial, and `apply --yes` stopped all other servers."""
     entries: dict[str, dict[str, Any]] = {f"h{i}": {"entry": {}} for i in (1, 2, 3)}
     member = replace(MINE, hosts=entries, serial=4)
     forged = replace(MINE, hosts={"h1": {"entry": {}}}, retired={"h2": [], "h3": []}, serial=10**6)

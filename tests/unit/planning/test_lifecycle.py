@@ -1,4 +1,4 @@
-"""Which versions have an end and which flaws, by the tables."""
+"""End-of-life dates and known vulnerabilities of engine versions."""
 
 from __future__ import annotations
 
@@ -8,7 +8,12 @@ import pytest
 
 from redkeep.model.engine import Engine, Flavor, Version
 from redkeep.model.process import Package
-from redkeep.planning.evidence.lifecycle import FLAWS, end_of_distribution, end_of_fixes, of_distribution
+from redkeep.planning.evidence.lifecycle import (
+    VULNERABILITIES,
+    end_of_distribution,
+    end_of_fixes,
+    is_distro_package,
+)
 
 
 def engine(flavor: Flavor, text: str) -> Engine:
@@ -47,13 +52,13 @@ def test_end_of_fixes(flavor: Flavor, version: str, expected: date | None) -> No
         ("valkey", "9.0.0", None),
     ],
 )
-def test_the_flaw_in_lua(flavor: Flavor, version: str, fix: str | None) -> None:
-    lua = next(f for f in FLAWS if f.id == "CVE-2025-49844")
+def test_lua_vulnerability(flavor: Flavor, version: str, fix: str | None) -> None:
+    lua = next(f for f in VULNERABILITIES if f.id == "CVE-2025-49844")
     assert lua.fix(engine(flavor, version)) == fix
 
 
-def test_a_flaw_of_one_flavor_is_not_the_other_ones() -> None:
-    tls = next(f for f in FLAWS if f.id == "CVE-2026-81934")
+def test_vulnerability_applies_to_one_flavor_only() -> None:
+    tls = next(f for f in VULNERABILITIES if f.id == "CVE-2026-81934")
     assert tls.fix(engine("redis", "8.0.6")) == ""
     assert tls.fix(engine("valkey", "8.0.6")) is None
 
@@ -62,6 +67,6 @@ def test_distributions() -> None:
     assert end_of_distribution("debian", "11") == date(2026, 8, 31)
     assert end_of_distribution("rocky", "9.4") == date(2032, 5, 31)
     assert end_of_distribution("arch", "") is None
-    assert of_distribution(Package("redis-server", "5:7.0.15-1~deb12u10", "Chris Lamb <lamby@debian.org>"))
-    assert not of_distribution(Package("redis", "7.2.4-1.el9.remi", "Remi's RPM repository"))
-    assert not of_distribution(Package("redis-server", "6:7.4.6-1rl1", "Redis Packages <redis@redis.com>"))
+    assert is_distro_package(Package("redis-server", "5:7.0.15-1~deb12u10", "Chris Lamb <lamby@debian.org>"))
+    assert not is_distro_package(Package("redis", "7.2.4-1.el9.remi", "Remi's RPM repository"))
+    assert not is_distro_package(Package("redis-server", "6:7.4.6-1rl1", "Redis Packages <redis@redis.com>"))

@@ -84,7 +84,7 @@ def test_placing_again_changes_nothing(spec: Spec) -> None:
 
 
 @given(specs(), st.data())
-def test_an_interrupted_creation_ends_as_it_began(spec: Spec, data: st.DataObject) -> None:
+def test_interrupted_creation_keeps_its_placement(spec: Spec, data: st.DataObject) -> None:
     placement = place(spec)
     names = data.draw(st.sets(st.sampled_from(sorted(as_existing(placement)))))
     begun = {name: found for name, found in as_existing(placement).items() if name in names}
@@ -173,7 +173,7 @@ def test_a_large_zone_does_not_hold_the_majority_of_votes() -> None:
 
 
 def test_placement_exchanges_replicas_to_use_all_zones() -> None:
-    """Put greedily, the last copy of one shard finds only a host in a zone that it has already."""
+    """Greedy placement would put the last copy of one shard in a zone that the shard already uses."""
     zones = ["a", "c", "a", "b", "d", "b"]
     placement = place(spec_of("cluster", zones, shards=20, replicas=2))
     assert all(len({zones[int(node.host[1])] for node in shard}) == 3 for shard in placement.shards)
@@ -185,7 +185,7 @@ def test_load_is_evened_out_afterwards() -> None:
 
 
 def test_small_zone_does_not_get_a_replica_of_every_shard() -> None:
-    """Five hosts in one zone and one in the other: the one does not carry a copy of everything."""
+    """Five hosts are in one zone, and one host is in the other."""
     placement = place(spec_of("cluster", ["a"] * 5 + ["b"], shards=6))
     assert len(placement.on("h5")) <= 3
 
@@ -264,7 +264,7 @@ def test_nodes_on_a_host_that_left_the_file_are_replaced() -> None:
 @pytest.mark.parametrize(
     "zones", [[None] * 100, ["a"] * 100, ["a"] * 98 + ["b", "c"], ["a", "b", "c", "d"] * 25]
 )
-def test_two_hundred_nodes_take_no_time(zones: list[str | None]) -> None:
+def test_two_hundred_nodes_are_placed_quickly(zones: list[str | None]) -> None:
     spec = spec_of("cluster", zones, shards=100)
     started = time.process_time()
     placement = place(spec)

@@ -1,4 +1,4 @@
-"""What is said about what was measured before anything is changed."""
+"""Preflight checks: problems reported from host facts and probes, before any change."""
 
 from __future__ import annotations
 
@@ -64,13 +64,13 @@ def wanted(spec: Spec, engine: Engine = REDIS) -> tuple[Probe, ...]:
     return wanted_probes(spec, place(spec), addresses(spec, None, engine))
 
 
-def judged(
+def run_checks(
     spec: Spec,
     outcome: Callable[[Probe], str] = lambda probe: "refused",
     engine: Engine = REDIS,
     **more: Any,
 ) -> list[Finding]:
-    """Every host as GOOD, but for what ``more`` says of h1; all probes answered by ``outcome``."""
+    """Runs the checks on GOOD hosts, with ``more`` applied to h1. ``outcome`` gives each probe's result."""
     running = more.pop("running", ())
     placement, plan = place(spec), addresses(spec, None, engine)
     probes = [replace(probe, outcome=outcome(probe)) for probe in wanted_probes(spec, placement, plan)]  # type: ignore[arg-type]
@@ -84,8 +84,8 @@ def rules(found: list[Finding]) -> list[tuple[str, str, str]]:
 
 
 def test_no_problem_if_all_probes_succeed() -> None:
-    assert judged(spec_of("aab", clients="public")) == []
-    assert judged(spec_of(), lambda probe: "open") == []
+    assert run_checks(spec_of("aab", clients="public")) == []
+    assert run_checks(spec_of(), lambda probe: "open") == []
 
 
 def test_every_pair_of_hosts_is_probed() -> None:
@@ -95,7 +95,7 @@ def test_every_pair_of_hosts_is_probed() -> None:
     assert Probe("h2", "h1", "10.0.0.1", 16380, "bus") in found
 
 
-def test_clients_outside_are_tried_from_here() -> None:
+def test_public_client_addresses_are_probed_from_here() -> None:
     outside = wanted(spec_of("aab", "sentinel", clients="public"))
     assert Probe(HERE, "h3", "203.0.0.3", 26379, "client") in outside
     assert Probe("h1", "h3", "203.0.0.3", 26379, "sentinel") in outside
@@ -109,7 +109,7 @@ def test_clients_outside_are_tried_from_here() -> None:
     assert not any(probe.purpose == "bus" for probe in split if probe.source == HERE)
 
 
-def test_a_host_tries_itself_only_through_a_nat() -> None:
+def test_host_probes_itself_only_through_nat() -> None:
     assert any(probe.source == probe.target for probe in wanted(spec_of("aab")))
     assert not any(probe.source == probe.target for probe in wanted(spec_of("aaa")))
     assert not any(probe.source == probe.target for probe in wanted(spec_of("aaabbb"))), (
@@ -123,7 +123,7 @@ def test_this_machine_needs_no_probes() -> None:
 
 @settings(max_examples=15)
 @given(st.integers(31, 120))
-def test_a_large_fleet_is_tried_in_part(count: int) -> None:
+def test_large_fleet_is_probed_in_part(count: int) -> None:
     spec = spec_of("a" * (count - 1) + "b", shards=count, replicas=0)
     found = wanted(spec)
     assert len(found) < 2 * count * 12
@@ -133,7 +133,9 @@ def test_a_large_fleet_is_tried_in_part(count: int) -> None:
 
 
 def test_a_private_address_that_leads_nowhere() -> None:
-    found = judged(spec_of(), lambda probe: "timeout" if "h3" in (probe.source, probe.target) else "refused")
+    found = run_checks(
+        spec_of(), lambda probe: "timeout" if "h3" in (probe.source, probe.target) else "refused"
+    )
     assert [r for r in rules(found) if r[2] == "h3"] == [("private-route", "error", "h3")]
     (finding,) = [f for f in found if f.subject == "h3"]
     assert finding.evidence == "h1, h2 cannot reach 10.0.0.3, ports 6379, 6380, 16379, 16380: timeout"
@@ -142,7 +144,7 @@ def test_a_private_address_that_leads_nowhere() -> None:
 
 
 def test_one_closed_private_port_is_no_routing_problem() -> None:
-    found = judged(
+    found = run_checks(
         spec_of(), lambda probe: "timeout" if (probe.target, probe.port) == ("h3", 16379) else "refused"
     )
     assert rules(found) == [("port-closed", "error", "h3:16379")]
@@ -153,7 +155,7 @@ def test_one_closed_private_port_is_no_routing_problem() -> None:
 
 def test_a_closed_bus_port_names_the_missing_rule() -> None:
     spec = spec_of("aab", clients="public")
-    found = judged(
+    found = run_checks(
         spec, lambda probe: "timeout" if (probe.target, probe.purpose) == ("h3", "bus") else "refused"
     )
     assert rules(found) == [("port-closed", "error", "h3:16379"), ("port-closed", "error", "h3:16380")]
@@ -166,13 +168,13 @@ def test_a_port_closed_to_clients() -> None:
         return "unreachable" if probe.purpose == "client" and probe.target == "h2" else "open"
 
     spec = spec_of("a", "standalone", clients="public")
-    assert judged(spec, outcome) == []
+    assert run_checks(spec, outcome) == []
     pair = spec_of("aa", "standalone", replicas=1, clients="public")
-    found = judged(pair, outcome)
+    found = run_checks(pair, outcome)
     assert rules(found) == [("client-closed", "error", "h2:6379")]
     assert "port 6379, source 0.0.0.0/0" in found[0].fix
     limited = spec_of("aa", "standalone", replicas=1, clients="public", allow_from=("198.51.100.200",))
-    found = judged(limited, outcome)
+    found = run_checks(limited, outcome)
     assert rules(found) == [("client-closed", "warning", "h2:6379")]
     assert "source 198.51.100.200" in found[0].fix
 
@@ -196,17 +198,17 @@ def test_the_reason_of_a_failed_probe_is_shown() -> None:
     ],
 )
 def test_a_port_that_is_taken(listener: Listener, rule: str, subject: str) -> None:
-    found = judged(spec_of(), listeners=(listener,))
+    found = run_checks(spec_of(), listeners=(listener,))
     assert rules(found) == [(rule, "error", subject)]
     assert not listener.process or f"{listener.process}, pid {listener.pid}" in found[0].evidence
 
 
-def test_a_port_that_is_rightly_taken() -> None:
+def test_port_in_legitimate_use() -> None:
     ours = (Listener("10.0.0.1", 6379, "redis-server", 1), Listener("10.0.0.1", 16379, "redis-server", 1))
-    assert judged(spec_of(), listeners=ours, running=("h1:6379",)) == []
-    assert len(judged(spec_of(), listeners=ours, running=("h2:6379",))) == 2
-    assert judged(spec_of(), listeners=(Listener("172.17.0.1", 6379, "redis-server", 1),)) == []
-    assert judged(spec_of(mode="sentinel"), listeners=(Listener("*", 16379, "nginx", 1),)) == []
+    assert run_checks(spec_of(), listeners=ours, running=("h1:6379",)) == []
+    assert len(run_checks(spec_of(), listeners=ours, running=("h2:6379",))) == 2
+    assert run_checks(spec_of(), listeners=(Listener("172.17.0.1", 6379, "redis-server", 1),)) == []
+    assert run_checks(spec_of(mode="sentinel"), listeners=(Listener("*", 16379, "nginx", 1),)) == []
 
 
 @pytest.mark.parametrize(
@@ -224,7 +226,7 @@ def test_a_port_that_is_rightly_taken() -> None:
 def test_ports_of_outgoing_connections(mode: str, port: int, reserved: str, words: tuple[str, ...]) -> None:
     kernel = {**GOOD.kernel, "net.ipv4.ip_local_port_range": "32768\t60999"}
     kernel |= {"net.ipv4.ip_local_reserved_ports": reserved} if reserved else {}
-    found = judged(spec_of(mode=mode, port=port), kernel=kernel)
+    found = run_checks(spec_of(mode=mode, port=port), kernel=kernel)
     assert rules(found)[:1] == ([("outgoing-ports", "warning", "h1")] if words else [])
     for word in words:
         assert word in f"{found[0].evidence} {found[0].fix}"
@@ -236,7 +238,7 @@ def test_ports_of_outgoing_connections(mode: str, port: int, reserved: str, word
 )
 def test_memory(maxmemory: str, severity: str | None) -> None:
     """Two nodes on each host of 4 GiB."""
-    found = judged(spec_of(maxmemory=maxmemory, persistence="none"))
+    found = run_checks(spec_of(maxmemory=maxmemory, persistence="none"))
     expected = [("memory", severity, f"h{i}") for i in (1, 2, 3)] if severity else []
     assert rules(found) == expected
     assert all("maxmemory: 1536MiB or less" in f.fix for f in found)
@@ -258,7 +260,7 @@ def test_memory(maxmemory: str, severity: str | None) -> None:
 )
 def test_disk(persistence: str, free: float, running: tuple[str, ...], severity: str | None) -> None:
     spec = spec_of(maxmemory="1GiB", persistence=persistence)
-    found = judged(spec, disk_free=int(free * GIB), running=running)
+    found = run_checks(spec, disk_free=int(free * GIB), running=running)
     assert rules(found) == ([("disk", severity, "h1")] if severity else [])
 
 
@@ -266,7 +268,7 @@ def test_disk(persistence: str, free: float, running: tuple[str, ...], severity:
     ("clock", "unsure", "told"), [(0.5, 0.0, False), (0.6, 0.0, True), (-0.6, 0.0, True), (0.6, 0.2, False)]
 )
 def test_clocks(clock: float, unsure: float, told: bool) -> None:
-    found = judged(spec_of(), clock=clock, clock_uncertainty=unsure)
+    found = run_checks(spec_of(), clock=clock, clock_uncertainty=unsure)
     assert [f.rule for f in found] == ["preflight-clock"] * told
     assert all("h1" in f.subject + f.evidence for f in found)
 
@@ -283,7 +285,7 @@ def test_clocks(clock: float, unsure: float, told: bool) -> None:
     ],
 )
 def test_kernel_settings_that_apply_cannot_change(changes: dict[str, Any], told: bool) -> None:
-    found = judged(spec_of(), **{"kernel": {"vm.overcommit_memory": "0"}, **changes})
+    found = run_checks(spec_of(), **{"kernel": {"vm.overcommit_memory": "0"}, **changes})
     assert rules(found) == [("kernel", "warning", "h1")] * told
 
 
@@ -299,8 +301,8 @@ def test_kernel_settings_that_apply_cannot_change(changes: dict[str, Any], told:
 )
 def test_the_bundled_server_does_not_run_everywhere(changes: dict[str, Any], rule: str | None) -> None:
     bundled = spec_of(engine={"source": "bundled"})
-    assert rules(judged(bundled, **changes)) == ([(rule, "error", "h1")] if rule else [])
-    assert judged(spec_of(engine={"source": "package"}), **changes) == []
+    assert rules(run_checks(bundled, **changes)) == ([(rule, "error", "h1")] if rule else [])
+    assert run_checks(spec_of(engine={"source": "package"}), **changes) == []
 
 
 @pytest.mark.parametrize(
@@ -310,7 +312,7 @@ def test_the_bundled_server_does_not_run_everywhere(changes: dict[str, Any], rul
 def test_systems_that_are_too_old_for_the_start_gate(
     systemd: tuple[int, int], bash: tuple[int, int], told: str
 ) -> None:
-    found = judged(spec_of(), versions={"systemd": systemd, "bash": bash})
+    found = run_checks(spec_of(), versions={"systemd": systemd, "bash": bash})
     assert [f.evidence for f in found] == [f"h1 is too old: it has {told}"] * bool(told)
 
 

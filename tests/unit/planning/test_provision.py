@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.unit.planning.simulate import Setup, bare, carry_out_all, desired_of, observe, plan_of
+from tests.unit.planning.simulate import Setup, apply_all, bare, desired_of, observe, plan_of
 
 from redkeep.model.plan import Step
 from redkeep.model.spec import Spec
@@ -21,7 +21,7 @@ def setup_of(**keys: Any) -> Setup:
 
 
 SETUP = setup_of()
-UP = carry_out_all(SETUP, bare(SETUP))
+UP = apply_all(SETUP, bare(SETUP))
 DESIRED = desired_of(SETUP, UP)
 NODE = DESIRED.node("h1:6379")
 
@@ -33,7 +33,7 @@ def facts_of(observed: Observed, host: str = "h1") -> HostFacts:
 
 
 def steps(**changes: Any) -> list[Step]:
-    """What is planned when the first host shows something else."""
+    """Returns the planned steps when the first host's facts differ."""
     observed = observe(SETUP, UP)
     hosts = {**observed.hosts, "h1": replace(facts_of(observed), **changes)}
     return list(provision(DESIRED, replace(observed, hosts=hosts)))
@@ -124,17 +124,17 @@ def test_the_kernel(kernel: dict[str, str], expected: list[str]) -> None:
     assert kernel_reasons(replace(facts_of(observe(SETUP, UP)), kernel=kernel)) == expected
 
 
-def test_a_firewall_comes_and_goes() -> None:
-    """Who took allow_from out of the file would otherwise still be shut out."""
+def test_firewall_is_added_and_removed() -> None:
+    """Otherwise clients would stay blocked after allow_from is removed from the file."""
     guarded = setup_of(allow_from=["198.51.100.0/24"])
-    world = carry_out_all(SETUP, bare(SETUP))
+    world = apply_all(SETUP, bare(SETUP))
     assert plan_of(guarded, world).ids == {"prepare-host:h1", "prepare-host:h2", "prepare-host:h3"}
-    closed = carry_out_all(guarded, world)
+    closed = apply_all(guarded, world)
     assert closed.machines["h1"].firewall
     plan = plan_of(SETUP, closed)
     assert plan.ids == {"prepare-host:h1", "prepare-host:h2", "prepare-host:h3"}
     assert all(s.why == "the firewall is no longer wanted" for s in plan)
-    opened = carry_out_all(SETUP, closed)
+    opened = apply_all(SETUP, closed)
     assert not opened.machines["h1"].firewall
     stopped = closed.with_machine("h1", firewall=False)
     assert "the firewall is not loaded" in next(s.why for s in plan_of(guarded, stopped))
@@ -142,7 +142,7 @@ def test_a_firewall_comes_and_goes() -> None:
 
 def test_without_systemd_services_are_named_by_folder() -> None:
     local = Setup.of(Spec.model_validate({"mode": "standalone", "hosts": ["local"], "replicas": 1}))
-    world = carry_out_all(local, bare(local))
+    world = apply_all(local, bare(local))
     facts = facts_of(observe(local, world), "local")
     assert set(facts.services) == {n.paths.folder for n in desired_of(local, world).nodes}
-    assert plan_of(local, world.having("local:6379", runs=False)).ids == {"start:local:6379"}
+    assert plan_of(local, world.with_server("local:6379", runs=False)).ids == {"start:local:6379"}

@@ -1,4 +1,4 @@
-"""Quoting: what a server reads back is what was meant. Real servers are asked in tests/live/test_acl_live.py."""
+"""A server reads quoted values back unchanged. tests/live/test_acl_live.py tests this on real servers."""
 
 from __future__ import annotations
 

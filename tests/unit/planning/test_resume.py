@@ -1,7 +1,7 @@
-"""The promise that everything else rests on: an interrupted plan, planned again, is the rest of that plan.
+"""The core guarantee: planning again after an interruption gives the rest of the plan.
 
-For every plan and every prefix of it (of the stage that was interrupted any subset of its steps may have been done),
-planning from the state after that prefix gives the steps that are left, by their identifiers; and after all: none.
+For every prefix of every plan (with any subset of the interrupted stage), the new plan has the IDs of the remaining
+steps. After the last step, the plan is empty.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from tests.unit.planning.simulate import (
     SECRETS,
     Setup,
     World,
+    apply_all,
     bare,
-    carry_out,
-    carry_out_all,
     desired_of,
     fail_over,
     lose_disk,
     plan_of,
+    run_step,
     stop,
 )
 
@@ -84,7 +84,7 @@ def specs(draw: st.DrawFn, flavor: str = "redis") -> Spec:
 
 
 def changes(mode: str, local: bool) -> st.SearchStrategy[dict[str, Any]]:
-    """What may be changed at any time, on a running deployment too."""
+    """Changes that are allowed at any time, also on a running deployment."""
     return st.fixed_dictionaries(
         {
             "maxmemory": st.sampled_from((None, "1GiB", "300mb")),
@@ -108,14 +108,16 @@ def setups(flavor: str | None = None) -> st.SearchStrategy[Setup]:
     return engines.flatmap(lambda e: specs(e.flavor).map(lambda spec: Setup.of(spec, e)))
 
 
-def check_resume(setup: Setup, world: World, data: st.DataObject, *, unborn: bool = False) -> World:
-    """Every prefix of the plan from here; of each stage, a drawn subset. Returns the world where nothing is left.
+def check_resume(
+    setup: Setup, world: World, data: st.DataObject, *, ignore_switchovers: bool = False
+) -> World:
+    """Checks every prefix of the plan, with a random subset of each stage. Returns the final world.
 
-    ``unborn``: there may be primaries without replicas at first; restarts hand over as soon as there is anybody to.
+    ``ignore_switchovers``: needed during creation, because these steps are only planned once a primary has a replica.
     """
 
     def ids_of(plan: Plan) -> set[str]:
-        return {i for i in plan.ids if not (unborn and i.startswith("hand-over:"))}
+        return {i for i in plan.ids if not (ignore_switchovers and i.startswith("hand-over:"))}
 
     plan = plan_of(setup, world)
     while plan:
@@ -128,8 +130,8 @@ def check_resume(setup: Setup, world: World, data: st.DataObject, *, unborn: boo
         half = world
         for step in stage.steps:
             if step.id in done:
-                half = carry_out(setup, half, step)
-            world = carry_out(setup, world, step)
+                half = run_step(setup, half, step)
+            world = run_step(setup, world, step)
         assert ids_of(plan_of(setup, half)) == ids_of(plan) - done, (
             f"interrupted in {stage.name} after {sorted(done)}"
         )
@@ -147,7 +149,7 @@ def test_a_creation_interrupted_anywhere(setup: Setup, data: st.DataObject) -> N
 
 
 def changed(setup: Setup, **values: Any) -> Setup:
-    """The same deployment with other words in its file."""
+    """Returns the setup with a changed deployment file."""
     return replace(setup, spec=Spec.model_validate(setup.spec.model_dump() | values))
 
 
@@ -158,7 +160,7 @@ def at_random(world: World, data: st.DataObject, kind: str) -> str:
 @many
 @given(setups(), st.data())
 def test_a_change_of_settings_interrupted_anywhere(setup: Setup, data: st.DataObject) -> None:
-    world = carry_out_all(setup, bare(setup))
+    world = apply_all(setup, bare(setup))
     values = data.draw(changes(setup.spec.mode, setup.spec.is_local), label="values")
     if setup.spec.clients == "public":
         values["auth"] = "password"
@@ -168,28 +170,26 @@ def test_a_change_of_settings_interrupted_anywhere(setup: Setup, data: st.DataOb
 @many
 @given(setups(), st.data())
 def test_a_change_in_the_middle_of_a_creation(setup: Setup, data: st.DataObject) -> None:
-    """Stopped before it was done, and then another file: the plan is again the plan to its end."""
+    """The deployment file changes after an interruption, and the new plan is resumable too."""
     world = bare(setup)
     for _ in range(data.draw(st.integers(1, 8), label="stages")):
         if not (plan := plan_of(setup, world)):
             break
         for step in data.draw(st.sets(st.sampled_from(range(len(plan.stages[0].steps)))), label="some"):
-            world = carry_out(setup, world, plan.stages[0].steps[step])
+            world = run_step(setup, world, plan.stages[0].steps[step])
     values = data.draw(changes(setup.spec.mode, setup.spec.is_local), label="values")
     if setup.spec.clients == "public":
         values["auth"] = "password"
     if setup.spec.mode == "sentinel":
-        values["failover"] = (
-            setup.spec.failover
-        )  # what a Sentinel was told that does not run yet is seen when it does
-    check_resume(changed(setup, **values), world, data, unborn=True)
+        values["failover"] = setup.spec.failover  # a Sentinel's settings can only be observed once it runs
+    check_resume(changed(setup, **values), world, data, ignore_switchovers=True)
 
 
 @many
 @given(setups(), st.data())
 def test_nothing_is_planned_after_a_failover(setup: Setup, data: st.DataObject) -> None:
-    """Roles swapped, slots moved to the replica: the engine decides that, and the file does not put it back."""
-    world = carry_out_all(setup, bare(setup))
+    """The engine swaps roles and slot owners, and apply does not revert that."""
+    world = apply_all(setup, bare(setup))
     primaries = [n.name for n in setup.placement.servers if n.initial_role == "primary"]
     name = data.draw(st.sampled_from(primaries), label="primary")
     if setup.spec.replicas:
@@ -205,7 +205,7 @@ def test_nothing_is_planned_after_a_failover(setup: Setup, data: st.DataObject) 
 @many
 @given(setups(), st.data())
 def test_stopped_servers_are_only_started(setup: Setup, data: st.DataObject) -> None:
-    world = carry_out_all(setup, bare(setup))
+    world = apply_all(setup, bare(setup))
     names = data.draw(st.sets(st.sampled_from(sorted(world.servers)), min_size=1), label="stopped")
     for name in names:
         world = stop(world, name)
@@ -216,8 +216,8 @@ def test_stopped_servers_are_only_started(setup: Setup, data: st.DataObject) -> 
 @many
 @given(setups(), st.data())
 def test_a_lost_disk_is_filled_again(setup: Setup, data: st.DataObject) -> None:
-    """Of any replica: what was primary has been replaced by then."""
-    world = carry_out_all(setup, bare(setup))
+    """Only replicas are tested, because a primary would have failed over by then."""
+    world = apply_all(setup, bare(setup))
     name = at_random(world, data, "lost")
     if name in {n.name for n in setup.placement.servers if n.initial_role == "primary"}:
         if not setup.spec.replicas:
@@ -235,8 +235,8 @@ def test_a_lost_disk_is_filled_again(setup: Setup, data: st.DataObject) -> None:
 @many
 @given(setups(), st.data())
 def test_an_upgrade_of_the_engine(setup: Setup, data: st.DataObject) -> None:
-    """A version that the file names: installed, then shard by shard the replicas, a hand-over, the former primary."""
-    world = carry_out_all(setup, bare(setup))
+    """Installs the pinned version. Then, for each shard: restart replicas, switch over, restart the old primary."""
+    world = apply_all(setup, bare(setup))
     newer = Engine(setup.engine.flavor, Version(9, 3, 2))
     source = {"flavor": newer.flavor, "source": "package", "version": str(newer.version)}
     wanted = replace(changed(setup, engine=source), engine=newer)
@@ -270,7 +270,7 @@ def _follows(setup: Setup, world: World, name: str, primary: str) -> bool:
 @many
 @given(setups(), st.data())
 def test_other_passwords_and_certificates(setup: Setup, data: st.DataObject) -> None:
-    world = carry_out_all(setup, bare(setup))
+    world = apply_all(setup, bare(setup))
     rotated = replace(
         SECRETS,
         app="another",

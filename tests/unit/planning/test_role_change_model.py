@@ -1,14 +1,14 @@
-"""A change of the primary as a state machine, and every order in which its participants can act, stop and come back.
+"""Model check of a switchover: every order in which its participants can act, stop and return.
 
-Participants: the command (`redkeep switchover`, or the stop script, which takes the same steps), the old primary, the
-candidate, a third server, and the Sentinels as one. Any of them can be killed at any point; a server is started again
-behind its start script (``hooks/gate.sh``), or stays dead. What `redkeep apply` does comes from the planner itself.
+Participants: the command (`redkeep switchover`, or the stop script, which has the same steps), the old primary, the
+candidate, a third server, and the Sentinels as one. Each can be killed at any point. A killed server restarts through
+``hooks/gate.sh``, or stays dead. The steps of `redkeep apply` come from the real planner.
 
-Two properties hold in every state that can be reached:
-- No acknowledged write is dropped. One whose only holders were killed is not counted: no switchover is needed for that.
-- There is a way on: by itself, or by one `redkeep apply`, the deployment gets to one primary that all others follow.
+Two properties hold in every reachable state:
+- No acknowledged write is lost, unless all servers that had it were killed, which can happen without a switchover.
+- The deployment can reach one primary with all others as its replicas, by itself or with one `redkeep apply`.
 
-Not modelled: writes reach linked replicas at once (the commands wait for equal offsets), and networks do not break.
+Assumptions: writes reach linked replicas immediately (the commands wait for equal offsets), and networks do not fail.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from functools import cache
 from typing import NamedTuple
 
 import pytest
-from tests.unit.planning.simulate import bare, carry_out_all, desired_of, observe
+from tests.unit.planning.simulate import apply_all, bare, desired_of, observe
 from tests.unit.planning.test_replication import setup_of
 
 from redkeep.errors import RefusedError
@@ -31,24 +31,26 @@ from redkeep.planning.switchover import NOWHERE
 
 OLD, CANDIDATE, THIRD = SERVERS = range(3)
 NAMES = ("the old primary", "the candidate", "the third server", "127.0.0.1:1")
-#: What a server follows, beside another one: nobody, since it is a primary; or an address where nothing listens.
-NOBODY, NO_PLACE = -1, 3
+#: Special replication sources: none (the server is a primary), or an address where nothing listens.
+NO_SERVER, DEAD_END = -1, 3
 OVER = 9  # the command ended, or was killed
 
 
 class Server(NamedTuple):
     state: str = "up"  # up, down (it is started again), dead
-    follows: int = NOBODY
-    file: int = NOBODY  # whom it follows after a restart, by node.conf
-    linked: bool = False  # it has a link to whom it follows
+    follows: int = NO_SERVER
+    file: int = NO_SERVER  # its primary after a restart, from node.conf
+    linked: bool = False  # its replication link is up
     data: int = 1  # the writes that it has, a bit for each
     failing_over: bool = False  # master_failover_state:failover-in-progress
-    returns: int = NOBODY  # gate.returns: the server that has newer writes, which this one copies to be the primary again
+    returns: int = (
+        NO_SERVER  # gate.returns: the server to copy newer writes from before becoming primary again
+    )
     copied: bool = False  # it has had a link since its start
 
     @property
-    def leads(self) -> bool:
-        return self.state == "up" and self.follows == NOBODY
+    def is_primary(self) -> bool:
+        return self.state == "up" and self.follows == NO_SERVER
 
 
 class State(NamedTuple):
@@ -57,18 +59,18 @@ class State(NamedTuple):
         Server(follows=OLD, file=OLD, linked=True),
         Server(follows=OLD, file=OLD, linked=True),
     )
-    command: int = 0  # how many of its steps are done
+    command: int = 0  # number of completed steps
     kills: int = 0
     acknowledged: int = 1
-    # the Sentinels: whom they name, whether it was no working primary when they last looked, whom they are promoting
+    # Sentinel state: the current primary, whether it failed the last check, and the replica being promoted
     named: int = OLD
     doubt: bool = False
-    promoting: int = NOBODY
-    told: bool = False  # the one that they promote was sent REPLICAOF NO ONE
+    promoting: int = NO_SERVER
+    told: bool = False  # REPLICAOF NO ONE was sent to the replica being promoted
     preferred: int = CANDIDATE  # by replica-priority, until it is restarted (run/steps/preferring.py)
     late: bool = False  # the command's connection to a Sentinel has ended (EXPIRY in sentinelswitchover.py)
 
-    def having(self, number: int, **changes: object) -> State:
+    def with_server(self, number: int, **changes: object) -> State:
         servers = list(self.servers)
         servers[number] = servers[number]._replace(**changes)  # type: ignore[arg-type]
         return self._replace(servers=tuple(servers))
@@ -77,7 +79,7 @@ class State(NamedTuple):
         """REPLICAOF, with CONFIG REWRITE."""
         file = primary if saved else self.servers[number].file
         same = self.servers[number].follows == primary
-        return self.having(
+        return self.with_server(
             number,
             follows=primary,
             file=file,
@@ -86,7 +88,7 @@ class State(NamedTuple):
         )
 
 
-Moves = Iterator[tuple[str, State]]
+Transitions = Iterator[tuple[str, State]]
 
 
 @dataclass(frozen=True)
@@ -95,14 +97,14 @@ class Model:
     #: every write survives a restart (an append-only file); otherwise a server comes back with nothing
     durable: bool
     kills: int = 2
-    # what the tests take away to see that the model finds the loss
+    # precautions that tests disable, to check that the model finds the loss
     fence: bool = True  # the old primary becomes a replica before another server is promoted
     waits: bool = True  # a replica that died in a switchover does not start before that has ended
     replicas: int = 2
 
-    # What happens by itself ------------------------------------------------------------------------------------------
+    # Automatic transitions ----------------------------------------------------------------------------------
 
-    def alone(self, state: State) -> Moves:
+    def automatic(self, state: State) -> Transitions:
         for number in SERVERS:
             yield from self.link(state, number)
             if state.servers[number].state == "down":
@@ -110,44 +112,49 @@ class Model:
             yield from self.take_back(state, number)
         yield from self.by_sentinels(state) if self.sentinels else self.engine(state)
 
-    def take_back(self, state: State, number: int) -> Moves:
+    def take_back(self, state: State, number: int) -> Transitions:
         """``take_back`` in gate.sh"""
         me = state.servers[number]
-        if me.state != "up" or me.returns == NOBODY:
+        if me.state != "up" or me.returns == NO_SERVER:
             return
         it, other, mine = state.servers[me.returns], NAMES[me.returns], NAMES[number]
-        leading = [n for n in SERVERS if state.servers[n].leads and n != me.returns]
-        if me.leads:
-            yield f"{mine} is a primary already", state.having(number, returns=NOBODY)
+        leading = [n for n in SERVERS if state.servers[n].is_primary and n != me.returns]
+        if me.is_primary:
+            yield f"{mine} is a primary already", state.with_server(number, returns=NO_SERVER)
         elif leading:
-            after = state.having(number, returns=NOBODY).following(number, leading[0])
+            after = state.with_server(number, returns=NO_SERVER).following(number, leading[0])
             yield f"{mine} follows {NAMES[leading[0]]} for good", after
         elif it.state != "up":
             return
-        elif it.leads:
+        elif it.is_primary:
             if me.linked and me.follows == me.returns:
-                yield f"{mine} makes {other} refuse writes", state.following(me.returns, NO_PLACE)
-        elif it.follows != NO_PLACE:
-            yield f"{mine} makes {other} refuse writes", state.following(me.returns, NO_PLACE)
+                yield f"{mine} makes {other} refuse writes", state.following(me.returns, DEAD_END)
+        elif it.follows != DEAD_END:
+            yield f"{mine} makes {other} refuse writes", state.following(me.returns, DEAD_END)
         elif me.copied:
-            after = state.following(number, NOBODY)
+            after = state.following(number, NO_SERVER)
             yield f"{mine} becomes the primary again", after
         elif (best := self.source(state, number)) != me.returns:
-            after = state.having(number, returns=best).following(number, best)
+            after = state.with_server(number, returns=best).following(number, best)
             yield f"{mine} chooses {NAMES[best]} instead", after
         else:
-            after = state.following(me.returns, NOBODY, saved=False)
+            after = state.following(me.returns, NO_SERVER, saved=False)
             yield f"{mine} makes {other} the primary for a while", after
 
-    def link(self, state: State, number: int) -> Moves:
+    def link(self, state: State, number: int) -> Transitions:
         """A replica copies from a server that is a primary, or has a link itself (replication.c, ``syncCommand``)."""
         me = state.servers[number]
         if me.state != "up" or me.linked or me.failing_over or me.follows not in SERVERS:
             return
         source = state.servers[me.follows]
-        if source.state == "up" and not source.failing_over and (source.leads or source.linked):
+        if source.state == "up" and not source.failing_over and (source.is_primary or source.linked):
             text = f"{NAMES[number]} copies from {NAMES[me.follows]}"
-            yield text, spread(state.having(number, linked=True, copied=True, data=source.data), number)
+            yield (
+                text,
+                replicate_writes(
+                    state.with_server(number, linked=True, copied=True, data=source.data), number
+                ),
+            )
 
     def source(self, state: State, number: int) -> int:
         """``look_at_replicas``"""
@@ -155,38 +162,41 @@ class Model:
         able = [n for n in SERVERS if n != number and servers[n].state == "up"]
         return max(able, key=lambda n: (servers[n].data, n == me.returns))
 
-    def engine(self, state: State) -> Moves:
-        """FAILOVER TO, after the old primary has followed the candidate (replication.c, ``syncCommand``). If that is dead,
-        the old primary's host ends it (``end_failover`` in gate.sh); here `apply` has to."""
+    def engine(self, state: State) -> Transitions:
+        """FAILOVER TO, after the old primary became the candidate's replica (replication.c, ``syncCommand``). If the
+        candidate is dead, ``end_failover`` in gate.sh ends the failover; in this model, `apply` does.
+        """
         old, new = state.servers[OLD], state.servers[CANDIDATE]
         if not old.failing_over or new.state != "up":
             return
-        if new.leads:
+        if new.is_primary:
             yield (
                 "the candidate is a primary already, and the failover ends",
-                state.following(OLD, NOBODY, saved=False),
+                state.following(OLD, NO_SERVER, saved=False),
             )
         elif (
             new.linked or not self.durable
         ):  # a snapshot has the replication ID, an append-only file has none
-            after = state.having(CANDIDATE, follows=NOBODY, linked=False).having(OLD, failing_over=False)
+            after = state.with_server(CANDIDATE, follows=NO_SERVER, linked=False).with_server(
+                OLD, failing_over=False
+            )
             yield "the engine promotes the candidate", after
         else:
-            yield "the candidate refuses, and the failover ends", state.following(OLD, NOBODY, saved=False)
+            yield "the candidate refuses, and the failover ends", state.following(OLD, NO_SERVER, saved=False)
 
-    def by_sentinels(self, state: State) -> Moves:
-        """sentinel.c. They look at servers every ten seconds only."""
+    def by_sentinels(self, state: State) -> Transitions:
+        """Models sentinel.c. Sentinels poll servers only every ten seconds."""
         named = state.servers[state.named]
-        if state.doubt != (not named.leads):
-            late = state.late or (not named.leads and state.command != OVER)
-            yield "the Sentinels look at the primary", state._replace(doubt=not named.leads, late=late)
-        if state.promoting == NOBODY:
-            if state.doubt and (found := selected(state)) != NOBODY:
+        if state.doubt != (not named.is_primary):
+            late = state.late or (not named.is_primary and state.command != OVER)
+            yield "the Sentinels look at the primary", state._replace(doubt=not named.is_primary, late=late)
+        if state.promoting == NO_SERVER:
+            if state.doubt and (found := select_replica(state)) != NO_SERVER:
                 yield (
                     f"the Sentinels begin to promote {NAMES[found]}",
                     state._replace(promoting=found, told=False),
                 )
-            if named.leads and not state.doubt:
+            if named.is_primary and not state.doubt:
                 for number in SERVERS:
                     it = state.servers[number]
                     if number != state.named and it.state == "up" and it.follows != state.named:
@@ -194,29 +204,29 @@ class Model:
                         yield text, state.following(number, state.named)
             return
         target, number = state.servers[state.promoting], state.promoting
-        if target.state != "up" or (state.told and not target.leads):
-            yield "the Sentinels give up this failover", state._replace(promoting=NOBODY, told=False)
+        if target.state != "up" or (state.told and not target.is_primary):
+            yield "the Sentinels give up this failover", state._replace(promoting=NO_SERVER, told=False)
         elif not state.told:
             yield (
                 f"the Sentinels promote {NAMES[number]}",
-                state.following(number, NOBODY)._replace(told=True),
+                state.following(number, NO_SERVER)._replace(told=True),
             )
         else:
             text = f"the Sentinels name {NAMES[number]}"
-            yield text, state._replace(named=number, promoting=NOBODY, told=False, doubt=False)
+            yield text, state._replace(named=number, promoting=NO_SERVER, told=False, doubt=False)
 
-    # The start script, hooks/gate.sh -----------------------------------------------------------------------------------
+    # The start script, hooks/gate.sh ------------------------------------------------------------------------
 
-    def started(self, state: State, number: int, file: int | None = None, **more: int) -> Moves:
+    def started(self, state: State, number: int, file: int | None = None, **more: int) -> Transitions:
         follows = state.servers[number].file if file is None else file
         text = f"{NAMES[number]} starts as " + (
-            f"a replica of {NAMES[follows]}" if follows != NOBODY else "a primary"
+            f"a replica of {NAMES[follows]}" if follows != NO_SERVER else "a primary"
         )
-        # it takes a second at least, in which the command has sent what it sends within milliseconds
+        # A start takes at least a second. The command sends its requests within milliseconds.
         state = state._replace(late=state.command != OVER)
-        yield text, state.having(number, state="up", follows=follows, file=follows, linked=False, **more)
+        yield text, state.with_server(number, state="up", follows=follows, file=follows, linked=False, **more)
 
-    def start(self, state: State, number: int) -> Moves:
+    def start(self, state: State, number: int) -> Transitions:
         file = state.servers[number].file
         if not self.sentinels:
             followed = state.servers[file] if file in SERVERS else None
@@ -227,45 +237,45 @@ class Model:
                 if followed.failing_over:
                     yield (
                         f"{NAMES[number]} ends the failover before it starts",
-                        state.following(file, NOBODY, saved=False),
+                        state.following(file, NO_SERVER, saved=False),
                     )
                     return
-                if state.servers[number].returns == NOBODY:
-                    file = NOBODY
-            leading = [n for n in SERVERS if n != number and state.servers[n].leads]
-            if file == NOBODY and leading:  # gate_replication
+                if state.servers[number].returns == NO_SERVER:
+                    file = NO_SERVER
+            leading = [n for n in SERVERS if n != number and state.servers[n].is_primary]
+            if file == NO_SERVER and leading:  # gate_replication
                 file = leading[0]
-        elif file == NOBODY and state.named != number:
+        elif file == NO_SERVER and state.named != number:
             file = state.named
-        if file != NOBODY:
+        if file != NO_SERVER:
             yield from self.follow(state, number, file)
-        elif not self.sentinels and (newer := ahead(state, number)) != NOBODY:
+        elif not self.sentinels and (newer := replica_ahead(state, number)) != NO_SERVER:
             yield from self.started(state, number, newer, returns=newer)
-        elif ahead(state, number) == NOBODY and state.promoting == NOBODY:
-            # if the Sentinels believe that it is down, it gives them time to begin, and then they see it again
-            begins = self.sentinels and state.doubt and selected(state) != NOBODY
+        elif replica_ahead(state, number) == NO_SERVER and state.promoting == NO_SERVER:
+            # If the Sentinels consider the server down, it gives them time to begin a failover before it starts.
+            begins = self.sentinels and state.doubt and select_replica(state) != NO_SERVER
             yield from () if begins else self.started(state._replace(doubt=False), number, file)
 
-    def follow(self, state: State, number: int, file: int) -> Moves:
+    def follow(self, state: State, number: int, file: int) -> Transitions:
         """``wait_for_switchover``"""
         followed = state.servers[file] if file in SERVERS else None
         others = [s for n, s in enumerate(state.servers) if n not in (number, file) and s.state == "up"]
         if not (self.sentinels and self.waits and followed and followed.state == "up"):
-            if self.sentinels and self.waits and state.promoting != NOBODY:
+            if self.sentinels and self.waits and state.promoting != NO_SERVER:
                 return
             yield from self.started(state, number, file)
-        elif followed.leads:
+        elif followed.is_primary:
             if state.named != file or not state.doubt:
                 yield from self.started(state, number, file)
         elif state.named not in (file, number):
             yield from self.follow(state, number, state.named)
-        elif not others and state.promoting == NOBODY and state.named == file:
+        elif not others and state.promoting == NO_SERVER and state.named == file:
             text = f"the start script of {NAMES[number]} makes {NAMES[file]} the primary again"
-            yield text, state.following(file, NOBODY)
+            yield text, state.following(file, NO_SERVER)
 
-    # The command ---------------------------------------------------------------------------------------------------------
+    # The command --------------------------------------------------------------------------------------------
 
-    def by_command(self, state: State) -> Moves:
+    def by_command(self, state: State) -> Transitions:
         if state.command == OVER:
             return
         yield "the command is killed", state._replace(command=OVER, late=False)
@@ -281,9 +291,9 @@ class Model:
         def to(primary: int) -> Callable[[State], tuple[str, State] | None]:
             def step(state: State) -> tuple[str, State] | None:
                 old, new = state.servers[:2]
-                if old.state != "up" or new.state != "up" or old.data != new.data or new.leads:
+                if old.state != "up" or new.state != "up" or old.data != new.data or new.is_primary:
                     return None  # the offsets are compared before each of the two
-                if primary == NO_PLACE and any(s.state == "up" and not s.linked for s in state.servers[1:]):
+                if primary == DEAD_END and any(s.state == "up" and not s.linked for s in state.servers[1:]):
                     return None
                 return f"the command makes the old primary a replica of {NAMES[primary]}", state.following(
                     OLD, primary
@@ -292,40 +302,40 @@ class Model:
             return step
 
         def ask(state: State) -> tuple[str, State] | None:
-            if state.promoting != NOBODY or state.late or (found := selected(state)) == NOBODY:
+            if state.promoting != NO_SERVER or state.late or (found := select_replica(state)) == NO_SERVER:
                 return None  # INPROG, NOGOODSLAVE
             return "SENTINEL FAILOVER", state._replace(promoting=found, told=False)
 
         def afterwards(state: State) -> tuple[str, State] | None:
-            leading = [n for n in SERVERS[1:] if state.servers[n].leads]
+            leading = [n for n in SERVERS[1:] if state.servers[n].is_primary]
             if not leading or state.servers[OLD].state != "up":
                 return None
             return f"the command makes the old primary follow {NAMES[leading[0]]}", state.following(
                 OLD, leading[0]
             )
 
-        return [*([to(NO_PLACE), to(CANDIDATE)] if self.fence else []), ask, afterwards]
+        return [*([to(DEAD_END), to(CANDIDATE)] if self.fence else []), ask, afterwards]
 
     def plain_steps(self) -> list[Callable[[State], tuple[str, State] | None]]:
         """``_by_command`` in run/steps/switchover.py"""
 
         def ask(state: State) -> tuple[str, State] | None:
             old, new = state.servers[:2]
-            if not old.leads or new.state != "up" or not new.linked or new.follows != OLD:
+            if not old.is_primary or new.state != "up" or not new.linked or new.follows != OLD:
                 return None
-            return "FAILOVER TO the candidate", state.having(OLD, follows=CANDIDATE, failing_over=True)
+            return "FAILOVER TO the candidate", state.with_server(OLD, follows=CANDIDATE, failing_over=True)
 
         def rewrite(number: int) -> Callable[[State], tuple[str, State] | None]:
             def step(state: State) -> tuple[str, State] | None:
                 it = state.servers[number]
-                if not state.servers[CANDIDATE].leads or it.state != "up":
+                if not state.servers[CANDIDATE].is_primary or it.state != "up":
                     return None
-                return f"{NAMES[number]} saves its role", state.having(number, file=it.follows)
+                return f"{NAMES[number]} saves its role", state.with_server(number, file=it.follows)
 
             return step
 
         def third(state: State) -> tuple[str, State] | None:
-            if not state.servers[CANDIDATE].leads or state.servers[THIRD].state != "up":
+            if not state.servers[CANDIDATE].is_primary or state.servers[THIRD].state != "up":
                 return None
             return "the command makes the third server follow the candidate", state.following(
                 THIRD, CANDIDATE
@@ -333,22 +343,22 @@ class Model:
 
         return [ask, rewrite(CANDIDATE), rewrite(OLD), third]
 
-    # Clients, faults, and `redkeep apply` --------------------------------------------------------------------------------
+    # Clients, faults, and `redkeep apply` -------------------------------------------------------------------
 
-    def written(self, state: State) -> Moves:
+    def written(self, state: State) -> Transitions:
         bit = state.acknowledged + 1
         if bit > 4:
             return
         for number in SERVERS:
-            # what a replica without a link lacks, any failover may lose
-            if state.servers[number].leads and all(
-                s.state != "up" or s.leads or s.linked for s in state.servers
+            # Any failover may lose writes that an unlinked replica lacks.
+            if state.servers[number].is_primary and all(
+                s.state != "up" or s.is_primary or s.linked for s in state.servers
             ):
-                after = state.having(number, data=state.servers[number].data | bit)
+                after = state.with_server(number, data=state.servers[number].data | bit)
                 after = after._replace(acknowledged=state.acknowledged | bit)
-                yield f"{NAMES[number]} acknowledges a write", spread(after, number)
+                yield f"{NAMES[number]} acknowledges a write", replicate_writes(after, number)
 
-    def killed(self, state: State) -> Moves:
+    def killed(self, state: State) -> Transitions:
         if state.kills == self.kills:
             return
         for number in SERVERS:
@@ -357,10 +367,10 @@ class Model:
                 continue
             after = state._replace(kills=state.kills + 1)
             if number == state.preferred:
-                after = after._replace(preferred=NOBODY)
+                after = after._replace(preferred=NO_SERVER)
             for fate, text in (("down", "is killed"), ("dead", "dies for good")):
                 data = it.data if self.durable and fate == "down" else 0
-                servers = after.having(
+                servers = after.with_server(
                     number, state=fate, linked=False, data=data, failing_over=False, copied=False
                 ).servers
                 servers = tuple(
@@ -375,55 +385,59 @@ class Model:
                     after._replace(servers=servers, acknowledged=state.acknowledged & others),
                 )
 
-    def applied(self, state: State) -> Moves:
+    def applied(self, state: State) -> Transitions:
         """``redkeep apply``: the steps are the planner's, and done as in run/steps/replication.py."""
-        for action, number, primary in planned(self.sentinels, state.servers, state.named):
+        for action, number, primary in planned_steps(self.sentinels, state.servers, state.named):
             if action == "promote":
                 if self.sentinels and sum(s.state == "up" for s in state.servers) > 1:
                     return  # it waits for the Sentinels, and fails
-                state = state.following(number, NOBODY)
+                state = state.following(number, NO_SERVER)
             elif action == "save-role":
-                state = state.having(number, file=state.servers[number].follows)
+                state = state.with_server(number, file=state.servers[number].follows)
             else:
                 state = state.following(number, primary)
             yield f"redkeep apply: {action} {NAMES[number]}", state
 
 
-def spread(state: State, number: int) -> State:
-    """Linked replicas have what their primary has."""
+def replicate_writes(state: State, number: int) -> State:
+    """Copies each primary's writes to its linked replicas."""
     for n in SERVERS:
         it = state.servers[n]
         if it.state == "up" and it.linked and it.follows == number and it.data != state.servers[number].data:
-            state = spread(state.having(n, data=state.servers[number].data), n)
+            state = replicate_writes(state.with_server(n, data=state.servers[number].data), n)
     return state
 
 
-def ahead(state: State, number: int) -> int:
+def replica_ahead(state: State, number: int) -> int:
     """``is_ahead`` in gate.sh: a replica that has writes which the disk of this one lacks."""
     mine = state.servers[number].data
-    found = [n for n in SERVERS if (s := state.servers[n]).state == "up" and not s.leads and s.data & ~mine]
-    return max(found, key=lambda n: state.servers[n].data, default=NOBODY)
+    found = [
+        n for n in SERVERS if (s := state.servers[n]).state == "up" and not s.is_primary and s.data & ~mine
+    ]
+    return max(found, key=lambda n: state.servers[n].data, default=NO_SERVER)
 
 
-def selected(state: State) -> int:
+def select_replica(state: State) -> int:
     """``sentinelSelectSlave``: by priority, then by offset."""
     able = [
         n
         for n in SERVERS
-        if n != state.named and state.servers[n].state == "up" and not state.servers[n].leads
+        if n != state.named and state.servers[n].state == "up" and not state.servers[n].is_primary
     ]
-    return max(able, key=lambda n: (n == state.preferred, state.servers[n].data), default=NOBODY)
+    return max(able, key=lambda n: (n == state.preferred, state.servers[n].data), default=NO_SERVER)
 
 
-# What the planner says -----------------------------------------------------------------------------------------------
+# The planner's steps ----------------------------------------------------------------------------------------
 
 
 @cache
-def planned(sentinels: bool, servers: tuple[Server, ...], named: int) -> tuple[tuple[str, int, int], ...]:
+def planned_steps(
+    sentinels: bool, servers: tuple[Server, ...], named: int
+) -> tuple[tuple[str, int, int], ...]:
     """The steps of ``planning/replication.py``, as (action, server, primary)."""
     desired, usual = DEPLOYMENTS[sentinels]
     nodes = desired.servers
-    addresses = {NO_PLACE: NOWHERE} | {n: Address(*nodes[n].announced) for n in SERVERS}
+    addresses = {DEAD_END: NOWHERE} | {n: Address(*nodes[n].announced) for n in SERVERS}
     hosts, views = dict(usual.hosts), dict(usual.nodes)
     for node, it in zip(nodes, servers, strict=True):
         folder, facts, view = node.paths.folder.rpartition("/")[2], hosts[node.host], views[node.name]
@@ -433,7 +447,7 @@ def planned(sentinels: bool, servers: tuple[Server, ...], named: int) -> tuple[t
         hosts[node.host] = replace(facts, follows={folder: f"{saved.host} {saved.port}" if saved else ""})
         views[node.name] = replace(
             view,
-            role="primary" if it.follows == NOBODY else "replica",
+            role="primary" if it.follows == NO_SERVER else "replica",
             primary=addresses.get(it.follows),
             link_up=it.linked,
             offset=it.data,
@@ -450,37 +464,41 @@ def planned(sentinels: bool, servers: tuple[Server, ...], named: int) -> tuple[t
         steps = list(replication(desired, Observed(hosts, views)))
     except RefusedError:
         return ()
-    return tuple((s.action, numbers[s.node], numbers.get(str(s.args.get("primary")), NOBODY)) for s in steps)
+    return tuple(
+        (s.action, numbers[s.node], numbers.get(str(s.args.get("primary")), NO_SERVER)) for s in steps
+    )
 
 
 def _deployment(mode: str) -> tuple[Desired, Observed]:
     setup = setup_of(mode)
-    world = carry_out_all(setup, bare(setup))
+    world = apply_all(setup, bare(setup))
     return desired_of(setup, world), observe(setup, world)
 
 
 DEPLOYMENTS = {False: _deployment("standalone"), True: _deployment("sentinel")}
 
 
-# The search ----------------------------------------------------------------------------------------------------------
+# The search -------------------------------------------------------------------------------------------------
 
 
 class Search:
-    """Every state that can be reached, breadth first, so that each has its shortest story."""
+    """Visits all reachable states breadth first, which gives the shortest trace for each."""
 
     def __init__(self, model: Model) -> None:
         self.model = model
-        first = State() if model.replicas == 2 else State().having(THIRD, state="dead", linked=False, data=0)
+        first = (
+            State() if model.replicas == 2 else State().with_server(THIRD, state="dead", linked=False, data=0)
+        )
         self.before: dict[State, tuple[State, str] | None] = {first: None}
-        self.helps: dict[State, list[State]] = {}  # what follows without faults and writes, backwards
+        self.predecessors: dict[State, list[State]] = {}  # predecessors, without faults and writes
         self.lost: State | None = None
         waiting = deque(self.before)
         while waiting and self.lost is None:
             state = waiting.popleft()
-            by_itself = list(model.alone(state))
+            by_itself = list(model.automatic(state))
             helped = by_itself or (list(model.applied(state)) if state.command == OVER else [])
             for _, after in helped:
-                self.helps.setdefault(after, []).append(state)
+                self.predecessors.setdefault(after, []).append(state)
             for text, after in [
                 *helped,
                 *model.by_command(state),
@@ -496,17 +514,17 @@ class Search:
                     break
 
     def stuck(self) -> State | None:
-        """The first state from which no way leads to one primary that all others follow."""
-        found = {state for state in self.before if is_well(state) or is_hopeless(self.model, state)}
+        """Returns the first state from which no healthy state is reachable."""
+        found = {state for state in self.before if is_healthy(state) or is_unrecoverable(self.model, state)}
         waiting = deque(found)
         while waiting:
-            for state in self.helps.get(waiting.popleft(), ()):
+            for state in self.predecessors.get(waiting.popleft(), ()):
                 if state not in found:
                     found.add(state)
                     waiting.append(state)
         return next((s for s in self.before if s.command == OVER and s not in found), None)
 
-    def story(self, state: State | None) -> str:
+    def trace(self, state: State | None) -> str:
         lines = []
         while state is not None and (step := self.before[state]) is not None:
             state, text = step
@@ -521,15 +539,16 @@ def is_lost(state: State) -> bool:
     return bool(state.acknowledged & ~kept)
 
 
-def is_well(state: State) -> bool:
-    leading = [n for n in SERVERS if state.servers[n].leads]
+def is_healthy(state: State) -> bool:
+    leading = [n for n in SERVERS if state.servers[n].is_primary]
     up = [n for n in SERVERS if state.servers[n].state == "up"]
     return len(leading) == 1 and all(n in leading or state.servers[n].linked for n in up)
 
 
-def is_hopeless(model: Model, state: State) -> bool:
-    """Nothing is left; or, in plain replication, the primary is dead for good. That is so without a switchover, and the
-    operator takes its host out of the deployment."""
+def is_unrecoverable(model: Model, state: State) -> bool:
+    """Whether no server is left, or the primary of plain replication is permanently dead. This also happens without a
+    switchover, and the operator then removes the host.
+    """
     if model.sentinels:
         return all(s.state == "dead" for s in state.servers)
     dead = [n for n in SERVERS if state.servers[n].state == "dead"]
@@ -553,8 +572,8 @@ def root(state: State, number: int) -> int:
 @pytest.mark.parametrize("sentinels", [True, False], ids=["sentinel", "standalone"])
 def test_no_interruption_loses_writes_or_gets_stuck(sentinels: bool, durable: bool, replicas: int) -> None:
     search = Search(Model(sentinels, durable, replicas=replicas))
-    assert search.lost is None, search.story(search.lost)
-    assert (stuck := search.stuck()) is None, search.story(stuck)
+    assert search.lost is None, search.trace(search.lost)
+    assert (stuck := search.stuck()) is None, search.trace(stuck)
     assert len(search.before) > 100
 
 
@@ -569,4 +588,4 @@ def test_no_interruption_loses_writes_or_gets_stuck(sentinels: bool, durable: bo
 def test_model_finds_the_loss_if_a_precaution_is_missing(model: Model, step: str) -> None:
     search = Search(model)
     assert search.lost is not None
-    assert step in search.story(search.lost)
+    assert step in search.trace(search.lost)

@@ -1,4 +1,4 @@
-"""Who is restarted when, who hands over to whom, and which engine is not brought in."""
+"""Rolling restarts: their order, their switchovers, and refused engine versions."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.unit.planning.simulate import Setup, World, bare, carry_out_all, desired_of, observe, plan_of
+from tests.unit.planning.simulate import Setup, World, apply_all, bare, desired_of, observe, plan_of
 
 from redkeep.errors import RefusedError
-from redkeep.model.engine import Engine, EngineWant, Installed, Version
+from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.model.spec import Spec
 from redkeep.planning.identity import check_identity
-from redkeep.planning.rolling import rolling
-from redkeep.planning.upgrade import check_upgrade, runs_for_now, suggested_restarts
+from redkeep.planning.rolling import rolling_restart
+from redkeep.planning.upgrade import check_upgrade, retained_engines, suggested_restarts
 
 HOSTS = [{"name": f"h{i}", "private": f"10.0.0.{i}", "zone": f"c/{'ab'[i % 2]}"} for i in range(1, 5)]
 REDIS_62, REDIS_7 = Engine("redis", Version(6, 2, 14)), Engine("redis", Version(7, 0, 15))
@@ -32,17 +32,17 @@ def setup_of(engine: Engine = REDIS_7, **keys: Any) -> Setup:
     )
 
 
-def turn(setup: Setup, world: World) -> list[str]:
-    """All nodes in turn, as ``ACTION NODE``."""
+def restart_order(setup: Setup, world: World) -> list[str]:
+    """Returns the steps of a rolling restart, as ``ACTION NODE``."""
     desired = desired_of(setup, world)
     reasons = {n.name: "because" for n in desired.nodes}
-    return [f"{s.action} {s.node}" for s in rolling(desired, observe(setup, world), reasons)]
+    return [f"{s.action} {s.node}" for s in rolling_restart(desired, observe(setup, world), reasons)]
 
 
 def test_shard_by_shard() -> None:
     setup = setup_of(mode="cluster", shards=3, replicas=1)
-    world = carry_out_all(setup, bare(setup))
-    steps = turn(setup, world)
+    world = apply_all(setup, bare(setup))
+    steps = restart_order(setup, world)
     assert len(steps) == 9
     servers = {n.name: n for n in setup.placement.servers}
     for at in (0, 3, 6):
@@ -54,8 +54,8 @@ def test_shard_by_shard() -> None:
 
 def test_sentinels_restart_after_the_servers() -> None:
     setup = setup_of(mode="sentinel", replicas=2, sentinels=3)
-    world = carry_out_all(setup, bare(setup))
-    steps = turn(setup, world)
+    world = apply_all(setup, bare(setup))
+    steps = restart_order(setup, world)
     assert [s.split()[0] for s in steps] == ["restart", "restart", "hand-over", *["restart"] * 4]
     assert {s.split()[1] for s in steps[-3:]} == {n.name for n in setup.placement.sentinels}
 
@@ -70,16 +70,18 @@ def test_sentinels_restart_after_the_servers() -> None:
 )
 def test_primary_without_a_replica_restarts_in_place(keys: dict[str, Any], said: str) -> None:
     setup = setup_of(**keys)
-    world = carry_out_all(setup, bare(setup))
+    world = apply_all(setup, bare(setup))
     desired = desired_of(setup, world)
-    steps = list(rolling(desired, observe(setup, world), {n.name: "because" for n in desired.servers}))
+    steps = list(
+        rolling_restart(desired, observe(setup, world), {n.name: "because" for n in desired.servers})
+    )
     assert {s.action for s in steps} == {"restart"}
     assert said in steps[-1].why
 
 
-def test_a_restart_that_was_asked_for_ends_with_the_process() -> None:
+def test_requested_restart_is_done_once_the_process_is_new() -> None:
     setup = setup_of(mode="sentinel", replicas=1, sentinels=3)
-    world = carry_out_all(setup, bare(setup))
+    world = apply_all(setup, bare(setup))
     desired = desired_of(setup, world)
     observed = observe(setup, world)
     name = setup.placement.servers[1].name
@@ -108,7 +110,7 @@ def test_a_restart_that_was_asked_for_ends_with_the_process() -> None:
 )
 def test_version_that_cannot_load_the_data_is_refused(running: Engine, wanted: Engine, refused: str) -> None:
     before = setup_of(running, mode="sentinel", replicas=1, sentinels=3)
-    world = carry_out_all(before, bare(before))
+    world = apply_all(before, bare(before))
     for host in world.machines:
         world = world.with_machine(host, engine=wanted)
     after = setup_of(wanted, mode="sentinel", replicas=1, sentinels=3)
@@ -119,13 +121,13 @@ def test_version_that_cannot_load_the_data_is_refused(running: Engine, wanted: E
         return
     check_upgrade(desired, observed)
     assert [s.action for s in plan_of(after, world) if s.stage == "restart"].count("restart") == 5
-    world = carry_out_all(after, world)
+    world = apply_all(after, world)
     assert {s.engine for s in world.servers.values()} == {wanted}
 
 
 def test_switchover_step_knows_that_there_is_no_way_back() -> None:
     before = setup_of(REDIS_7, mode="sentinel", replicas=1, sentinels=3)
-    world = carry_out_all(before, bare(before))
+    world = apply_all(before, bare(before))
     for host in world.machines:
         world = world.with_machine(host, engine=VALKEY_9)
     after = setup_of(VALKEY_9, mode="sentinel", replicas=1, sentinels=3)
@@ -134,16 +136,17 @@ def test_switchover_step_knows_that_there_is_no_way_back() -> None:
 
 
 def test_restart_is_suggested_after_a_package_upgrade() -> None:
-    want = EngineWant("redis", "package")
+    want = EngineRequest("redis", "package")
     setup = Setup.of(Spec.model_validate({"hosts": HOSTS[:1], "mode": "standalone"}), REDIS_7)
-    world = carry_out_all(setup, bare(setup))
+    world = apply_all(setup, bare(setup))
     observed = observe(setup, world)
     newer = Installed("/usr/bin/redis-server", None, REDIS_74)
-    found = runs_for_now(want, {"h1": newer}, observed)
+    found = retained_engines(want, {"h1": newer}, observed)
     assert found == {"h1:6379": REDIS_7}
-    assert runs_for_now(replace(want, version="7.4.1"), {"h1": newer}, observed) == {}
+    assert retained_engines(replace(want, version="7.4.1"), {"h1": newer}, observed) == {}
     assert (
-        runs_for_now(replace(want, flavor="valkey"), {"h1": Installed("x", None, VALKEY_9)}, observed) == {}
+        retained_engines(replace(want, flavor="valkey"), {"h1": Installed("x", None, VALKEY_9)}, observed)
+        == {}
     )
     desired = desired_of(setup, world)
     kept = replace(desired, hosts={"h1": replace(desired.hosts["h1"], engine=REDIS_74)})
@@ -154,7 +157,7 @@ def test_restart_is_suggested_after_a_package_upgrade() -> None:
 
 def test_the_identity_of_the_engine_may_change() -> None:
     before = setup_of(REDIS_7, mode="sentinel", replicas=1, sentinels=3)
-    world = carry_out_all(before, bare(before))
+    world = apply_all(before, bare(before))
     after = setup_of(VALKEY_9, mode="sentinel", replicas=1, sentinels=3)
     from redkeep.planning.identity import Identity
     from redkeep.planning.placing.lineup import Lineup

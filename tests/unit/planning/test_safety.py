@@ -1,4 +1,4 @@
-"""What is refused although each part of it could be deployed."""
+"""Unsafe combinations of otherwise valid settings are refused."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from redkeep.model.engine import Engine, Version
 from redkeep.model.spec import Spec
 from redkeep.planning.placing.addresses import addresses
 from redkeep.planning.placing.placement import place
-from redkeep.planning.placing.safety import check_passwordless, open_to_strangers
+from redkeep.planning.placing.safety import check_passwordless, vulnerable_engine
 from redkeep.planning.placing.secgroup import firewall
 
 BUNDLED = Engine("valkey", Version(9, 1, 2), tls=False)
@@ -38,7 +38,7 @@ def test_no_password_inside_one_network() -> None:
 
 
 def test_no_password_across_networks() -> None:
-    """Applications are inside, and still everybody uses public addresses."""
+    """Applications are in a private network, but all connections use public addresses."""
     with pytest.raises(RefusedError) as refused:
         check(spec_of("aab", **OPEN))
     assert "h1 (203.0.113.1)" in refused.value.where
@@ -54,13 +54,13 @@ def test_local_without_an_address_needs_no_password() -> None:
     check(Spec.model_validate({"mode": "standalone", "hosts": ("local",), **OPEN}))
 
 
-def test_a_flaw_that_needs_no_password() -> None:
+def test_vulnerability_that_needs_no_password() -> None:
     redis = Engine("redis", Version(7, 2, 11))
     bundled = spec_of("aaa", engine={"flavor": "redis", "source": "bundled"})
-    assert "tarball of 7.2.16" in str(open_to_strangers(bundled, redis, tls=True))
-    assert not open_to_strangers(bundled, redis, tls=False)
-    assert not open_to_strangers(bundled, Engine("valkey", Version(9, 1)), tls=True)
-    assert not open_to_strangers(spec_of("aaa", engine={"source": "package"}), redis, tls=True)
+    assert "tarball of 7.2.16" in str(vulnerable_engine(bundled, redis, tls=True))
+    assert not vulnerable_engine(bundled, redis, tls=False)
+    assert not vulnerable_engine(bundled, Engine("valkey", Version(9, 1)), tls=True)
+    assert not vulnerable_engine(spec_of("aaa", engine={"source": "package"}), redis, tls=True)
 
 
 @pytest.mark.parametrize(

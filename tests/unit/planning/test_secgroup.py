@@ -17,9 +17,9 @@ from redkeep.model.spec import Spec
 from redkeep.planning.placing.addresses import addresses
 from redkeep.planning.placing.placement import place
 from redkeep.planning.placing.secgroup import (
-    Rule,
-    collapsed,
+    InboundRule,
     firewall,
+    merge_cidrs,
     open_to_all,
     security_group_rules,
 )
@@ -36,11 +36,11 @@ def spec_of(networks: str = "aaa", mode: str = "cluster", **keys: Any) -> Spec:
     return Spec.model_validate({"mode": mode, "hosts": hosts, **keys})
 
 
-def rules_of(spec: Spec, engine: Engine = REDIS) -> tuple[Rule, ...]:
+def rules_of(spec: Spec, engine: Engine = REDIS) -> tuple[InboundRule, ...]:
     return security_group_rules(spec, place(spec), addresses(spec, None, engine))
 
 
-def lets_in(rules: tuple[Rule, ...], host: str, port: int, source: str) -> bool:
+def allows(rules: tuple[InboundRule, ...], host: str, port: int, source: str) -> bool:
     return any(
         host in rule.hosts
         and rule.first <= port <= rule.last
@@ -50,19 +50,19 @@ def lets_in(rules: tuple[Rule, ...], host: str, port: int, source: str) -> bool:
 
 
 def test_clients_outside_in_two_networks() -> None:
-    """Six nodes on three hosts: everybody on the servers' ports, and only the other hosts on the bus."""
+    """Six nodes on three hosts. Server ports are open to all addresses, bus ports only to the other hosts."""
     rules = rules_of(spec_of("aab", clients="public"))
     anyone = [rule for rule in rules if rule.source == "0.0.0.0/0"]
     assert [(rule.hosts, rule.ports) for rule in anyone] == [(("h1", "h2", "h3"), "6379-6380")]
     assert "set allow_from" in anyone[0].why
     bus = [rule for rule in rules if rule not in anyone]
     assert {rule.ports for rule in bus} == {"16379-16380"}
-    assert lets_in(rules, "h1", 16379, "203.0.113.3")
-    assert lets_in(rules, "h1", 16379, "203.0.113.2")
-    assert lets_in(rules, "h1", 16379, "10.0.0.2")
-    assert lets_in(rules, "h1", 16379, "203.0.113.1"), "two nodes of one host meet through the NAT"
-    assert not lets_in(rules, "h1", 16379, "10.0.0.3"), "the private address of the other network"
-    assert not lets_in(rules, "h1", 16379, "198.51.100.9")
+    assert allows(rules, "h1", 16379, "203.0.113.3")
+    assert allows(rules, "h1", 16379, "203.0.113.2")
+    assert allows(rules, "h1", 16379, "10.0.0.2")
+    assert allows(rules, "h1", 16379, "203.0.113.1"), "two nodes of one host meet through the NAT"
+    assert not allows(rules, "h1", 16379, "10.0.0.3"), "the private address of the other network"
+    assert not allows(rules, "h1", 16379, "198.51.100.9")
     assert len(rules) == 7
 
 
@@ -77,10 +77,10 @@ def test_the_plan_says_when_any_address_can_connect() -> None:
 
 def test_allow_from_narrows_clients_but_not_peers() -> None:
     rules = rules_of(spec_of(clients="public", allow_from=("198.51.100.200", "198.51.100.201")))
-    assert lets_in(rules, "h1", 6379, "198.51.100.200")
-    assert not lets_in(rules, "h1", 6379, "198.51.100.202")
-    assert not lets_in(rules, "h1", 16379, "198.51.100.200")
-    assert lets_in(rules, "h1", 6379, "203.0.113.2")
+    assert allows(rules, "h1", 6379, "198.51.100.200")
+    assert not allows(rules, "h1", 6379, "198.51.100.202")
+    assert not allows(rules, "h1", 16379, "198.51.100.200")
+    assert allows(rules, "h1", 6379, "203.0.113.2")
     assert [rule.source for rule in rules if "allow_from" in rule.why] == ["198.51.100.200/31"]
 
 
@@ -102,8 +102,8 @@ def test_a_separate_client_address_keeps_the_bus_private() -> None:
 
 def test_sentinels_are_for_clients_and_peers() -> None:
     rules = rules_of(spec_of("aab", "sentinel", clients="public", allow_from=("198.51.100.200",)))
-    assert lets_in(rules, "h3", 26379, "198.51.100.200")
-    assert lets_in(rules, "h3", 26379, "203.0.113.1")
+    assert allows(rules, "h3", 26379, "198.51.100.200")
+    assert allows(rules, "h3", 26379, "203.0.113.1")
     assert not any(rule.last > 16000 and rule.first < 20000 for rule in rules)
 
 
@@ -134,9 +134,9 @@ def test_only_nodes_may_use_the_bus(networks: str, mode: str, clients: str) -> N
     for node in placement.nodes:
         for peer in used - {node.host}:
             ports = [node.port, node.bus_port] if mode == "cluster" else [node.port]
-            assert all(lets_in(rules, node.host, p, a) for p in ports for a in plan.seen_as(peer, node.host))
-        assert not lets_in(rules, node.host, node.bus_port, "198.51.100.9")
-        assert not lets_in(rules, node.host, 22, "203.0.113.1")
+            assert all(allows(rules, node.host, p, a) for p in ports for a in plan.seen_as(peer, node.host))
+        assert not allows(rules, node.host, node.bus_port, "198.51.100.9")
+        assert not allows(rules, node.host, 22, "203.0.113.1")
     assert len({(r.hosts, r.first, r.source) for r in rules}) == len(rules)
 
 
@@ -210,7 +210,7 @@ def test_nft_accepts_the_text(mode: str, allowed: tuple[str, ...]) -> None:
 @given(st.lists(st.tuples(st.integers(0, 2**32 - 1), st.integers(0, 32)), min_size=1, max_size=8))
 def test_collapsed_ranges_are_the_same_addresses_without_overlap(drawn: list[tuple[int, int]]) -> None:
     given_ranges = [ipaddress.IPv4Network((number, length), strict=False) for number, length in drawn]
-    found = [ipaddress.IPv4Network(text) for text in collapsed(str(network) for network in given_ranges)]
+    found = [ipaddress.IPv4Network(text) for text in merge_cidrs(str(network) for network in given_ranges)]
     assert all(not a.overlaps(b) for i, a in enumerate(found) for b in found[:i])
     assert all(any(network.subnet_of(wide) for wide in found) for network in given_ranges)
     assert sum(n.num_addresses for n in found) <= sum(n.num_addresses for n in given_ranges)

@@ -1,4 +1,4 @@
-"""What a running server is told, and when it has to be started anew."""
+"""Which settings change on a running server, and which need a restart."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from tests.unit.planning.simulate import Setup, World, bare, carry_out_all, desired_of, observe
+from tests.unit.planning.simulate import Setup, World, apply_all, bare, desired_of, observe
 
 from redkeep.model.engine import Engine, Version
 from redkeep.model.plan import Step
@@ -35,8 +35,8 @@ def steps(setup: Setup, world: World) -> list[Step]:
 
 def running(setup: Setup, config: Mapping[str, str]) -> World:
     """A deployment whose first server runs with other settings."""
-    world = carry_out_all(setup, bare(setup))
-    return world.having(NAME, config={**world.servers[NAME].config, **config})
+    world = apply_all(setup, bare(setup))
+    return world.with_server(NAME, config={**world.servers[NAME].config, **config})
 
 
 @pytest.mark.parametrize(
@@ -61,16 +61,16 @@ def running(setup: Setup, config: Mapping[str, str]) -> World:
         ("7", {"tcp-backlog": "32"}, ["restart:h1:6379"]),
     ],
 )
-def test_what_differs(engine: str, config: dict[str, str], expected: list[str]) -> None:
+def test_differing_settings(engine: str, config: dict[str, str], expected: list[str]) -> None:
     setup = setup_of(ENGINES[engine])
     assert [s.id for s in steps(setup, running(setup, config))] == expected
 
 
 def test_a_setting_that_the_server_does_not_show_is_left_alone() -> None:
     setup = setup_of(REDIS_7)
-    world = carry_out_all(setup, bare(setup))
+    world = apply_all(setup, bare(setup))
     config = {k: v for k, v in world.servers[NAME].config.items() if k != "maxmemory"}
-    assert steps(setup, world.having(NAME, config=config)) == []
+    assert steps(setup, world.with_server(NAME, config=config)) == []
 
 
 def test_passwords_are_not_shown() -> None:
@@ -84,28 +84,28 @@ def test_passwords_are_not_shown() -> None:
 
 def test_users() -> None:
     setup = setup_of(REDIS_7)
-    world = carry_out_all(setup, bare(setup))
+    world = apply_all(setup, bare(setup))
     first, *others = world.servers[NAME].acl
     changed = (f"{first} +bgsave", *others)
-    assert [s.id for s in steps(setup, world.having(NAME, acl=changed))] == [f"set-users:{NAME}"]
+    assert [s.id for s in steps(setup, world.with_server(NAME, acl=changed))] == [f"set-users:{NAME}"]
     more = (first, *others, "user exporter on nopass +info")
-    assert steps(setup, world.having(NAME, acl=more)) == []
+    assert steps(setup, world.with_server(NAME, acl=more)) == []
 
 
 def test_replicas_are_restarted_first_and_the_primary_last() -> None:
     setup = setup_of(REDIS_7, replicas=2)
-    world = carry_out_all(setup, bare(setup))
+    world = apply_all(setup, bare(setup))
     for name, server in world.servers.items():
-        world = world.having(name, config={**server.config, "dir": "/tmp"})
+        world = world.with_server(name, config={**server.config, "dir": "/tmp"})
     order = [s.node for s in steps(setup, world)]
     assert len(order) == 3
     assert order[-1] == NAME
 
 
 def test_an_older_certificate() -> None:
-    """A server reads it when told; a Sentinel has no such command, and is started anew."""
+    """A server reloads its certificate on command. A Sentinel has no such command, and is restarted."""
     setup = setup_of(REDIS_7, "sentinel", clients="public", replicas=1)
-    world = carry_out_all(setup, bare(setup))
+    world = apply_all(setup, bare(setup))
     renewed = replace(setup, certificate=2)
     found = {s.id for s in steps(renewed, world)}
     servers = [n.name for n in setup.placement.servers]
@@ -125,9 +125,9 @@ def test_an_older_certificate() -> None:
     ],
 )
 def test_another_version_is_about_to_be_installed(pin: str | None, restarts: bool) -> None:
-    """Known from the pin alone, so that the plan says at once that servers will be restarted."""
+    """The pinned version is enough for the first plan to show the restarts."""
     setup = setup_of(REDIS_7)
-    world = carry_out_all(setup, bare(setup))
+    world = apply_all(setup, bare(setup))
     source = {"flavor": "redis", "source": "package", "version": pin}
     pinned = replace(setup, spec=Spec.model_validate(setup.spec.model_dump() | {"engine": source}))
     gone = world.with_machine("h1", engine=None)
@@ -148,9 +148,11 @@ def test_normal_timeouts_are_restored_after_a_creation() -> None:
     promised = {s.id for s in steps(setup, fresh)}
     names = [n.name for n in setup.placement.servers]
     assert promised == {f"set:{n}:settings=cluster-node-timeout" for n in names}
-    world = carry_out_all(setup, fresh)
+    world = apply_all(setup, fresh)
     for name, server in world.servers.items():
-        world = world.having(name, knows=frozenset({server.id}), config={**server.config, "maxmemory": "5"})
+        world = world.with_server(
+            name, knows=frozenset({server.id}), config={**server.config, "maxmemory": "5"}
+        )
     assert {s.id for s in steps(setup, world)} == {
         f"set:{n}:settings=cluster-node-timeout maxmemory" for n in names
     }

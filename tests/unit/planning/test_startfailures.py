@@ -1,4 +1,4 @@
-"""Causes that no Debian host has; tests/lab/test_start_failed.py causes the others."""
+"""Start failures that cannot occur on Debian. tests/lab/test_start_failed.py covers the others."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the plan says about losses, against a simulation of what the engines do."""
+"""Compares the failures that a plan claims to survive with a simulation of the engines."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def sentinel(host: str, port: int = 26379) -> PlacedNode:
 
 
 class Simulation:
-    """Nodes that vote, one election after the other, until nothing changes. Written without a look at the real thing."""
+    """Runs elections until nothing changes. Written independently of the code under test."""
 
     def __init__(self, mode: str, nodes: tuple[PlacedNode, ...], lost: set[str]) -> None:
         self.mode = mode

@@ -1,4 +1,4 @@
-"""Which replica takes over, what stands against it, and when primaries should be spread anew."""
+"""Choosing a candidate, refusing a switchover, and suggesting switchovers that rebalance primaries."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ import pytest
 from tests.unit.planning.simulate import (
     Setup,
     World,
+    apply_all,
     bare,
-    carry_out_all,
     desired_of,
-    hand_over,
     observe,
     stop,
+    switch_over,
 )
 
 from redkeep.errors import RefusedError
@@ -23,14 +23,14 @@ from redkeep.model.spec import Spec
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.switchover import (
     LAG_LIMIT,
-    Move,
+    PrimaryChange,
     check_known,
-    choose,
-    displaced,
-    followers,
-    leads,
+    choose_candidate,
+    is_primary,
     obstacles,
     primary_of,
+    replicas_of,
+    restoring_switchovers,
     suggestions,
     switchover_step,
 )
@@ -44,12 +44,12 @@ def setup_of(mode: str, hosts: int = 3, **keys: Any) -> Setup:
 PLAIN = setup_of("standalone", replicas=2)
 WATCHED = setup_of("sentinel", replicas=2)
 CLUSTER = setup_of("cluster", hosts=6, shards=3, replicas=1)
-UP = {setup.spec.mode: carry_out_all(setup, bare(setup)) for setup in (PLAIN, WATCHED, CLUSTER)}
+UP = {setup.spec.mode: apply_all(setup, bare(setup)) for setup in (PLAIN, WATCHED, CLUSTER)}
 ONE, TWO, THREE = (n.name for n in PLAIN.placement.servers)
 
 
-def look(setup: Setup, world: World | None = None, **changes: dict[str, Any]) -> Observed:
-    """What is observed, with other values in the views of servers one, two and three."""
+def observation(setup: Setup, world: World | None = None, **changes: dict[str, Any]) -> Observed:
+    """Returns an observation with changed views of servers one, two and three."""
     observed = observe(setup, world or UP[setup.spec.mode])
     nodes = dict(observed.nodes)
     for key, values in changes.items():
@@ -64,15 +64,15 @@ def chosen(setup: Setup, observed: Observed, **options: Any) -> str:
     desired = desired_of(setup, UP[setup.spec.mode])
     primary = primary_of(desired, observed, 0)
     assert primary is not None
-    return choose(desired, observed, primary, **options).name
+    return choose_candidate(desired, observed, primary, **options).name
 
 
 @pytest.mark.parametrize("setup", [PLAIN, WATCHED], ids=["standalone", "sentinel"])
-def test_the_replica_that_has_most(setup: Setup) -> None:
-    ahead = look(setup, one={"offset": 9 << 20}, two={"offset": 5 << 20}, three={"offset": 9 << 20})
+def test_replica_with_the_most_data_is_chosen(setup: Setup) -> None:
+    ahead = observation(setup, one={"offset": 9 << 20}, two={"offset": 5 << 20}, three={"offset": 9 << 20})
     assert chosen(setup, ahead) == THREE
     assert chosen(setup, ahead, to=TWO) == TWO
-    assert chosen(setup, look(setup)) in (TWO, THREE)
+    assert chosen(setup, observation(setup)) in (TWO, THREE)
 
 
 @pytest.mark.parametrize(
@@ -91,16 +91,16 @@ def test_the_replica_that_has_most(setup: Setup) -> None:
 )
 @pytest.mark.parametrize("setup", [PLAIN, WATCHED], ids=["standalone", "sentinel"])
 def test_reasons_against_a_replica(setup: Setup, change: dict[str, Any], reason: str) -> None:
-    assert chosen(setup, look(setup, two=change)) == THREE
+    assert chosen(setup, observation(setup, two=change)) == THREE
     with pytest.raises(RefusedError) as raised:
-        chosen(setup, look(setup, two=change, three=change))
+        chosen(setup, observation(setup, two=change, three=change))
     assert reason in raised.value.what
     assert TWO in raised.value.what
     assert THREE in raised.value.what
 
 
 def test_a_replica_too_far_behind() -> None:
-    behind = look(
+    behind = observation(
         PLAIN, one={"offset": LAG_LIMIT * 3}, two={"offset": LAG_LIMIT}, three={"offset": LAG_LIMIT}
     )
     with pytest.raises(RefusedError, match="is 32 MiB behind"):
@@ -108,15 +108,15 @@ def test_a_replica_too_far_behind() -> None:
 
 
 def test_a_one_way_upgrade_is_accepted_where_asked_for() -> None:
-    newer = look(PLAIN, two={"engine": Engine("valkey", Version(9, 1))})
+    newer = observation(PLAIN, two={"engine": Engine("valkey", Version(9, 1))})
     assert chosen(PLAIN, newer, to=TWO, one_way=True) == TWO
 
 
 def test_named_replica_may_have_priority_0() -> None:
     barred = {"config": {"replica-priority": "0"}}
-    assert chosen(PLAIN, look(PLAIN, two=barred), to=TWO) == TWO
+    assert chosen(PLAIN, observation(PLAIN, two=barred), to=TWO) == TWO
     with pytest.raises(RefusedError, match="replica-priority 0"):
-        chosen(WATCHED, look(WATCHED, two=barred), to=TWO)
+        chosen(WATCHED, observation(WATCHED, two=barred), to=TWO)
 
 
 def test_no_majority_of_sentinels() -> None:
@@ -128,13 +128,13 @@ def test_no_majority_of_sentinels() -> None:
     primary = primary_of(desired, observed, 0)
     assert primary is not None
     with pytest.raises(RefusedError, match="1 of 3 Sentinels answer"):
-        choose(desired, observed, primary)
+        choose_candidate(desired, observed, primary)
 
 
 def test_an_old_engine_cannot_hold_writes_alone() -> None:
     old = {"engine": Engine("redis", Version(6, 0, 20))}
-    with pytest.raises(RefusedError, match="cannot hold writes alone"):
-        chosen(PLAIN, look(PLAIN, one=old, two=old, three=old))
+    with pytest.raises(RefusedError, match="cannot pause only writes"):
+        chosen(PLAIN, observation(PLAIN, one=old, two=old, three=old))
 
 
 def test_a_dead_primary_is_no_planned_change() -> None:
@@ -143,59 +143,61 @@ def test_a_dead_primary_is_no_planned_change() -> None:
 
 
 def test_switchover_is_refused_if_the_primary_does_not_answer() -> None:
-    """Unless somebody else leads in its place; a host whose primary hangs is not one without a primary."""
+    """Unless another server has become the primary. A hung primary still counts as a primary."""
     world = UP["cluster"]
     desired = desired_of(CLUSTER, world)
-    primary = next(n for n in desired.servers if leads(observe(CLUSTER, world), n))
+    primary = next(n for n in desired.servers if is_primary(observe(CLUSTER, world), n))
     check_known(desired, observe(CLUSTER, world), [primary])
     silent = observe(CLUSTER, stop(world, primary.name))
     with pytest.raises(RefusedError, match=f"{primary.name} does not answer"):
         check_known(desired, silent, [primary])
-    taken_over = observe(CLUSTER, stop(hand_over(world, primary.name), primary.name))
+    taken_over = observe(CLUSTER, stop(switch_over(world, primary.name), primary.name))
     check_known(desired, taken_over, [primary])
 
 
-def test_a_named_replica_that_is_down_is_called_that() -> None:
+def test_named_replica_is_reported_as_down() -> None:
     with pytest.raises(RefusedError, match=f"{TWO} does not answer"):
         chosen(PLAIN, observe(PLAIN, stop(UP["standalone"], TWO)), to=TWO)
 
 
 def test_each_primary_of_a_cluster_has_its_own_replica() -> None:
-    desired, observed = desired_of(CLUSTER, UP["cluster"]), look(CLUSTER)
+    desired, observed = desired_of(CLUSTER, UP["cluster"]), observation(CLUSTER)
     for shard in range(3):
         primary = primary_of(desired, observed, shard)
         assert primary is not None
-        assert leads(observed, primary)
-        (replica,) = followers(desired, observed, primary)
+        assert is_primary(observed, primary)
+        (replica,) = replicas_of(desired, observed, primary)
         assert replica.shard == shard
-        assert choose(desired, observed, primary) == replica
+        assert choose_candidate(desired, observed, primary) == replica
         other = primary_of(desired, observed, (shard + 1) % 3)
         assert other is not None
         assert obstacles(desired, observed, other, replica) == (f"does not follow {other.name}",)
-        with pytest.raises(RefusedError, match="is no replica of it"):
-            choose(desired, observed, other, to=replica.name)
+        with pytest.raises(RefusedError, match="is not its replica"):
+            choose_candidate(desired, observed, other, to=replica.name)
 
 
 def test_elsewhere_needs_a_replica_on_another_host() -> None:
     single = Setup.of(Spec.model_validate({"mode": "standalone", "hosts": ["local"], "replicas": 1}))
-    world = carry_out_all(single, bare(single))
+    world = apply_all(single, bare(single))
     desired, observed = desired_of(single, world), observe(single, world)
     primary = primary_of(desired, observed, 0)
     assert primary is not None
     with pytest.raises(RefusedError, match="no replica on another host"):
-        choose(desired, observed, primary, elsewhere=True)
+        choose_candidate(desired, observed, primary, elsewhere=True)
 
 
 def test_switchovers_that_restore_the_placement_are_suggested() -> None:
     spread = setup_of("cluster", hosts=3, shards=3, replicas=1)
-    world = carry_out_all(spread, bare(spread))
+    world = apply_all(spread, bare(spread))
     desired = desired_of(spread, world)
     assert suggestions(desired, observe(spread, world)) == ()
     led = {n.shard: n for n in desired.servers if n.initial_role == "primary"}
     moved = next(n for n in desired.servers if n.initial_role == "replica")
-    world = hand_over(world, led[moved.shard].name)
+    world = switch_over(world, led[moved.shard].name)
     observed = observe(spread, world)
-    assert displaced(desired, observed) == (Move(moved.shard, moved.name, led[moved.shard].name),)
+    assert restoring_switchovers(desired, observed) == (
+        PrimaryChange(moved.shard, moved.name, led[moved.shard].name),
+    )
     (line,) = suggestions(desired, observed)
     assert f"host {moved.host} has 2 of 3 primaries" in line
     assert "redkeep switchover --restore" in line
@@ -203,15 +205,15 @@ def test_switchovers_that_restore_the_placement_are_suggested() -> None:
 
 def test_interrupted_switchover_is_suggested_again() -> None:
     """Applications of plain replication still have the old primary's address: apply does not change that."""
-    desired, observed = desired_of(PLAIN, UP["standalone"]), look(PLAIN)
+    desired, observed = desired_of(PLAIN, UP["standalone"]), observation(PLAIN)
     for replica, way_on in (
         (TWO, "before the primary changed; redkeep switchover begins it again"),
         (ONE, "redkeep apply goes on with it"),
     ):
-        (line,) = suggestions(desired, observed, [Move(0, ONE, replica)])
+        (line,) = suggestions(desired, observed, [PrimaryChange(0, ONE, replica)])
         assert line.startswith("a switchover was interrupted (h")
         assert line.endswith(way_on)
-    assert suggestions(desired, observed, [Move(0, ONE, "removed:6379")]) == ()
+    assert suggestions(desired, observed, [PrimaryChange(0, ONE, "removed:6379")]) == ()
 
 
 def test_switchover_step_names_both_nodes() -> None:

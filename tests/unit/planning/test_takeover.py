@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from tests.unit.planning.simulate import desired_of
-from tests.unit.planning.test_switchover import ONE, PLAIN, TWO, UP, WATCHED, look, setup_of
+from tests.unit.planning.test_switchover import ONE, PLAIN, TWO, UP, WATCHED, observation, setup_of
 
 from redkeep.errors import RefusedError
 from redkeep.model.application import Application
@@ -15,22 +15,24 @@ from redkeep.model.engine import Engine, Version
 from redkeep.model.process import ProcessFacts
 from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.desired import Desired
-from redkeep.planning.takeover import applications_notes, check_takeover
+from redkeep.planning.takeover import application_notes, check_takeover
 from redkeep.planning.whole import plan
 
 SERVICE = ProcessFacts(1, supervisor="redis-server.service")
 
 
-def old(*names: str, mode: str = "sentinel", **changes: dict[str, Any]) -> tuple[Desired, Observed]:
-    """These nodes (or all) are not Redkeep's yet."""
+def before_takeover(
+    *names: str, mode: str = "sentinel", **changes: dict[str, Any]
+) -> tuple[Desired, Observed]:
+    """Returns a deployment in which these nodes (default: all) are not taken over yet."""
     setup = WATCHED if mode == "sentinel" else PLAIN
-    observed = look(setup, None, **changes)
+    observed = observation(setup, None, **changes)
     desired = desired_of(setup, UP[setup.spec.mode])
     return desired, replace(observed, adopted=dict.fromkeys(names or observed.nodes, SERVICE))
 
 
 def test_sentinels_then_replicas_then_the_primary_which_gets_its_role_back() -> None:
-    desired, observed = old()
+    desired, observed = before_takeover()
     check_takeover(desired, observed)
     steps = [s for s in plan(desired, observed) if s.action in ("take-over", "hand-over")]
     assert [s.node for s in steps[:3]] == [n.name for n in desired.sentinels]
@@ -39,8 +41,8 @@ def test_sentinels_then_replicas_then_the_primary_which_gets_its_role_back() -> 
     assert steps[7].args == {"from": steps[5].args["to"], "to": ONE}
 
 
-def test_half_way_only_the_rest_is_left() -> None:
-    assert [s.node for s in plan(*old(TWO)) if s.action == "take-over"] == [TWO]
+def test_interrupted_takeover_plans_only_the_rest() -> None:
+    assert [s.node for s in plan(*before_takeover(TWO)) if s.action == "take-over"] == [TWO]
 
 
 @pytest.mark.parametrize(
@@ -56,32 +58,32 @@ def test_half_way_only_the_rest_is_left() -> None:
     ],
 )
 def test_what_is_refused(change: dict[str, Any], reason: str) -> None:
-    desired, observed = old(one=change)
+    desired, observed = before_takeover(one=change)
     with pytest.raises(RefusedError, match="nothing was changed") as raised:
         check_takeover(desired, observed)
     assert reason in raised.value.what
 
 
 def test_servers_in_containers_and_without_the_right_password_are_refused() -> None:
-    desired, observed = old(mode="standalone")
+    desired, observed = before_takeover(mode="standalone")
     container = replace(observed, adopted={ONE: ProcessFacts(1, supervisor="container")})
     with pytest.raises(RefusedError, match="run by container"):
         check_takeover(desired, container)
     locked = replace(observed, nodes={**observed.nodes, ONE: Unreachable("WRONGPASS invalid username")})
-    with pytest.raises(RefusedError, match="does not let us in: WRONGPASS") as raised:
+    with pytest.raises(RefusedError, match="cannot authenticate: WRONGPASS") as raised:
         check_takeover(desired, locked)
     assert "REDKEEP_PASSWORD" in raised.value.next
 
 
 def test_a_cluster_is_refused() -> None:
     setup = setup_of("cluster", hosts=6, shards=3, replicas=1)
-    observed = replace(look(setup, UP["cluster"]), adopted={ONE: SERVICE})
+    observed = replace(observation(setup, UP["cluster"]), adopted={ONE: SERVICE})
     with pytest.raises(RefusedError, match="a Cluster cannot be taken over"):
         check_takeover(desired_of(setup, UP["cluster"]), observed)
 
 
-def test_commands_that_rename_command_hid_are_decided_on_in_the_file() -> None:
-    desired, observed = old()
+def test_renamed_commands_need_a_decision_in_the_file() -> None:
+    desired, observed = before_takeover()
     hidden = replace(SERVICE, settings={"rename-command": ("FLUSHALL ", "KEYS KEYS_admin", "DEBUG ")})
     observed = replace(observed, adopted=dict.fromkeys(observed.nodes, hidden))
     with pytest.raises(RefusedError, match="hides FLUSHALL, KEYS,") as raised:
@@ -91,7 +93,7 @@ def test_commands_that_rename_command_hid_are_decided_on_in_the_file() -> None:
         spec = desired.spec.model_copy(update={"application": Application(**rights)})
         check_takeover(replace(desired, spec=spec), observed)
     assert any(
-        "can use FLUSHALL, KEYS" in line for line in applications_notes(replace(desired, spec=spec), observed)
+        "can use FLUSHALL, KEYS" in line for line in application_notes(replace(desired, spec=spec), observed)
     )
 
 
@@ -100,7 +102,7 @@ def test_jobs_learn_of_refused_commands_and_of_the_other_folder() -> None:
         "info": {"cmdstat_bgsave": "calls=11", "cmdstat_slowlog|get": "calls=5"},
         "config": {"dir": "/var/lib/redis"},
     }
-    text = " ".join(applications_notes(*old(two=used)))
+    text = " ".join(application_notes(*before_takeover(two=used)))
     assert "are refused to them from now on: bgsave to allow" in text
     assert "{allow: [bgsave]}" in text
     assert "/var/lib/redis keeps an old copy" in text

@@ -1,12 +1,12 @@
-"""Whom a password may be shown."""
+"""Which servers may receive a password."""
 
 from __future__ import annotations
 
 import pytest
 
-from redkeep.planning.evidence.trust import Peer, Policy, is_loopback, is_public
+from redkeep.planning.evidence.trust import PasswordPolicy, Peer, is_loopback, is_public
 
-NAMED = Policy(frozenset({"10.0.0.11", "203.0.113.11", "127.0.0.1", "fd00:1:2:3::11"}))
+NAMED = PasswordPolicy(frozenset({"10.0.0.11", "203.0.113.11", "127.0.0.1", "fd00:1:2:3::11"}))
 DISCOVERED = "--trust-discovered"
 CLEAR = "--allow-clear-text"
 
@@ -27,7 +27,7 @@ CLEAR = "--allow-clear-text"
         (Peer("10.0.1.12", vouched=True), DISCOVERED),
         (Peer("fd00:1:2:3::12", vouched=True), ""),
         (Peer("fd00:1:2:4::12", vouched=True), DISCOVERED),
-        # neighbours in public are strangers, and so is another loopback address
+        # neighbouring public addresses and other loopback addresses are not trusted
         (Peer("203.0.113.12", vouched=True, encrypted=True), DISCOVERED),
         (Peer("127.0.0.2", vouched=True), DISCOVERED),
         # our own CA made its certificate
@@ -42,9 +42,9 @@ def test_policy(peer: Peer, why: str) -> None:
 
 def test_options_that_allow_sending_a_password() -> None:
     stranger = Peer("203.0.113.12")
-    assert CLEAR in Policy(trust_discovered=True).withheld(stranger)
-    assert DISCOVERED in Policy(allow_clear_text=True).withheld(stranger)
-    assert Policy(trust_discovered=True, allow_clear_text=True).withheld(stranger) == ""
+    assert CLEAR in PasswordPolicy(trust_discovered=True).withheld(stranger)
+    assert DISCOVERED in PasswordPolicy(allow_clear_text=True).withheld(stranger)
+    assert PasswordPolicy(trust_discovered=True, allow_clear_text=True).withheld(stranger) == ""
 
 
 @pytest.mark.parametrize("address", ["", "?", "localhost", "127.0.0.1", "127.8.8.8", "::1", "0.0.0.0", "::"])

@@ -1,4 +1,4 @@
-"""Units and what the kernel is told, as systemd itself judges them where it is at hand."""
+"""systemd units and kernel settings. systemd verifies the units, if it is installed."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_a_sentinel_has_no_gate() -> None:
     assert "ExecStartPre" not in found
 
 
-def test_units_of_nodes_and_deployments_do_not_meet() -> None:
+def test_unit_names_do_not_collide() -> None:
     units = [
         Layout("/b", name).node(port, sentinel=s).unit
         for name in ("a", "b")
@@ -65,7 +65,7 @@ def test_the_firewall() -> None:
 
 @pytest.mark.parametrize("backlog", [0, 128, 65535])
 def test_written_kernel_settings_match_the_wanted_ones(backlog: int) -> None:
-    """A value that we write and do not want ourselves would be written at every run."""
+    """A written value that differs from the desired one would be written again on every run."""
     written = dict(line.split(" = ") for line in sysctl(backlog).splitlines() if " = " in line)
     assert written["vm.overcommit_memory"] in KERNEL_WANTED["vm.overcommit_memory"]
     assert int(written["net.core.somaxconn"]) == max(SOMAXCONN, backlog), "never less than a host has"
@@ -74,7 +74,7 @@ def test_written_kernel_settings_match_the_wanted_ones(backlog: int) -> None:
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is not installed")
 @pytest.mark.parametrize("kind", ["server", "sentinel", "firewall"])
-def test_systemd_understands_them(kind: str, tmp_path: Path) -> None:
+def test_systemd_accepts_the_units(kind: str, tmp_path: Path) -> None:
     server = shutil.which("true") or "/bin/true"
     text = {
         "server": node_unit(LAYOUT, SERVER, server, "Redis"),

@@ -1,4 +1,4 @@
-"""The loop, with plans and actions of the test's own: no host, no server."""
+"""The converge loop with fake plans and actions, without hosts or servers."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from redkeep.model.spec import Spec
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.run.converge import Done, Look, converge
+from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.fleet import Fleet
 from redkeep.run.journal import Journal, read
 from redkeep.run.steps import ACTIONS, Context
@@ -27,15 +27,15 @@ def step(stage: str, name: str) -> Step:
     return Step(stage, "act", "h1", name, why=f"{name} is missing")
 
 
-class Paper:
-    """A deployment of names: what is done is gone from the plan, unless the test says otherwise."""
+class FakeDeployment:
+    """Completed steps disappear from the plan, unless a test puts them back."""
 
     def __init__(self, *steps: Step, do: Mapping[str, Do] | None = None) -> None:
         self.left = list(steps)
         self.done: list[str] = []
         self.looks: list[str] = []
         self.events: list[Event] = []
-        self.ended: list[Done] = []
+        self.ended: list[StepResult] = []
         self._do = dict(do or {})
 
     async def act(self, context: Context, step: Step) -> None:
@@ -44,9 +44,9 @@ class Paper:
             await self._do[step.node](step)
         self.left.remove(step)
 
-    async def look(self, after: str) -> Look[Context]:
+    async def look(self, after: str) -> Round[Context]:
         self.looks.append(after)
-        return Look(Plan.of(self.left), _context())
+        return Round(Plan.of(self.left), _context())
 
     async def run(self, journal: Journal | None = None) -> None:
         await converge(
@@ -75,13 +75,13 @@ def _context() -> Context:
 
 
 async def test_an_empty_plan_does_nothing() -> None:
-    paper = Paper()
+    paper = FakeDeployment()
     await paper.run()
     assert (paper.done, paper.events, paper.looks) == ([], [], [""])
 
 
 async def test_observes_after_each_stage() -> None:
-    paper = Paper(step("settings", "d"), step("start", "b"), step("engine", "a"), step("start", "c"))
+    paper = FakeDeployment(step("settings", "d"), step("start", "b"), step("engine", "a"), step("start", "c"))
     await paper.run()
     assert paper.looks == ["", "engine", "start", "settings"]
     assert [paper.done[0], set(paper.done[1:3]), paper.done[3]] == ["a", {"b", "c"}, "d"]
@@ -96,7 +96,7 @@ async def test_the_steps_of_a_stage_run_at_the_same_time() -> None:
     async def wait(_: Step) -> None:
         await asyncio.wait_for(both.wait(), 10)
 
-    paper = Paper(step("start", "a"), step("start", "b"), do={"a": wait, "b": wait})
+    paper = FakeDeployment(step("start", "a"), step("start", "b"), do={"a": wait, "b": wait})
     await paper.run()
     assert len(paper.ended) == 2
 
@@ -112,7 +112,7 @@ async def test_restarts_go_one_by_one() -> None:
         running -= 1
 
     names = "abc"
-    paper = Paper(*(step("restart", n) for n in names), do=dict.fromkeys(names, count))
+    paper = FakeDeployment(*(step("restart", n) for n in names), do=dict.fromkeys(names, count))
     await paper.run()
     assert (most, paper.done) == (1, ["a", "b", "c"])
     assert paper.looks == ["", "restart", "restart", "restart"]
@@ -129,7 +129,9 @@ async def test_failed_step_does_not_stop_other_steps_of_the_stage(tmp_path: Path
         await failed.wait()
         await asyncio.sleep(0)
 
-    paper = Paper(step("start", "a"), step("start", "b"), step("meet", "c"), do={"a": fail, "b": slow})
+    paper = FakeDeployment(
+        step("start", "a"), step("start", "b"), step("meet", "c"), do={"a": fail, "b": slow}
+    )
     journal = Journal(tmp_path / "journal.jsonl", "apply")
     with pytest.raises(EngineError, match="does not start"):
         await paper.run(journal)
@@ -154,7 +156,7 @@ async def test_a_step_that_changes_nothing_is_named() -> None:
     async def undone(one: Step) -> None:
         paper.left.append(one)
 
-    paper = Paper(useless, do={"a": undone})
+    paper = FakeDeployment(useless, do={"a": undone})
     with pytest.raises(StuckError, match="a is missing") as raised:
         await asyncio.wait_for(paper.run(), 10)
     assert raised.value.where == "a"
@@ -165,7 +167,7 @@ async def test_step_that_comes_back_is_no_progress() -> None:
     async def undone(one: Step) -> None:
         paper.left.append(one)
 
-    paper = Paper(step("settings", "a"), step("settings", "b"), do={"b": undone})
+    paper = FakeDeployment(step("settings", "a"), step("settings", "b"), do={"b": undone})
     with pytest.raises(StuckError):
         await asyncio.wait_for(paper.run(), 10)
     assert sorted(paper.done) == ["a", "b"]
@@ -181,20 +183,20 @@ async def test_stages_that_undo_each_other_stop() -> None:
     async def undo_first(_: Step) -> None:
         paper.left.append(first)
 
-    paper = Paper(first, second, do={"a": undo_second, "b": undo_first})
+    paper = FakeDeployment(first, second, do={"a": undo_second, "b": undo_first})
     with pytest.raises(StuckError):
         await asyncio.wait_for(paper.run(), 10)
     assert len(paper.done) == 4
 
 
-async def test_a_cancelled_run_says_what_was_under_way() -> None:
+async def test_cancelled_run_reports_its_running_steps() -> None:
     begun = asyncio.Event()
 
     async def forever(_: Step) -> None:
         begun.set()
         await asyncio.Event().wait()
 
-    paper = Paper(step("start", "a"), do={"a": forever})
+    paper = FakeDeployment(step("start", "a"), do={"a": forever})
     task = asyncio.create_task(paper.run())
     await begun.wait()
     task.cancel()
@@ -203,7 +205,7 @@ async def test_a_cancelled_run_says_what_was_under_way() -> None:
     assert [(d.step.node, d.status) for d in paper.ended] == [("a", "failed")]
 
 
-def test_every_action_that_planners_name_can_be_done() -> None:
+def test_every_planned_action_is_implemented() -> None:
     assert set(ACTIONS) == {
         "add-users",
         "take-over",

@@ -1,10 +1,10 @@
-"""Which version a pin means: of a package on offer, and of a server that says its own."""
+"""Matching a pinned version with available packages and with the version that a server reports."""
 
 from __future__ import annotations
 
 import pytest
 
-from redkeep.model.engine import Engine, EngineWant, Version
+from redkeep.model.engine import Engine, EngineRequest, Version
 from redkeep.run.engines.common import fits, matches
 
 DEB12 = "5:7.0.15-1~deb12u7"
@@ -20,7 +20,7 @@ DEB12 = "5:7.0.15-1~deb12u7"
         ("5:7.0.15", DEB12, True),
         (DEB12, DEB12, True),
         ("7.0.15-1~deb12u7", DEB12, True),
-        # a release with security fixes stands beside the one that was named
+        # a security release is available in addition to the pinned one
         (DEB12, "5:7.0.15-1~deb12u10", False),
         ("7.2.4-1.el9", "7.2.4-2.el9", False),
         # sources that the distribution repacked
@@ -48,4 +48,4 @@ def test_pins_and_offers(pin: str, offer: str, same: bool) -> None:
     ],
 )
 def test_pinned_package_version_and_server_version(pin: str, version: Version, same: bool) -> None:
-    assert fits(EngineWant("valkey", "package", version=pin), Engine("valkey", version)) is same
+    assert fits(EngineRequest("valkey", "package", version=pin), Engine("valkey", version)) is same

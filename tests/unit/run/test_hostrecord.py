@@ -8,19 +8,19 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import RefusedError
-from redkeep.run.hostrecord import Record, newest
-from redkeep.run.secretsfile import Contents
+from redkeep.run.hostrecord import HostRecord, newest
+from redkeep.run.secretsfile import SecretsFile
 from redkeep.run.vault import Vault
 
-FIRST = Contents.fresh("shop")
+FIRST = SecretsFile.fresh("shop")
 
 
-def record(generation: int, word: str = "") -> Record:
+def record(generation: int, word: str = "") -> HostRecord:
     made = {**FIRST.made, **({"app": word} if word else {})}
-    return Record(replace(FIRST, generation=generation, made=made), {"pki/ca.crt": "CA"})
+    return HostRecord(replace(FIRST, generation=generation, made=made), {"pki/ca.crt": "CA"})
 
 
-def on_hosts(*records: Record) -> dict[str, Record]:
+def on_hosts(*records: HostRecord) -> dict[str, HostRecord]:
     return {f"sz-{i}": its for i, its in enumerate(records, 1)}
 
 
@@ -53,19 +53,21 @@ def test_two_different_changes_at_once_are_refused() -> None:
         newest(on_hosts(record(4, "theirs"), record(4, "others")), None)
 
 
-def test_another_deployment_has_no_say() -> None:
-    assert newest(on_hosts(Record(replace(Contents.fresh("shop"), generation=9), {})), record(1)) is None
+def test_record_of_another_deployment_is_ignored() -> None:
+    assert (
+        newest(on_hosts(HostRecord(replace(SecretsFile.fresh("shop"), generation=9), {})), record(1)) is None
+    )
 
 
-def test_a_new_authority_is_another_generation(tmp_path: Path) -> None:
+def test_new_ca_starts_a_new_generation(tmp_path: Path) -> None:
     vault = Vault(tmp_path / "redkeep.yaml", "shop")
     before = vault.ensure()
     assert before.generation
     vault.write("pki/ca.crt", b"CA")
-    found = Record.of(vault, before)
+    found = HostRecord.of(vault, before)
     assert found.contents.generation > before.generation
     assert found.authority == {"pki/ca.crt": "CA"}
-    assert Record.from_json(found.to_json()) == found
+    assert HostRecord.from_json(found.to_json()) == found
 
 
 def test_what_the_hosts_have_is_written_with_the_next_change(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""What ran is written down, one line each, and can be read whatever happened to the file."""
+"""The journal has one line per step, and stays readable if the file is damaged."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_without_a_file_nothing_is_written(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("damage", [b'{"at": "2026', b"[1, 2]\n", b"\xff\xfe\n", b"\n\n"])
-def test_a_damaged_line_costs_itself_alone(tmp_path: Path, damage: bytes) -> None:
+def test_only_the_damaged_line_is_skipped(tmp_path: Path, damage: bytes) -> None:
     path = tmp_path / "journal.jsonl"
     Journal(path).note("before")
     with path.open("ab") as file:
@@ -50,7 +50,7 @@ def test_a_damaged_line_costs_itself_alone(tmp_path: Path, damage: bytes) -> Non
     assert [e["text"] for e in read(path)] == ["before", "after"]
 
 
-def test_text_that_is_none_is_written_all_the_same(tmp_path: Path) -> None:
+def test_invalid_text_is_still_written(tmp_path: Path) -> None:
     path = tmp_path / "journal.jsonl"
     Journal(path).note("a \udcff name")
     (line,) = path.read_text().splitlines()

@@ -1,4 +1,4 @@
-"""What a computer remembers of a deployment's hosts: the deployment file says it, not another host."""
+"""The locally stored host addresses come from the deployment file, never from another host."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def identity(ssh: str, *names: str) -> Identity:
 def test_address_of_a_removed_host_is_not_taken_from_other_hosts(tmp_path: Path) -> None:
     vault = Vault(tmp_path / "redkeep.yaml", "shop")
     vault.ensure()
-    members.see(vault, identity("root@192.0.2.2", "a", "b"), done=True)
-    members.see(vault, identity("local", "a"), done=True, away={"b"})
+    members.save(vault, identity("root@192.0.2.2", "a", "b"), done=True)
+    members.save(vault, identity("local", "a"), done=True, away={"b"})
     assert members.read(vault).hosts["b"]["ssh"] == "root@192.0.2.2"
     assert members.read(vault).hosts["a"]["ssh"] == "local"

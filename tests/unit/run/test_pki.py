@@ -1,4 +1,4 @@
-"""Certificates: what they say, when they are renewed, and that nothing is issued twice. TLS itself is in tests/live."""
+"""Certificates: contents, renewal, and no duplicate issuing. tests/live tests TLS itself."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 
 from redkeep.errors import RefusedError, UsageError
-from redkeep.run.pki import BEGIN, RENEW_BEFORE, VALID, Pki, certificate_names, certificate_needs_renewal
+from redkeep.run.pki import NOT_BEFORE, RENEW_BEFORE, VALID, Pki, certificate_names, certificate_needs_renewal
 from redkeep.run.secretsfile import ACCEPT, END, USE, WAIT
 from redkeep.run.vault import Vault
 
@@ -31,7 +31,7 @@ def test_names() -> None:
     assert NAMES == ("10.0.0.11", "203.0.113.11", "sz-1.example", "127.0.0.1", "::1", "localhost")
 
 
-def test_a_host_certificate_says_what_it_must(pki: Pki) -> None:
+def test_host_certificate_has_the_required_fields(pki: Pki) -> None:
     issued = pki.certificate("sz-1", NAMES, NOW)
     found = x509.load_pem_x509_certificate(issued.certificate)
     found.verify_directly_issued_by(x509.load_pem_x509_certificate(issued.ca))
@@ -45,7 +45,7 @@ def test_a_host_certificate_says_what_it_must(pki: Pki) -> None:
         "::1",
     }
     assert set(names.get_values_for_type(x509.DNSName)) == {"sz-1.example", "localhost"}
-    assert found.not_valid_before_utc == BEGIN
+    assert found.not_valid_before_utc == NOT_BEFORE
     assert issued.key.decode() not in repr(issued)
 
 
@@ -191,6 +191,6 @@ def test_a_host_name_does_not_lead_out_of_the_vault(pki: Pki) -> None:
         pki.certificate("../../x", NAMES, NOW)
 
 
-def test_importing_costs_nothing() -> None:
+def test_import_is_lightweight() -> None:
     code = "import redkeep.run.deployment, sys; sys.exit('cryptography' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0

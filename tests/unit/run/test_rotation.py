@@ -1,4 +1,4 @@
-"""Passwords on their way: at no time is one in use that is not accepted everywhere."""
+"""Password rotation: every password in use is accepted by all servers at all times."""
 
 from __future__ import annotations
 
@@ -18,40 +18,40 @@ from redkeep.run.rotation import (
     begin_authority,
     finish,
     for_hosts,
+    rotating_roles,
     rotation_lines,
-    under_way,
-    waiting,
+    waiting_roles,
 )
-from redkeep.run.secretsfile import CA, DONE, END, USE, WAIT, Contents
+from redkeep.run.secretsfile import CA, DONE, END, USE, WAIT, SecretsFile
 
-START = Contents("shop", "d-1", {role: f"{role}-1" for role in ROLES})
+START = SecretsFile("shop", "d-1", {role: f"{role}-1" for role in ROLES})
 
 
 def new(*roles: str) -> dict[str, str]:
     return {role: f"{role}-2" for role in roles}
 
 
-def taken(contents: Contents, role: str) -> set[str]:
+def accepted_passwords(contents: SecretsFile, role: str) -> set[str]:
     """The passwords that servers accept."""
     return {contents.made[role], contents.previous.get(role, contents.made[role])}
 
 
 @given(st.sets(st.sampled_from(ROLES), min_size=1))
-def test_whoever_uses_a_password_finds_it_accepted_before_and_after_each_step(roles: set[str]) -> None:
+def test_passwords_in_use_are_accepted_before_and_after_each_step(roles: set[str]) -> None:
     states = [START, begin(START, new(*roles))]
     while (following := advance(states[-1])) is not None:
         states.append(following)
     for before, after in itertools.pairwise(states):
-        for (
-            role
-        ) in ROLES:  # whatever node is already in the next state, and whoever still speaks as in this one
-            assert before.made[role] in taken(after, role)
-            assert after.made[role] in taken(before, role)
+        for role in ROLES:  # a server may be one state ahead of its clients
+            assert before.made[role] in accepted_passwords(after, role)
+            assert after.made[role] in accepted_passwords(before, role)
     last = states[-1]
     assert {r for r in ROLES if last.made[r] == f"{r}-2"} == roles
-    assert waiting(last) == (("app",) if "app" in roles else ())
+    assert waiting_roles(last) == (("app",) if "app" in roles else ())
     assert finish(last).previous == {}
-    assert advance(finish(last)) == (replace(finish(last), phases={"app": DONE}) if waiting(last) else None)
+    assert advance(finish(last)) == (
+        replace(finish(last), phases={"app": DONE}) if waiting_roles(last) else None
+    )
     assert last.phases == {}
 
 
@@ -69,14 +69,14 @@ def test_the_plan_says_how_long_old_passwords_work() -> None:
 def test_every_state_survives_the_vault() -> None:
     contents = begin(START, new("app", "admin"))
     for _ in range(3):
-        assert Contents.from_json(contents.to_json(), "here") == contents
+        assert SecretsFile.from_json(contents.to_json(), "here") == contents
         contents = advance(contents) or contents
     assert "2" not in repr(contents).replace("d-1", "")
 
 
 def test_a_third_password_is_refused_until_the_first_is_ended() -> None:
     kept = advance(begin(START, new("app"))) or START
-    assert waiting(kept) == ("app",)
+    assert waiting_roles(kept) == ("app",)
     with pytest.raises(RefusedError, match="still works"):
         begin(kept, {"app": "app-3"})
     assert begin(finish(kept), {"app": "app-3"}).previous == {"app": "app-3"}
@@ -84,7 +84,7 @@ def test_a_third_password_is_refused_until_the_first_is_ended() -> None:
         begin(begin(START, new("admin")), {"admin": "admin-3"})
 
 
-def test_the_same_again_is_no_change() -> None:
+def test_same_password_starts_no_rotation() -> None:
     begun = begin(START, new("admin"))
     assert begin(begun, new("admin")) == begun
     assert begin(START, {"admin": "admin-1"}) == START
@@ -110,9 +110,9 @@ def test_the_authority_waits_for_applications_before_it_is_used() -> None:
     while (following := advance(contents)) is not None:
         contents = following
         states.append(contents.phases.get(CA))
-        assert Contents.from_json(contents.to_json(), "here") == contents
+        assert SecretsFile.from_json(contents.to_json(), "here") == contents
     assert states == [WAIT] * 4, "the passwords go on meanwhile"
-    assert (waiting(contents), under_way(contents)) == (("app", CA), ())
+    assert (waiting_roles(contents), rotating_roles(contents)) == (("app", CA), ())
     with pytest.raises(RefusedError, match="still trusted"):
         begin_authority(contents)
     assert finish(contents, ["app"]).phases == {"app": END, CA: WAIT}

@@ -1,8 +1,8 @@
-"""What a server's parser says of settings, in the words of several engines."""
+"""Parsing the configuration errors of several engines."""
 
 from __future__ import annotations
 
-from redkeep.run.steps.tryout import verdict
+from redkeep.run.steps.tryout import rejected_setting
 
 REDIS_7 = """
 *** FATAL CONFIG FILE ERROR (Redis 7.0.15) ***
@@ -21,14 +21,14 @@ FINE = REDIS_7.replace('nonsense "1"', "redkeep-asks-only yes")
 
 
 def test_the_setting_and_the_reason() -> None:
-    assert verdict(REDIS_7) == ("nonsense", "Bad directive or wrong number of arguments")
-    assert verdict(VALKEY_9) == ("databases", "argument couldn't be parsed into an integer")
+    assert rejected_setting(REDIS_7) == ("nonsense", "Bad directive or wrong number of arguments")
+    assert rejected_setting(VALKEY_9) == ("databases", "argument couldn't be parsed into an integer")
 
 
 def test_no_problem_if_only_the_test_line_is_refused() -> None:
-    assert verdict(FINE) is None
+    assert rejected_setting(FINE) is None
 
 
 def test_output_without_a_wrong_setting() -> None:
-    assert verdict("") is None
-    assert verdict("sh: 1: redis-server: not found") is None
+    assert rejected_setting("") is None
+    assert rejected_setting("sh: 1: redis-server: not found") is None

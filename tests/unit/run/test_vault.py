@@ -1,4 +1,4 @@
-"""The folder with the secrets: made once, closed to others, whole after any interruption, read back from hosts."""
+"""The secrets folder is created once, is private, survives interruptions, and can be restored from hosts."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import pytest
 from redkeep.errors import RefusedError, UsageError
 from redkeep.planning.hostfiles.acl import ROLES
 from redkeep.run.passwords import resolve, secrets_of, with_given
-from redkeep.run.secretsfile import Contents
+from redkeep.run.secretsfile import SecretsFile
 from redkeep.run.vault import Vault
 
 
@@ -27,7 +27,7 @@ def mode(path: Path) -> int:
     return path.stat().st_mode & 0o777
 
 
-def test_first_use_makes_everything_and_later_uses_nothing(vault: Vault) -> None:
+def test_secrets_are_created_on_first_use_only(vault: Vault) -> None:
     assert vault.contents() is None
     assert not vault.root.exists()
     made = vault.ensure()
@@ -86,7 +86,7 @@ def test_root_keeps_no_passwords_in_a_folder_that_another_user_put_there(tmp_pat
     vault = Vault(tmp_path / "redkeep.yaml", "shop")
     with pytest.raises(RefusedError, match="belongs to another user"):
         vault.ensure()
-    os.chown(tmp_path, 65534, 65534)  # as with sudo, in the folder of the user whose deployment it is
+    os.chown(tmp_path, 65534, 65534)  # like sudo in the deployment owner's folder
     assert vault.ensure() == vault.contents()
 
 
@@ -132,7 +132,7 @@ def test_a_newer_format_is_refused(vault: Vault) -> None:
 
 
 def test_another_deployments_secrets_are_refused(vault: Vault) -> None:
-    vault.write("secrets.json", Contents.fresh("other").to_json())
+    vault.write("secrets.json", SecretsFile.fresh("other").to_json())
     with pytest.raises(RefusedError, match="'other', not of 'shop'"):
         vault.contents()
 
@@ -153,7 +153,7 @@ def test_file_names_do_not_lead_out_of_the_folder(vault: Vault, name: str) -> No
 # Passwords from elsewhere
 
 
-def test_passwords_made_here(vault: Vault) -> None:
+def test_generated_passwords(vault: Vault) -> None:
     contents = vault.ensure()
     assert secrets_of(contents).app == contents.made["app"]
     assert secrets_of(contents, auth=False).app is None
@@ -180,7 +180,9 @@ def test_passwords_from_environment_and_command(vault: Vault) -> None:
         ({"command": "printf '\\377'"}, "not UTF-8"),
     ],
 )
-def test_three_clear_lines_where_no_password_comes(vault: Vault, source: dict[str, str], says: str) -> None:
+def test_failed_password_source_gives_a_three_line_error(
+    vault: Vault, source: dict[str, str], says: str
+) -> None:
     with pytest.raises(UsageError) as refused:
         resolve({"app": source}, file="redkeep.yaml", environment={})
     lines = str(refused.value).splitlines()
@@ -199,8 +201,8 @@ def test_nothing_shows_its_passwords(vault: Vault) -> None:
 def test_secrets_of_another_deployment_are_refused(vault: Vault) -> None:
     vault.ensure()
     with pytest.raises(RefusedError, match="another deployment"):
-        vault.adopt(Contents.fresh("shop"))
+        vault.adopt(SecretsFile.fresh("shop"))
     elsewhere = Vault(vault.root.parent / "elsewhere" / "redkeep.yaml", "shop")
     elsewhere.root.parent.mkdir()
     with pytest.raises(RefusedError, match="'other'"):
-        elsewhere.adopt(Contents.fresh("other"))
+        elsewhere.adopt(SecretsFile.fresh("other"))

@@ -72,6 +72,6 @@ def test_types_and_prices_of_alibaba(tmp_path: Path) -> None:
         (["S5"], "not an answer of"),
     ],
 )
-def test_what_cannot_be_read(answer: Any, words: str, tmp_path: Path) -> None:
+def test_unreadable_input(answer: Any, words: str, tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=words):
         imported(tmp_path, answer=answer)

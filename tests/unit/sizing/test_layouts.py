@@ -9,15 +9,15 @@ import pytest
 from redkeep.errors import UsageError
 from redkeep.sizing.catalogue import ServerType, catalogue
 from redkeep.sizing.layouts import Demand, layouts
-from redkeep.sizing.measuring import Line
+from redkeep.sizing.measuring import MemoryModel
 
 GIB = 1 << 30
-NOTHING = Line(0, 0, 0)
+NOTHING = MemoryModel(0, 0, 0)
 
 
 def demand(gib: float, *, reads: float = 8000, writes: float = 2000, size: float = 200) -> Demand:
     keys = 1_000_000
-    return Demand(keys, Line(0, gib * GIB / keys, 0), NOTHING, reads, writes, size)
+    return Demand(keys, MemoryModel(0, gib * GIB / keys, 0), NOTHING, reads, writes, size)
 
 
 def small(name: str, memory: float, price: float | None = None) -> ServerType:
@@ -31,7 +31,7 @@ def test_cheapest_first_where_prices_are_known() -> None:
     assert found[0].price == 50
 
 
-def test_a_measured_type_is_counted_with_what_it_did(tmp_path: Path) -> None:
+def test_measured_type_uses_its_measurements(tmp_path: Path) -> None:
     file = tmp_path / "types.csv"
     file.write_text("provider,type,operations_per_second\ntencent,S5.MEDIUM8,50000\n")
     measured = next(t for t in catalogue([file]) if t.name == "S5.MEDIUM8")
@@ -60,7 +60,7 @@ def test_a_cluster_gets_as_many_servers_as_the_data_needs() -> None:
 
 
 def test_a_cluster_does_not_help_with_one_giant_key() -> None:
-    giant = Demand(1, Line(0, 20 * GIB, 0), NOTHING, 8000, 2000, 200)
+    giant = Demand(1, MemoryModel(0, 20 * GIB, 0), NOTHING, 8000, 2000, 200)
     (found,) = layouts(giant, [small("s", 8)], "cluster")[:1]
     assert not found.fits
     assert found.data == 20 * GIB

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from redkeep.errors import UsageError
-from redkeep.sizing.measuring import halved
+from redkeep.sizing.measuring import sample_size
 from redkeep.sizing.shapes import Shape, parse
 
 
@@ -28,7 +28,7 @@ def test_refused(value: str) -> None:
 
 
 def test_elements_are_all_made_once_and_differ() -> None:
-    (*adding, expiring) = parse("1", "set:2500x4B", expires=True).making(b"k")
+    (*adding, expiring) = parse("1", "set:2500x4B", expires=True).commands(b"k")
     elements = [word for command in adding for word in command[2:]]
     assert len(set(elements)) == len(elements) == 2500
     assert {len(e) for e in elements} == {4}
@@ -37,8 +37,8 @@ def test_elements_are_all_made_once_and_differ() -> None:
 
 @pytest.mark.parametrize("total", [2, 3000, 530_000, 10_000_000])
 def test_samples_fill_hash_tables_as_all_keys_do(total: int) -> None:
-    """Tables have a power of two of places, so the sample is the total, halved some times."""
-    sample = halved(total, 100)
+    """Hash table sizes are powers of two, so the sample size is the total divided by a power of two."""
+    sample = sample_size(total, 100)
     assert sample <= 8192
     times = round(total / sample).bit_length() - 1
     assert sample == round(total / 2**times) or sample == round(total / 2 ** (times + 1))

@@ -78,7 +78,7 @@ def test_comments_start_in_one_column() -> None:
     assert columns == {28}
 
 
-def test_answers_that_make_no_deployment() -> None:
+def test_invalid_answers() -> None:
     with pytest.raises(UsageError) as caught:
         render(Answers(mode="clutser", hosts=hosts("local")))
     assert caught.value.where == "redkeep init: mode"
@@ -100,7 +100,7 @@ def test_writes_once(tmp_path: Path) -> None:
     assert load(file.read_text()).mode == "standalone"
 
 
-def test_nowhere_to_write(tmp_path: Path) -> None:
+def test_unwritable_path(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="cannot write"):
         write(render(Answers(mode="cluster", hosts=hosts("local"))), tmp_path / "none" / "redkeep.yaml")
 

@@ -1,11 +1,11 @@
-"""What the log tells of Redkeep's own commands."""
+"""Log entries for Redkeep's own commands."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from redkeep.model.spec import Spec
-from redkeep.usecases.log import _commands, _with_names
+from redkeep.usecases.log import _command_events, _with_names
 
 
 def step(second: int, process: int, **more: Any) -> dict[str, Any]:
@@ -16,7 +16,7 @@ def step(second: int, process: int, **more: Any) -> dict[str, Any]:
 def test_each_run_has_a_line_that_names_the_changed_settings() -> None:
     setting = {"event": "started", "step": "set:h1:6379", "why": "maxmemory 1048576 -> 2097152"}
     entries = [step(1, 7), step(2, 7), step(5, 8, **setting), step(6, 8)]
-    texts = [event.text for event in _commands(entries)]
+    texts = [event.text for event in _command_events(entries)]
     assert texts == ["apply: 2 steps", "apply: 1 step; maxmemory 1048576 -> 2097152"]
 
 

@@ -1,4 +1,4 @@
-"""What ``status`` says about views of servers that are hard to cause at will."""
+"""``status`` for states that are hard to cause on real servers."""
 
 from __future__ import annotations
 

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import pytest
 
-from redkeep.watch.comparing import Record, chance, table, verdict
+from redkeep.watch.comparing import OutageRecord, p_value, table, verdict
 from redkeep.watch.incidents import Outage
 
 DAY = 86400.0
 
 
-def record(name: str, days: float, interruptions: int) -> Record:
+def record(name: str, days: float, interruptions: int) -> OutageRecord:
     outages = [Outage(0, i * 3600, "a:1", i * 3600 + 0.3, "a:1") for i in range(interruptions)]
-    return Record(name, days * DAY, outages, [2] * 95 + [40] * 5)
+    return OutageRecord(name, days * DAY, outages, [2] * 95 + [40] * 5)
 
 
-def test_the_chance_is_that_of_a_coin() -> None:
-    assert chance(record("a", 10, 10), record("b", 10, 0)) == pytest.approx(2 / 2**10)
-    assert chance(record("a", 10, 5), record("b", 10, 5)) == 1
-    assert chance(record("a", 20, 8), record("b", 10, 4)) == 1, "by the time that each was watched"
+def test_probability_matches_a_coin_toss() -> None:
+    assert p_value(record("a", 10, 10), record("b", 10, 0)) == pytest.approx(2 / 2**10)
+    assert p_value(record("a", 10, 5), record("b", 10, 5)) == 1
+    assert p_value(record("a", 20, 8), record("b", 10, 4)) == 1, "by the time that each was watched"
 
 
 def test_difference_that_may_be_chance_is_not_reported() -> None:

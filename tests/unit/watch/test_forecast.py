@@ -25,10 +25,10 @@ def test_memory_that_grows_steadily() -> None:
         (rising(24, -MB), 400 * MB),
         (rising(5, 50 * MB), 400 * MB),
         ([], 400 * MB),
-        # a nightly job that has ended: the last six hours say nothing of the kind
+        # a nightly job that has ended: the last six hours show no such growth
         ([*rising(12, 20 * MB), *((hour * HOUR, 0, 0, 340 * MB) for hour in range(13, 25))], 400 * MB),
     ],
     ids=["no limit", "far away", "shrinks", "new", "empty", "a job that has ended"],
 )
-def test_nothing_to_say(minutes: list[tuple[int, int, int, int]], limit: int) -> None:
+def test_no_forecast(minutes: list[tuple[int, int, int, int]], limit: int) -> None:
     assert until_full(minutes, limit) is None

@@ -9,7 +9,7 @@ import pytest
 
 from redkeep.errors import RefusedError
 from redkeep.watch.clock import now
-from redkeep.watch.history import History, only_watch, read
+from redkeep.watch.history import History, read, watch_lock
 from redkeep.watch.incidents import Incident, Outage
 from redkeep.watch.words import as_json, history
 
@@ -39,7 +39,7 @@ def test_incidents_changes_and_gaps(tmp_path: Path) -> None:
 
 
 def test_incident_without_an_end(tmp_path: Path) -> None:
-    """Its length is what was seen of it."""
+    """The duration covers only the observed part."""
     file, began = tmp_path / "redkeep.yaml", now() - 3000
     written = History(file, "shop")
     written.alive(began)
@@ -52,11 +52,11 @@ def test_incident_without_an_end(tmp_path: Path) -> None:
 
 def test_second_watch_is_refused(tmp_path: Path) -> None:
     file = tmp_path / "redkeep.yaml"
-    with only_watch(file, "shop"):
-        with only_watch(file, "other"):
+    with watch_lock(file, "shop"):
+        with watch_lock(file, "other"):
             pass
-        with pytest.raises(RefusedError, match="already watches shop") as refused, only_watch(file, "shop"):
+        with pytest.raises(RefusedError, match="already watches shop") as refused, watch_lock(file, "shop"):
             pass
         assert refused.value.next == f"stop it first: kill {os.getpid()}"
-    with only_watch(file, "shop"):
+    with watch_lock(file, "shop"):
         pass

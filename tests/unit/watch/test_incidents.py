@@ -1,4 +1,4 @@
-"""Which messages are sent for which faults: time is a number here."""
+"""Which messages are sent for which faults, with simulated time."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from redkeep.watch.incidents import Incident, Incidents, Outage
 from redkeep.watch.words import ENGLISH, Words
 
 
-class Course:
-    """Faults, and what is told about them, in steps of a second."""
+class Timeline:
+    """Simulates faults in one-second steps, and collects the messages."""
 
     def __init__(self) -> None:
         self.incidents = Incidents()
@@ -37,7 +37,7 @@ class Course:
 
 
 def test_two_messages_about_a_slow_failover() -> None:
-    course = Course()
+    course = Timeline()
     outage = course.fail()
     course.go(2)
     assert course.told == []
@@ -54,7 +54,7 @@ def test_two_messages_about_a_slow_failover() -> None:
 
 
 def test_one_message_about_a_quick_failover_and_none_about_a_short_pause() -> None:
-    course = Course()
+    course = Timeline()
     outage = course.fail()
     course.go(1)
     course.recover(outage)
@@ -69,7 +69,7 @@ def test_one_message_about_a_quick_failover_and_none_about_a_short_pause() -> No
 
 
 def test_message_about_a_planned_change_only_if_a_fault_remains() -> None:
-    course = Course()
+    course = Timeline()
     course.planned = "redkeep switchover by anna@laptop"
     outage = course.fail()
     course.go(5)
@@ -87,7 +87,7 @@ def test_message_about_a_planned_change_only_if_a_fault_remains() -> None:
 
 
 def test_message_about_a_fault_soon_after_a_planned_change() -> None:
-    course = Course()
+    course = Timeline()
     course.planned = "redkeep switchover by anna@laptop"
     outage = course.fail()
     course.go(1)
@@ -104,7 +104,7 @@ def test_message_about_a_fault_soon_after_a_planned_change() -> None:
 
 
 def test_messages_about_a_missing_replica_and_the_next_outage() -> None:
-    course = Course()
+    course = Timeline()
     outage = course.fail()
     course.go(4)
     course.recover(outage)
@@ -122,7 +122,7 @@ def test_messages_about_a_missing_replica_and_the_next_outage() -> None:
 
 
 def test_message_about_a_missing_replica_after_minutes() -> None:
-    course = Course()
+    course = Timeline()
     course.alone = {2: course.now}
     course.go(290)
     assert course.told == []
@@ -134,7 +134,7 @@ def test_message_about_a_missing_replica_after_minutes() -> None:
 
 
 def test_few_messages_about_a_server_that_fails_repeatedly() -> None:
-    course = Course()
+    course = Timeline()
     for _ in range(30):
         outage = course.fail()
         course.go(5)
@@ -157,7 +157,7 @@ def test_messages_say_what_to_do() -> None:
     assert "this machine reaches none of the hosts" in text
 
 
-def test_chinese_sentences_list_shards_as_chinese_does() -> None:
+def test_chinese_messages_use_chinese_list_punctuation() -> None:
     chinese = Words("zh")
     assert chinese.sentence(3, [2, 1], []) == "分片 1、2 无法写入。"
     assert chinese.sentence(10, range(10), []) == "分片 0、1、2、3、4、5、6、7 等 10 个无法写入。"

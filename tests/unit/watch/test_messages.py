@@ -1,4 +1,4 @@
-"""What is said about a message that was not delivered."""
+"""Errors for messages that could not be delivered."""
 
 from __future__ import annotations
 

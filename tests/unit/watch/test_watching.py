@@ -15,9 +15,9 @@ from redkeep.model.deploymentfile import load
 from redkeep.watch import clock, history, service
 from redkeep.watch.history import path
 from redkeep.watch.incidents import Incident, Outage
-from redkeep.watch.page import Page
+from redkeep.watch.page import StatusPage
 from redkeep.watch.probe import Probe
-from redkeep.watch.source import Changes, Source
+from redkeep.watch.source import Changes, WatchSource
 from redkeep.watch.watching import Watch, failover_possible
 from redkeep.watch.words import Words
 
@@ -52,9 +52,9 @@ def test_watch_survives_a_damaged_history_and_a_clock_set_back(
     damaged.parent.mkdir(parents=True)
     damaged.write_bytes(b"not a database" * 1000)
     spec = load("name: shop\nmode: standalone\nhosts: [local]\n", str(file))
-    page, unused = Page(spec, file), cast("Any", None)
+    page, unused = StatusPage(spec, file), cast("Any", None)
     monkeypatch.setattr(service, "notify", signs.put_nowait)
-    monkeypatch.setattr(clock, "_ahead", clock._ahead + 3600)  # until the first sign of life
+    monkeypatch.setattr(clock, "_offset", clock._offset + 3600)  # until the first heartbeat
 
     async def unchanged() -> Changes:
         return Changes()
@@ -63,7 +63,7 @@ def test_watch_survives_a_damaged_history_and_a_clock_set_back(
         watch = Watch(spec, file, approve=unused, tell=told.append, page=page)
         watch._probes[0] = Probe(0)
         async with asyncio.timeout(30):
-            loop = asyncio.create_task(watch._until_changed(Source("Valkey 9", "standalone", unchanged)))
+            loop = asyncio.create_task(watch._until_changed(WatchSource("Valkey 9", "standalone", unchanged)))
             for _ in range(2):
                 await signs.get()
             loop.cancel()
@@ -129,7 +129,7 @@ def test_failover_is_announced_only_where_it_can_happen(
     probe.alone_since = 1.0 if alone else None
     outage = probe._outage = Outage(0, 1.0, "a:1", errors=dict(zip(probe.nodes, errors, strict=True)))
     probe._errors = outage.errors
-    possible = failover_possible({0: probe}, Source("Valkey 9", "sentinel", unused, ("a", "b", "c")))
+    possible = failover_possible({0: probe}, WatchSource("Valkey 9", "sentinel", unused, ("a", "b", "c")))
     assert possible == expected
     _, text = Words().message("shop", Incident(1.0, outages=[outage], failover=possible), "down")
     assert ("A replica should take over by itself" in text) == expected
@@ -137,7 +137,7 @@ def test_failover_is_announced_only_where_it_can_happen(
 
 
 def test_failover_of_a_cluster_needs_most_of_its_primaries() -> None:
-    probes, source = {n: Probe(n) for n in (1, 2, 3)}, Source("Valkey 9", "cluster", cast("Any", None))
+    probes, source = {n: Probe(n) for n in (1, 2, 3)}, WatchSource("Valkey 9", "cluster", cast("Any", None))
     for number, probe in probes.items():
         probe.nodes, probe.primary = (f"p{number}:1", f"r{number}:1"), f"p{number}:1"
     for number, expected in ((1, True), (2, False)):
@@ -166,7 +166,7 @@ def test_page_drops_what_a_check_found_during_an_incident(
     monkeypatch.setattr(sys, "executable", str(check))
 
     async def run() -> None:
-        watch = Watch(spec, file, approve=unused, tell=print, page=(page := Page(spec, file)))
+        watch = Watch(spec, file, approve=unused, tell=print, page=(page := StatusPage(spec, file)))
         watch._incidents.current = Incident(1.0)
         await watch._check()
         assert page.findings
@@ -188,12 +188,12 @@ def test_network_of_the_watch_is_not_blamed_while_a_host_answers(tmp_path: Path)
     probe.nodes = ("a:1", "b:1")
     outage = probe._outage = Outage(0, now - 20, "a:1")
     incident = Incident(now - 20, outages=[outage])
-    watch._note_unseen(incident, now)
+    watch._mark_unreachable(incident, now)
     assert incident.unseen
     probe._errors = {"b:1": REPLICA}
-    watch._note_unseen(incident, now + 1)
+    watch._mark_unreachable(incident, now + 1)
     assert incident.unseen, "the network has just come back"
-    watch._note_unseen(incident, now + 10)
+    watch._mark_unreachable(incident, now + 10)
     assert not incident.unseen
 
 
@@ -206,11 +206,11 @@ def test_page_drops_findings_when_a_replica_is_back(tmp_path: Path, monkeypatch:
         return Changes()
 
     async def run() -> None:
-        watch = Watch(spec, file, approve=unused, tell=print, page=(page := Page(spec, file)))
+        watch = Watch(spec, file, approve=unused, tell=print, page=(page := StatusPage(spec, file)))
         probe = watch._probes[0] = Probe(0)
         probe.missing, page.findings = 1, [{"severity": "warning"}]
         async with asyncio.timeout(30):
-            loop = asyncio.create_task(watch._until_changed(Source("Valkey 9", "standalone", unchanged)))
+            loop = asyncio.create_task(watch._until_changed(WatchSource("Valkey 9", "standalone", unchanged)))
             await signs.get()
             before, probe.missing = page.findings, 0
             assert before

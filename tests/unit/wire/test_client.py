@@ -28,8 +28,8 @@ Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 SOON = 0.3
 
 
-def saying(*answers: bytes, stay: bool = False) -> Serve:
-    """Sends one answer for each thing that it is sent; then it closes, or stays and is silent."""
+def reply_with(*answers: bytes, stay: bool = False) -> Serve:
+    """Returns a handler that sends one reply per request, and then closes the connection or hangs."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         for answer in answers:
@@ -70,7 +70,7 @@ async def client(serve: Serve, *, login: Login | None = None, timeout: float = S
 
 async def test_a_reply_and_an_error() -> None:
     async with client(
-        saying(b"+PONG\r\n", b"-NOPERM no\r\n", b":7\r\n-ERR x\r\n*2\r\n$1\r\na\r\n$-1\r\n")
+        reply_with(b"+PONG\r\n", b"-NOPERM no\r\n", b":7\r\n-ERR x\r\n*2\r\n$1\r\na\r\n$-1\r\n")
     ) as found:
         assert await found.call("PING") == b"PONG"
         with pytest.raises(ReplyError) as raised:
@@ -109,7 +109,7 @@ async def test_a_reply_in_pieces() -> None:
     ],
 )
 async def test_answers_cut_short_and_other_protocols(answer: bytes, reason: str) -> None:
-    async with client(saying(answer), timeout=10) as found:
+    async with client(reply_with(answer), timeout=10) as found:
         with pytest.raises(NodeUnreachable, match=reason) as raised:
             await found.call("PING")
         assert raised.value.where == "n1"
@@ -119,15 +119,15 @@ async def test_answers_cut_short_and_other_protocols(answer: bytes, reason: str)
 
 @pytest.mark.parametrize("answer", [b"", b"$999999999999\r\nabc", b"*2147483647\r\n+a\r\n", b"+half"])
 async def test_incomplete_reply_times_out(answer: bytes) -> None:
-    """A length is a promise, not a reason to take memory or to wait for ever."""
-    async with client(saying(answer, stay=True)) as found:
+    """A declared length must not make the client allocate memory or wait forever."""
+    async with client(reply_with(answer, stay=True)) as found:
         with pytest.raises(NodeUnreachable, match="no answer in time"):
             await found.call("PING")
         assert found.closed
 
 
-async def test_nobody_listens() -> None:
-    async with server(saying()) as port:
+async def test_connection_refused() -> None:
+    async with server(reply_with()) as port:
         pass
     with pytest.raises(NodeUnreachable) as raised:
         await Client.open(direct("127.0.0.1", port), where="n1")
@@ -160,7 +160,9 @@ async def test_the_login_goes_first_and_is_not_repeated() -> None:
 
 
 async def test_a_refused_login() -> None:
-    async with client(saying(b"-WRONGPASS invalid\r\n-NOAUTH first\r\n"), login=Login("u", "wrong")) as found:
+    async with client(
+        reply_with(b"-WRONGPASS invalid\r\n-NOAUTH first\r\n"), login=Login("u", "wrong")
+    ) as found:
         with pytest.raises(ReplyError, match="WRONGPASS") as raised:
             await found.call("PING")
         assert found.closed
@@ -169,7 +171,7 @@ async def test_a_refused_login() -> None:
 
 
 async def test_no_password_no_login() -> None:
-    async with client(saying(b"+PONG\r\n"), login=Login()) as found:
+    async with client(reply_with(b"+PONG\r\n"), login=Login()) as found:
         assert await found.call("PING") == b"PONG"
 
 
@@ -185,7 +187,7 @@ async def test_tasks_take_turns() -> None:
 
 
 async def test_a_task_that_is_cancelled_leaves_no_reply_for_the_next() -> None:
-    async with client(saying(stay=True), timeout=10) as found:
+    async with client(reply_with(stay=True), timeout=10) as found:
         task = asyncio.create_task(found.call("DEBUG", "SLEEP", "1"))
         await asyncio.sleep(0.01)
         task.cancel()
@@ -212,7 +214,7 @@ async def test_cancelled_task_does_not_disturb_others() -> None:
         assert await first == b"PONG"
 
 
-# What observe makes of answers of the wrong kind ---------------------------------------------------------------------
+# Observing a server with unexpected replies -----------------------------------------------------------------
 
 NO = b"-ERR unknown command\r\n"
 
@@ -241,14 +243,14 @@ INFO = bulk(b"redis_version:7.0.15\r\nrole:master\r\nredis_mode:standalone\r\n")
         bulk(b"redis_version:7.0.0\r\nrole:master\r\nslave0:port=1\r\n") + NO * 5,
     ],
 )
-async def test_answers_of_something_else(answers: bytes) -> None:
-    async with client(saying(answers, stay=True), timeout=10) as found:
+async def test_unexpected_replies(answers: bytes) -> None:
+    async with client(reply_with(answers, stay=True), timeout=10) as found:
         with pytest.raises(WireError, match="unexpected replies"):
             await observe(found)
 
 
 async def test_parts_that_the_user_may_not_read_stay_empty() -> None:
-    async with client(saying(INFO + b"-NOPERM no\r\n" * 5, stay=True), timeout=10) as found:
+    async with client(reply_with(INFO + b"-NOPERM no\r\n" * 5, stay=True), timeout=10) as found:
         view = await observe(found)
     assert (view.role, str(view.engine), view.config, view.acl, view.cluster) == (
         "primary",
@@ -259,15 +261,15 @@ async def test_parts_that_the_user_may_not_read_stay_empty() -> None:
     )
 
 
-async def test_a_server_that_is_loading_is_not_half_seen() -> None:
+async def test_loading_server_gives_no_partial_view() -> None:
     loading = b"-LOADING Redis is loading the dataset in memory\r\n"
-    async with client(saying(INFO + b"*0\r\n*0\r\n" + loading * 3, stay=True), timeout=10) as found:
+    async with client(reply_with(INFO + b"*0\r\n*0\r\n" + loading * 3, stay=True), timeout=10) as found:
         with pytest.raises(ReplyError) as raised:
             await observe(found)
     assert raised.value.code == "LOADING"
 
 
-# TLS -----------------------------------------------------------------------------------------------------------------
+# TLS --------------------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True)
@@ -288,7 +290,7 @@ class Authority:
         return self.certificate.public_bytes(serialization.Encoding.PEM)
 
     def server_context(self, name: str) -> tuple[ssl.SSLContext, str]:
-        """For a server, with the SHA-256 of its certificate."""
+        """Returns a server's TLS context and the SHA-256 of its certificate."""
         key = ec.generate_private_key(ec.SECP256R1())
         certificate = _signed(name, key.public_key(), "ca", self.key, ca=False)
         path = self.folder / f"{name}.pem"
@@ -341,7 +343,7 @@ async def test_tls(tmp_path: Path) -> None:
     ours = Authority.new(tmp_path, "ca")
     context, digest = ours.server_context("node")
     large = b"x" * 300_000
-    serve = saying(b"+PONG\r\n", bulk(large))
+    serve = reply_with(b"+PONG\r\n", bulk(large))
     async with (
         server(serve, context) as port,
         await Client.open(
@@ -377,7 +379,7 @@ async def test_tls_with_much_to_send(tmp_path: Path) -> None:
 async def test_certificate_of_another_ca_is_refused(tmp_path: Path) -> None:
     ours, theirs = Authority.new(tmp_path, "ca"), Authority.new(tmp_path, "ca")
     context, _ = theirs.server_context("node")
-    async with server(saying(), context) as port:
+    async with server(reply_with(), context) as port:
         with pytest.raises(NodeUnreachable, match="CERTIFICATE_VERIFY_FAILED"):
             await Client.open(direct("127.0.0.1", port), where="n1", tls=client_context(ours.pem), timeout=10)
 
@@ -385,14 +387,14 @@ async def test_certificate_of_another_ca_is_refused(tmp_path: Path) -> None:
 @pytest.mark.parametrize("answer", [b"", b"-ERR unknown command\r\n", b"\x16\x03\x03"])
 async def test_a_server_that_speaks_no_tls(tmp_path: Path, answer: bytes) -> None:
     ours = Authority.new(tmp_path, "ca")
-    async with server(saying(answer)) as port:
+    async with server(reply_with(answer)) as port:
         with pytest.raises(NodeUnreachable, match="connection failed"):
             await Client.open(direct("127.0.0.1", port), where="n1", tls=client_context(ours.pem), timeout=10)
 
 
 async def test_tls_handshake_times_out(tmp_path: Path) -> None:
     ours = Authority.new(tmp_path, "ca")
-    async with server(saying(stay=True)) as port:
+    async with server(reply_with(stay=True)) as port:
         with pytest.raises(NodeUnreachable, match="no answer in time"):
             await Client.open(
                 direct("127.0.0.1", port), where="n1", tls=client_context(ours.pem), timeout=SOON
@@ -403,7 +405,7 @@ async def test_a_tls_server_that_hangs_up_in_the_middle(tmp_path: Path) -> None:
     ours = Authority.new(tmp_path, "ca")
     context, _ = ours.server_context("node")
     async with (
-        server(saying(b"$10\r\nabc"), context) as port,
+        server(reply_with(b"$10\r\nabc"), context) as port,
         await Client.open(
             direct("127.0.0.1", port), where="n1", tls=client_context(ours.pem), timeout=10
         ) as found,

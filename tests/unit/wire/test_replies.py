@@ -1,4 +1,4 @@
-"""What servers say: real replies of Redis 7.0 and Valkey 9.1, forms that others document, and hostile ones."""
+"""Parsing replies: real ones from Redis 7.0 and Valkey 9.1, documented forms of other servers, and hostile ones."""
 
 from __future__ import annotations
 
@@ -180,12 +180,12 @@ def test_sentinel_entry() -> None:
     ["0-99999999999", "16384", "-1", "5-3", "a", "1-2-3", "--", "9" * 5000],
 )
 def test_invalid_slot_ranges(slots: str) -> None:
-    """A range of a thousand million slots, walked through, would be as good as a hang."""
+    """Iterating over a range of a billion slots would hang."""
     with pytest.raises(ValueError):  # noqa: PT011 - int() words it too
         replies.cluster_node(f"{ONE} h:1@2 master - 0 0 1 connected {slots}")
 
 
-# What a hostile server may send: ValueError (or a KeyError for a missing name), or a value; never anything else.
+# For any hostile reply, a parser returns a value or raises ValueError (KeyError for a missing name).
 
 WORDS = st.sampled_from(
     [

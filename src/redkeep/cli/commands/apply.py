@@ -13,7 +13,7 @@ from redkeep.cli.session import ADOPTED, load_to_change, run
 
 if TYPE_CHECKING:
     from redkeep.model.events import Approve, Emit
-    from redkeep.usecases.apply import Applied
+    from redkeep.usecases.apply import ApplyResult
 
 
 def apply(
@@ -23,23 +23,22 @@ def apply(
         None, "--remove", metavar="HOST", help="Allow apply to remove the servers of this host."
     ),
     lost: list[str] | None = typer.Option(
-        None, "--lost", metavar="HOST", help="Go on without this host. Data that only this host has is lost."
+        None, "--lost", metavar="HOST", help="Continue without this host. Data stored only there is lost."
     ),
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> int:
     """Create or change the deployment as the file describes it.
 
-    It shows the plan first and asks. An interrupted change is finished by the
-    same command.
+    Shows the plan and asks for confirmation. After an interruption, run it again.
 
     Example: redkeep apply
     """
     spec, adopt = load_to_change(file)
-    from redkeep.usecases.early import greet
+    from redkeep.usecases.early import connect_early
 
-    async def carry_out(approve: Approve, emit: Emit) -> Applied:
-        sessions = await greet(spec, file, approve, needed="redkeep.usecases.apply")
+    async def work(approve: Approve, emit: Emit) -> ApplyResult:
+        sessions = await connect_early(spec, file, approve, needed="redkeep.usecases.apply")
         from redkeep.backup.hosts import set_up
         from redkeep.usecases.apply import apply as use_case
 
@@ -61,28 +60,28 @@ def apply(
 
         return await resume(spec, file, applied, approve=approve, emit=emit)
 
-    found = run(carry_out, yes=yes, ready=ready)
-    if adopt is not None and found.ok:
+    result = run(work, yes=yes, ready=ready)
+    if adopt is not None and result.ok:
         file.write_text(ADOPTED.sub("", file.read_text(encoding="utf-8-sig")), encoding="utf-8")
-    show(found, json, lambda applied: _text(applied, spec.name))
-    return 0 if found.ok else 1
+    show(result, json, lambda applied: _text(applied, spec.name))
+    return 0 if result.ok else 1
 
 
-def _text(found: Applied, name: str) -> str:
-    failed = [c for c in found.checks if not c.ok]
+def _text(result: ApplyResult, name: str) -> str:
+    failed = [c for c in result.checks if not c.ok]
     if failed:
         problems = bullets(c.failure for c in failed)
-        return f"{name} is not ready after {found.seconds:.1f} s:\n{problems}\nredkeep status shows more"
-    # no number of steps: a change of passwords takes the approved ones several times
-    did = "" if found.changed else "nothing to do, "
-    lines = [f"{name} is ready ({did}{found.seconds:.1f} s)", ""]
-    if found.problems:
+        return f"{name} is not ready after {result.seconds:.1f} s:\n{problems}\nredkeep status shows more"
+    # Do not show the number of steps: a password change repeats the approved steps several times.
+    note = "" if result.changed else "nothing to do, "
+    lines = [f"{name} is ready ({note}{result.seconds:.1f} s)", ""]
+    if result.problems:
         lines = [
-            f"{name} is as its file says ({did}{found.seconds:.1f} s), and has problems:",
-            bullets(found.problems),
+            f"{name} matches its deployment file ({note}{result.seconds:.1f} s), but has problems:",
+            bullets(result.problems),
             "",
         ]
-    rows = [[e.kind, e.node, str(e.address)] for e in found.endpoints]
+    rows = [[e.kind, e.node, str(e.address)] for e in result.endpoints]
     lines.append(table(rows, indent="  "))
-    lines += ["", "For your application:", *(f"  {clean(line)}" for line in found.application)]
+    lines += ["", "For your application:", *(f"  {clean(line)}" for line in result.application)]
     return "\n".join(lines)

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 backup = typer.Typer(
     name="backup",
-    help="Take encrypted backups, and prove that each can be loaded.\n\nExample: redkeep backup now",
+    help="Take encrypted backups, and verify that each can be loaded.\n\nExample: redkeep backup now",
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
     add_completion=False,
@@ -25,7 +25,7 @@ backup = typer.Typer(
 
 @backup.command("now")
 def now(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
-    """Take a backup, and prove that it can be loaded.
+    """Take a backup, and verify that it can be loaded.
 
     A replica of each shard sends the snapshot, a primary only if it has no healthy one.
     Nothing is written to the hosts' disks.
@@ -46,19 +46,19 @@ def list_(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
     Example: redkeep backup list
     """
     spec = load_spec(file)
-    from redkeep.backup.backups import local, overdue
-    from redkeep.backup.taking import stored
+    from redkeep.backup.backups import local_time, overdue
+    from redkeep.backup.taking import list_backups
 
-    found = run(lambda approve, emit: stored(spec, file, approve=approve, emit=emit))
+    backups = run(lambda approve, emit: list_backups(spec, file, approve=approve, emit=emit))
     if json:
-        out_json({"backups": [b.as_json() for b in found]})
+        out_json({"backups": [b.as_json() for b in backups]})
     else:
-        if late := overdue(found, spec):
+        if late := overdue(backups, spec):
             out(late)
-        if found:
+        if backups:
             out("ID (in UTC)      Taken (this computer's time)")
         out(
-            "\n".join(f"{b.id}  {local(b.time)[:16]}  {_about(b)}" for b in found)
+            "\n".join(f"{b.id}  {local_time(b.time)[:16]}  {_summary(b)}" for b in backups)
             or "No backups yet: redkeep backup now"
         )
 
@@ -78,8 +78,8 @@ def verify(
     spec = load_spec(file)
     from redkeep.backup.taking import verify as use_case
 
-    found = run(lambda approve, emit: use_case(spec, file, backup_id, approve=approve, emit=emit))
-    show(found, json, _line)
+    result = run(lambda approve, emit: use_case(spec, file, backup_id, approve=approve, emit=emit))
+    show(result, json, _line)
 
 
 @backup.command("key")
@@ -96,15 +96,15 @@ def key(file: FileOption = DEFAULT_FILE) -> None:
     out(run(lambda approve, emit: use_case(spec, file, approve=approve)))
 
 
-def _line(found: Backup) -> str:
-    return f"{found.id}  {_about(found)}"
+def _line(result: Backup) -> str:
+    return f"{result.id}  {_summary(result)}"
 
 
-def _about(found: Backup) -> str:
+def _summary(result: Backup) -> str:
     from redkeep.model.sizes import human
 
-    keys = f"verified, {found.keys:,} keys" if found.keys is not None else "NOT VERIFIED"
+    keys = f"verified, {result.keys:,} keys" if result.keys is not None else "NOT VERIFIED"
     keys += (
-        ": has old values of a former primary. Take a new one: redkeep backup now" if found.doubled else ""
+        ": has old values of a former primary. Take a new one: redkeep backup now" if result.doubled else ""
     )
-    return f"{keys}, {human(found.bytes)} stored"
+    return f"{keys}, {human(result.bytes)} stored"

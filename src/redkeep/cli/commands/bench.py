@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from redkeep.cli.options import ASKED, JsonOption, with_access
+from redkeep.cli.options import FROM_OPTIONS, JsonOption, with_access
 from redkeep.cli.output import show
 from redkeep.cli.session import run
 from redkeep.errors import RedkeepError, UsageError
@@ -27,61 +27,63 @@ def bench(
         ),
     ],
     source: list[str] | None = typer.Option(
-        None, "--from", metavar="HOST", help="Host that the load comes from; for compare, one or two."
+        None, "--from", metavar="HOST", help="Host that generates the load; for compare, one or two."
     ),
-    value: int = typer.Option(100, help="Bytes of a value.", min=1, max=10_000),
+    value: int = typer.Option(100, help="Value size in bytes.", min=1, max=10_000),
     writes: int = typer.Option(20, help="Percent of the operations that write.", min=0, max=100),
     with_data: bool = typer.Option(
         False, "--with-data", help="Also test a server that has keys. Its applications slow down."
     ),
     into: Path = typer.Option(Path("redkeep-bench"), metavar="FOLDER", help="Folder for the results."),
-    access: Access = ASKED,
+    access: Access = FROM_OPTIONS,
     json: JsonOption = False,
 ) -> int:
-    """Measure what a server can do, or find out which of two is better.
+    """Measure throughput and latency of a server, or compare two servers.
 
-    On a host, a Valkey is started for the test and removed afterwards.
+    On a host, a Valkey server is started for the test and removed afterwards.
     Latency includes the time that a request waits while the server is busy.
 
     Example: redkeep bench compare root@203.0.113.11 root@198.51.100.7
     """
     from redkeep.bench.compare import compare
     from redkeep.bench.measure import measure
-    from redkeep.bench.target import Options, opened
+    from redkeep.bench.target import BenchOptions, open_target
     from redkeep.cli import benchreport
 
-    both = target[0] == "compare"
-    names = target[1:] if both else target
+    comparing = target[0] == "compare"
+    names = target[1:] if comparing else target
     sources = (source or [""]) * (1 if len(source or []) == 2 else 2)
-    if len(names) != 1 + both or len(source or []) > 1 + both:
+    if len(names) != 1 + comparing or len(source or []) > 1 + comparing:
         raise UsageError(
-            "name two servers to compare" if both else "name one server",
+            "name two servers to compare" if comparing else "name one server",
             where="redkeep bench",
             next="redkeep bench root@HOST, or redkeep bench compare root@A root@B",
         )
-    options = Options(access, value, writes / 100, with_data)
+    options = BenchOptions(access, value, writes / 100, with_data)
 
     async def work(approve: Approve, emit: Emit) -> dict[str, Any]:
         async with AsyncExitStack() as stack:
-            found = [
-                await stack.enter_async_context(opened(name, origin, options, approve, emit, number=number))
+            servers = [
+                await stack.enter_async_context(
+                    open_target(name, origin, options, approve, emit, number=number)
+                )
                 for number, (name, origin) in enumerate(zip(names, sources, strict=False))
             ]
-            if both:
-                return (await compare(found[0], found[1], emit)).as_json()
-            return await measure(found[0], emit)
+            if comparing:
+                return (await compare(servers[0], servers[1], emit)).as_json()
+            return await measure(servers[0], emit)
 
     document = run(work)
-    page = benchreport.compared_page if both else benchreport.measured_page
-    text = benchreport.compared_text if both else benchreport.measured_text
-    report = _keep(document, page, into)
+    page = benchreport.compared_page if comparing else benchreport.measured_page
+    text = benchreport.compared_text if comparing else benchreport.measured_text
+    report = _save(document, page, into)
     shown = document | {"report": str(report)}
     show(shown, json, lambda _: f"{text(document)}\n\nWith plots: {report}")
     return 0
 
 
-def _keep(document: dict[str, Any], page: Any, folder: Path) -> Path:
-    """As JSON, and beside it as a page."""
+def _save(document: dict[str, Any], page: Any, folder: Path) -> Path:
+    """Saves the results as JSON and HTML. Returns the path of the HTML page."""
     from datetime import datetime
     from json import dumps
 

@@ -1,4 +1,4 @@
-"""``check``: the doctor."""
+"""``redkeep check``"""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ from typing import TYPE_CHECKING
 import typer
 
 from redkeep.cli.options import (
-    ASKED,
     DEFAULT_FILE,
+    FROM_OPTIONS,
     JsonOption,
     YesOption,
     with_access,
 )
 from redkeep.cli.output import err, out, out_json, show, show_error
-from redkeep.cli.session import ERRORS_FOUND, asked_password, load_spec, run
+from redkeep.cli.session import ERRORS_FOUND, adopted_password, load_spec, run
 from redkeep.errors import RedkeepError, UsageError
 
 if TYPE_CHECKING:
-    from redkeep.doctor.check import Source
-    from redkeep.doctor.rules import Checked
+    from redkeep.doctor.check import CheckSource
+    from redkeep.doctor.rules import CheckResult
     from redkeep.model.events import Approve
     from redkeep.model.targets import Access
 
-Open = Callable[["Approve"], AbstractAsyncContextManager["Source"]]
+OpenSource = Callable[["Approve"], AbstractAsyncContextManager["CheckSource"]]
 
 
 @with_access()
@@ -41,7 +41,7 @@ def check(
         help="redis://, rediss://, sentinel://HOST:PORT/NAME or HOST:PORT. Default: the deployment file.",
     ),
     file: Path | None = typer.Option(None, "-f", "--file", help="Deployment file."),
-    access: Access = ASKED,
+    access: Access = FROM_OPTIONS,
     from_: list[str] | None = typer.Option(
         None,
         "--from",
@@ -50,7 +50,7 @@ def check(
         "or here. Repeatable.",
     ),
     ssh: list[str] | None = typer.Option(
-        None, "--ssh", metavar="LOGIN", help="Also check this host of the servers: user@host. Repeatable."
+        None, "--ssh", metavar="LOGIN", help="Also check this host over SSH: user@host. Repeatable."
     ),
     fix: bool = typer.Option(
         False, "--fix", help="Show the safe repairs, carry them out after confirmation, and check again."
@@ -74,37 +74,37 @@ def check(
     Example: redkeep check redis://10.0.0.5:6379
     """
 
-    wrong = ""
+    conflict = ""
     if targets and file is not None:
-        wrong = "both a target and a deployment file are named"
+        conflict = "both a target and a deployment file are named"
     elif watch and (fix or json):
-        wrong = f"{'--fix' if fix else '--json'} and --watch cannot be combined"
-    if wrong:
-        raise UsageError(wrong, where="redkeep check", next="leave one of them out")
+        conflict = f"{'--fix' if fix else '--json'} and --watch cannot be combined"
+    if conflict:
+        raise UsageError(conflict, where="redkeep check", next="leave one of them out")
     file = file or DEFAULT_FILE
     access = replace(access, vantages=tuple(from_ or ()), machines=tuple(ssh or ()))
     if not (targets or access.password) and (spec := load_spec(file)).adopted:
-        access = replace(access, password=asked_password(spec, file))
+        access = replace(access, password=adopted_password(spec, file))
     source = partial(_source, targets or [], file, access)
     if fix:
         return _fix(source, yes=yes, json=json)
     if watch:
         return _watch(source, watch)
-    gc.disable()  # one check, and the end: collecting garbage would cost more than it frees
-    checked = _once(source)
+    gc.disable()  # the process exits after one check, so collecting garbage is not worth its time
+    checked = _check_once(source)
     if json:
         out_json(checked.as_json())
     else:
         from redkeep.cli.findings import checked_text
 
         out(checked_text(checked))
-    return _ended(checked, json=json)
+    return _finish(checked, json=json)
 
 
 def _source(
     targets: Sequence[str], file: Path, access: Access, approve: Approve
-) -> AbstractAsyncContextManager[Source]:
-    """What is checked: the targets; without any, the deployment of the file."""
+) -> AbstractAsyncContextManager[CheckSource]:
+    """Opens the targets, or the deployment file if there are none."""
     from redkeep.doctor.check import of_file, of_targets, targets_of
 
     if targets:
@@ -112,25 +112,25 @@ def _source(
     return of_file(load_spec(file), file, access, approve)
 
 
-def _once(source: Open) -> Checked:
+def _check_once(source: OpenSource) -> CheckResult:
     from redkeep.doctor.check import check
 
     return run(lambda approve, emit: check(source(approve)))
 
 
-def _watch(source: Open, seconds: float) -> int:
-    """Shows all findings once, then what changes, until Ctrl-C. If one check fails, the next one still follows."""
-    from redkeep.cli.findings import at, changes_text, checked_text
+def _watch(source: OpenSource, seconds: float) -> int:
+    """Shows all findings once, then only changes, until Ctrl-C. Continues if a later check fails."""
+    from redkeep.cli.findings import changes_text, checked_text, with_time
 
-    before: Checked | None = None
+    before: CheckResult | None = None
     try:
         while True:
             try:
-                checked = _once(source)
+                checked = _check_once(source)
             except RedkeepError as error:
                 if before is None:
                     raise
-                out(at(f"{error.what} ({error.where})"))
+                out(with_time(f"{error.what} ({error.where})"))
             else:
                 out(checked_text(checked) if before is None else changes_text(before, checked))
                 before = checked
@@ -138,23 +138,25 @@ def _watch(source: Open, seconds: float) -> int:
     except KeyboardInterrupt:
         if before is None:
             raise
-        return _ended(before, json=False)
+        return _finish(before, json=False)
 
 
-def _fix(source: Open, *, yes: bool, json: bool) -> int:
+def _fix(source: OpenSource, *, yes: bool, json: bool) -> int:
     from redkeep.cli.findings import fixed_text, proposed_text
     from redkeep.doctor.fix import fix
 
-    found = run(
-        lambda approve, emit: fix(source(approve), approve, emit, lambda wanted: err(proposed_text(wanted))),
+    result = run(
+        lambda approve, emit: fix(
+            source(approve), approve, emit, lambda repairs: err(proposed_text(repairs))
+        ),
         yes=yes,
     )
-    show(found, json, fixed_text)
-    return _ended(found.checked, json=json)
+    show(result, json, fixed_text)
+    return _finish(result.checked, json=json)
 
 
-def _ended(checked: Checked, *, json: bool) -> int:
-    """The exit status. Hosts that were named and could not be used are shown after the findings."""
+def _finish(checked: CheckResult, *, json: bool) -> int:
+    """Prints the errors of hosts that could not be used, and returns the exit status."""
     for error in checked.failed:
         if not json:
             show_error(error, as_json=False)

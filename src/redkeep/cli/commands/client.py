@@ -39,17 +39,17 @@ def client(
         return
     library = find(name)
     spec = load_spec(file)
-    found = run(lambda approve, emit: use_case(spec, file, library, approve=approve, reveal=reveal))
-    show(found, json, _text)
+    settings = run(lambda approve, emit: use_case(spec, file, library, approve=approve, reveal=reveal))
+    show(settings, json, _text)
 
 
-def _text(found: ClientSettings) -> str:
-    """One file as it is, so that it can be redirected; several with their names above them."""
-    if len(found.files) == 1:
-        err(f"{found.files[0].name}:")
-        return found.files[0].text
+def _text(settings: ClientSettings) -> str:
+    """Returns a single file unchanged, so that it can be redirected. Several files get their names as headings."""
+    if len(settings.files) == 1:
+        err(f"{settings.files[0].name}:")
+        return settings.files[0].text
     texts = []
-    for file in found.files:
+    for file in settings.files:
         mark = "#" if file.name.endswith((".yml", ".py")) else "//"
         texts.append(f"{mark} ---- {file.name} ----\n{file.text.rstrip()}")
     return "\n\n".join(texts)

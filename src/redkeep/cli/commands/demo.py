@@ -1,4 +1,4 @@
-"""``demo``: see it work on this machine."""
+"""``redkeep demo``"""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.commands.drill import picture
+from redkeep.cli.commands.drill import write_chart
 from redkeep.cli.options import JsonOption, Mode
 from redkeep.cli.output import err, show
 from redkeep.cli.session import run
@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 
 def demo(
     mode: Mode = typer.Option("cluster", help="Kind of deployment."),
-    once: bool = typer.Option(False, "--once", help="End and clean up after the measurement."),
+    once: bool = typer.Option(False, "--once", help="Clean up and exit after the measurement."),
     json: JsonOption = False,
 ) -> None:
-    """Try Redkeep on this machine: a primary fails, and writes go on.
+    """Try Redkeep on this machine: watch a failover.
 
     Starts servers on this machine, kills a primary, and shows what a client saw.
 
@@ -32,10 +32,10 @@ def demo(
 
     shown = False
 
-    async def ready(found: Demo) -> None:
+    async def ready(result: Demo) -> None:
         nonlocal shown
         shown = True
-        show(found, json, lambda demo: _text(demo, staying=not once))
+        show(result, json, lambda demo: _text(demo, keep_running=not once))
         if not once:
             try:
                 await asyncio.Event().wait()
@@ -49,19 +49,19 @@ def demo(
             raise
 
 
-def _text(found: Demo, *, staying: bool) -> str:
-    run = found.drill.runs[0]
+def _text(result: Demo, *, keep_running: bool) -> str:
+    run = result.drill.runs[0]
     lines = [
         "",
         f"Acknowledged writes over time; ! marks the kill of {run.subject}:",
-        *picture(run),
+        *write_chart(run),
         "",
-        f"  Writes stopped for {run.window_ms:,.0f} ms. All servers were well again after "
+        f"  Writes stopped for {run.window_ms:,.0f} ms. All servers were healthy after "
         f"{run.redundant_again_ms:,.0f} ms.",
         f"  {run.acknowledged:,} writes were acknowledged, and {run.lost:,} of them are lost "
         "(counted by another client).",
-        f"  {found.engine}, {len(found.nodes)} processes",
+        f"  {result.engine}, {len(result.nodes)} processes",
     ]
-    if staying:
-        lines += ["", "The deployment runs until Ctrl-C. Connect with:", *(f"  {u}" for u in found.urls[:3])]
+    if keep_running:
+        lines += ["", "The deployment runs until Ctrl-C. Connect with:", *(f"  {u}" for u in result.urls[:3])]
     return "\n".join(lines)

@@ -24,18 +24,18 @@ def destroy(
     spec = load_spec(file)
     from redkeep.usecases.destroy import destroy as use_case
 
-    found = run(
+    result = run(
         lambda approve, emit: use_case(spec, file, approve=approve, emit=emit, delete_data=delete_data),
         yes=yes,
     )
     if json:
-        out_json(found.as_json())
+        out_json(result.as_json())
     else:
-        for host, kept in sorted(found.kept.items()):
+        for host, kept in sorted(result.kept.items()):
             out(f"{host}: taken down" + (f"; its data is in {kept}" if kept else ""))
-        for host, folders in sorted(found.earlier.items()):
+        for host, folders in sorted(result.earlier.items()):
             out(f"{host}: data that was set aside earlier is still in {', '.join(folders)}")
-        for host, reason in sorted(found.unreached.items()):
+        for host, reason in sorted(result.unreached.items()):
             out(f"{host}: not reached ({reason}); run redkeep destroy again when it is back")
-    if found.unreached:
+    if result.unreached:
         raise typer.Exit(1)

@@ -1,4 +1,4 @@
-"""``drill``: break a deployment on purpose, and measure what its clients felt."""
+"""``redkeep drill``"""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import bars, clean, out, out_json, show
 from redkeep.cli.session import load_spec, run
 from redkeep.errors import UsageError
-from redkeep.model.drill import FAULTS, SLICE_MS, ClientFelt, Drill, Kind, Run
+from redkeep.model.drill import FAULTS, SLICE_MS, ClientImpact, Drill, DrillRun, FaultKind
 
-#: Columns of a picture, and events that are shown below it.
-_WIDTH, _SHOWN = 60, 12
+#: Width of a chart in columns, and maximum number of events below it.
+_WIDTH, _MAX_EVENTS = 60, 12
 
 
 def drill(
     faults: list[str] | None = typer.Argument(
         None,
         metavar="FAULT...",
-        help=f"{', '.join(FAULTS)}. Several faults are caused one after the other. Or alert: do the messages of "
-        "redkeep watch arrive?",
+        help=f"{', '.join(FAULTS)}. Several faults are caused one after the other. Or alert, to test that the "
+        "messages of redkeep watch arrive.",
     ),
     target: str | None = typer.Option(
         None, "--target", help="Node, host or shard: sz-1:6379, sz-1, 'shard 2'."
@@ -75,7 +75,7 @@ def drill(
     for unknown in set(faults) - {*FAULTS}:
         hint = f"one of {', '.join(FAULTS)}"
         raise UsageError(f"no such fault: {unknown}", where="redkeep drill", next=hint)
-    kinds = cast("tuple[Kind, ...]", tuple(faults))
+    kinds = cast("tuple[FaultKind, ...]", tuple(faults))
     if history == bool(kinds):
         raise UsageError(
             "name a fault, or add --history",
@@ -88,7 +88,7 @@ def drill(
     if history:
         records = use_case.history(spec, file)
         if json:
-            for shard in (s for r in records for one in r["runs"] for s in one.get("shards", [])):
+            for shard in (s for r in records for entry in r["runs"] for s in entry.get("shards", [])):
                 shard.pop("series", None)
             out_json({"drills": records})
         else:
@@ -104,15 +104,17 @@ def drill(
             where=f"--html {html}",
             next=f"make the folder {html.parent}, or name another place; nothing was broken",
         )
-    wanted = use_case.Wanted(kinds, target, runs, hold, rate, keep, groups, client)
+    request = use_case.DrillOptions(kinds, target, runs, hold, rate, keep, groups, client)
     before = use_case.history(spec, file)
-    found = run(lambda approve, emit: use_case.drill(spec, file, wanted, approve=approve, emit=emit), yes=yes)
+    result = run(
+        lambda approve, emit: use_case.drill(spec, file, request, approve=approve, emit=emit), yes=yes
+    )
     from redkeep.cli.drillreport import report
 
-    record = Path(str(found.report))
-    place = html or record.with_suffix(".html")
-    _write(place, report(loads(record.read_text(encoding="utf-8")), before))
-    show(found.as_json() | {"report": str(place)}, json, lambda _: _text(found, str(place)))
+    record = Path(str(result.report))
+    path = html or record.with_suffix(".html")
+    _write(path, report(loads(record.read_text(encoding="utf-8")), before))
+    show(result.as_json() | {"report": str(path)}, json, lambda _: _text(result, str(path)))
 
 
 def _alert(file: Path, *, yes: bool, json: bool) -> None:
@@ -121,87 +123,89 @@ def _alert(file: Path, *, yes: bool, json: bool) -> None:
 
     spec = load_spec(file)
     check_allowed(spec, str(file))
-    found = run(lambda approve, emit: use_case(spec, file, approve=approve, emit=emit), yes=yes)
+    result = run(lambda approve, emit: use_case(spec, file, approve=approve, emit=emit), yes=yes)
     if json:
-        out_json(found.as_json())
+        out_json(result.as_json())
         return
-    for name, count in found.delivered.items():
-        out(f"{count} messages were delivered to {name}. Look whether people see them there.")
+    for name, count in result.delivered.items():
+        out(f"{count} messages were delivered to {name}. Check that they appear there.")
 
 
-def _write(place: Path, text: str) -> None:
+def _write(path: Path, text: str) -> None:
     try:
-        place.write_text(text, encoding="utf-8")
+        path.write_text(text, encoding="utf-8")
     except OSError as error:
         raise UsageError(
             f"the report cannot be written: {error.strerror}",
-            where=str(place),
+            where=str(path),
             next="the drill is done and recorded: redkeep drill --history",
         ) from None
 
 
-def _text(found: Drill, report: str) -> str:
+def _text(result: Drill, report: str) -> str:
     lines: list[str] = []
-    for number, one in enumerate(found.runs, 1):
-        lines += ["", f"run {number}: {one.fault} of {one.subject}", *_run_lines(one)]
+    for number, entry in enumerate(result.runs, 1):
+        lines += ["", f"run {number}: {entry.fault} of {entry.subject}", *_run_lines(entry)]
     lines.append("")
-    if len(found.runs) > 1:
-        windows = sorted(r.window_ms for r in found.runs)
+    if len(result.runs) > 1:
+        windows = sorted(r.window_ms for r in result.runs)
         lines.append(
-            f"{len(found.runs)} runs: no writes for {found.median_window_ms:,.0f} ms (median), "
-            f"{windows[0]:,.0f} to {windows[-1]:,.0f}; {found.lost:,} acknowledged writes lost"
+            f"{len(result.runs)} runs: no writes for {result.median_window_ms:,.0f} ms (median), "
+            f"{windows[0]:,.0f} to {windows[-1]:,.0f}; {result.lost:,} acknowledged writes lost"
         )
     lines.append(f"report: {report}")
     return "\n".join(lines)
 
 
-def _run_lines(run: Run) -> list[str]:
+def _run_lines(run: DrillRun) -> list[str]:
     lost = f"{run.lost:,} of them LOST" if run.lost else "none of them lost"
     lines = [
-        *picture(run),
-        f"  no writes for {run.window_ms:,.0f} ms; all nodes well again after {run.redundant_again_ms:,.0f} ms",
+        *write_chart(run),
+        f"  no writes for {run.window_ms:,.0f} ms; all nodes healthy after {run.redundant_again_ms:,.0f} ms",
         f"  {run.acknowledged:,} writes acknowledged, {lost}; {run.errors:,} errors",
         f"  {run.stale_reads:,} of {run.reads:,} reads stale, {run.reordered:,} went back in time",
     ]
     if run.client:
         lines += _client_lines(run.client)
-    lines += [f"  {h.at_ms:>9,.0f} ms  {clean(h.node)}  {clean(h.what)}"[:100] for h in run.happened[:_SHOWN]]
-    if len(run.happened) > _SHOWN:
-        lines.append(f"  and {len(run.happened) - _SHOWN} more events, in the report")
+    lines += [
+        f"  {h.at_ms:>9,.0f} ms  {clean(h.node)}  {clean(h.what)}"[:100] for h in run.happened[:_MAX_EVENTS]
+    ]
+    if len(run.happened) > _MAX_EVENTS:
+        lines.append(f"  and {len(run.happened) - _MAX_EVENTS} more events, in the report")
     return lines
 
 
-def _client_lines(felt: ClientFelt) -> list[str]:
-    """The user's library beside our own writer."""
-    if felt.window_ms is None:
-        back = f"NOT back within {felt.watched_ms / 1000:,.0f} s"
-    elif felt.window_ms:
-        back = f"no writes for {felt.window_ms:,.0f} ms"
+def _client_lines(client: ClientImpact) -> list[str]:
+    """Formats the outage as measured with the user's client library."""
+    if client.window_ms is None:
+        outage = f"NOT back within {client.watched_ms / 1000:,.0f} s"
+    elif client.window_ms:
+        outage = f"no writes for {client.window_ms:,.0f} ms"
     else:
-        back = "no pause of writes over 250 ms"
-    lines = [f"  {felt.library}, printed settings: {back}; {felt.failed:,} operations failed"]
-    return lines + [f"    {clean(e)}"[:100] for e in felt.errors[:3]]
+        outage = "no pause of writes over 250 ms"
+    lines = [f"  {client.library}, printed settings: {outage}; {client.failed:,} operations failed"]
+    return lines + [f"    {clean(e)}"[:100] for e in client.errors[:3]]
 
 
-def picture(run: Run) -> list[str]:
-    """Acknowledged writes of each shard over time, and a mark at the fault."""
-    times = [at for felt in run.felt for at, *_ in felt.series]
+def write_chart(run: DrillRun) -> list[str]:
+    """Draws each shard's acknowledged writes over time, with a mark at the fault."""
+    times = [at for shard in run.felt for at, *_ in shard.series]
     if not times:
         return []
     first, slices = min(times), int((max(times) - min(times)) / SLICE_MS) + 1
     step = -(-slices // _WIDTH) * SLICE_MS
     lines = []
-    for felt in run.felt:
+    for shard in run.felt:
         counts = [0] * _WIDTH
-        for at, acknowledged, _, _ in felt.series:
+        for at, acknowledged, _, _ in shard.series:
             counts[int((at - first) / step)] += acknowledged
-        lines.append(f"  {felt.shard:<9} {bars(counts).rstrip()}")
+        lines.append(f"  {shard.shard:<9} {bars(counts).rstrip()}")
     return [*lines, f"  {'':<9} {' ' * int(-first / step)}!"]
 
 
 def _history_text(records: list[dict[str, Any]]) -> str:
     if not records:
-        return "no drill on record; redkeep drill primary-kill makes the first"
+        return "no drill on record; start one: redkeep drill primary-kill"
     lines = [f"{'when':<21}{'fault':<15}{'runs':>5}{'median ms':>11}{'longest ms':>12}{'lost':>8}"]
     for record in records:
         lines.append(

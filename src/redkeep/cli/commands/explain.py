@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING
 import typer
 
 from redkeep.cli.options import (
-    ASKED,
     DEFAULT_FILE,
+    FROM_OPTIONS,
     JsonOption,
     with_access,
 )
 from redkeep.cli.output import clean, out, out_json, show
-from redkeep.cli.session import asked_password, load_spec, run
+from redkeep.cli.session import adopted_password, load_spec, run
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ _FOOTERS = {
 
 @with_access()
 def explain(
-    rule: str | None = typer.Argument(None, help="Rule of a finding, or another page of the list."),
+    rule: str | None = typer.Argument(None, help="Rule name of a finding, or a topic."),
     about: str | None = typer.Argument(
         None,
         metavar="[FILE|ADDRESS]",
@@ -50,7 +50,7 @@ def explain(
     ),
     file: Path | None = typer.Option(None, "-f", "--file", help="Deployment file."),
     lang: str | None = typer.Option(None, help="en or zh. Default: the language of your terminal."),
-    access: Access = ASKED,
+    access: Access = FROM_OPTIONS,
     json: JsonOption = False,
 ) -> None:
     """Explain a finding, or how the engine behaves.
@@ -65,9 +65,9 @@ def explain(
 
     chosen = language(lang, os.environ)
     if rule is None:
-        found = pages(chosen)
-        document = {"lang": chosen, "topics": [{"topic": p.topic, "summary": p.summary} for p in found]}
-        show(document, json, lambda _: _list(found) + "\n\n" + _FOOTERS[chosen])
+        all_pages = pages(chosen)
+        document = {"lang": chosen, "topics": [{"topic": p.topic, "summary": p.summary} for p in all_pages]}
+        show(document, json, lambda _: _list(all_pages) + "\n\n" + _FOOTERS[chosen])
         return
     shown = page(rule, chosen)
     computed = None
@@ -82,59 +82,59 @@ def explain(
         out(page_text + (f"\n{_figures_text(computed)}" if computed else ""))
 
 
-def _figures(topic: str, about: str | None, file: Path | None, access: Access, lang: str) -> Figures:
-    """For the address or file that was named; by default for redkeep.yaml; if there is none, for an example."""
+def _figures(topic: str, target: str | None, file: Path | None, access: Access, lang: str) -> Figures:
+    """Computes a topic's figures for the given address or file. Falls back to redkeep.yaml, then to an example."""
     from redkeep.doctor import figures
     from redkeep.doctor.check import targets_of
 
     figures.check_topic(topic)
-    if about is not None and file is not None:
-        raise UsageError("two files are named", where=f"{about}, -f {file}", next="name one of them")
+    if target is not None and file is not None:
+        raise UsageError("two files are named", where=f"{target}, -f {file}", next="name one of them")
     # a path, whether or not it exists; not HOST:PORT
     is_file = (
-        about
-        and "://" not in about
-        and (about.endswith((".yaml", ".yml")) or "/" in about or Path(about).exists())
+        target
+        and "://" not in target
+        and (target.endswith((".yaml", ".yml")) or "/" in target or Path(target).exists())
     )
-    if about is not None and not is_file:
-        targets = targets_of([about])
+    if target is not None and not is_file:
+        targets = targets_of([target])
         return run(lambda approve, emit: figures.of_targets(topic, targets, access, lang))
-    named = file or (Path(about) if about else None)
+    named = file or (Path(target) if target else None)
     if named is None and not DEFAULT_FILE.exists():
         return figures.of_example(topic, lang)
-    place = named or DEFAULT_FILE
-    spec = load_spec(place)
+    path = named or DEFAULT_FILE
+    spec = load_spec(path)
     if spec.adopted and not access.password:
         from dataclasses import replace
 
-        access = replace(access, password=asked_password(spec, place))
-    return run(lambda approve, emit: figures.of_file(topic, spec, place, access, approve, lang))
+        access = replace(access, password=adopted_password(spec, path))
+    return run(lambda approve, emit: figures.of_file(topic, spec, path, access, approve, lang))
 
 
-def _figures_text(found: Figures | None) -> str:
-    """Under a heading of its own, broken for 80 columns."""
-    if found is None:
+def _figures_text(figures: Figures | None) -> str:
+    """Formats the figures as a Markdown section of 80 columns."""
+    if figures is None:
         return ""
-    lines = [f"## {found.heading}", *_broken(clean(found.about), WIDTH), ""]
-    for _, text in found.lines:
+    lines = [f"## {figures.heading}", *_wrap(clean(figures.about), WIDTH), ""]
+    for _, text in figures.lines:
         mark = "  - " if text.startswith("- ") else "- "
-        first, *more = _broken(clean(text.removeprefix("- ")), WIDTH - len(mark))
+        first, *more = _wrap(clean(text.removeprefix("- ")), WIDTH - len(mark))
         lines += [mark + first, *(" " * len(mark) + part for part in more)]
     return "\n".join(lines)
 
 
-def _list(found: list[Page]) -> str:
-    """Names in one column, summaries in another, broken where they would leave the screen."""
-    left = max(len(p.topic) for p in found) + 2
+def _list(pages: list[Page]) -> str:
+    """Formats page names and wrapped summaries in two columns."""
+    left = max(len(p.topic) for p in pages) + 2
     lines: list[str] = []
-    for p in found:
-        first, *more = _broken(p.summary, WIDTH - left)
+    for p in pages:
+        first, *more = _wrap(p.summary, WIDTH - left)
         lines += [p.topic.ljust(left) + first, *(" " * left + part for part in more)]
     return "\n".join(lines)
 
 
-def _broken(text: str, width: int) -> list[str]:
-    """Lines of at most ``width`` columns. Chinese characters take two, and a line may end after each of them."""
+def _wrap(text: str, width: int) -> list[str]:
+    """Wraps text at ``width`` columns. A Chinese character takes two columns, and a line may end after it."""
     lines, line = [], ""
     for word in _words(text):
         if line and sum(2 if _is_wide(character) else 1 for character in line + word.rstrip()) > width:
@@ -145,9 +145,9 @@ def _broken(text: str, width: int) -> list[str]:
 
 
 def _words(text: str) -> Iterator[str]:
-    """What a line may not break inside of: a word with the blank behind it, or one Chinese character.
+    """Yields unbreakable units: a word with its trailing space, or one Chinese character.
 
-    Closing punctuation stays with what it follows.
+    Closing punctuation stays with the preceding unit.
     """
     word = ""
     for character in text:
@@ -163,16 +163,16 @@ def _is_wide(character: str) -> bool:
     return unicodedata.east_asian_width(character) in ("W", "F")
 
 
-def _render(shown: Page, more: str = "") -> None:
-    """For a terminal: headings stand out, code is indented instead of fenced. Pages are written for 80 columns."""
+def _render(page: Page, more: str = "") -> None:
+    """Prints a page with bold headings and indented code. Pages are already wrapped at 80 columns."""
     from rich.console import Console
     from rich.text import Text
 
     console = Console(highlight=False)
-    if shown.note:
-        console.print(Text(shown.note, "italic"))
+    if page.note:
+        console.print(Text(page.note, "italic"))
     code = False
-    for line in [*shown.text.splitlines(), "", *more.splitlines()]:
+    for line in [*page.text.splitlines(), "", *more.splitlines()]:
         if line.startswith("```"):
             code = not code
         elif code:

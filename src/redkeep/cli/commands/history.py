@@ -36,12 +36,12 @@ def history(
 
     since = time.time() - days * 86400
     if compare:
-        from redkeep.watch.comparing import Record, table, verdict
+        from redkeep.watch.comparing import OutageRecord, table, verdict
 
         url = "://" in compare
         path = file if url else Path(compare)
         other = load_deployment(compare if url else "", path)
-        both = [Record.of(file, spec.name, since), Record.of(path, other.name, since)]
+        both = [OutageRecord.of(file, spec.name, since), OutageRecord.of(path, other.name, since)]
         document = {"deployments": [record.as_json() for record in both], "verdict": verdict(*both)}
         show(document, json, lambda _: table(*both))
         return

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 import typer
 
 from redkeep.cli.options import (
-    ASKED,
     DEFAULT_FILE,
+    FROM_OPTIONS,
     FileOption,
     JsonOption,
     with_access,
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 _MODES = {
     "standalone": "one server. If it fails, Redis is down until it is back",
-    "sentinel": "copies on other servers, one takes over; at least 3 servers",
+    "sentinel": "replicas with automatic failover; at least 3 servers",
     "cluster": "for data too large for one server; at least 3 servers, and\n"
     "              client libraries that support Redis Cluster",
 }
@@ -41,7 +41,7 @@ def init(
     ),
     host: list[str] | None = typer.Option(
         None,
-        help="Server, as you type it after ssh, or local. More about it: NAME=root@address,public=IP,private=IP,"
+        help="Server, as you type it after ssh, or local. Long form: NAME=root@address,public=IP,private=IP,"
         "zone=CLOUD/ZONE. Repeatable.",
     ),
     mode: str | None = typer.Option(None, help="standalone, sentinel or cluster."),
@@ -53,14 +53,14 @@ def init(
     ),
     clients: str = typer.Option("private", help="private or public: which addresses applications use."),
     maxmemory: str | None = typer.Option(None, help="Memory limit of each server, such as 2GiB."),
-    access: Access = ASKED,
+    access: Access = FROM_OPTIONS,
     force: bool = typer.Option(False, "--force", help="Overwrite an existing file."),
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> None:
     """Write a deployment file.
 
-    Asks for what the options do not say. With --from, it describes servers that already run.
+    Prompts for missing options. With --from, it describes servers that already run.
 
     Example: redkeep init --mode standalone --host root@10.0.0.5
     """
@@ -77,16 +77,16 @@ def init(
 
         targets = targets_of(from_)
         text = run(lambda approve, emit: describe(targets, access))
-        _told(write(text, file, force=force), file, json=json, next="redkeep check, redkeep plan")
+        _show_result(write(text, file, force=force), file, json=json, next="redkeep check, redkeep plan")
         return
     if not host or not mode:
-        mode, host, clients = _answers(mode, host, clients)
+        mode, host, clients = _ask_missing(mode, host, clients)
     hosts = tuple(parse_host(text, index) for index, text in enumerate(host, start=1))
     answers = Answers(mode, hosts, name, flavor, source, path, clients, maxmemory)
-    _told(write(render(answers), file, force=force), file, json=json, next="redkeep plan")
+    _show_result(write(render(answers), file, force=force), file, json=json, next="redkeep plan")
 
 
-def _told(spec: Spec, file: Path, *, json: bool, next: str) -> None:
+def _show_result(spec: Spec, file: Path, *, json: bool, next: str) -> None:
     if json:
         out_json(
             {"file": str(file), "name": spec.name, "mode": spec.mode, "hosts": [h.name for h in spec.hosts]}
@@ -96,14 +96,14 @@ def _told(spec: Spec, file: Path, *, json: bool, next: str) -> None:
         if not (spec.adopted or spec.is_local or spec.allow_from):
             out(
                 wrapped(
-                    "Any address that reaches the servers may connect, with the password. To let in your applications only, "
+                    "Any address that reaches the servers may connect, with the password. To allow only your applications, "
                     "add their addresses to the file, as in allow_from: [203.0.113.7]"
                 )
             )
 
 
-def _answers(mode: str | None, host: list[str] | None, clients: str) -> tuple[str, list[str], str]:
-    """Asks for the mode, the hosts and the place of the applications, as far as options do not say it."""
+def _ask_missing(mode: str | None, host: list[str] | None, clients: str) -> tuple[str, list[str], str]:
+    """Prompts for the mode, the hosts and the location of the applications, unless given as options."""
     if not sys.stdin.isatty():
         missing = " and ".join(o for o, given in (("--host", host), ("--mode", mode)) if not given)
         raise UsageError(
@@ -132,27 +132,27 @@ def _answers(mode: str | None, host: list[str] | None, clients: str) -> tuple[st
 
 
 def _with_public_addresses(hosts: list[str]) -> list[str]:
-    """Asks for the public addresses of the hosts that SSH does not reach by one."""
+    """Prompts for the public address of each host that has none yet."""
     from redkeep.usecases.init import parse_host, public_address
 
     missing = [h for h in hosts if not public_address(parse_host(h, 1))]
     while missing:
         err(f"\nThe public addresses of {' '.join(missing)}, in this order:")
-        found = _ask("Addresses").split()
-        if len(found) == len(missing):
-            public = dict(zip(missing, found, strict=True))
+        addresses = _ask("Addresses").split()
+        if len(addresses) == len(missing):
+            public = dict(zip(missing, addresses, strict=True))
             return [f"{h},public={public[h]}" if h in public else h for h in hosts]
-        err(f"These are {len(found)} addresses for {len(missing)} servers.")
+        err(f"These are {len(addresses)} addresses for {len(missing)} servers.")
     return hosts
 
 
 def _ask(question: str, *, default: str | None = None, choices: tuple[str, ...] = ()) -> str:
-    """``choices``: the beginning of one is enough."""
+    """Prompts until the answer is valid. A unique prefix of a choice is accepted."""
     while True:
         answer = str(typer.prompt(question, default, err=True)).strip()
-        found = [c for c in choices if c.startswith(answer)] if choices else [answer]
-        if answer and len(found) == 1:
-            return found[0]
+        matches = [c for c in choices if c.startswith(answer)] if choices else [answer]
+        if answer and len(matches) == 1:
+            return matches[0]
         err(
             f"Please type {', '.join(choices[:-1])} or {choices[-1]}."
             if choices

@@ -15,8 +15,8 @@ from redkeep.cli.session import load_spec, run
 from redkeep.model.finding import listed
 
 if TYPE_CHECKING:
-    from redkeep.model.serverlog import Event
-    from redkeep.usecases.log import Log
+    from redkeep.model.serverlog import LogEvent
+    from redkeep.usecases.log import EventLog
 
 
 def log(
@@ -43,22 +43,22 @@ def log(
         entries = journal(spec, file, last=last or None)
         show({"entries": entries}, json, lambda _: _steps_text(entries))
         return
-    found = run(lambda approve, emit: use_case(spec, file, hours=hours, approve=approve))
+    result = run(lambda approve, emit: use_case(spec, file, hours=hours, approve=approve))
     if json:
-        found = replace(found, entries=found.entries[-last:], events=found.events[-last:])
-    show(found, json, lambda log: _text(log, hours, last))
+        result = replace(result, entries=result.entries[-last:], events=result.events[-last:])
+    show(result, json, lambda log: _text(log, hours, last))
 
 
-#: Seconds within which the same event of several nodes is one line.
-_TOGETHER = 5
+#: Identical events of several nodes within this many seconds share a line.
+_MERGE_SECONDS = 5
 
 
-def _text(found: Log, hours: float, last: int) -> str:
-    """The ``last`` lines (0: all), in local time. What several nodes say within a few seconds shares a line."""
-    rows: list[tuple[Event, list[str]]] = []
-    for event in found.events:
+def _text(result: EventLog, hours: float, last: int) -> str:
+    """Formats the ``last`` lines (0: all), in local time."""
+    rows: list[tuple[LogEvent, list[str]]] = []
+    for event in result.events:
         for first, subjects in reversed(rows):
-            if (event.time - first.time).total_seconds() > _TOGETHER:
+            if (event.time - first.time).total_seconds() > _MERGE_SECONDS:
                 rows.append((event, [event.subject]))
                 break
             if event.text == first.text:
@@ -74,10 +74,10 @@ def _text(found: Log, hours: float, last: int) -> str:
             [f"{e.time.astimezone():%H:%M:%S}", f"{listed(sorted(s), 3)}: {clean(e.text)}"] for e, s in group
         ]
         parts.append(f"{day:%A, %Y-%m-%d}\n" + table(lines, indent="  "))
-    if not found.events:
+    if not result.events:
         parts.append(f"Nothing happened in the last {hours:g} hours.")
-    if found.missing:
-        parts.append("Not read:\n" + bullets(found.missing))
+    if result.missing:
+        parts.append("Not read:\n" + bullets(result.missing))
     return "\n".join(parts)
 
 

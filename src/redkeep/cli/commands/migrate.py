@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 import typer
 
 from redkeep.cli.options import (
-    ASKED,
     DEFAULT_FILE,
+    FROM_OPTIONS,
     JsonOption,
     ReadyOption,
     YesOption,
@@ -20,11 +20,11 @@ from redkeep.cli.session import load_spec, run
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:
-    from redkeep.migrate.following import Migrated
+    from redkeep.migrate.following import MigrationResult
     from redkeep.model.targets import Access
 
-#: Lines of a list that are shown.
-_SHOWN = 10
+#: Maximum number of lines per list.
+_MAX_LINES = 10
 
 
 @with_access("trust_discovered")
@@ -43,9 +43,9 @@ def migrate(
         False, "--finish", help="End the migration when no client uses the old server any more."
     ),
     cancel: bool = typer.Option(
-        False, "--cancel", help="Give the migration up before --cut-over, and delete the copy."
+        False, "--cancel", help="Cancel the migration before --cut-over, and delete the copy."
     ),
-    access: Access = ASKED,
+    access: Access = FROM_OPTIONS,
     yes: YesOption = False,
     ready: ReadyOption = False,
     json: JsonOption = False,
@@ -60,16 +60,16 @@ def migrate(
     """
     if [bool(source), cut_over, back, finish, cancel].count(True) != 1:
         raise UsageError(
-            "name one thing: the old server, --cut-over, --back, --finish or --cancel",
+            "give exactly one of: the old server, --cut-over, --back, --finish or --cancel",
             where="redkeep migrate",
-            next="redkeep migrate redis://HOST:6379 begins",
+            next="to start: redkeep migrate redis://HOST:6379",
         )
     spec = load_spec(into)
     from redkeep.migrate import cutover, ending
     from redkeep.migrate.following import migrate as copy_and_follow
 
     if source:
-        found = run(
+        result = run(
             lambda approve, emit: copy_and_follow(spec, into, source, access, approve=approve, emit=emit),
             yes=yes,
         )
@@ -81,66 +81,66 @@ def migrate(
             ending.cancel: cancel,
         }
         action = next(action for action, wanted in actions.items() if wanted)
-        found = run(
+        result = run(
             lambda approve, emit: action(spec, into, approve=approve, emit=emit), yes=yes, ready=ready
         )
     option = "" if into == DEFAULT_FILE else f" --into {into}"
-    show(found, json, lambda migrated: _text(migrated, option, cluster=spec.mode == "cluster"))
-    return 1 if found.different and not found.copied else 0
+    show(result, json, lambda migrated: _text(migrated, option, cluster=spec.mode == "cluster"))
+    return 1 if result.different and not result.copied else 0
 
 
-def _text(found: Migrated, option: str, *, cluster: bool) -> str:
-    held = "" if found.writes_held_ms is None else f" Writes stopped for {found.writes_held_ms:,} ms."
-    its_file = option.replace("--into", "--file")
-    match found.phase:
+def _text(result: MigrationResult, option: str, *, cluster: bool) -> str:
+    pause = "" if result.writes_held_ms is None else f" Writes stopped for {result.writes_held_ms:,} ms."
+    file_option = option.replace("--into", "--file")
+    match result.phase:
         case "cancelled":
-            told = f"The migration was cancelled. Applications go on with {found.source}."
-            if not cluster or found.copied:
-                return told
-            return f"{told}\nTo use the new deployment for something else, run redkeep apply{its_file}"
+            text = f"The migration was cancelled. Applications go on with {result.source}."
+            if not cluster or result.copied:
+                return text
+            return f"{text}\nTo use the new deployment for something else, run redkeep apply{file_option}"
         case "finished":
-            ended = f"The migration from {found.source} has ended."
-            if not cluster or found.copied:
+            ended = f"The migration from {result.source} has ended."
+            if not cluster or result.copied:
                 return ended
             return (
-                f"{ended}\nThe other servers join now:  redkeep apply{its_file}\n"
-                f"Spread the keys over them:   redkeep reshard --rebalance{its_file}"
+                f"{ended}\nThe other servers join now:  redkeep apply{file_option}\n"
+                f"Spread the keys over them:   redkeep reshard --rebalance{file_option}"
             )
         case "back":
-            return f"{found.source} is the primary.{held}\nTo change over again: redkeep migrate --cut-over{option}"
+            return f"{result.source} is the primary.{pause}\nTo change over again: redkeep migrate --cut-over{option}"
         case "following":
-            return _copy(found, option)
+            return _copy_text(result, option)
     lines = [
-        f"The new deployment is the primary.{held}",
+        f"The new deployment is the primary.{pause}",
         "Restart your applications with: redkeep url --reveal",
     ]
-    if found.clients:
-        lines += [f"Clients of the old server ({len(found.clients)}):"]
-        lines += [f"  {client}" for client in found.clients[:_SHOWN]]
+    if result.clients:
+        lines += [f"Clients of the old server ({len(result.clients)}):"]
+        lines += [f"  {client}" for client in result.clients[:_MAX_LINES]]
     lines.append(f"See who still uses the old server:  redkeep migrate --cut-over{option}")
-    if found.way_back:
+    if result.way_back:
         lines.append(f"Return to the old server:           redkeep migrate --back{option}")
     else:
-        lines.append("There is no way back to the old server: it does not follow the new one.")
+        lines.append("There is no way back to the old server: it does not replicate from the new one.")
     return "\n".join([*lines, f"End the migration:                  redkeep migrate --finish{option}"])
 
 
-def _copy(found: Migrated, option: str) -> str:
-    """Before the change of roles."""
-    if found.copied:
+def _copy_text(result: MigrationResult, option: str) -> str:
+    """Formats the state before the cutover."""
+    if result.copied:
         first = (
-            f"{found.keys:,} keys are here. --cut-over copies the latest changes, and stops writes for about "
-            f"{max(1, round(found.behind_ms / 1000))} s."
+            f"{result.keys:,} keys are here. --cut-over copies the latest changes, and stops writes for about "
+            f"{max(1, round(result.behind_ms / 1000))} s."
         )
-    elif found.different:
-        lines = [f"FAILED: {found.different:,} of {found.keys:,} keys differ from {found.source}"]
-        lines += [f"  {d.key.decode(errors='replace')}: {d.what}" for d in found.differences[:_SHOWN]]
+    elif result.different:
+        lines = [f"FAILED: {result.different:,} of {result.keys:,} keys differ from {result.source}"]
+        lines += [f"  {d.key.decode(errors='replace')}: {d.what}" for d in result.differences[:_MAX_LINES]]
         return "\n".join(
-            [*lines, "The old server is still the primary. Run the same again to compare again."]
+            [*lines, "The old server is still the primary. To compare again, repeat the command."]
         )
     else:
-        behind = max(1, round(found.behind_ms))
-        first = f"All {found.keys:,} keys are here and equal. New writes follow within {behind} ms."
+        behind = max(1, round(result.behind_ms))
+        first = f"All {result.keys:,} keys are here and equal. New writes follow within {behind} ms."
     return (
         f"{first}\nPrepare your applications:  redkeep url --reveal\n"
         f"Then change over:           redkeep migrate --cut-over{option}"

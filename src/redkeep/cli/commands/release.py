@@ -8,9 +8,9 @@ from redkeep.cli.session import load_spec, run
 
 
 def release(yes: YesOption = False, file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
-    """Give a deployment back: ordinary services that need nothing of Redkeep.
+    """Stop managing a deployment, and leave its services running.
 
-    No server restarts, and applications notice nothing.
+    No server restarts, and applications are not affected.
 
     Example: redkeep release
     """

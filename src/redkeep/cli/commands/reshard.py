@@ -1,4 +1,4 @@
-"""``reshard``: hash slots from one shard to another."""
+"""``redkeep reshard``"""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from redkeep.errors import UsageError
 from redkeep.model.sizes import human
 
 if TYPE_CHECKING:
-    from redkeep.usecases.reshard import Proposed, Resharded
+    from redkeep.usecases.reshard import ReshardPreview, ReshardResult
 
 _UNITS = {"": 0.001, "ms": 0.001, "s": 1.0}
 
@@ -55,22 +55,25 @@ def reshard(
     """
     names = tuple(name for part in from_ or () for name in part.split(",") if name)
     if (by or weight) and not rebalance:
-        raise _wrong("--by and --weight are for --rebalance", "add --rebalance")
-    between = bool(names or to or slots)
-    if sum((between, rebalance, bool(empty), abandon)) > 1:
-        raise _wrong("one at a time", "--from, --to and --slots, or --rebalance, or --empty, or --abandon")
-    if between and not (names and to and slots):
-        raise _wrong("--from, --to and --slots belong together", "--from NAME,... --to NAME --slots N")
+        raise _usage_error("--by and --weight are for --rebalance", "add --rebalance")
+    explicit = bool(names or to or slots)
+    if sum((explicit, rebalance, bool(empty), abandon)) > 1:
+        raise _usage_error(
+            "these options cannot be combined",
+            "--from, --to and --slots, or --rebalance, or --empty, or --abandon",
+        )
+    if explicit and not (names and to and slots):
+        raise _usage_error("--from, --to and --slots belong together", "--from NAME,... --to NAME --slots N")
     weights = dict(map(_weight, weight or []))
     spec = load_spec(file)
-    from redkeep.usecases.reshard import Request
+    from redkeep.usecases.reshard import ReshardRequest
     from redkeep.usecases.reshard import reshard as use_case
 
     latency = _seconds(max_latency, "--max-latency")
     pause = _seconds(max_pause, "--max-pause") if max_pause else None
     by = (by or "slots") if rebalance else None
-    request = Request(names, to, slots, by, weights, empty, abandon, latency, pause, probe)
-    found = run(
+    request = ReshardRequest(names, to, slots, by, weights, empty, abandon, latency, pause, probe)
+    result = run(
         lambda approve, emit: use_case(
             spec,
             file,
@@ -81,77 +84,77 @@ def reshard(
         ),
         yes=yes,
     )
-    show(found, json, _text)
-    return 0 if found.ok else 1
+    show(result, json, _text)
+    return 0 if result.ok else 1
 
 
 def _weight(text: str) -> tuple[str, float]:
     name, _, number = text.rpartition("=")
     if not name or not re.fullmatch(r"\d{1,6}(\.\d{1,6})?", number):
-        raise _wrong(f"not a weight: {text}", "--weight NAME=2, or 0.5, or 0 to empty it")
+        raise _usage_error(f"not a weight: {text}", "--weight NAME=2, or 0.5, or 0 to empty it")
     return name, float(number)
 
 
 def _seconds(text: str, option: str) -> float:
-    """``15ms``, ``0.2s``, or a number of milliseconds."""
+    """Converts ``15ms``, ``0.2s``, or a plain number of milliseconds to seconds."""
     match = re.fullmatch(r"(\d{1,7}(?:\.\d{1,6})?)\s*(ms|s|)", text.strip())
     if not match or not float(match[1]):
-        raise _wrong(f"not a time: {text}", f"{option} 15ms, or 0.2s")
+        raise _usage_error(f"not a time: {text}", f"{option} 15ms, or 0.2s")
     return float(match[1]) * _UNITS[match[2]]
 
 
-def _wrong(what: str, hint: str) -> UsageError:
+def _usage_error(what: str, hint: str) -> UsageError:
     return UsageError(what, where="redkeep reshard", next=hint)
 
 
-_WAYS = {"atomic": "by the engine, as a whole", "migrate": "key by key"}
+_METHODS = {"atomic": "by the engine, as a whole", "migrate": "key by key"}
 
 
-def _proposed_text(found: Proposed) -> str:
+def _proposed_text(proposal: ReshardPreview) -> str:
     parts = []
-    if found.going_on:
-        parts.append(f"{found.name}: going on with redkeep reshard {clean(found.request)}")
-    if found.open:
+    if proposal.resumed:
+        parts.append(f"{proposal.name}: going on with redkeep reshard {clean(proposal.request)}")
+    if proposal.open:
         parts.append(
-            f"{found.name}: {len(found.open)} hash slots are in the middle of a move; they are put right first"
+            f"{proposal.name}: {len(proposal.open)} hash slots are in the middle of a move; they are repaired first"
         )
-    if found.legs:
-        slots, keys = sum(leg.move.count for leg in found.legs), sum(leg.keys for leg in found.legs)
-        seconds = max(1.0, sum(leg.seconds for leg in found.legs))
+    if proposal.legs:
+        slots, keys = sum(leg.move.count for leg in proposal.legs), sum(leg.keys for leg in proposal.legs)
+        seconds = max(1.0, sum(leg.seconds for leg in proposal.legs))
         parts.append(
-            f"{found.name}: {slots} hash slots with {keys} keys ({human(int(sum(leg.size for leg in found.legs)))}) move, "
-            f"in about {seconds:.0f} s"
+            f"{proposal.name}: {slots} hash slots with {keys} keys "
+            f"({human(int(sum(leg.size for leg in proposal.legs)))}) move, in about {seconds:.0f} s"
         )
         rows = [["from", "to", "slots", "keys", "how"]]
-        for leg in found.legs:
+        for leg in proposal.legs:
             move = leg.move
             rows.append(
-                [clean(move.source), clean(move.target), str(move.count), str(leg.keys), _WAYS[leg.way]]
+                [clean(move.source), clean(move.target), str(move.count), str(leg.keys), _METHODS[leg.way]]
             )
         parts.append(table(rows, indent="  "))
     return "\n".join(parts)
 
 
-def _text(found: Resharded) -> str:
-    traffic = found.traffic
+def _text(result: ReshardResult) -> str:
+    traffic = result.traffic
     if not traffic.moved_slots and not traffic.settled:
         return "nothing to do: every hash slot is in its place, and no move is open"
     lines = []
     if traffic.settled:
         lines.append(f"completed the interrupted moves of {traffic.settled} hash slots")
-    rate = f"{traffic.moved_keys / found.seconds:,.0f} keys/s" if found.seconds else ""
+    rate = f"{traffic.moved_keys / result.seconds:,.0f} keys/s" if result.seconds else ""
     lines.append(
-        f"moved {traffic.moved_slots} hash slots with {traffic.moved_keys} keys in {found.seconds:.2f} s ({rate})"
+        f"moved {traffic.moved_slots} hash slots with {traffic.moved_keys} keys in {result.seconds:.2f} s ({rate})"
     )
-    if found.probed:
-        audit = found.probed.audit
+    if result.probed:
+        audit = result.probed.audit
         lines.append(
-            f"a client's longest pause was {found.probed.window_ms:.0f} ms; "
+            f"a client's longest pause was {result.probed.window_ms:.0f} ms; "
             f"of {audit.acknowledged} writes {audit.lost} were lost"
         )
     if traffic.doubles:
         lines.append(
             f"{traffic.doubles} keys existed on both sides: the owner's value stayed, both are in {traffic.saved}"
         )
-    lines += [f"check failed: {clean(c.failure)}" for c in found.checks if not c.ok]
+    lines += [f"check failed: {clean(c.failure)}" for c in result.checks if not c.ok]
     return "\n".join(lines)

@@ -22,24 +22,23 @@ def restart(
 ) -> int:
     """Restart servers one by one, without losing a write.
 
-    A primary hands over to a replica before it restarts. Without arguments:
-    all servers.
+    A primary switches over to a replica before it restarts.
 
     Example: redkeep restart sz-1
     """
     spec = load_spec(file)
     from redkeep.usecases.restart import restart as use_case
 
-    found = run(
+    result = run(
         lambda approve, emit: use_case(
             spec, file, nodes or [], approve=approve, emit=emit, show=lambda planned: err(plan_text(planned))
         ),
         yes=yes,
         ready=ready,
     )
-    failed = [c.failure for c in found.checks if not c.ok]
-    text = f"restarted in {found.seconds:.1f} s: {listed(sorted(found.nodes), 12)}"
+    failed = [c.failure for c in result.checks if not c.ok]
+    text = f"restarted in {result.seconds:.1f} s: {listed(sorted(result.nodes), 12)}"
     if failed:
         text = f"These nodes have problems after the restart:\n{bullets(failed)}\nredkeep status shows more"
-    show(found, json, lambda _: text)
-    return 0 if found.ok else 1
+    show(result, json, lambda _: text)
+    return 0 if result.ok else 1

@@ -23,63 +23,63 @@ def restore(
         "",
         "--at",
         metavar="TIME",
-        help="All keys as they were at the end of that second: 'yesterday 14:03', 14:03:05, 2026-12-24T14:03:05. In "
-        "this computer's time zone, unless it ends with another, such as +08:00.",
+        help="Restore to the end of this second: 'yesterday 14:03', 14:03:05, 2026-12-24T14:03:05. "
+        "Local time, unless you add an offset such as +08:00.",
         show_default=False,
     ),
     keys: str = typer.Option(
         "",
         "--keys",
         metavar="PATTERN",
-        help="Only keys of this pattern, as KEYS takes it: 'cart:*'. Other keys stay as they are.",
+        help="Restore only keys that match this pattern: 'cart:*'. Other keys stay as they are.",
         show_default=False,
     ),
     server: Path | None = typer.Option(
-        None, "--server", help="Server program to load the backup with here. Default: the bundled Valkey."
+        None, "--server", help="Local server program that loads the backup. Default: the bundled Valkey."
     ),
     yes: YesOption = False,
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> int:
-    """Replace all keys of a deployment, or some, by those of a backup.
+    """Restore all keys, or selected keys, from a backup.
 
-    The mode and the number of shards may differ from the backup. The present keys become a backup first, or with
-    --keys a file. The snapshots are copied to this computer, loaded here, and every key is compared.
+    The mode and the number of shards may differ from the backup. The current keys are backed up first (with --keys:
+    saved to a file). The snapshots are downloaded and loaded on this computer, and every restored key is compared.
 
     Example: redkeep restore 20261222-193624
     """
     spec = load_spec(file)
-    from redkeep.backup.backups import local
-    from redkeep.backup.chains import moment
+    from redkeep.backup.backups import local_time
+    from redkeep.backup.chains import parse_time
     from redkeep.backup.restoring import restore as use_case
 
     if at and backup_id:
-        raise UsageError("an ID and --at name two states", where=backup_id, next="leave one of them out")
-    second = moment(at, datetime.now().astimezone()) if at else None
-    found = run(
+        raise UsageError("an ID and --at cannot be combined", where=backup_id, next="leave one of them out")
+    second = parse_time(at, datetime.now().astimezone()) if at else None
+    result = run(
         lambda approve, emit: use_case(
             spec, file, backup_id, second=second, match=keys, server=server, approve=approve, emit=emit
         ),
         yes=yes,
     )
-    missing = bool(keys) and not found.keys
+    missing = bool(keys) and not result.keys
     if json:
-        out_json(found.as_json())
-        return 1 if found.different or missing else 0
+        out_json(result.as_json())
+        return 1 if result.different or missing else 0
     if missing:
-        out(f"The backup of {local(found.backup.time)} has no key {keys}. Nothing was changed.")
+        out(f"The backup of {local_time(result.backup.time)} has no key {keys}. Nothing was changed.")
         return 1
-    if found.different:
-        out(f"FAILED: {found.different:,} of {found.keys:,} keys differ from the backup {found.backup.id}")
+    if result.different:
+        out(f"FAILED: {result.different:,} of {result.keys:,} keys differ from the backup {result.backup.id}")
     else:
         out(
-            f"Restored {found.keys:,} keys of {local(found.backup.time)}, all equal, in {found.seconds:.0f} s"
+            f"Restored {result.keys:,} keys of {local_time(result.backup.time)}, all equal, in {result.seconds:.0f} s"
         )
-    if found.kept:
-        again = (
-            f"rescue redis {quote(relpath(found.kept))} --into {quote(str(file))} --replace"
+    if result.kept:
+        undo = (
+            f"rescue redis {quote(relpath(result.kept))} --into {quote(str(file))} --replace"
             if keys
-            else f"restore {found.kept}"
+            else f"restore {result.kept}"
         )
-        out(f"To get the keys back that were there before: redkeep {again}")
-    return 1 if found.different else 0
+        out(f"To get the keys back that were there before: redkeep {undo}")
+    return 1 if result.different else 0

@@ -11,7 +11,7 @@ from redkeep.cli.output import bullets, show
 from redkeep.cli.session import load_spec, run
 
 if TYPE_CHECKING:
-    from redkeep.usecases.rotate import Rotated
+    from redkeep.usecases.rotate import RotateResult
 
 
 def rotate(
@@ -35,33 +35,33 @@ def rotate(
     spec = load_spec(file)
     from redkeep.usecases.rotate import rotate as use_case
 
-    found = run(
+    result = run(
         lambda approve, emit: use_case(spec, file, roles or [], end=finish, approve=approve, emit=emit),
         yes=yes,
         ready=ready,
     )
-    show(found, json, _text)
-    return 0 if found.ok else 1
+    show(result, json, _text)
+    return 0 if result.ok else 1
 
 
-def _text(found: Rotated) -> str:
-    if failed := [c.failure for c in found.checks if not c.ok]:
+def _text(result: RotateResult) -> str:
+    if failed := [c.failure for c in result.checks if not c.ok]:
         return (
             f"The rotation is not complete on these nodes:\n{bullets(failed)}\n"
             "Old and new passwords both work. Run the command again."
         )
-    if not found.roles:
+    if not result.roles:
         return (
             "The old passwords and the old CA do not work any more."
-            if found.finished
+            if result.finished
             else "There is nothing to finish."
         )
-    if found.finished:
-        return f"not accepted any more: {found.names}"
-    lines = [f"replaced in {found.seconds:.1f} s: {found.names}"]
-    if found.waiting:
+    if result.finished:
+        return f"not accepted any more: {result.names}"
+    lines = [f"replaced in {result.seconds:.1f} s: {result.names}"]
+    if result.waiting:
         lines.append("Now give all applications:")
-        lines += ["  - the new password: redkeep url --reveal"] if "app" in found.waiting else []
-        lines += [f"  - the new CA file: {found.ca}"] if found.ca else []
+        lines += ["  - the new password: redkeep url --reveal"] if "app" in result.waiting else []
+        lines += [f"  - the new CA file: {result.ca}"] if result.ca else []
         lines += ["Until then the old ones work. When all have them:", "  redkeep rotate --finish"]
     return "\n".join(lines)

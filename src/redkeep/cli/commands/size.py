@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import typer
 
 from redkeep.cli.options import (
-    ASKED,
+    FROM_OPTIONS,
     JsonOption,
     Mode,
     with_access,
@@ -20,7 +20,7 @@ from redkeep.errors import UsageError
 
 if TYPE_CHECKING:
     from redkeep.model.targets import Access
-    from redkeep.sizing.size import Sized
+    from redkeep.sizing.size import SizingResult
 
 
 @with_access("trust_discovered")
@@ -34,19 +34,19 @@ def size(
     value: list[str] | None = typer.Option(
         None,
         metavar="SIZE",
-        help="What each of them holds: 200B, or KIND:ELEMENTSxSIZE with hash, set, zset, list or stream.",
+        help="Value of each key: 200B, or KIND:ELEMENTSxSIZE with hash, set, zset, list or stream.",
     ),
-    key_size: int = typer.Option(20, help="Bytes of a key's name.", min=1, max=1024),
+    key_size: int = typer.Option(20, help="Key name size in bytes.", min=1, max=1024),
     expire: bool = typer.Option(False, "--expire", help="The keys expire (TTL)."),
     reads: str = typer.Option("8k", metavar="N", help="Reads per second."),
-    writes: str = typer.Option("2k", metavar="N", help="Writes a second."),
+    writes: str = typer.Option("2k", metavar="N", help="Writes per second."),
     mode: Mode | None = typer.Option(None, help="Default: show both sentinel and cluster."),
     types: list[Path] | None = typer.Option(
         None,
         "--import",
         "--types",
         metavar="FILE",
-        help="Server types and prices: answers of tccli or aliyun, or CSV (docs/size.md). Repeatable.",
+        help="Server types and prices: output of tccli or aliyun, or CSV (docs/size.md). Repeatable.",
     ),
     server: Path | None = typer.Option(
         None, help="Server program to measure with. Default: the bundled Valkey."
@@ -55,7 +55,7 @@ def size(
         None, metavar="FILE", help="Write a deployment file for the first layout."
     ),
     force: bool = typer.Option(False, "--force", help="Overwrite an existing file."),
-    access: Access = ASKED,
+    access: Access = FROM_OPTIONS,
     json: JsonOption = False,
 ) -> int:
     """Find out which servers your data and load need.
@@ -71,7 +71,11 @@ def size(
 
     keys, value = keys or [], value or []
     if len(keys) != len(value) or bool(keys) == bool(source):
-        what = "each --keys needs its --value" if len(keys) != len(value) else "describe the data, or name it"
+        what = (
+            "each --keys needs its --value"
+            if len(keys) != len(value)
+            else "give either --keys and --value, or a SOURCE"
+        )
         hint = "redkeep size --keys 10M --value 200B, or redkeep size redis://HOST:6379"
         raise UsageError(what, where="redkeep size", next=hint)
     try:
@@ -81,7 +85,7 @@ def size(
         raise UsageError(what, where="redkeep size", next="write it like 20k or 1500") from None
     shapes = [parse(k, v, name=key_size, expires=expire) for k, v in zip(keys, value, strict=True)]
     is_file = source and (Path(source).exists() or source.endswith(".rdb"))
-    found = run(
+    result = run(
         lambda approve, emit: use_case(
             shapes,
             Path(source) if is_file else source,
@@ -97,37 +101,40 @@ def size(
     if write:
         from redkeep.usecases.init import write as write_file
 
-        write_file(found.file(), write, force=force)
-    show(found, json, _text)
+        write_file(result.file(), write, force=force)
+    show(result, json, _text)
     if write and not json:
         hint = f"Wrote {write}. Write the addresses of your servers into it, then: redkeep plan -f {write}"
         out("\n" + wrapped(hint))
-    return 0 if found.options[0].fits else 3
+    return 0 if result.options[0].fits else 3
 
 
 def _times(number: float) -> str:
-    """Never more than it is: 0.98 of what is needed is not 1.0."""
+    """Rounds down, so that 0.98 of the required capacity is not shown as 1.0."""
     return f"{math.floor(number * 10) / 10:.1f}x"
 
 
-def _text(found: Sized) -> str:
+def _text(result: SizingResult) -> str:
     from redkeep.model.sizes import human
-    from redkeep.sizing.size import why
+    from redkeep.sizing.size import explain_layout
 
-    demand, best = found.demand, found.options[0]
-    together = human(round(demand.data.fixed + demand.data.each * demand.keys))
+    demand, best = result.demand, result.options[0]
+    total = human(round(demand.data.fixed + demand.data.each * demand.keys))
     lines = [
         wrapped(
-            f"{demand.keys:,} keys take {together}, {demand.data.each:,.0f} bytes each: measured in {found.engine} with "
+            f"{demand.keys:,} keys take {total}, {demand.data.each:,.0f} bytes each: measured in {result.engine} with "
             f"{demand.data.sample:,} keys."
         )
     ]
     if not best.fits:
-        lines += ["", wrapped(f"No server type is enough for mode {best.mode}. Nearest: {why(best)}.")]
-    priced = any(option.price is not None for option in found.options)
+        lines += [
+            "",
+            wrapped(f"No server type is enough for mode {best.mode}. Nearest: {explain_layout(best)}."),
+        ]
+    priced = any(option.price is not None for option in result.options)
     title = f"{'price/month':>14}" if priced else ""
     lines += ["", f"{'servers':<25}{'mode':<11}{'vCPU':>4}{'memory':>10}{title}  enough for"]
-    for option in found.options:
+    for option in result.options:
         price = "unknown" if option.price is None else f"{option.price:,.0f} {option.type.currency}"
         limit, times = option.limits[0]
         lines.append(
@@ -140,8 +147,8 @@ def _text(found: Sized) -> str:
     ]
     lines += [f"  {human(part):>9}  {name}" for name, part in best.memory.items() if part]
     load = f"{demand.reads:,.0f} reads and {demand.writes:,.0f} writes a second"
-    grows = ", ".join(f"{name} {_times(times)}" for name, times in best.limits if times < math.inf)
-    lines += ["", wrapped(f"With {load} (--reads, --writes), it is enough for: {grows}.")]
+    headroom = ", ".join(f"{name} {_times(times)}" for name, times in best.limits if times < math.inf)
+    lines += ["", wrapped(f"With {load} (--reads, --writes), it is enough for: {headroom}.")]
     if not priced:
         lines.append("Prices are not known. Add yours with --import FILE (docs/size.md).")
     return "\n".join(lines)

@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from redkeep.cli.options import (
-    ASKED,
     DEFAULT_FILE,
+    FROM_OPTIONS,
     FileOption,
     JsonOption,
     with_access,
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 @with_access("trust_discovered")
 def status(
-    access: Access = ASKED,
+    access: Access = FROM_OPTIONS,
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> int:
@@ -38,39 +38,43 @@ def status(
     """
     spec = load_spec(file)
     if spec.adopted:
-        from redkeep.cli.session import asked_password
+        from redkeep.cli.session import adopted_password
         from redkeep.doctor.adopted import status_of
 
-        its = access if access.password else replace(access, password=asked_password(spec, file))
-        found = run(lambda approve, emit: status_of(spec, file, its, approve))
+        credentials = access if access.password else replace(access, password=adopted_password(spec, file))
+        result = run(lambda approve, emit: status_of(spec, file, credentials, approve))
     else:
         from redkeep.usecases.status import status as use_case
 
-        found = run(lambda approve, emit: use_case(spec, file, approve=approve))
-    show(found, json, _text)
-    return ERRORS_FOUND if found.state == "down" else 0
+        result = run(lambda approve, emit: use_case(spec, file, approve=approve))
+    show(result, json, _text)
+    return ERRORS_FOUND if result.state == "down" else 0
 
 
-#: Bytes that a healthy replica is behind while clients write.
-_LAG = 2**20
+#: Replication lag, in bytes, that is normal while clients write.
+_NORMAL_LAG = 2**20
 
 
-#: How ``NodeStatus.link`` begins where the node's host cannot be reached.
-_HOST = "host: "
+#: Prefix of ``NodeStatus.link`` when the node's host is unreachable.
+_HOST_PREFIX = "host: "
 
 
-def _text(found: Status) -> str:
-    if all(n.link == "not started" for n in found.nodes) and not found.problems:
-        text = f"{found.name} does not run. To create or start it: redkeep apply"
-        return f"{text}\n{bullets(found.suggestions)}" if found.suggestions else text
-    lost = list(dict.fromkeys(n.link.removeprefix(_HOST) for n in found.nodes if n.link.startswith(_HOST)))
-    versions = {n.version for n in found.nodes} - {None}
-    engine = found.engine if len(versions) < 2 else found.engine.partition(" ")[0]
-    parts = [f"{found.name}: {found.state} ({found.mode}, {engine})"]
-    if lost:
-        parts.append("Hosts that cannot be reached:\n" + bullets(lost))
-    primaries = sum(n.role == "primary" for n in found.nodes)
-    several = f"PROBLEM: one of {primaries} primaries" if primaries > 1 and found.mode != "cluster" else ""
+def _text(result: Status) -> str:
+    if all(n.link == "not started" for n in result.nodes) and not result.problems:
+        text = f"{result.name} does not run. To create or start it: redkeep apply"
+        return f"{text}\n{bullets(result.suggestions)}" if result.suggestions else text
+    unreachable = list(
+        dict.fromkeys(
+            n.link.removeprefix(_HOST_PREFIX) for n in result.nodes if n.link.startswith(_HOST_PREFIX)
+        )
+    )
+    versions = {n.version for n in result.nodes} - {None}
+    engine = result.engine if len(versions) < 2 else result.engine.partition(" ")[0]
+    parts = [f"{result.name}: {result.state} ({result.mode}, {engine})"]
+    if unreachable:
+        parts.append("Hosts that cannot be reached:\n" + bullets(unreachable))
+    primaries = sum(n.role == "primary" for n in result.nodes)
+    several = f"PROBLEM: one of {primaries} primaries" if primaries > 1 and result.mode != "cluster" else ""
     rows = [["node", "role", "slots", "memory", "state", "version"]]
     rows += [
         [
@@ -83,38 +87,38 @@ def _text(found: Status) -> str:
             (n.role == "primary" and several) or _link(n),
             n.version or "",
         ]
-        for n in found.nodes
+        for n in result.nodes
     ]
-    if len(versions) < 2:  # the first line says it
+    if len(versions) < 2:  # the version is in the first line
         rows = [row[:-1] for row in rows]
     if not any(row[2] for row in rows[1:]):
         rows = [row[:2] + row[3:] for row in rows]
     parts.append(table(rows))
-    if found.backup:
-        parts.append(_backup(found.backup, time.time()))
-    if found.problems:
-        parts.append(f"Problems:\n{bullets(found.problems)}")
-    if found.suggestions:
-        parts.append(f"Suggestions:\n{bullets(found.suggestions)}")
-    if found.state != "ok" and not found.problems:
+    if result.backup:
+        parts.append(_backup(result.backup, time.time()))
+    if result.problems:
+        parts.append(f"Problems:\n{bullets(result.problems)}")
+    if result.suggestions:
+        parts.append(f"Suggestions:\n{bullets(result.suggestions)}")
+    if result.state != "ok" and not result.problems:
         parts.append("For the cause and what to do: redkeep check")
     return "\n\n".join(parts)
 
 
-def _backup(found: BackupTimes, now: float) -> str:
-    if not found.snapshot:
+def _backup(times: BackupTimes, now: float) -> str:
+    if not times.snapshot:
         return "Backup: none is verified yet"
-    stored = f"; new writes stored {duration(now - found.writes)} ago" if found.writes else ""
-    return f"Backup: verified, {duration(now - found.snapshot)} old{stored}"
+    stored = f"; new writes stored {duration(now - times.writes)} ago" if times.writes else ""
+    return f"Backup: verified, {duration(now - times.snapshot)} old{stored}"
 
 
 def _link(node: NodeStatus) -> str:
-    """How a node is: where it cannot be asked, why."""
-    if node.link.startswith(_HOST):
+    """Returns the text of the state column."""
+    if node.link.startswith(_HOST_PREFIX):
         return "host cannot be reached"
     if node.role != "replica" or node.link != "up":
         return {"up": "ok", "syncing": "syncing", "down": "no connection to its primary"}.get(
             node.link, clean(node.link.removesuffix(" (connection refused)"))
         )
     behind = node.lag_bytes or 0
-    return f"{human(behind)} behind" if behind > _LAG else "in sync"
+    return f"{human(behind)} behind" if behind > _NORMAL_LAG else "in sync"

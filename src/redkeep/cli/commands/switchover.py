@@ -1,4 +1,4 @@
-"""``switchover``: another primary, without losing a write."""
+"""``redkeep switchover``"""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from redkeep.cli.session import load_spec, run
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:
-    from redkeep.usecases.switchover import Switched
+    from redkeep.usecases.switchover import SwitchoverResult
 
 
 def switchover(
@@ -35,9 +35,8 @@ def switchover(
 ) -> int:
     """Make a replica the primary, without losing a write.
 
-    With NODE, another server takes over from this primary. With --to NODE, this
-    replica becomes the primary. If the command is interrupted, run it again: what
-    is done already is not repeated. Only a shard's name moves the role each time.
+    NODE is the primary to replace; --to NODE is the replica to promote. After an interruption, run the command again:
+    completed switchovers are not repeated. However, naming a shard causes a new switchover each time.
 
     Example: redkeep switchover --to sz-2
     """
@@ -48,26 +47,26 @@ def switchover(
             next="leave the others out",
         )
     spec = load_spec(file)
-    from redkeep.usecases.switchover import Request
+    from redkeep.usecases.switchover import SwitchoverRequest
     from redkeep.usecases.switchover import switchover as use_case
 
-    request = Request(what, to, restore=restore, probe=probe)
-    found = run(
+    request = SwitchoverRequest(what, to, restore=restore, probe=probe)
+    result = run(
         lambda approve, emit: use_case(spec, file, request, approve=approve, emit=emit), yes=yes, ready=ready
     )
-    show(found, json, _text)
-    return 0 if found.ok else 1
+    show(result, json, _text)
+    return 0 if result.ok else 1
 
 
-def _text(found: Switched) -> str:
-    if not found.moves:
-        return f"nothing to do: {found.at}"
+def _text(result: SwitchoverResult) -> str:
+    if not result.moves:
+        return f"nothing to do: {result.at}"
     lines = []
-    for move in found.moves:
+    for move in result.moves:
         lines.append(f"shard {move.shard + 1}: {move.replica} is the primary now (before: {move.primary})")
         if move.window_ms is not None:
             lines.append(
-                f"  writes stood still for {move.window_ms:.0f} ms; "
+                f"  writes paused for {move.window_ms:.0f} ms; "
                 f"{move.acknowledged} were acknowledged, {move.lost} of them lost"
             )
     return "\n".join(lines)

@@ -30,30 +30,33 @@ def url(
     spec = load_spec(file)
     from redkeep.usecases.url import url as use_case
 
-    found = run(lambda approve, emit: use_case(spec, file, approve=approve, user=user, reveal=reveal))
-    show(found, json, _text)
+    result = run(lambda approve, emit: use_case(spec, file, approve=approve, user=user, reveal=reveal))
+    show(result, json, _text)
 
 
-def _text(found: Urls) -> str:
+def _text(result: Urls) -> str:
     from urllib.parse import quote
 
     lines = []
     for role, title in (("primary", "Primary"), ("replica", "Replicas"), ("no answer", "Do not answer")):
-        urls = [url for url, its in zip(found.urls, found.roles, strict=True) if its == role]
+        urls = [url for url, url_role in zip(result.urls, result.roles, strict=True) if url_role == role]
         if urls:
             lines.append("Primaries" if role == "primary" and len(urls) > 1 else title)
             lines += [f"  {url}" for url in urls]
-    if found.sentinels:
-        lines += [f"Sentinels (they name the primary {found.primary_name})", f"  {','.join(found.sentinels)}"]
-    first = next((url for url, role in zip(found.urls, found.roles, strict=True) if role == "primary"), "")
-    if found.tls:
-        lines += ["CA file, which applications need", f"  {found.ca}"]
-    if found.tls and first:
-        lines += ["With the CA file in it, for Python", f"  {first}?ssl_ca_certs={quote(found.ca)}"]
+    if result.sentinels:
+        lines += [
+            f"Sentinels (they name the primary {result.primary_name})",
+            f"  {','.join(result.sentinels)}",
+        ]
+    first = next((url for url, role in zip(result.urls, result.roles, strict=True) if role == "primary"), "")
+    if result.tls:
+        lines += ["CA file, which applications need", f"  {result.ca}"]
+    if result.tls and first:
+        lines += ["With the CA file in it, for Python", f"  {first}?ssl_ca_certs={quote(result.ca)}"]
     if first:
-        client = ["redis-cli", *(["--cacert", found.ca] if found.tls else []), "-u", first]
+        client = ["redis-cli", *(["--cacert", result.ca] if result.tls else []), "-u", first]
         lines += ["Try it", f"  {shlex.join([*client, 'PING'])}"]
     lines += ["Settings with which your application follows a failover", "  redkeep client"]
-    if not found.revealed and found.password is not None:
+    if not result.revealed and result.password is not None:
         lines = ["PASSWORD stands for the password: redkeep url --reveal", "", *lines]
     return "\n".join(lines)

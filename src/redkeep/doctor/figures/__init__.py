@@ -1,6 +1,6 @@
-"""Figures for the pages on what the engine does, for one deployment: as it runs, as its file plans it, or an example.
+"""Computes the numbers on ``redkeep explain`` pages for a running, planned or example deployment.
 
-Sentences are data, ``pages/<language>/figures.txt``: a key in brackets, then the sentence, with ``{words}`` to fill in.
+The sentences are in ``pages/<language>/figures.txt``: a key in brackets, then a sentence with ``{placeholders}``.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from redkeep.doctor.figures.failures import consistency, election, gossip, quorum
 from redkeep.doctor.figures.keys import hashing, slots
-from redkeep.doctor.figures.shape import Figure, Shape, example, planned, seen
+from redkeep.doctor.figures.shape import DeploymentShape, Figure, example, observed_shape, planned_shape
 from redkeep.errors import RedkeepError, UsageError
 from redkeep.model.checkup import Node
 from redkeep.model.topology import Unreachable
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from redkeep.model.spec import Spec
     from redkeep.model.targets import Access, Target
 
-_PAGES: Final[Mapping[str, Callable[[Shape], Iterator[Figure]]]] = {
+_PAGES: Final[Mapping[str, Callable[[DeploymentShape], Iterator[Figure]]]] = {
     "slots": slots,
     "consistent-hashing": hashing,
     "gossip": gossip,
@@ -37,8 +37,10 @@ _PAGES: Final[Mapping[str, Callable[[Shape], Iterator[Figure]]]] = {
 TOPICS: Final = (*_PAGES, "consistency")
 
 
-def figures(topic: str, shape: Shape, drills: Sequence[Mapping[str, Any]] = ()) -> tuple[Figure, ...]:
-    """``KeyError`` for a page without figures."""
+def figures(
+    topic: str, shape: DeploymentShape, drills: Sequence[Mapping[str, Any]] = ()
+) -> tuple[Figure, ...]:
+    """Raises ``KeyError`` for a page without figures."""
     return tuple(consistency(shape, drills) if topic == "consistency" else _PAGES[topic](shape))
 
 
@@ -52,7 +54,7 @@ class Figures(Value):
     lines: tuple[tuple[Figure, str], ...]
 
     def as_json(self) -> dict[str, Any]:
-        lines = [{"figure": one.key, "values": dict(one.values), "text": text} for one, text in self.lines]
+        lines = [{"figure": item.key, "values": dict(item.values), "text": text} for item, text in self.lines]
         return {"source": self.source, "about": self.about, "figures": lines}
 
 
@@ -67,19 +69,19 @@ def check_topic(topic: str) -> None:
 
 
 def of_example(topic: str, lang: str) -> Figures:
-    return _told(topic, example(), lang)
+    return _render(topic, example(), lang)
 
 
 async def of_targets(topic: str, targets: Sequence[Target], access: Access, lang: str) -> Figures:
-    """For the deployment that runs there. Raises as ``check`` does."""
+    """Returns the figures for the deployment at these addresses. Raises as ``check`` does."""
     from redkeep.doctor.check import examine
 
     checkup, _ = await examine(targets, access)
-    return _told(topic, _shape_of(checkup, checkup.target), lang)
+    return _render(topic, _shape_of(checkup, checkup.target), lang)
 
 
 async def of_file(topic: str, spec: Spec, file: Path, access: Access, approve: Approve, lang: str) -> Figures:
-    """For the running deployment; if it cannot be asked, for the one that the file plans."""
+    """Returns the figures for the running deployment, or for the planned one if it is unreachable."""
     from redkeep.run import drillrecord
     from redkeep.run.vault import Vault
 
@@ -88,58 +90,58 @@ async def of_file(topic: str, spec: Spec, file: Path, access: Access, approve: A
         from redkeep.doctor.check import examine_adopted
 
         checkup, _ = await examine_adopted(spec, file, access)
-        return _told(topic, _shape_of(checkup, spec.name), lang, drills)
+        return _render(topic, _shape_of(checkup, spec.name), lang, drills)
     try:
-        shape, why = await _own(spec, file, approve), "not set up yet"
+        shape, why = await _observe_managed(spec, file, approve), "not set up yet"
     except UsageError:
         raise
     except RedkeepError as error:
         shape, why = None, error.what
-    return _told(topic, shape or planned(spec, place(spec)), lang, drills, why)
+    return _render(topic, shape or planned_shape(spec, place(spec)), lang, drills, why)
 
 
-async def _own(spec: Spec, file: Path, approve: Approve) -> Shape | None:
-    from redkeep.run.opening import opened
+async def _observe_managed(spec: Spec, file: Path, approve: Approve) -> DeploymentShape | None:
+    from redkeep.run.opening import open_deployment
 
-    async with opened(spec, file, keep=False, approve=approve) as deployment:
+    async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
         state = await deployment.look()
         views, unasked = state.observed.nodes, Unreachable("not asked")
         nodes = [
-            Node(n.name, n.announced, n.host, views.get(n.name, unasked)) for n in state.desired.everyone
+            Node(n.name, n.announced, n.host, views.get(n.name, unasked)) for n in state.desired.all_nodes
         ]
-        found = seen(spec.name, nodes, hook=spec.crash_failover)
-        return found and replace(found, mode=spec.mode)
+        shape = observed_shape(spec.name, nodes, hook=spec.crash_failover)
+        return shape and replace(shape, mode=spec.mode)
 
 
-def _shape_of(checkup: Checkup, name: str) -> Shape:
-    found = seen(name, checkup.nodes)
-    if found is None:
+def _shape_of(checkup: Checkup, name: str) -> DeploymentShape:
+    shape = observed_shape(name, checkup.nodes)
+    if shape is None:
         raise RedkeepError(
             "no server answered, so there is nothing to compute from",
             where=name,
             next="redkeep check tells why",
         )
-    return found
+    return shape
 
 
-def _told(
-    topic: str, shape: Shape, lang: str, drills: Sequence[Mapping[str, Any]] = (), why: str = ""
+def _render(
+    topic: str, shape: DeploymentShape, lang: str, drills: Sequence[Mapping[str, Any]] = (), why: str = ""
 ) -> Figures:
     texts = sentences(lang)
-    lines = tuple((one, texts[one.key].format(**one.values)) for one in figures(topic, shape, drills))
+    lines = tuple((item, texts[item.key].format(**item.values)) for item in figures(topic, shape, drills))
     about = texts[f"about.{shape.source}"].format(name=shape.name, why=why, topic=topic)
     return Figures(shape.source, texts["heading"], about, lines)
 
 
 def sentences(lang: str) -> dict[str, str]:
-    """All of a language; English where there are none."""
+    """Returns key -> sentence for a language. Falls back to English."""
     entry = files("redkeep").joinpath("pages", lang, "figures.txt")
     if not entry.is_file():
         entry = files("redkeep").joinpath("pages", "en", "figures.txt")
-    found, key = {}, ""
+    texts, key = {}, ""
     for line in entry.read_text(encoding="utf-8").splitlines():
         if line.startswith("[") and line.endswith("]"):
             key = line[1:-1]
         elif line and key:
-            found[key] = line
-    return found
+            texts[key] = line
+    return texts

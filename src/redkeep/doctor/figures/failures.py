@@ -11,20 +11,20 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from redkeep.doctor.figures.shape import Figure, Member, Shape, figure
+from redkeep.doctor.figures.shape import DeploymentShape, Figure, Member, figure
 from redkeep.model.checkup import number
 from redkeep.model.finding import listed
 from redkeep.planning.placing.placement import majority
 
-#: Milliseconds that a replica waits before it asks for votes, at least and at most, and more for each that is further.
+#: A replica's delay before it asks for votes: the fixed part, the maximum random part, and the part per rank.
 _WAIT_MS, _RANDOM_MS, _RANK_MS = 500, 500, 1000
-#: Bytes of a message's head (clusterMsg without its data) and of each node in it (clusterMsgDataGossip).
-_HEAD, _ENTRY = 2256, 104
-#: Seconds between a Sentinel's greetings, and between its INFO of each server.
+#: Sizes of a message header (clusterMsg without its data) and of each gossip entry (clusterMsgDataGossip).
+_HEADER_BYTES, _ENTRY_BYTES = 2256, 104
+#: Intervals of a Sentinel's hello messages and INFO requests.
 _HELLO_S, _INFO_S = 2, 10
 
 
-def gossip(shape: Shape) -> Iterator[Figure]:
+def gossip(shape: DeploymentShape) -> Iterator[Figure]:
     if shape.mode == "cluster":
         yield from _cluster_gossip(shape)
     elif shape.mode == "sentinel":
@@ -33,14 +33,14 @@ def gossip(shape: Shape) -> Iterator[Figure]:
         yield figure("gossip.none")
 
 
-def _cluster_gossip(shape: Shape) -> Iterator[Figure]:
+def _cluster_gossip(shape: DeploymentShape) -> Iterator[Figure]:
     nodes = len(shape.members)
-    told = min(max(nodes // 10, 3), max(nodes - 2, 0))
-    size = _HEAD + told * _ENTRY
-    # each second one node at random, and all nodes whose last answer is older than half of the timeout
+    entries = min(max(nodes // 10, 3), max(nodes - 2, 0))
+    size = _HEADER_BYTES + entries * _ENTRY_BYTES
+    # a node pings one random node per second, and every node whose last reply is older than half the timeout
     pings = max(1.0, (nodes - 1) / (shape.detection_ms / 2000))
     yield figure("gossip.links", nodes=nodes, links=nodes * (nodes - 1))
-    yield figure("gossip.size", told=told, others=max(nodes - 1, 0), bytes=size)
+    yield figure("gossip.size", told=entries, others=max(nodes - 1, 0), bytes=size)
     yield figure(
         "gossip.rate",
         pings=f"{pings:.1f}",
@@ -58,7 +58,7 @@ def _cluster_gossip(shape: Shape) -> Iterator[Figure]:
         )
 
 
-def _sentinel_gossip(shape: Shape) -> Iterator[Figure]:
+def _sentinel_gossip(shape: DeploymentShape) -> Iterator[Figure]:
     watchers, servers = len(shape.voters), len(shape.members)
     ping = min(shape.detection_ms, 1000)
     yield figure(
@@ -72,21 +72,21 @@ def _sentinel_gossip(shape: Shape) -> Iterator[Figure]:
     )
 
 
-def election(shape: Shape) -> Iterator[Figure]:
+def election(shape: DeploymentShape) -> Iterator[Figure]:
     if shape.mode == "standalone":
         yield figure("election.none")
         return
     if shape.source != "seen":
         yield figure("election.unseen")
     for primary in shape.primaries:
-        yield from _of_shard(shape, primary)
+        yield from _shard_election(shape, primary)
     for shard in shape.shards:
         if not any(m.role == "primary" for m in shard):
             yield figure("election.headless", shard=shard[0].shard + 1, nodes=listed([m.name for m in shard]))
-    yield from _how_long(shape)
+    yield from _election_time(shape)
 
 
-def _of_shard(shape: Shape, primary: Member) -> Iterator[Figure]:
+def _shard_election(shape: DeploymentShape, primary: Member) -> Iterator[Figure]:
     replicas = shape.replicas_of(primary)
     if not replicas:
         yield figure("election.nobody", shard=primary.shard + 1, primary=primary.name)
@@ -94,44 +94,44 @@ def _of_shard(shape: Shape, primary: Member) -> Iterator[Figure]:
     # Sentinel: the lowest priority, the highest offset, the lowest run ID. Cluster: the highest offset; among equal ones the
     # lowest node ID in newer versions, chance in older ones
     by_priority = shape.mode == "sentinel"
-    able = sorted(
+    candidates = sorted(
         (r for r in replicas if not r.barred),
         key=lambda r: (r.priority if by_priority else 0, -(r.offset or 0), r.id),
     )
-    if not able:
+    if not candidates:
         yield figure("election.all-barred", shard=primary.shard + 1, primary=primary.name)
     else:
         yield figure(
-            f"election.{_reason(shape, able)}",
+            f"election.{_reason(shape, candidates)}",
             shard=primary.shard + 1,
             primary=primary.name,
-            successor=able[0].name,
+            successor=candidates[0].name,
         )
-    for place, replica in enumerate(able, start=1):
-        further = sum((other.offset or 0) > (replica.offset or 0) for other in able)
-        least = _WAIT_MS + _RANK_MS * further
+    for place, replica in enumerate(candidates, start=1):
+        ahead = sum((other.offset or 0) > (replica.offset or 0) for other in candidates)
+        min_wait = _WAIT_MS + _RANK_MS * ahead
         yield figure(
             f"election.{shape.mode}-rank" if shape.source == "seen" else "election.candidate",
             node=replica.name,
             host=replica.host,
-            rank=further if shape.mode == "cluster" else place,
+            rank=ahead if shape.mode == "cluster" else place,
             offset=replica.offset,
             behind=max(0, (primary.offset or 0) - (replica.offset or 0)),
             priority=replica.priority,
-            wait="0" if shape.elects_at_once and place == 1 else f"{least}-{least + _RANDOM_MS}",
+            wait="0" if shape.elects_at_once and place == 1 else f"{min_wait}-{min_wait + _RANDOM_MS}",
         )
     for replica in replicas:
         if replica.barred:
             yield figure("election.barred", node=replica.name, why=replica.barred)
 
 
-def _reason(shape: Shape, able: list[Member]) -> str:
-    """Why the first of them is the first."""
-    if len(able) == 1:
+def _reason(shape: DeploymentShape, candidates: list[Member]) -> str:
+    """Returns the criterion by which the first candidate wins."""
+    if len(candidates) == 1:
         return "only"
     if shape.source != "seen":
         return "any"
-    first, second = able[:2]
+    first, second = candidates[:2]
     if shape.mode == "sentinel" and first.priority != second.priority:
         return "by-priority"
     if first.offset != second.offset:
@@ -139,7 +139,7 @@ def _reason(shape: Shape, able: list[Member]) -> str:
     return "by-run-id" if shape.mode == "sentinel" else "by-node-id" if shape.elects_at_once else "by-chance"
 
 
-def _how_long(shape: Shape) -> Iterator[Figure]:
+def _election_time(shape: DeploymentShape) -> Iterator[Figure]:
     needed = majority(len(shape.voters)) if shape.voters else 0
     if shape.mode == "cluster":
         first = 0 if shape.elects_at_once else _WAIT_MS
@@ -163,7 +163,7 @@ def _how_long(shape: Shape) -> Iterator[Figure]:
         yield figure(f"election.{shape.mode}-hook")
 
 
-def quorum(shape: Shape) -> Iterator[Figure]:
+def quorum(shape: DeploymentShape) -> Iterator[Figure]:
     voters = len(shape.voters)
     if shape.mode == "standalone" or not voters:
         yield figure("quorum.none")
@@ -197,29 +197,29 @@ _ACK_MS = 1000
 _MAX_LAG_S = 10
 
 
-def consistency(shape: Shape, drills: Sequence[Mapping[str, Any]]) -> Iterator[Figure]:
+def consistency(shape: DeploymentShape, drills: Sequence[Mapping[str, Any]]) -> Iterator[Figure]:
     """``drills``: documents of ``redkeep drill --json``, the oldest first."""
-    bare = [p.name for p in shape.primaries if not shape.replicas_of(p)]
-    if bare:
-        yield figure("consistency.bare", nodes=listed(bare))
-    if len(bare) < len(shape.primaries):
+    unreplicated = [p.name for p in shape.primaries if not shape.replicas_of(p)]
+    if unreplicated:
+        yield figure("consistency.bare", nodes=listed(unreplicated))
+    if len(unreplicated) < len(shape.primaries):
         yield figure("consistency.asynchronous")
     for primary in shape.primaries:
         for replica in shape.replicas_of(primary):
             if primary.offset is not None and replica.offset is not None:
                 behind = max(0, primary.offset - replica.offset)
                 yield figure("consistency.behind", node=replica.name, primary=primary.name, bytes=behind)
-    yield from _cut_off(shape)
+    yield from _isolated_primary(shape)
     fsync = shape.settings.get("appendfsync", "everysec")
     if shape.settings.get("appendonly") != "yes":
         yield figure("consistency.no-aof")
     else:
         yield figure(f"consistency.fsync-{fsync if fsync in ('always', 'no') else 'everysec'}")
-    yield from _drilled(shape, drills)
+    yield from _drill_results(shape, drills)
 
 
-def _cut_off(shape: Shape) -> Iterator[Figure]:
-    """A primary that clients still reach, but no other server."""
+def _isolated_primary(shape: DeploymentShape) -> Iterator[Figure]:
+    """Yields figures for a primary that is reachable by clients but not by other servers."""
     least = number(shape.settings.get("min-replicas-to-write"), 0)
     lag = number(shape.settings.get("min-replicas-max-lag"), _MAX_LAG_S)
     if shape.mode == "cluster":
@@ -234,8 +234,8 @@ def _cut_off(shape: Shape) -> Iterator[Figure]:
         yield figure("consistency.unbounded", lag=lag)
 
 
-def _drilled(shape: Shape, drills: Sequence[Mapping[str, Any]]) -> Iterator[Figure]:
-    """The last of each fault."""
+def _drill_results(shape: DeploymentShape, drills: Sequence[Mapping[str, Any]]) -> Iterator[Figure]:
+    """Yields the latest drill result for each kind of fault."""
     last = {str(d.get("fault")): d for d in drills if d.get("runs")}
     for fault, document in sorted(last.items(), key=lambda item: str(item[1].get("began"))):
         runs = document["runs"]

@@ -8,27 +8,30 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
 
-from redkeep.doctor.figures.shape import Figure, Member, Shape, figure, percent
+from redkeep.doctor.figures.shape import DeploymentShape, Figure, Member, figure, percent
 from redkeep.model.slots import SLOTS, even_shares, key_slot
 from redkeep.model.values import Value
 from redkeep.planning.reshard import Shard, rebalance
 
-#: Keys that are really hashed. Their names are of the kind that applications use.
+#: Number of sample keys to hash.
 SAMPLES = 20_000
-#: Points that each server has on the ring: what libketama and most clients take.
+#: Ring points per server, as in libketama and most clients.
 POINTS = 160
 
 
 class Spread(Value):
-    """``moved``: the share of the sample keys that another server has after the change; ``uneven``: how much more than
-    the average the fullest server has before it. Fractions of 1."""
+    """``moved``: the fraction of sample keys that change servers.
+    ``uneven``: how far the fullest server is above the average before the change, as a fraction.
+    """
 
     moved: float
     uneven: float
 
 
-def compared(shards: int, wanted: int) -> dict[str, Spread]:
-    """``slots``, ``modulo`` and ``ring``: from so many servers to so many others, at least one each."""
+def compare_hashing(shards: int, wanted: int) -> dict[str, Spread]:
+    """Compares ``slots``, ``modulo`` and ``ring`` for a change from ``shards`` to ``wanted`` servers (both at least
+    1).
+    """
     before, after = ([f"server-{i}" for i in range(n)] for n in (shards, wanted))
 
     def modulo(servers: Sequence[str]) -> list[str]:
@@ -40,9 +43,9 @@ def compared(shards: int, wanted: int) -> dict[str, Spread]:
         places = [p for p, _ in points]
         return [points[bisect_right(places, _hash(k)) % len(points)][1] for k in keys()]
 
-    ways: dict[str, Callable[[Sequence[str]], list[str]]] = {"modulo": modulo, "ring": ring}
-    found = {"slots": _spread(*_slots(before, after))}
-    return found | {way: _spread(place(before), place(after)) for way, place in ways.items()}
+    methods: dict[str, Callable[[Sequence[str]], list[str]]] = {"modulo": modulo, "ring": ring}
+    spreads = {"slots": _spread(*_slots(before, after))}
+    return spreads | {name: _spread(place(before), place(after)) for name, place in methods.items()}
 
 
 def _spread(before: list[str], after: list[str]) -> Spread:
@@ -57,7 +60,7 @@ def keys() -> tuple[bytes, ...]:
 
 
 def _slots(before: Sequence[str], after: Sequence[str]) -> tuple[list[str], list[str]]:
-    """As ``redkeep reshard --rebalance`` moves them: no more than it must."""
+    """Returns each key's server before and after the minimal moves of ``redkeep reshard --rebalance``."""
     if len(after) < len(before):
         new, old = _slots(after, before)
         return old, new
@@ -77,22 +80,22 @@ def _hash(key: bytes) -> int:
 
 #: The second and third share a hash tag, so they share a slot.
 _KEYS = ("user:1000", "{user:1000}.cart", "{user:1000}.orders", "user:1001")
-#: Shards that are listed one by one.
-_LISTED = 12
-#: Ranges of one shard that are shown.
-_RANGES = 4
+#: Maximum number of shards to list.
+_MAX_SHARDS = 12
+#: Maximum number of ranges to show per shard.
+_MAX_RANGES = 4
 
 
-def slots(shape: Shape) -> Iterator[Figure]:
-    leading = [m for m in shape.primaries if m.slots]
-    if not leading:
+def slots(shape: DeploymentShape) -> Iterator[Figure]:
+    primaries = [m for m in shape.primaries if m.slots]
+    if not primaries:
         yield figure(
             "slots.none", mode=shape.mode, keys=", ".join(f"{k} = {key_slot(k.encode())}" for k in _KEYS)
         )
         return
-    for member in leading[:_LISTED]:
+    for member in primaries[:_MAX_SHARDS]:
         ranges = [str(r) for r in member.slots]
-        shown = ", ".join(ranges[:_RANGES]) + (", ..." if len(ranges) > _RANGES else "")
+        shown = ", ".join(ranges[:_MAX_RANGES]) + (", ..." if len(ranges) > _MAX_RANGES else "")
         yield figure(
             "slots.share",
             shard=member.shard + 1,
@@ -101,34 +104,34 @@ def slots(shape: Shape) -> Iterator[Figure]:
             count=member.slot_count,
             share=percent(member.slot_count / SLOTS),
         )
-    if len(leading) > _LISTED:
-        yield figure("slots.more", count=len(leading) - _LISTED)
-    lost = SLOTS - sum(m.slot_count for m in leading)
-    if lost > 0:
-        yield figure("slots.uncovered", count=lost)
+    if len(primaries) > _MAX_SHARDS:
+        yield figure("slots.more", count=len(primaries) - _MAX_SHARDS)
+    uncovered = SLOTS - sum(m.slot_count for m in primaries)
+    if uncovered > 0:
+        yield figure("slots.uncovered", count=uncovered)
     for key in _KEYS:
         slot = key_slot(key.encode())
-        owner = next((m.name for m in leading for r in m.slots if slot in r), "?")
+        owner = next((m.name for m in primaries for r in m.slots if slot in r), "?")
         yield figure("slots.key", key=key, slot=slot, node=owner)
-    yield _one_more(leading)
+    yield _added_shard(primaries)
 
 
-def _one_more(leading: list[Member]) -> Figure:
-    """One shard more: what ``redkeep reshard --rebalance`` would move from these very slots, beside a modulo."""
-    shards = [Shard(m.name, m.slots) for m in leading]
+def _added_shard(primaries: list[Member]) -> Figure:
+    """Returns how much ``redkeep reshard --rebalance`` would move to a new shard, compared with modulo hashing."""
+    shards = [Shard(m.name, m.slots) for m in primaries]
     moved = sum(m.count for m in rebalance([*shards, Shard("", ())]))
-    modulo = compared(len(leading), len(leading) + 1)["modulo"].moved
+    modulo = compare_hashing(len(primaries), len(primaries) + 1)["modulo"].moved
     return figure(
         "slots.change",
-        shards=len(leading),
-        wanted=len(leading) + 1,
+        shards=len(primaries),
+        wanted=len(primaries) + 1,
         slots=moved,
         share=percent(moved / SLOTS),
         modulo=percent(modulo),
     )
 
 
-def hashing(shape: Shape) -> Iterator[Figure]:
+def hashing(shape: DeploymentShape) -> Iterator[Figure]:
     shards = max(len(shape.primaries), 1)
     if shape.mode != "cluster":
         yield figure("hashing.one", mode=shape.mode)
@@ -137,20 +140,20 @@ def hashing(shape: Shape) -> Iterator[Figure]:
     for wanted in (shards + 1, shards - 1):
         if not wanted:
             continue
-        found = compared(shards, wanted)
+        spreads = compare_hashing(shards, wanted)
         yield figure(
             "hashing.change",
             shards=shards,
             wanted=wanted,
-            slots=percent(found["slots"].moved),
-            ring=percent(found["ring"].moved),
-            modulo=percent(found["modulo"].moved),
+            slots=percent(spreads["slots"].moved),
+            ring=percent(spreads["ring"].moved),
+            modulo=percent(spreads["modulo"].moved),
             least=percent(abs(wanted - shards) / max(wanted, shards)),
         )
-    found = compared(shards, shards + 1)
+    spreads = compare_hashing(shards, shards + 1)
     yield figure(
         "hashing.uneven",
-        slots=percent(found["slots"].uneven),
-        ring=percent(found["ring"].uneven),
-        modulo=percent(found["modulo"].uneven),
+        slots=percent(spreads["slots"].uneven),
+        ring=percent(spreads["ring"].uneven),
+        modulo=percent(spreads["modulo"].uneven),
     )

@@ -1,4 +1,4 @@
-"""A deployment as the figures on pages need it: as it runs, as its file plans it, or an example; and one figure."""
+"""``Figure``, and the summary of a running, planned or example deployment that figures are computed from."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ def percent(fraction: float) -> str:
     return f"{fraction:.1%}".replace("%", " %")
 
 
-#: ``seen``: it runs; ``planned``: as the deployment file has it; ``example``: no deployment was named.
-Source = Literal["seen", "planned", "example"]
+#: ``seen``: observed; ``planned``: from the deployment file; ``example``: no deployment was named.
+ShapeSource = Literal["seen", "planned", "example"]
 
 #: Both engines' default of replica-priority.
 _PRIORITY = 100
@@ -62,12 +62,12 @@ class Member(Value):
         return sum(r.size for r in self.slots)
 
 
-class Shape(Value):
+class DeploymentShape(Value):
     """One deployment. ``voters``: name -> host, of the primaries with slots, or of the Sentinels."""
 
     name: str
     mode: Literal["standalone", "sentinel", "cluster"]
-    source: Source
+    source: ShapeSource
     members: tuple[Member, ...]
     voters: Mapping[str, str]
     detection_ms: int
@@ -95,18 +95,18 @@ class Shape(Value):
         return tuple(m for m in self.members if m.shard == primary.shard and m.role == "replica")
 
 
-def example() -> Shape:
-    """A Cluster of three shards with a replica each, on three hosts, with the engines' own patience."""
+def example() -> DeploymentShape:
+    """Returns a Cluster of three shards with one replica each, on three hosts, with the default node timeout."""
     members = []
     for shard, slots in enumerate(even_shares(3)):
         members.append(Member(f"{'ABC'[shard]}1", f"host-{shard + 1}", "primary", shard, (slots,)))
         members.append(Member(f"{'ABC'[shard]}2", f"host-{(shard + 1) % 3 + 1}", "replica", shard))
     voters = {m.name: m.host for m in members if m.role == "primary"}
-    return Shape("", "cluster", "example", tuple(members), voters, _CLUSTER_DEFAULT_MS)
+    return DeploymentShape("", "cluster", "example", tuple(members), voters, _CLUSTER_DEFAULT_MS)
 
 
-def planned(spec: Spec, placement: Placement) -> Shape:
-    """As the file says that it will be."""
+def planned_shape(spec: Spec, placement: Placement) -> DeploymentShape:
+    """Returns the shape that the deployment file describes."""
     shares = even_shares(spec.shards) if spec.mode == "cluster" else ()
     members = tuple(
         Member(
@@ -120,7 +120,7 @@ def planned(spec: Spec, placement: Placement) -> Shape:
     )
     voters = {m.name: m.host for m in members if m.role == "primary" and spec.mode == "cluster"}
     voters |= {n.name: n.host for n in placement.sentinels}
-    return Shape(
+    return DeploymentShape(
         spec.name,
         spec.mode,
         "planned",
@@ -137,30 +137,30 @@ def planned(spec: Spec, placement: Placement) -> Shape:
     )
 
 
-def seen(name: str, nodes: Sequence[Node], *, hook: bool = False) -> Shape | None:
-    """As its nodes report now; ``None`` if no server answers."""
+def observed_shape(name: str, nodes: Sequence[Node], *, hook: bool = False) -> DeploymentShape | None:
+    """Returns the shape that the nodes report, or ``None`` if no server answers."""
     views = [(n, n.view) for n in nodes if isinstance(n.view, NodeView)]
     servers = [(e, v) for e, v in views if v.role != "sentinel"]
     if not servers:
         return None
     sentinels = [(e, v) for e, v in views if v.role == "sentinel"]
     in_cluster = any(v.cluster for _, v in servers)
-    numbers = _numbered(servers)
+    numbers = _shard_numbers(servers)
     members = tuple(_member(e, v, numbers[e.name], in_cluster=in_cluster) for e, v in servers)
     watched = [m for _, v in sentinels for m in v.monitored]
     voters = {e.name: e.host for e, _ in sentinels}
     # milliseconds; the slowest decides, since a majority must agree
-    found = [number(m.settings.get("down-after-milliseconds"), _SENTINEL_DEFAULT_MS) for m in watched]
+    timeouts = [number(m.settings.get("down-after-milliseconds"), _SENTINEL_DEFAULT_MS) for m in watched]
     if in_cluster:
-        found = [number(v.config.get("cluster-node-timeout"), _CLUSTER_DEFAULT_MS) for _, v in servers]
+        timeouts = [number(v.config.get("cluster-node-timeout"), _CLUSTER_DEFAULT_MS) for _, v in servers]
         voters = {m.name: m.host for m in members if m.role == "primary" and m.slots}
-    return Shape(
+    return DeploymentShape(
         name,
         "cluster" if in_cluster else "sentinel" if watched else "standalone",
         "seen",
         members,
         voters,
-        max(found, default=_SENTINEL_DEFAULT_MS),
+        max(timeouts, default=_SENTINEL_DEFAULT_MS),
         quorum=max((m.quorum for m in watched), default=0),
         elects_at_once=all(v.engine.supports(Capability.ELECTS_AT_ONCE) for _, v in servers),
         hook=hook,
@@ -168,14 +168,14 @@ def seen(name: str, nodes: Sequence[Node], *, hook: bool = False) -> Shape | Non
     )
 
 
-def _numbered(servers: Sequence[tuple[Node, NodeView]]) -> dict[str, int]:
-    """The shard of each server: primaries in the order of their slots, replicas with their primary."""
+def _shard_numbers(servers: Sequence[tuple[Node, NodeView]]) -> dict[str, int]:
+    """Returns server name -> shard number. Shards are numbered in the order of their slots."""
     primaries = [(e, v) for e, v in servers if v.role == "primary"]
     slots = {e.name: v.cluster.me.slots if v.cluster else () for e, v in primaries}
     primaries.sort(key=lambda p: (slots[p[0].name][0].first if slots[p[0].name] else -1, p[0].name))
-    found = {e.name: i for i, (e, _) in enumerate(primaries)}
-    ids = {v.cluster.my_id: found[e.name] for e, v in primaries if v.cluster}
-    places = {e.address: found[e.name] for e, _ in primaries}
+    numbers = {e.name: i for i, (e, _) in enumerate(primaries)}
+    ids = {v.cluster.my_id: numbers[e.name] for e, v in primaries if v.cluster}
+    places = {e.address: numbers[e.name] for e, _ in primaries}
     for entry, view in servers:
         if view.role == "primary":
             continue
@@ -184,8 +184,8 @@ def _numbered(servers: Sequence[tuple[Node, NodeView]]) -> dict[str, int]:
         else:
             shard = places.get(view.primary) if view.primary else None
             shard = 0 if shard is None and len(primaries) == 1 else shard
-        found[entry.name] = len(primaries) if shard is None else shard
-    return found
+        numbers[entry.name] = len(primaries) if shard is None else shard
+    return numbers
 
 
 def _member(entry: Node, view: NodeView, shard: int, *, in_cluster: bool) -> Member:
@@ -198,12 +198,12 @@ def _member(entry: Node, view: NodeView, shard: int, *, in_cluster: bool) -> Mem
         view.offset,
         number(view.info.get("slave_priority"), _PRIORITY),
         view.cluster.my_id if view.cluster else view.run_id,
-        _barred(view, in_cluster=in_cluster) if view.role == "replica" else "",
+        _why_ineligible(view, in_cluster=in_cluster) if view.role == "replica" else "",
     )
 
 
-def _barred(view: NodeView, *, in_cluster: bool) -> str:
-    """In the server's own words, which are the same in every language."""
+def _why_ineligible(view: NodeView, *, in_cluster: bool) -> str:
+    """Returns why a replica cannot be promoted. Uses the server's own terms, which need no translation."""
     if not view.link_up:
         return f"master_link_status down, {view.info.get('master_link_down_since_seconds', '?')} s"
     if in_cluster and view.cluster and "nofailover" in view.cluster.me.flags:

@@ -1,8 +1,8 @@
-"""What ``redkeep check --fix`` may do.
+"""Plans the repairs of ``redkeep check --fix``. No I/O.
 
-Most repairs come with their finding: a rule that yields ``Found(..., safe=True)`` lets ``--fix`` carry out its commands. The
-functions in this folder are for repairs that need more: a password, an order, or the effect of the step before. They plan
-from what was observed, so a repair that is done is not planned again. Pure.
+Most repairs come from a rule that yields ``Issue(..., safe=True)``. This folder has those that need more: a password,
+a certain order, or the effect of an earlier step. Repairs are planned from the observation, so a completed repair is
+not planned again.
 """
 
 from __future__ import annotations
@@ -10,18 +10,25 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from redkeep.doctor.repairs import announcing, sentinels, servers
-from redkeep.doctor.repairs.base import Case, MachineRepair, Repair, Secret, config, machine_repairs
-from redkeep.doctor.rules.words import Setting
+from redkeep.doctor.repairs.base import (
+    MachineRepair,
+    Repair,
+    RepairInput,
+    Secret,
+    config_set,
+    machine_repairs,
+)
+from redkeep.doctor.rules.words import SettingCommand
 from redkeep.model.plan import Plan
 
-#: The functions, with the rules that each of them mends.
-REPAIRS: tuple[tuple[frozenset[str], Callable[[Case], Iterator[Repair]]], ...] = (
+#: (rule IDs, function that plans their repairs)
+REPAIRS: tuple[tuple[frozenset[str], Callable[[RepairInput], Iterator[Repair]]], ...] = (
     (frozenset({"primary-cannot-rejoin"}), servers.primary_cannot_rejoin),
     (frozenset({"replication-auth", "replication-broken"}), servers.replication_auth),
     (frozenset({"announce-loopback", "announce-unroutable", "announce-differs"}), announcing.replicas),
     (frozenset({"announce-loopback", "announce-unroutable"}), announcing.sentinels),
-    (frozenset({"announce-loopback", "announce-unroutable"}), announcing.cluster),
-    (frozenset({"announce-loopback", "announce-unroutable"}), sentinels.watched_wrongly),
+    (frozenset({"announce-loopback", "announce-unroutable"}), announcing.cluster_nodes),
+    (frozenset({"announce-loopback", "announce-unroutable"}), sentinels.monitored_address),
     (frozenset({"sentinel-ghost"}), sentinels.sentinel_ghost),
     (frozenset({"quorum-too-low", "quorum-too-high"}), sentinels.quorum),
     (frozenset({"replication-not-persisted"}), servers.replication_not_persisted),
@@ -30,30 +37,30 @@ REPAIRS: tuple[tuple[frozenset[str], Callable[[Case], Iterator[Repair]]], ...] =
 )
 
 
-def repairs(case: Case) -> tuple[Repair, ...]:
-    """What can be repaired on servers now. What has to wait for that is planned after the next check."""
+def repairs(case: RepairInput) -> tuple[Repair, ...]:
+    """Returns the server repairs that are possible now. Repairs that depend on them are planned after the next check."""
     if case.checkup.spec is not None:  # redkeep apply does it
         return ()
-    found: dict[tuple[str, str], Repair] = {}
+    planned: dict[tuple[str, str], Repair] = {}
     for finding in case.findings:
         for change in finding.changes:
-            if isinstance(change, Setting):
-                commands, keeps = config(change.node, (change.name, change.value))
+            if isinstance(change, SettingCommand):
+                commands, keeps = config_set(change.node, (change.name, change.value))
                 repair = Repair(finding.rule, change.node.name, finding.evidence, commands, keeps)
-                found.setdefault((repair.node, repair.shown), repair)
+                planned.setdefault((repair.node, repair.shown), repair)
     for rules, function in REPAIRS:
         if rules & case.rules:
             for repair in function(case):
-                found.setdefault((repair.node, repair.shown), repair)
-    return tuple(found.values())
+                planned.setdefault((repair.node, repair.shown), repair)
+    return tuple(planned.values())
 
 
 def steps(
-    case: Case, found: Iterable[Repair | MachineRepair]
+    case: RepairInput, pending: Iterable[Repair | MachineRepair]
 ) -> tuple[Plan, Mapping[str, Repair | MachineRepair]]:
     """The plan, and the repair of each of its steps."""
-    planned = [(repair, repair.step(case)) for repair in found]
+    planned = [(repair, repair.step(case)) for repair in pending]
     return Plan.of(step for _, step in planned), {step.id: repair for repair, step in planned}
 
 
-__all__ = ["Case", "MachineRepair", "Repair", "Secret", "machine_repairs", "repairs", "steps"]
+__all__ = ["MachineRepair", "Repair", "RepairInput", "Secret", "machine_repairs", "repairs", "steps"]

@@ -1,4 +1,4 @@
-"""What a repair is: commands for one node or machine, why, what makes it last, and when its effect is there."""
+"""Types for repairs: the commands for one node or host, and the conditions that confirm their effect."""
 
 from __future__ import annotations
 
@@ -8,21 +8,22 @@ from dataclasses import field
 from functools import cached_property
 from typing import Literal, Protocol
 
-from redkeep.doctor.rules.logins import Login, from_file, login_of
+from redkeep.doctor.rules.logins import ReplicaLogin, login_of, sentinel_setting
 from redkeep.doctor.rules.machines import HostCommand
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Finding
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address, NodeView
 from redkeep.model.values import Value
-from redkeep.planning.evidence.handouts import handed_out_by, handouts
-from redkeep.planning.evidence.trust import Peer, Policy
+from redkeep.planning.evidence.handouts import advertised_addresses, advertised_by
+from redkeep.planning.evidence.trust import PasswordPolicy, Peer
 
 
 class Secret(Value):
-    """Where a password is known from. It is looked up when the command is sent, and never shown.
+    """A reference to a password. It is resolved when the command is sent, and never shown.
 
-    ``setting``: masterauth of the node; ``file``: auth-pass for ``name`` in that Sentinel's file; ``given``: the user's.
+    Sources: ``setting`` (the node's masterauth), ``file`` (a Sentinel's auth-pass for ``name``), ``given`` (the
+    user's).
     """
 
     source: Literal["setting", "file", "given"]
@@ -34,64 +35,63 @@ class Secret(Value):
 
 
 Word = str | Secret
-Command = tuple[Word, ...]
+ServerCommand = tuple[Word, ...]
 
 
-class Settled(Protocol):
-    """Whether a repair had its effect, as these nodes see it. ``holds`` gets the views of the nodes that answered."""
+class Condition(Protocol):
+    """Confirms that a repair took effect. ``holds`` receives the views of those ``nodes`` that answered."""
 
     @property
-    def asks(self) -> tuple[str, ...]: ...
+    def nodes(self) -> tuple[str, ...]: ...
 
     def holds(self, views: Mapping[str, NodeView]) -> bool: ...
 
 
 class Repair(Value):
-    """Commands for one node. ``keeps``: what makes it last. ``stage`` is that of its step.
+    """Commands for one node. ``keeps``: how the change is persisted. ``stage``: its stage in the plan.
 
-    ``guards`` are commands that must give these answers first. ``undo`` is sent if ``settled`` does not come true in time.
-    ``sensitive``: a secret is among the words.
+    ``guards``: (command, expected reply) pairs to check first. ``undo`` is sent if ``settled`` does not hold in time.
     """
 
     rule: str
     node: str
     why: str
-    commands: tuple[Command, ...]
+    commands: tuple[ServerCommand, ...]
     keeps: str
     stage: str = "settings"
-    guards: tuple[tuple[Command, str], ...] = ()
-    settled: Settled | None = None
-    undo: tuple[Command, ...] = ()
-    #: seconds in which ``settled`` must come true, where it must be sooner than usual
+    guards: tuple[tuple[ServerCommand, str], ...] = ()
+    settled: Condition | None = None
+    undo: tuple[ServerCommand, ...] = ()
+    #: shorter timeout for ``settled``, in seconds
     within: float | None = None
 
     @property
     def shown(self) -> str:
-        """The commands, without what is secret."""
+        """The commands, with passwords hidden."""
         return "; ".join(" ".join(str(word) or '""' for word in command) for command in self.commands)
 
     @property
     def sensitive(self) -> bool:
         return any(isinstance(word, Secret) for command in (*self.commands, *self.undo) for word in command)
 
-    def step(self, case: Case) -> Step:
+    def step(self, case: RepairInput) -> Step:
         host, args = case.nodes[self.node].host, {"rule": self.rule, "commands": self.shown}
         return Step(self.stage, "repair", host, self.node, why=f"{self.rule}: {self.why}", args=args)
 
 
-class Case(Value):
-    """What repairs are planned from. ``findings``: those that the deployment file does not suppress.
+class RepairInput(Value):
+    """The input for planning repairs. ``findings`` excludes suppressed ones.
 
-    ``given``: the user's login for all nodes; ``policy`` and ``named`` say which nodes may get a password.
+    ``given``: the user's login for all nodes. ``policy`` and ``named`` decide which nodes may receive a password.
     """
 
     checkup: Checkup
     findings: tuple[Finding, ...] = ()
-    given: Login | None = None
-    policy: Policy = field(default_factory=Policy)
+    given: ReplicaLogin | None = None
+    policy: PasswordPolicy = field(default_factory=PasswordPolicy)
     named: frozenset[Address] = frozenset()
     own_ca: bool = False
-    #: a deployment file says that all of it is on this machine, so that this machine may be changed
+    #: the deployment file has only local hosts, so this machine may be changed
     is_here: bool = False
 
     @cached_property
@@ -102,8 +102,8 @@ class Case(Value):
     def nodes(self) -> Mapping[str, Node]:
         return {n.name: n for n in self.checkup.nodes}
 
-    def may_see(self, node: Node) -> bool:
-        """Whether this node may get a password: it got the user's, or the policy allows it."""
+    def trusts(self, node: Node) -> bool:
+        """Whether this node may receive a password: it already accepted the user's, or the policy allows it."""
         visit = self.checkup.visit(node)
         if visit is None or node.seen is None:
             return False
@@ -126,19 +126,21 @@ class Case(Value):
     @cached_property
     def _vouched(self) -> frozenset[Address]:
         """Addresses of nodes that the named nodes list."""
-        told = [h for h in handouts(self.checkup) if any(n.address in self.named for n in h.by)]
-        meant = [n for h in told if h.identity and (n := self.checkup.by_id(h.identity))]
-        return frozenset({*(h.address for h in told), *(n.address for n in meant)})
+        announced = [
+            h for h in advertised_addresses(self.checkup) if any(n.address in self.named for n in h.by)
+        ]
+        owners = [n for h in announced if h.identity and (n := self.checkup.by_id(h.identity))]
+        return frozenset({*(h.address for h in announced), *(n.address for n in owners)})
 
     def resolve(self, secret: Secret) -> str:
-        """The password that it stands for; empty where it is not known any more."""
+        """Returns the password; empty if it is no longer known."""
         node = self.nodes.get(secret.node)
         if secret.source == "given":
             return self.given.password if self.given else ""
         if node is None:
             return ""
         if secret.source == "file":
-            return from_file(node, "auth-pass", secret.name) or ""
+            return sentinel_setting(node, "auth-pass", secret.name) or ""
         login = login_of(node)
         return login.password if login else ""
 
@@ -147,9 +149,9 @@ IN_SENTINELS_FILE = "the Sentinel keeps it in its own file"
 IN_NODES_CONF = "the node keeps it in its nodes.conf"
 
 
-def config(node: Node, *pairs: tuple[str, Word]) -> tuple[tuple[Command, ...], str]:
-    """CONFIG SET for each pair, kept in the file where there is one; the commands, and what makes them last."""
-    commands: tuple[Command, ...] = tuple(("CONFIG", "SET", name, value) for name, value in pairs)
+def config_set(node: Node, *pairs: tuple[str, Word]) -> tuple[tuple[ServerCommand, ...], str]:
+    """Returns the CONFIG SET commands (plus CONFIG REWRITE if there is a file), and a note on how they are persisted."""
+    commands: tuple[ServerCommand, ...] = tuple(("CONFIG", "SET", name, value) for name, value in pairs)
     file = node.seen.info.get("config_file", "") if node.seen else ""
     if file:
         return (*commands, ("CONFIG", "REWRITE")), f"CONFIG REWRITE writes it into {file}"
@@ -159,23 +161,23 @@ def config(node: Node, *pairs: tuple[str, Word]) -> tuple[tuple[Command, ...], s
     )
 
 
-class Listed(Value):
-    """All of ``asks`` hand out this address. In a Cluster, they are also connected to it."""
+class AddressListed(Value):
+    """All ``nodes`` list this address. In a Cluster, they are also connected to it."""
 
     address: Address
-    asks: tuple[str, ...]
+    nodes: tuple[str, ...]
 
     def holds(self, views: Mapping[str, NodeView]) -> bool:
-        return all(name in views and self._by(views[name]) for name in self.asks)
+        return all(name in views and self._by(views[name]) for name in self.nodes)
 
     def _by(self, view: NodeView) -> bool:
         if view.cluster:
             return any(line.address == self.address and line.link_up for line in view.cluster.nodes)
         node = Node("", self.address, "", view)
-        return any(h.address == self.address for h in handed_out_by([(node, view)]))
+        return any(h.address == self.address for h in advertised_by([(node, view)]))
 
 
-class Linked(Value):
+class LinkUp(Value):
     """A replica's link is up. With ``address``: its primary lists it there, and the ``sentinels`` reach it there."""
 
     replica: str
@@ -184,17 +186,17 @@ class Linked(Value):
     sentinels: tuple[str, ...] = ()
 
     @property
-    def asks(self) -> tuple[str, ...]:
+    def nodes(self) -> tuple[str, ...]:
         return (self.replica, self.primary, *self.sentinels) if self.address else (self.replica,)
 
     def holds(self, views: Mapping[str, NodeView]) -> bool:
-        ours = views.get(self.replica)
-        if ours is None or not ours.link_up:
+        replica = views.get(self.replica)
+        if replica is None or not replica.link_up:
             return False
-        theirs = views.get(self.primary)
+        primary = views.get(self.primary)
         return self.address is None or (
-            theirs is not None
-            and any(line.address == self.address for line in theirs.replicas)
+            primary is not None
+            and any(line.address == self.address for line in primary.replicas)
             and all(name in views and self._up_for(views[name]) for name in self.sentinels)
         )
 
@@ -206,7 +208,7 @@ class Linked(Value):
         )
 
 
-class Knows(Value):
+class SentinelReady(Value):
     """A Sentinel sees its primary up, and at least this number of replicas and other Sentinels."""
 
     sentinel: str
@@ -215,7 +217,7 @@ class Knows(Value):
     sentinels: int
 
     @property
-    def asks(self) -> tuple[str, ...]:
+    def nodes(self) -> tuple[str, ...]:
         return (self.sentinel,)
 
     def holds(self, views: Mapping[str, NodeView]) -> bool:
@@ -234,13 +236,13 @@ Repairs = Iterator[Repair]
 
 
 class MachineRepair(Value):
-    """A script for a machine, as root; as ``Repair`` in the rest. ``node`` is its name."""
+    """Like ``Repair``, but a script that runs as root on the host named ``node``."""
 
     rule: str
     node: str
     why: str
     shown: str
-    #: the session with it that the user gave; empty for this machine
+    #: the SSH login that the user gave; empty for this machine
     login: str = ""
     keeps: str = "a file below /etc sets it again at every start"
 
@@ -248,12 +250,12 @@ class MachineRepair(Value):
     def script(self) -> str:
         return f"set -e; {self.shown}"
 
-    def step(self, case: Case) -> Step:
+    def step(self, case: RepairInput) -> Step:
         args = {"rule": self.rule, "commands": self.shown}
         return Step("host", "repair-machine", self.node, why=f"{self.rule}: {self.why}", args=args)
 
 
-def machine_repairs(case: Case) -> Iterator[MachineRepair]:
+def machine_repairs(case: RepairInput) -> Iterator[MachineRepair]:
     for finding in case.findings:
         for command in finding.changes:
             for machine in command.machines if isinstance(command, HostCommand) else ():

@@ -1,48 +1,50 @@
-"""Repairs of single servers: their logins, replication that a restart would end, and what Cluster nodes store."""
+"""Repairs of single servers: replication logins, unsaved ``replicaof``, open slots and stale node entries."""
 
 from __future__ import annotations
 
 from redkeep.doctor.repairs.base import (
     IN_NODES_CONF,
     IN_SENTINELS_FILE,
-    Case,
-    Command,
-    Linked,
+    LinkUp,
     Repair,
+    RepairInput,
     Repairs,
     Secret,
+    ServerCommand,
     Word,
-    config,
+    config_set,
 )
-from redkeep.doctor.rules.clusterviews import Whole, wholes
-from redkeep.doctor.rules.dataloss import needed
+from redkeep.doctor.rules.clusterviews import Cluster, clusters
+from redkeep.doctor.rules.dataloss import forget_risk
 from redkeep.doctor.rules.failover import refused_sentinels
-from redkeep.doctor.rules.logins import Login, login_of, refusal
+from redkeep.doctor.rules.logins import ReplicaLogin, login_of, refusal
 from redkeep.model.checkup import Node
 from redkeep.model.topology import ClusterView
 from redkeep.planning.evidence.drift import differences
 
 
-def primary_cannot_rejoin(case: Case) -> Repairs:
+def primary_cannot_rejoin(case: RepairInput) -> Repairs:
     for primary, _ in case.checkup.primaries:
         login = login_of(primary)
         successors = [successor for successor, _ in case.checkup.replicas_of(primary)]
         if (
             login is None
             or not any(refusal(successor, login) for successor in successors)
-            or not case.may_see(primary)
+            or not case.trusts(primary)
         ):
             continue
-        known = [(successor.name, theirs) for successor in successors if (theirs := login_of(successor))]
-        if found := _accepted(case, known, successors):
-            secret, accepted = found
-            commands, keeps = config(primary, *_login(login, accepted, secret))
+        known = [(successor.name, other) for successor in successors if (other := login_of(successor))]
+        if match := _accepted_login(case, known, successors):
+            secret, accepted = match
+            commands, keeps = config_set(primary, *_login_settings(login, accepted, secret))
             why = "it can log in to the next primary, as its replicas do to it"
             yield Repair("primary-cannot-rejoin", primary.name, why, commands, keeps)
 
 
-def _accepted(case: Case, known: list[tuple[str, Login]], by: list[Node]) -> tuple[Secret, Login] | None:
-    """A login that all of these accept: one that the servers use themselves, else the user's."""
+def _accepted_login(
+    case: RepairInput, known: list[tuple[str, ReplicaLogin]], nodes: list[Node]
+) -> tuple[Secret, ReplicaLogin] | None:
+    """Returns a login that all ``nodes`` accept. Prefers the servers' own logins to the user's."""
     candidates = [(Secret("setting", name), login) for name, login in known]
     if case.given is not None:
         candidates.append((Secret("given"), case.given))
@@ -50,74 +52,78 @@ def _accepted(case: Case, known: list[tuple[str, Login]], by: list[Node]) -> tup
         (
             (secret, login)
             for secret, login in candidates
-            if login.password and not any(refusal(node, login) for node in by)
+            if login.password and not any(refusal(node, login) for node in nodes)
         ),
         None,
     )
 
 
-def _login(now: Login, wanted: Login, secret: Secret) -> tuple[tuple[str, Word], ...]:
-    user: tuple[tuple[str, Word], ...] = () if now.user == wanted.user else (("masteruser", wanted.user),)
+def _login_settings(
+    current: ReplicaLogin, wanted: ReplicaLogin, secret: Secret
+) -> tuple[tuple[str, Word], ...]:
+    user: tuple[tuple[str, Word], ...] = () if current.user == wanted.user else (("masteruser", wanted.user),)
     return (*user, ("masterauth", secret))
 
 
-def replication_auth(case: Case) -> Repairs:
+def replication_auth(case: RepairInput) -> Repairs:
     for node, view in case.checkup.replicas:
         primary, login = case.checkup.primary_of(node), login_of(node)
-        if primary is None or login is None or not refusal(primary, login) or not case.may_see(node):
+        if primary is None or login is None or not refusal(primary, login) or not case.trusts(node):
             continue
-        others = [(n.name, theirs) for n, _ in case.checkup.replicas_of(primary) if (theirs := login_of(n))]
-        if found := _accepted(case, others, [primary]):
-            secret, accepted = found
-            commands, keeps = config(node, *_login(login, accepted, secret))
-            settled = None if view.cluster else Linked(node.name, primary.name)
+        others = [
+            (n.name, peer_login) for n, _ in case.checkup.replicas_of(primary) if (peer_login := login_of(n))
+        ]
+        if match := _accepted_login(case, others, [primary]):
+            secret, accepted = match
+            commands, keeps = config_set(node, *_login_settings(login, accepted, secret))
+            settled = None if view.cluster else LinkUp(node.name, primary.name)
             why = f"it can log in to its primary {primary.name}"
             yield Repair("replication-auth", node.name, why, commands, keeps, settled=settled)
     for sentinel, entry, other, _ in refused_sentinels(case.checkup) if case.given else ():
         visit = case.checkup.visit(other)
         # SENTINEL SET auth-pass is for the user default
-        if case.given and not case.given.user and visit and visit.login == "ok" and case.may_see(sentinel):
-            command: Command = ("SENTINEL", "SET", entry.name, "auth-pass", Secret("given"))
+        if case.given and not case.given.user and visit and visit.login == "ok" and case.trusts(sentinel):
+            command: ServerCommand = ("SENTINEL", "SET", entry.name, "auth-pass", Secret("given"))
             why = f"it can log in to the servers of {entry.name}"
             yield Repair("replication-auth", sentinel.name, why, (command,), IN_SENTINELS_FILE)
 
 
-def replication_not_persisted(case: Case) -> Repairs:
-    """Only if the primary is trusted, and if ``replicaof`` is all that the file lacks: CONFIG REWRITE writes everything."""
+def replication_not_persisted(case: RepairInput) -> Repairs:
+    """Runs CONFIG REWRITE if the primary is trusted. It saves all settings, so only ``replicaof`` may differ."""
     for node, view in case.checkup.replicas:
         process, primary = node.process, case.checkup.primary_of(node)
         if view.cluster or not view.link_up or primary is None or not process or process.settings is None:
             continue
         written = process.settings.keys() & {"replicaof", "slaveof"}
-        if process.config_file and not written and case.may_see(primary) and not any(differences(node)):
+        if process.config_file and not written and case.trusts(primary) and not any(differences(node)):
             why = f"after a restart it follows {view.primary} again"
             keeps = f"CONFIG REWRITE writes it into {process.config_file}"
             yield Repair("replication-not-persisted", node.name, why, (("CONFIG", "REWRITE"),), keeps)
 
 
-def slots_open(case: Case) -> Repairs:
-    """Only if the target has no key yet: the slot stays at its source. First the source, then the target."""
-    for whole in wholes(case.checkup):
-        for target, view in whole.members:
+def slots_open(case: RepairInput) -> Repairs:
+    """Cancels a slot move if the target has no key of the slot yet: first on the source, then on the target."""
+    for cluster in clusters(case.checkup):
+        for target, view in cluster.members:
             for slot, source_id in view.me.importing.items():
                 if target.details.open_keys.get(slot) == 0:
-                    yield from _stays(whole, slot, source_id, target, view)
+                    yield from _cancel_move(cluster, slot, source_id, target, view)
 
 
-def _stays(whole: Whole, slot: int, source_id: str, target: Node, view: ClusterView) -> Repairs:
-    sources = whole.ids.get(source_id, [])
-    if len(sources) != 1 or len(whole.ids[view.my_id]) != 1:
+def _cancel_move(cluster: Cluster, slot: int, source_id: str, target: Node, view: ClusterView) -> Repairs:
+    sources = cluster.ids.get(source_id, [])
+    if len(sources) != 1 or len(cluster.ids[view.my_id]) != 1:
         return
     source = sources[0]
-    theirs = source.seen.cluster if source.seen else None
-    if theirs is None or not _owns(theirs, source_id, slot) or not _owns(view, source_id, slot):
+    source_view = source.seen.cluster if source.seen else None
+    if source_view is None or not _owns(source_view, source_id, slot) or not _owns(view, source_id, slot):
         return
-    goes_to = theirs.me.migrating.get(slot)
+    goes_to = source_view.me.migrating.get(slot)
     keys = source.details.open_keys.get(slot)
     if goes_to is not None and (goes_to != view.my_id or keys is None):
         return
-    stable: tuple[Command, ...] = (("CLUSTER", "SETSLOT", str(slot), "STABLE"),)
-    count: Command = ("CLUSTER", "COUNTKEYSINSLOT", str(slot))
+    stable: tuple[ServerCommand, ...] = (("CLUSTER", "SETSLOT", str(slot), "STABLE"),)
+    count: ServerCommand = ("CLUSTER", "COUNTKEYSINSLOT", str(slot))
     why = f"slot {slot} stays with {source.name}: {target.name} has no key of it"
     if goes_to is not None:
         guards = ((count, str(keys)),)
@@ -130,24 +136,24 @@ def _owns(view: ClusterView, node_id: str, slot: int) -> bool:
     return line is not None and any(slot in part for part in line.slots)
 
 
-def node_stale(case: Case) -> Repairs:
-    """Entries without hash slots that have no address, or that only some nodes know. They are removed everywhere."""
-    for whole in wholes(case.checkup):
-        # a node that is not asked would tell the others of the former node again
+def node_stale(case: RepairInput) -> Repairs:
+    """Makes all nodes forget entries without slots that have no address, or that failed and only some nodes list."""
+    for cluster in clusters(case.checkup):
+        # a node that we cannot reach would spread the entry again by gossip
         if not all(
-            node_id in whole.ids or all(line.flags & {"handshake", "noaddr", "fail"} for _, line in lines)
-            for node_id, lines in whole.lines.items()
+            node_id in cluster.ids or all(line.flags & {"handshake", "noaddr", "fail"} for _, line in lines)
+            for node_id, lines in cluster.lines.items()
         ):
             continue
-        for node_id, lines in whole.lines.items():
+        for node_id, lines in cluster.lines.items():
             gone = all("noaddr" in line.flags for _, line in lines)
-            half = len(lines) < len(whole.members) and all(
+            partly_listed = len(lines) < len(cluster.members) and all(
                 line.flags & {"noaddr", "fail"} for _, line in lines
             )
-            shaking = any("handshake" in line.flags for _, line in lines)
-            if shaking or not (gone or half) or needed(whole, node_id):
+            in_handshake = any("handshake" in line.flags for _, line in lines)
+            if in_handshake or not (gone or partly_listed) or forget_risk(cluster, node_id):
                 continue
             for node, _ in lines:
-                command: Command = ("CLUSTER", "FORGET", node_id)
+                command: ServerCommand = ("CLUSTER", "FORGET", node_id)
                 why = f"all forget {node_id[:12]}, which is gone"
                 yield Repair("node-stale", node.name, why, (command,), IN_NODES_CONF, stage="remove")

@@ -1,20 +1,20 @@
-"""The doctor's rules: pure functions from what was seen to what is wrong. One file for each family of rules.
+"""The doctor's rules: pure functions from an observation to findings. One file for each family of rules.
 
 A new rule is a function in any file of this folder, a page ``pages/en/RULE.md`` and a test. Users write its name into their
 deployment files, so it must not change::
 
     @rule("keepalive-off", "warning", needs=("config",))
-    def keepalive_off(checkup: Checkup) -> Iterator[Found]:
+    def keepalive_off(checkup: Checkup) -> Iterator[Issue]:
         for node, view in checkup.servers:
             if node.setting("tcp-keepalive") == "0":  # None: it could not be read. ``needs`` reports that
-                yield Found(
+                yield Issue(
                     subject=node.name,
                     evidence="tcp-keepalive 0 (CONFIG GET)",
-                    fix=set_and_keep(checkup, node, "tcp-keepalive", "60"),
+                    fix=set_and_save(checkup, node, "tcp-keepalive", "60"),
                     safe=True,  # ``check --fix`` may do it
                 )
 
-The page says what the finding means: ``Found`` takes the first paragraph of "What it means".
+The page says what the finding means: ``Issue`` takes the first paragraph of "What it means".
 
 ``Checkup`` (model/checkup.py) has everything that was observed: nodes with their settings, connections, hosts, processes,
 the deployment file. If something is missing there, add it to the survey (observe/discovery.py,
@@ -23,11 +23,11 @@ Many nodes with the same problem are one finding, with ``listed(...)``. If the d
 reason to ``context.py``.
 
 Its test (tests/live/test_rules_*.py) makes the mistake on real servers (tests/live/deployments.py has the usual
-deployments), sees the finding, does what the finding says, and sees it gone::
+deployments), checks the finding, applies its fix, and checks that the finding is gone::
 
     with running(binary, tmp_path / "a", "tcp-keepalive 0\\n") as server:
-        found = doctor(server).only("keepalive-off")
-        assert "tcp-keepalive 0" in found.evidence
+        finding = doctor(server).only("keepalive-off")
+        assert "tcp-keepalive 0" in finding.evidence
         server.client().config_set("tcp-keepalive", 60)
         assert not doctor(server).of("keepalive-off")
 """
@@ -41,8 +41,8 @@ from importlib import import_module
 from pkgutil import iter_modules
 from typing import TYPE_CHECKING, Any
 
-from redkeep.doctor.rules.context import reason, with_causes
-from redkeep.doctor.rules.registry import RULES, Found, Rule
+from redkeep.doctor.rules.context import accepted_reason, with_causes
+from redkeep.doctor.rules.registry import RULES, Issue, Rule
 from redkeep.doctor.rules.unchecked import NOT_CHECKED, unchecked
 from redkeep.doctor.rules.words import meaning
 from redkeep.errors import RedkeepError
@@ -56,8 +56,8 @@ if TYPE_CHECKING:
 for _module in iter_modules(__path__):  # each registers its rules
     import_module(f"{__name__}.{_module.name}")
 
-#: Rules whose errors applications notice now, or that lose data now; the worst first. What will hurt later comes after them.
-HURTS_NOW = (
+#: Rules whose errors already affect applications or lose data, the worst first. They are listed before all others.
+URGENT = (
     "signs-of-intrusion",
     "start-failed",
     "deployment-degraded",
@@ -85,13 +85,14 @@ HURTS_NOW = (
 )
 
 
-#: About where servers run. What else keeps a failover from succeeding is listed before these.
+#: Rules about where servers run. They are listed after the other obstacles to a failover.
 PLACEMENT = ("no-replica", "sentinels-too-few", "colocated-replica", "host-majority", "zone-majority")
 
 
-class Checked(Value):
-    """``suppressed``: findings that the deployment file accepts by name, with its reason. ``vantages``: the places from
-    which addresses were tested. ``failed``: hosts that the user named for that, and that could not be used."""
+class CheckResult(Value):
+    """The result of a check. ``suppressed``: findings that the deployment file suppresses, each with the reason.
+    ``vantages``: where addresses were tested from. ``failed``: errors of user-named hosts that could not be used.
+    """
 
     report: Report
     servers: int
@@ -112,17 +113,17 @@ class Checked(Value):
         }
 
 
-def judge(checkup: Checkup, accepts: Spec | None = None) -> Checked:
-    """The findings of all rules, and what could not be checked.
+def run_rules(checkup: Checkup, accepts: Spec | None = None) -> CheckResult:
+    """Runs all rules, and reports what could not be checked.
 
-    ``accepts`` is the file of a deployment that Redkeep did not make. It describes what there is, not what is wanted, so
-    only findings that it suppresses by name are accepted.
+    ``accepts`` is the file of an adopted deployment. That file describes the current state, not the desired one, so
+    only its ``suppress`` list applies.
     """
     spec = checkup.spec or accepts
-    every = [f for rule in RULES.values() for f in _findings(rule, checkup)]
-    every += unchecked(checkup, RULES.values())
+    findings = [f for rule in RULES.values() for f in _findings(rule, checkup)]
+    findings += unchecked(checkup, RULES.values())
     kept, suppressed = [], []
-    for finding in with_causes(checkup, every):
+    for finding in with_causes(checkup, findings):
         named = (s for s in (spec.suppress if spec else ()) if s.rule == finding.rule)
         if accepted := next((s for s in named if fnmatchcase(finding.subject, s.subject)), None):
             suppressed.append((finding, accepted.because))
@@ -131,40 +132,40 @@ def judge(checkup: Checkup, accepts: Spec | None = None) -> Checked:
     # nodes that did not answer are Sentinels if the other Sentinels list them
     listed = {w.address for _, v in checkup.sentinels for e in v.monitored for w in e.watched_sentinels}
     sentinels = sum(n.seen.role == "sentinel" if n.seen else n.address in listed for n in checkup.nodes)
-    report = Report.of(checkup.target, kept, HURTS_NOW, PLACEMENT)
+    report = Report.of(checkup.target, kept, URGENT, PLACEMENT)
     servers = len(checkup.nodes) - sentinels
-    return Checked(report, servers, sentinels, tuple(suppressed), tuple(checkup.vantages))
+    return CheckResult(report, servers, sentinels, tuple(suppressed), tuple(checkup.vantages))
 
 
-def _found(rule: Rule, checkup: Checkup) -> list[Found]:
-    """A reply that one rule cannot read is reported as not checked, and does not stop the other rules."""
+def _run_rule(rule: Rule, checkup: Checkup) -> list[Issue]:
+    """Runs one rule. An unreadable reply is reported as ``not-checked`` and does not stop the other rules."""
     try:
         return list(rule.check(checkup))
     except (ValueError, ArithmeticError, LookupError, TypeError, AttributeError) as error:
-        said = f"unexpected reply of a server ({type(error).__name__}: {str(error)[:80]})"
+        evidence = f"unexpected reply of a server ({type(error).__name__}: {str(error)[:80]})"
         why = f"These rules did not look there: {rule.id}."
         fix = "if the server is healthy, please report this as a bug of Redkeep"
-        return [Found("deployment", said, fix, why, severity="info", rule=NOT_CHECKED)]
+        return [Issue("deployment", evidence, fix, why, severity="info", rule=NOT_CHECKED)]
 
 
 def _findings(rule: Rule, checkup: Checkup) -> Iterator[Finding]:
-    for found in _found(rule, checkup):
-        severity = found.severity or rule.severity
-        parts = (found.fix,) if isinstance(found.fix, str) else found.fix
+    for issue in _run_rule(rule, checkup):
+        severity = issue.severity or rule.severity
+        parts = (issue.fix,) if isinstance(issue.fix, str) else issue.fix
         finding = Finding(
-            found.rule or rule.id,
+            issue.rule or rule.id,
             severity,
-            found.subject,
-            found.evidence,
-            found.why or meaning(found.rule or rule.id),
+            issue.subject,
+            issue.evidence,
+            issue.why or meaning(issue.rule or rule.id),
             fix_lines(parts),
-            about=frozenset(map(str, found.about or (found.subject,))),
-            changes=tuple(p for p in parts if isinstance(p, Command)) if found.safe else (),
+            about=frozenset(map(str, issue.about or (issue.subject,))),
+            changes=tuple(p for p in parts if isinstance(p, Command)) if issue.safe else (),
         )
-        accepted = found.accepted or reason(rule.id, checkup.spec)
+        accepted = issue.accepted or accepted_reason(rule.id, checkup.spec)
         if accepted:
             finding = replace(finding, severity="info", why=f"Accepted: {accepted}. {finding.why}")
         yield finding
 
 
-__all__ = ["RULES", "Checked", "Found", "judge"]
+__all__ = ["RULES", "CheckResult", "Issue", "run_rules"]

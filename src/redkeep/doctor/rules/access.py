@@ -8,41 +8,41 @@ from datetime import timedelta
 from fnmatch import fnmatchcase
 
 from redkeep.doctor.rules.logins import sentinel_users
-from redkeep.doctor.rules.machines import door, listens_to_all, listens_to_others
-from redkeep.doctor.rules.registry import Found, rule
-from redkeep.doctor.rules.words import by_key, cli, file_of, keep_users, new_password, set_and_keep
+from redkeep.doctor.rules.machines import listen_setting, listens_to_all, listens_to_others
+from redkeep.doctor.rules.registry import Issue, rule
+from redkeep.doctor.rules.words import by_key, cli, file_of, new_password, save_users, set_and_save
 from redkeep.model.checkup import Certificate, Checkup, Node
 from redkeep.model.engine import Capability
 from redkeep.model.finding import listed
 from redkeep.model.topology import NodeView
 from redkeep.planning.evidence.aclrights import AclUser, harmless, permitted, users
-from redkeep.planning.evidence.handouts import handouts
+from redkeep.planning.evidence.handouts import advertised_addresses
 from redkeep.planning.evidence.passwords import COMMON_DIGESTS, weakness
 from redkeep.planning.evidence.trust import is_loopback, is_public
 
-#: What no application needs, and what takes a server over or down.
+#: Commands that applications do not need, and that can take over or stop a server.
 DANGEROUS = ("config", "module", "debug", "replicaof", "shutdown")
 
-_SOON = timedelta(days=30)
+_EXPIRY_WARNING = timedelta(days=30)
 
 
 @rule("no-password", "error")
-def no_password(checkup: Checkup) -> Iterator[Found]:
+def no_password(checkup: Checkup) -> Iterator[Issue]:
     for node in checkup.nodes:
         visit = checkup.visit(node)
-        if visit is None or not visit.lets_strangers_in or locked_by_protected_mode(node):
+        if visit is None or not visit.allows_anonymous or locked_by_protected_mode(node):
             continue
         sentinel = node.seen is not None and node.seen.role == "sentinel"
         if is_loopback(checkup.ip_of(node)):
-            beyond = listens_to_others(node) and door(node, "protected-mode") == "no"
-            read = "its file" if sentinel else "CONFIG GET"
-            where = f"bind {door(node, 'bind') or '(all)'}, protected-mode no ({read}), and "
+            exposed = listens_to_others(node) and listen_setting(node, "protected-mode") == "no"
+            source = "its file" if sentinel else "CONFIG GET"
+            where = f"bind {listen_setting(node, 'bind') or '(all)'}, protected-mode no ({source}), and "
         else:
-            beyond, where = True, ""
-        if beyond:
-            answered = [w for w, so in (("PING", visit.ping == "PONG"), ("INFO", visit.anonymous_info)) if so]
+            exposed, where = True, ""
+        if exposed:
+            answered = [w for w, ok in (("PING", visit.ping == "PONG"), ("INFO", visit.anonymous_info)) if ok]
             were = "were" if len(answered) > 1 else "was"
-            yield Found(
+            yield Issue(
                 node.name,
                 f"{where}{' and '.join(answered)} without a password {were} answered{_at(node)}",
                 _password_fix(checkup, node),
@@ -52,21 +52,21 @@ def no_password(checkup: Checkup) -> Iterator[Found]:
 
 
 def _open_by_file(checkup: Checkup) -> str:
-    """Redkeep's Sentinels tell strangers where the primary is, and take no commands from them."""
+    """Returns the reason to accept an open Sentinel. Ours only let anonymous clients look up the primary."""
     spec = checkup.spec
     wanted = spec is not None and spec.sentinel_auth == "none" and not spec.adopted
     return "the deployment file says sentinel_auth: none" if wanted else ""
 
 
 def _default_user(node: Node) -> AclUser | None:
-    """The user of clients that do not log in; ``None`` if the list of users could not be read."""
+    """Returns the user of unauthenticated clients, or ``None`` if ACL LIST could not be read."""
     return next((u for u in users(node.seen.acl) if u.name == "default"), None) if node.seen else None
 
 
 def locked_by_protected_mode(node: Node) -> bool:
-    """Protected mode refuses all clients of other hosts while ``default`` has no password, whatever user they log in as.
+    """Whether protected mode would lock out remote clients of an otherwise secured server.
 
-    That is so if ``default`` is switched off, or may only answer health checks.
+    It refuses all users while ``default`` has no password, even if ``default`` is off or limited to health checks.
     """
     default = _default_user(node)
     return default is not None and default.nopass and (not default.on or harmless(default))
@@ -79,7 +79,7 @@ _OPEN_SENTINEL = (
 
 
 def _at(node: Node) -> str:
-    """The address, where the node's name is not that."""
+    """Returns " at ADDRESS", unless the node's name is its address."""
     return "" if node.name == str(node.address) else f" at {node.address}"
 
 
@@ -95,7 +95,7 @@ def _password_fix(checkup: Checkup, node: Node) -> str | tuple[str, ...]:
             f"{file_of(node)} of all of them at once: {lines}, a restart, and the clients' password for Sentinels"
         )
     visits = [checkup.visit(n) for n, _ in checkup.servers]
-    if not all(visit and visit.lets_strangers_in for visit in visits):
+    if not all(visit and visit.allows_anonymous for visit in visits):
         return (
             "give it the password that the other servers have, as masterauth and as requirepass, when the applications, "
             "replicas and Sentinels that use it send one"
@@ -104,13 +104,13 @@ def _password_fix(checkup: Checkup, node: Node) -> str | tuple[str, ...]:
 
 
 @rule("weak-password", "warning")
-def weak_password(checkup: Checkup) -> Iterator[Found]:
+def weak_password(checkup: Checkup) -> Iterator[Issue]:
     weak = by_key((reason, node) for node in checkup.nodes if (reason := _weakness(checkup, node)))
     for reason, nodes in weak.items():
-        yield Found(listed(nodes), reason, _stronger(checkup, reason))
+        yield Issue(listed(nodes), reason, _weak_password_fix(checkup, reason))
 
 
-def _stronger(checkup: Checkup, reason: str) -> str | tuple[str, ...]:
+def _weak_password_fix(checkup: Checkup, reason: str) -> str | tuple[str, ...]:
     if checkup.spec:
         return "write another source for it into the deployment file (passwords:), then redkeep apply"
     if reason.startswith("of user") or any(locked_by_protected_mode(n) for n, _ in checkup.servers):
@@ -126,7 +126,7 @@ def _weakness(checkup: Checkup, node: Node) -> str:
         return f"requirepass is {reason} (CONFIG GET)"
     visit = checkup.visit(node)
     if visit and visit.weakness:
-        return f"the password that let us in is {visit.weakness}"
+        return f"the password used for this check is {visit.weakness}"
     view = node.seen
     common = [
         user.name
@@ -137,36 +137,36 @@ def _weakness(checkup: Checkup, node: Node) -> str:
 
 
 @rule("protected-mode-off", "warning", needs=("config",))
-def protected_mode_off(checkup: Checkup) -> Iterator[Found]:
+def protected_mode_off(checkup: Checkup) -> Iterator[Issue]:
     for node, _ in checkup.servers:
         if node.setting("protected-mode") != "no" or locked_by_protected_mode(node):
             continue
         visit = checkup.visit(node)
         host = checkup.hosts.get(node.host)
-        known = host.seen.addresses if host and host.seen else ()
-        has_public_address = is_public(checkup.ip_of(node)) or any(map(is_public, known))
+        addresses = host.seen.addresses if host and host.seen else ()
+        has_public_address = is_public(checkup.ip_of(node)) or any(map(is_public, addresses))
         open_to_all = listens_to_all(node) and has_public_address
-        fix: str = set_and_keep(checkup, node, "protected-mode", "yes")
+        fix: str = set_and_save(checkup, node, "protected-mode", "yes")
         safe = False
         default = _default_user(node)
-        without = default.nopass if default else node.setting("requirepass") == ""
-        if visit.lets_strangers_in if visit and visit.ping else without:
-            seen = "and no password is set"
+        passwordless = default.nopass if default else node.setting("requirepass") == ""
+        if visit.allows_anonymous if visit and visit.ping else passwordless:
+            evidence = "and no password is set"
             if checkup.spec is None:
                 fix = (
                     "set a password first, as no-password says, and check again: until then protected mode refuses every "
                     "client of another host"
                 )
         elif open_to_all:
-            seen = f"bind {node.setting('bind') or '(all)'}, and the host has a public address"
+            evidence = f"bind {node.setting('bind') or '(all)'}, and the host has a public address"
             safe = visit is not None and bool(visit.ping)  # it asked for a password
         else:
             continue
-        yield Found(node.name, f"protected-mode no (CONFIG GET), {seen}", fix, safe=safe)
+        yield Issue(node.name, f"protected-mode no (CONFIG GET), {evidence}", fix, safe=safe)
 
 
 @rule("bus-exposed", "error", needs=("vantage", "cluster"))
-def bus_exposed(checkup: Checkup) -> Iterator[Found]:
+def bus_exposed(checkup: Checkup) -> Iterator[Issue]:
     seen_from = by_key(
         (address, name)
         for name, vantage in checkup.vantages.items()
@@ -174,7 +174,7 @@ def bus_exposed(checkup: Checkup) -> Iterator[Found]:
         if visit.connects and not visit.tls
     )
     for address, places in seen_from.items():
-        yield Found(
+        yield Issue(
             str(address),
             f"the Cluster bus answers from {listed(places)}, without TLS",
             f"let only the nodes of the Cluster reach port {address.port} (security group), or encrypt the bus: "
@@ -183,12 +183,12 @@ def bus_exposed(checkup: Checkup) -> Iterator[Found]:
 
 
 @rule("public-exposure", "warning", needs=("vantage",))
-def public_exposure(checkup: Checkup) -> Iterator[Found]:
+def public_exposure(checkup: Checkup) -> Iterator[Issue]:
     for node in checkup.nodes:
-        found = {name: v.visits.get(node.address) for name, v in checkup.vantages.items()}
-        places = [name for name, visit in found.items() if visit and visit.connects and not visit.tls]
-        if places and any(is_public(visit.ip or node.address.host) for visit in found.values() if visit):
-            yield Found(
+        visits = {name: v.visits.get(node.address) for name, v in checkup.vantages.items()}
+        places = [name for name, visit in visits.items() if visit and visit.connects and not visit.tls]
+        if places and any(is_public(visit.ip or node.address.host) for visit in visits.values() if visit):
+            yield Issue(
                 node.name,
                 f"answers from {listed(places)} without TLS{_at(node)}",
                 "let only known clients reach this port (security group, allow_from), and switch TLS on (tls-port, "
@@ -197,61 +197,62 @@ def public_exposure(checkup: Checkup) -> Iterator[Found]:
 
 
 @rule("dangerous-commands", "warning", needs=("acl",))
-def dangerous_commands(checkup: Checkup) -> Iterator[Found]:
+def dangerous_commands(checkup: Checkup) -> Iterator[Issue]:
     for node, view in checkup.servers:
-        may = [c for c in DANGEROUS if node.details.commands is None or c in node.details.commands]
-        who, accepted = applications(view), ""
+        allowed = [c for c in DANGEROUS if node.details.commands is None or c in node.details.commands]
+        accounts, accepted = application_users(view), ""
         fix: str | tuple[str, ...]
         if view.engine.version.major >= 6:
-            may = [c for c in may if who and all(permitted(user, c) for user in who)]
-        if not may:
+            allowed = [c for c in allowed if accounts and all(permitted(user, c) for user in accounts)]
+        if not allowed:
             continue
-        told = ", ".join(c.upper() for c in may)
+        commands = ", ".join(c.upper() for c in allowed)
         if view.engine.version.major < 6:
-            seen, fix = (
-                f"all clients may run {told} (COMMAND INFO)",
-                f"in its file: rename-command, for each of {told}; where Sentinels watch it, not for CONFIG and REPLICAOF",
+            evidence, fix = (
+                f"all clients may run {commands} (COMMAND INFO)",
+                f"in its file: rename-command, for each of {commands}; "
+                "where Sentinels watch it, not for CONFIG and REPLICAOF",
             )
         else:
-            names = listed(user.name for user in who)
-            seen = f"the user{'s' if len(who) > 1 else ''} {names} may run {told} (ACL LIST)"
-            fix, accepted = _without_danger(checkup, node, who, may)
-        yield Found(node.name, seen, fix, accepted=accepted)
+            names = listed(user.name for user in accounts)
+            evidence = f"the user{'s' if len(accounts) > 1 else ''} {names} may run {commands} (ACL LIST)"
+            fix, accepted = _revoke_fix(checkup, node, accounts, allowed)
+        yield Issue(node.name, evidence, fix, accepted=accepted)
 
 
-def _without_danger(
-    checkup: Checkup, node: Node, who: list[AclUser], may: list[str]
+def _revoke_fix(
+    checkup: Checkup, node: Node, accounts: list[AclUser], allowed: list[str]
 ) -> tuple[tuple[str, ...], str]:
-    """The fix; and why there is none, if the user has only the commands that Sentinels need.
+    """Returns the fix, and a reason to accept the finding if only commands that Sentinels need are allowed.
 
     CONFIG REWRITE stays allowed: it saves this change, and Sentinels run it in every failover, like REPLICAOF.
     """
-    shared = [user.name for user in who if user.name in sentinel_users(checkup, node)]
-    taken = [c for c in may if not (shared and c == "replicaof")]
+    shared = [user.name for user in accounts if user.name in sentinel_users(checkup, node)]
+    revoked = [c for c in allowed if not (shared and c == "replicaof")]
     needed = f"Sentinels log in as {listed(shared)} and need REPLICAOF"
-    own = f"{needed}: give them a user of their own (redkeep explain dangerous-commands)"
-    if not taken:
-        return (own,), needed
-    rights = [r for c in taken for r in ((f"-{c}", "+config|rewrite") if c == "config" else (f"-{c}",))]
-    names = listed(user.name for user in who)
+    advice = f"{needed}: give them a user of their own (redkeep explain dangerous-commands)"
+    if not revoked:
+        return (advice,), needed
+    rights = [r for c in revoked for r in ((f"-{c}", "+config|rewrite") if c == "config" else (f"-{c}",))]
+    names = listed(user.name for user in accounts)
     return (
-        f"this takes them from you too where you log in as {names}; ACL SETUSER {who[0].name} +@all gives them back:",
-        *(cli(checkup, node, "ACL", "SETUSER", user.name, *rights) for user in who),
-        keep_users(checkup, node),
-        *([own] if shared and "replicaof" in may else []),
+        f"this also affects you if you log in as {names}; ACL SETUSER {accounts[0].name} +@all undoes it:",
+        *(cli(checkup, node, "ACL", "SETUSER", user.name, *rights) for user in accounts),
+        save_users(checkup, node),
+        *([advice] if shared and "replicaof" in allowed else []),
     ), ""
 
 
-def applications(view: NodeView) -> list[AclUser]:
-    """Users that applications may have: ``default``; if that is off or may do nothing, all users that can use data."""
+def application_users(view: NodeView) -> list[AclUser]:
+    """Returns the users that applications may use: ``default``, or if that is unusable, all users with data access."""
     on = [u for u in users(view.acl) if u.on]
     default = [u for u in on if u.name == "default" and not harmless(u)]
     return default or [u for u in on if permitted(u, "get") or permitted(u, "set")]
 
 
 @rule("tls-mismatch", "error")
-def tls_mismatch(checkup: Checkup) -> Iterator[Found]:
-    yield from _differ_in_tls(checkup)
+def tls_mismatch(checkup: Checkup) -> Iterator[Issue]:
+    yield from _mixed_tls(checkup)
     for setting in ("tls-replication", "tls-cluster"):
         values = by_key(
             (value, node.name)
@@ -259,10 +260,10 @@ def tls_mismatch(checkup: Checkup) -> Iterator[Found]:
             if (value := node.setting(setting)) and (setting == "tls-replication" or view.cluster)
         )
         if len(values) > 1:
-            seen = "; ".join(f"{value} on {listed(names)}" for value, names in values.items())
-            yield Found(
+            evidence = "; ".join(f"{value} on {listed(names)}" for value, names in values.items())
+            yield Issue(
                 "deployment",
-                f"{setting}: {seen} (CONFIG GET)",
+                f"{setting}: {evidence} (CONFIG GET)",
                 "write TLS settings into the files of all nodes and restart them together: redkeep explain bus-exposed"
                 if setting == "tls-cluster"
                 else "first a tls-port with certificates on each of them, then tls-replication yes",
@@ -270,7 +271,7 @@ def tls_mismatch(checkup: Checkup) -> Iterator[Found]:
                 "between them.",
             )
     encrypted = any(visit.certificate for visit in checkup.visits.values())
-    handed_out = {handout.address for handout in handouts(checkup)} if encrypted else set()
+    handed_out = {handout.address for handout in advertised_addresses(checkup)} if encrypted else set()
     elsewhere = {known.name for address in handed_out if (known := checkup.at(address))}
     for address, visit in checkup.visits.items():
         certificate = visit.certificate
@@ -278,32 +279,32 @@ def tls_mismatch(checkup: Checkup) -> Iterator[Found]:
             visit.tls
             and certificate
             and not is_loopback(address.host)
-            and not names(certificate, address.host)
+            and not valid_for(certificate, address.host)
         ):
             owner = checkup.at(address)
             given = address in handed_out or checkup.spec is not None
             if not given and owner and owner.name in elsewhere:
-                continue  # clients are given another address than the one that was asked
-            told = "it is handed out as" if given else "it was asked as"
-            yield Found(
+                continue  # clients use a different address than this check
+            usage = "it is handed out as" if given else "it was asked as"
+            yield Issue(
                 owner.name if owner else str(address),
-                f"its certificate names {listed(certificate.names) or 'nothing'}, and {told} {address.host}",
+                f"its certificate names {listed(certificate.names) or 'nothing'}, and {usage} {address.host}",
                 f"issue its certificate with {address.host} as subjectAltName, then CONFIG SET tls-cert-file again",
                 why="Clients that verify names refuse this server, for example after a redirection. If you switch the "
                 "verification off, any other server can pretend to be this one.",
             )
 
 
-def _differ_in_tls(checkup: Checkup) -> Iterator[Found]:
-    spoken = by_key(
+def _mixed_tls(checkup: Checkup) -> Iterator[Issue]:
+    by_tls = by_key(
         (visit.tls, node.name)
         for node in checkup.nodes
         if (visit := checkup.visit(node)) and visit.connects and (visit.tls or visit.ping)
     )
-    if len(spoken) > 1:
-        yield Found(
+    if len(by_tls) > 1:
+        yield Issue(
             "deployment",
-            f"TLS on {listed(spoken[True])}; clear text on {listed(spoken[False])}",
+            f"TLS on {listed(by_tls[True])}; clear text on {listed(by_tls[False])}",
             "give all of them a tls-port with certificates of one CA; close the plain port (port 0) only when all "
             "applications, replicas and Sentinels use the other one, and never in a Cluster",
             why="A client uses TLS for all nodes or for none. It fails when a failover or a redirection sends it to a node "
@@ -311,7 +312,7 @@ def _differ_in_tls(checkup: Checkup) -> Iterator[Found]:
         )
 
 
-def names(certificate: Certificate, host: str) -> bool:
+def valid_for(certificate: Certificate, host: str) -> bool:
     """Whether the certificate is for this address or name; ``*.example.com`` covers one label."""
     try:
         wanted = ipaddress.ip_address(host)
@@ -330,15 +331,15 @@ def names(certificate: Certificate, host: str) -> bool:
 
 
 @rule("certificate-expiring", "warning")
-def certificate_expiring(checkup: Checkup) -> Iterator[Found]:
+def certificate_expiring(checkup: Checkup) -> Iterator[Issue]:
     for address, visit in checkup.visits.items():
         certificate = visit.certificate
-        if certificate is None or certificate.not_after - checkup.time > _SOON:
+        if certificate is None or certificate.not_after - checkup.time > _EXPIRY_WARNING:
             continue
         node = checkup.at(address)
         ended = certificate.not_after <= checkup.time
         when = f"{certificate.not_after:%Y-%m-%d %H:%M} UTC"
-        yield Found(
+        yield Issue(
             node.name if node else str(address),
             f"its certificate {'ended' if ended else 'ends'} on {when}, issued by {certificate.issuer}",
             "redkeep apply renews it"

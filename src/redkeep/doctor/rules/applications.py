@@ -1,54 +1,54 @@
-"""Problems of applications with servers that are well: errors, slow commands, and commands that are not allowed."""
+"""Rules on application problems with healthy servers: errors, slow commands, and denied commands."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
 
-from redkeep.doctor.rules.access import applications
-from redkeep.doctor.rules.registry import Fix, Found, rule
-from redkeep.doctor.rules.words import by_key, cli, keep_users, set_and_keep
-from redkeep.model.application import instead_of
-from redkeep.model.checkup import FLUSH, Checkup, Node, Refusal, number
+from redkeep.doctor.rules.access import application_users
+from redkeep.doctor.rules.registry import Fix, Issue, rule
+from redkeep.doctor.rules.words import by_key, cli, save_users, set_and_save
+from redkeep.model.application import alternative_to
+from redkeep.model.checkup import FLUSH, AclLogEntry, Checkup, Node, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import duration
 from redkeep.model.topology import NodeView
 from redkeep.planning.evidence.aclrights import permitted
 
 #: Fewer errors than this may come from a command that was typed by hand.
-_SOME = 10
-#: Seconds; pools of client libraries check their connections every half minute or so.
-_PATIENT = 60
-#: Clients that know the Cluster are redirected seldom; others for most of their keys.
-_REDIRECTED = 0.1
+_MIN_ERRORS = 10
+#: Connection pools check their connections about every 30 s, so a shorter timeout is a risk.
+_MIN_TIMEOUT_S = 60
+#: Cluster-aware clients are rarely redirected; other clients are redirected for most keys.
+_MAX_MOVED_SHARE = 0.1
 
 
 @rule("application-errors", "warning")
-def application_errors(checkup: Checkup) -> Iterator[Found]:
+def application_errors(checkup: Checkup) -> Iterator[Issue]:
     for node, view in checkup.servers:
         commands = max(1, number(view.info.get("total_commands_processed")))
-        if (count := _errors(view, "CROSSSLOT")) >= _SOME:
-            yield _told(
+        if (count := _errors(view, "CROSSSLOT")) >= _MIN_ERRORS:
+            yield _error_issue(
                 node,
                 f"CROSSSLOT: {count} commands were refused",
                 "In a Cluster, the keys of one command must be in one hash slot.",
                 "give keys that belong together the same part in braces, such as {user:7}:cart and {user:7}:name",
             )
-        if (count := _errors(view, "MOVED")) >= _SOME and count > commands * _REDIRECTED:
-            yield _told(
+        if (count := _errors(view, "MOVED")) >= _MIN_ERRORS and count > commands * _MAX_MOVED_SHARE:
+            yield _error_issue(
                 node,
                 f"MOVED: {count} of {commands} commands were sent to the wrong server",
                 "An application uses a client that does not know Clusters: it gets this error for most of its keys.",
                 "switch its client library to its Cluster mode (RedisCluster, ClusterClient, redis-cli -c)",
             )
         if cut := number(view.info.get("client_output_buffer_limit_disconnections")):
-            yield from _cut_off(checkup, node, view, cut)
+            yield from _slow_readers(checkup, node, view, cut)
         yield from _wrong_passwords(node)
-        if 0 < (idle := number(node.setting("timeout"))) < _PATIENT:
-            yield Found(
+        if 0 < (idle := number(node.setting("timeout"))) < _MIN_TIMEOUT_S:
+            yield Issue(
                 node.name,
                 f"timeout {idle}: connections are closed after {idle} s without a command (CONFIG GET)",
-                set_and_keep(checkup, node, "timeout", "0"),
+                set_and_save(checkup, node, "timeout", "0"),
                 why="Applications keep connections open to use them again, and then get: connection closed by server.",
             )
 
@@ -57,12 +57,12 @@ def _errors(view: NodeView, code: str) -> int:
     return number(view.info.get(f"errorstat_{code}", "").removeprefix("count="))
 
 
-def _told(node: Node, seen: str, why: str, fix: Fix) -> Found:
-    return Found(node.name, f"{seen} since the server started (INFO errorstats)", fix, why=(why))
+def _error_issue(node: Node, evidence: str, why: str, fix: Fix) -> Issue:
+    return Issue(node.name, f"{evidence} since the server started (INFO errorstats)", fix, why=(why))
 
 
-def _cut_off(checkup: Checkup, node: Node, view: NodeView, count: int) -> Iterator[Found]:
-    """Not if these may be replicas: see resync-loop."""
+def _slow_readers(checkup: Checkup, node: Node, view: NodeView, count: int) -> Iterator[Issue]:
+    """Reports clients disconnected by an output buffer limit, unless they may be replicas (see resync-loop)."""
     if number(view.info.get("sync_full")) > len(view.replicas):
         return
     limits = (node.setting("client-output-buffer-limit") or "").split()
@@ -70,12 +70,12 @@ def _cut_off(checkup: Checkup, node: Node, view: NodeView, count: int) -> Iterat
     if not number(limit):
         return
     larger = max(128, number(limit) * 4 // 1024**2)
-    yield Found(
+    yield Issue(
         node.name,
         f"{count} clients were cut off, since they read too slowly (client_output_buffer_limit_disconnections of INFO); "
         f"the limit of subscribers is {number(limit) // 1024**2} MiB",
         (
-            "let more wait for a subscriber, and see why the application reads slowly:",
+            "raise the output buffer limit for subscribers, and find out why the application reads slowly:",
             cli(
                 checkup,
                 node,
@@ -90,12 +90,12 @@ def _cut_off(checkup: Checkup, node: Node, view: NodeView, count: int) -> Iterat
     )
 
 
-def _wrong_passwords(node: Node) -> Iterator[Found]:
-    refused = [r for r in node.details.refusals if r.reason == "auth" and r.seconds_ago < _RECENT]
-    if sum(login.count for login in refused) < _SOME:
+def _wrong_passwords(node: Node) -> Iterator[Issue]:
+    refused = [r for r in node.details.refusals if r.reason == "auth" and r.seconds_ago < _RECENT_S]
+    if sum(login.count for login in refused) < _MIN_ERRORS:
         return
     last = min(refused, key=lambda login: login.seconds_ago)
-    yield Found(
+    yield Issue(
         node.name,
         f"WRONGPASS: {sum(login.count for login in refused)} logins were refused, the last {duration(last.seconds_ago)} "
         f"ago: user {last.user}, from {listed(login.host for login in refused)} (ACL LOG)",
@@ -104,13 +104,13 @@ def _wrong_passwords(node: Node) -> Iterator[Found]:
     )
 
 
-#: Seconds for which a command in the log of slow ones, or a refused login, is about now.
-_RECENT = 900
-#: Seconds in which the server did nothing else, of those.
-_HELD_UP = 1.0
+#: Maximum age of slow log entries and refused logins that are reported.
+_RECENT_S = 900
+#: Minimum total time that a slow command must have blocked the server in that period.
+_BLOCKED_S = 1.0
 
-#: What to use instead of commands that take as long as there are keys or elements.
-_INSTEAD = {
+#: Alternatives to commands whose run time grows with the number of keys or elements.
+_ALTERNATIVES = {
     "KEYS": "SCAN, which takes a part at a time",
     "SMEMBERS": "SSCAN",
     "HGETALL": "HSCAN, or HMGET with the fields that are needed",
@@ -121,40 +121,40 @@ _INSTEAD = {
 
 
 @rule("slow-commands", "warning")
-def slow_commands(checkup: Checkup) -> Iterator[Found]:
+def slow_commands(checkup: Checkup) -> Iterator[Issue]:
     for node, _ in checkup.servers:
-        by_name = by_key((c.name, c) for c in node.details.slow if c.seconds_ago < _RECENT)
+        by_name = by_key((c.name, c) for c in node.details.slow if c.seconds_ago < _RECENT_S)
         if not by_name:
             continue
-        name, found = max(by_name.items(), key=lambda item: sum(c.seconds for c in item[1]))
-        if (total := sum(c.seconds for c in found)) < _HELD_UP:
+        name, calls = max(by_name.items(), key=lambda item: sum(c.seconds for c in item[1]))
+        if (total := sum(c.seconds for c in calls)) < _BLOCKED_S:
             continue
-        yield Found(
+        yield Issue(
             node.name,
-            f"{name} held up all other clients for {total:.1f} s in the last {duration(_RECENT)}: {len(found)} "
-            f"time{'s' if len(found) > 1 else ''}, up to {max(c.seconds for c in found) * 1000:.0f} ms, from "
-            f"{listed(dict.fromkeys(c.host for c in found))} (SLOWLOG GET)",
-            _instead(checkup, node, name),
+            f"{name} held up all other clients for {total:.1f} s in the last {duration(_RECENT_S)}: {len(calls)} "
+            f"time{'s' if len(calls) > 1 else ''}, up to {max(c.seconds for c in calls) * 1000:.0f} ms, from "
+            f"{listed(dict.fromkeys(c.host for c in calls))} (SLOWLOG GET)",
+            _slow_command_fix(checkup, node, name),
         )
 
 
 @rule("data-flushed", "info")
-def data_flushed(checkup: Checkup) -> Iterator[Found]:
-    """It is an error if the server is empty now: most flushes clear a cache."""
+def data_flushed(checkup: Checkup) -> Iterator[Issue]:
+    """An error only if the server is still empty, because most flushes just clear a cache."""
     for node, view in checkup.primaries:
         details = node.details
         if not details.flushes:
             continue
         known = [c for c in (*details.flushed, *details.slow) if c.name in FLUSH]
         last = min(known, key=lambda command: command.seconds_ago, default=None)
-        if view.keys and (last is None or last.seconds_ago > _RECENT):
+        if view.keys and (last is None or last.seconds_ago > _RECENT_S):
             continue
         by = (
             f"{last.name} {duration(last.seconds_ago)} ago from {last.host}"
             if last
             else "by a client that is gone"
         )
-        yield Found(
+        yield Issue(
             node.name,
             f"all keys were deleted, {by}; {details.flushes} times since it started (INFO commandstats, CLIENT LIST, "
             "SLOWLOG)",
@@ -166,7 +166,7 @@ def data_flushed(checkup: Checkup) -> Iterator[Found]:
 def _flush_fix(checkup: Checkup, node: Node) -> Fix:
     if checkup.spec:
         return (
-            "if they are needed, bring a backup back (redkeep restore). To refuse it to applications: application: {deny: "
+            "if they are needed, restore a backup (redkeep restore). To deny flushes to applications: application: {deny: "
             "[flushall, flushdb]} in the deployment file, then redkeep apply",
             Command("redkeep backup list"),
         )
@@ -174,62 +174,64 @@ def _flush_fix(checkup: Checkup, node: Node) -> Fix:
         "if they are needed, do not restart the server; redkeep explain data-flushed shows how they come back. To refuse it "
         "to applications from now on:",
         cli(checkup, node, "ACL", "SETUSER", "default", "-flushall", "-flushdb"),
-        keep_users(checkup, node),
+        save_users(checkup, node),
     )
 
 
-def _instead(checkup: Checkup, node: Node, name: str) -> Fix:
-    better = _INSTEAD.get(name, "smaller portions of the data")
+def _slow_command_fix(checkup: Checkup, node: Node, name: str) -> Fix:
+    better = _ALTERNATIVES.get(name, "smaller portions of the data")
     if name != "KEYS" or checkup.spec:
         return f"let the application use {better}"
     return (
         f"let the application use {better}. To refuse {name} until then:",
         cli(checkup, node, "ACL", "SETUSER", "default", "-keys"),
-        keep_users(checkup, node),
+        save_users(checkup, node),
     )
 
 
-#: Seconds. Servers keep their log until it is full, so it also has old entries.
-_DAY = 86_400
+#: Maximum age of reported ACL LOG entries. Servers keep old entries until the log is full.
+_DAY_S = 86_400
 
 
 @rule("refused-command", "info")
-def refused_command(checkup: Checkup) -> Iterator[Found]:
-    refused: dict[str, list[tuple[Node, Refusal]]] = defaultdict(list)
+def refused_command(checkup: Checkup) -> Iterator[Issue]:
+    refused: dict[str, list[tuple[Node, AclLogEntry]]] = defaultdict(list)
     for node, view in checkup.servers:
-        users = {user.name: user for user in applications(view)}
+        users = {user.name: user for user in application_users(view)}
         for denial in node.details.refusals:
             user = users.get(denial.user) if denial.reason == "command" else None
-            if user and denial.seconds_ago < _DAY and not permitted(user, denial.what):
+            if user and denial.seconds_ago < _DAY_S and not permitted(user, denial.what):
                 refused[denial.what].append((node, denial))
-    for never in (False, True):
-        commands = sorted(command for command in refused if bool(instead_of(command)) == never)
+    for has_alternative in (False, True):
+        commands = sorted(command for command in refused if bool(alternative_to(command)) == has_alternative)
         if commands:
-            every = [found for command in commands for found in refused[command]]
-            minutes = min(denial.seconds_ago for _, denial in every) // 60
-            told = ", ".join(
+            denials = [pair for command in commands for pair in refused[command]]
+            minutes = min(denial.seconds_ago for _, denial in denials) // 60
+            summary = ", ".join(
                 f"{command.replace('|', ' ').upper()} ({sum(d.count for _, d in refused[command])} times)"
                 for command in commands
             )
-            others = [instead_of(command).replace("this", "the deployment") for command in commands]
-            yield Found(
+            alternatives = [alternative_to(command).replace("this", "the deployment") for command in commands]
+            yield Issue(
                 "deployment",
-                f"refused to the user {every[0][1].user}: {told}, the last time {minutes:.0f} min ago (ACL LOG)",
-                tuple(dict.fromkeys(others)) if never else _allow(checkup, *every[0], commands),
+                f"refused to the user {denials[0][1].user}: {summary}, the last time {minutes:.0f} min ago (ACL LOG)",
+                tuple(dict.fromkeys(alternatives))
+                if has_alternative
+                else _allow_fix(checkup, *denials[0], commands),
             )
 
 
-def _allow(checkup: Checkup, node: Node, denial: Refusal, commands: list[str]) -> Fix:
+def _allow_fix(checkup: Checkup, node: Node, denial: AclLogEntry, commands: list[str]) -> Fix:
     if checkup.spec is None:
         rights = (f"+{command}" for command in commands)
         return (
             "on every server, if the application needs it:",
             cli(checkup, node, "ACL", "SETUSER", denial.user, *rights),
-            keep_users(checkup, node),
+            save_users(checkup, node),
         )
-    now = checkup.spec.application
-    words = ", ".join(f'"{word}"' for word in dict.fromkeys((*now.allow, *commands)))
-    denied = [word for word in commands if word in now.deny]
+    current = checkup.spec.application
+    words = ", ".join(f'"{word}"' for word in dict.fromkeys((*current.allow, *commands)))
+    denied = [word for word in commands if word in current.deny]
     return (
         "if the application needs it, write into the deployment file, and run redkeep apply:",
         f"application: {{allow: [{words}]}}",
@@ -238,12 +240,12 @@ def _allow(checkup: Checkup, node: Node, denial: Refusal, commands: list[str]) -
 
 
 @rule("keepalive-off", "warning", needs=("config",))
-def keepalive_off(checkup: Checkup) -> Iterator[Found]:
+def keepalive_off(checkup: Checkup) -> Iterator[Issue]:
     for node, _ in checkup.servers:
         if node.setting("tcp-keepalive") == "0":
-            yield Found(
+            yield Issue(
                 node.name,
                 "tcp-keepalive 0 (CONFIG GET)",
-                set_and_keep(checkup, node, "tcp-keepalive", "60"),
+                set_and_save(checkup, node, "tcp-keepalive", "60"),
                 safe=True,
             )

@@ -1,6 +1,6 @@
-"""What a finding is beside others: accepted by the deployment file, or the consequence of another one.
+"""Decides whether the deployment file accepts a finding, and whether another finding caused it.
 
-A reason that depends on more than the file is given by the rule itself (``Found.accepted``).
+If acceptance depends on more than the file, the rule itself sets ``Issue.accepted``.
 """
 
 from __future__ import annotations
@@ -9,15 +9,15 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from redkeep.doctor.rules.spread import CLUSTER_HAIR_MS, SENTINEL_HAIR_MS, SLOW_MS
+from redkeep.doctor.rules.spread import CLUSTER_MIN_MS, SENTINEL_MIN_MS, SLOW_MS
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Finding
 
 if TYPE_CHECKING:
     from redkeep.model.spec import Spec
 
-#: Rules about a host, which ``apply`` does not change if it is this machine.
-_OF_THE_HOST = (
+#: Rules about host settings. ``apply`` does not change these on the local machine.
+_HOST_RULES = (
     "overcommit",
     "transparent-huge-pages",
     "listen-backlog",
@@ -28,7 +28,7 @@ _OF_THE_HOST = (
 )
 
 
-def reason(rule: str, spec: Spec | None) -> str:
+def accepted_reason(rule: str, spec: Spec | None) -> str:
     """Why the deployment file accepts findings of this rule; empty if it does not."""
     if spec is None:
         return ""
@@ -37,7 +37,7 @@ def reason(rule: str, spec: Spec | None) -> str:
     one_host = f"{file} has one host" if len(spec.hosts) == 1 else risk
     one_zone = f"{file} has one zone" if len({host.zone for host in spec.hosts}) == 1 else risk
     failover, detection_ms = f"{file} says failover: {spec.failover}", spec.timing.detection_ms
-    shortest_ms = CLUSTER_HAIR_MS if spec.mode == "cluster" else SENTINEL_HAIR_MS
+    shortest_ms = CLUSTER_MIN_MS if spec.mode == "cluster" else SENTINEL_MIN_MS
     in_memory = f"{file} says persistence: none" if not (spec.rdb or spec.aof) else ""
     no_password = f"{file} says auth: none, with allow_from" if spec.auth == "none" else ""
     limited = f"{file} limits who may connect (allow_from)" if spec.allow_from else risk
@@ -58,12 +58,12 @@ def reason(rule: str, spec: Spec | None) -> str:
         "public-exposure": clear_text,
         "bus-exposed": clear_text,
         "maxmemory-unset": "" if spec.maxmemory else f"{file} sets no maxmemory",
-        **dict.fromkeys(_OF_THE_HOST, here),
+        **dict.fromkeys(_HOST_RULES, here),
     }.get(rule, "")
 
 
-#: Findings of other nodes about one that does not answer.
-_OF_A_DEAD_NODE = frozenset(
+#: Findings that an unreachable node causes on other nodes.
+_NODE_DOWN_EFFECTS = frozenset(
     {
         "announce-differs",
         "announce-unroutable",
@@ -76,46 +76,49 @@ _OF_A_DEAD_NODE = frozenset(
         "slots-uncovered",
     }
 )
-#: Further findings about a replica without a link, and about its primary.
-_OF_A_LOST_LINK = frozenset(
+#: Findings that a broken replication link causes on the replica and its primary.
+_LINK_DOWN_EFFECTS = frozenset(
     {"backlog-too-small", "no-eligible-replica", "no-replica", "replication-broken", "replication-lag"}
 )
 
-#: Rule -> rules that follow from it for the same node. Earlier rules in this list are the cause of later ones.
-_FOLLOWS = {
-    "start-failed": _OF_A_DEAD_NODE | {"host-down"},
-    "deployment-degraded": _OF_A_DEAD_NODE
-    | _OF_A_LOST_LINK
+#: Rule -> the rules that it triggers for the same node. The first matching cause wins.
+_EFFECTS = {
+    "start-failed": _NODE_DOWN_EFFECTS | {"host-down"},
+    "deployment-degraded": _NODE_DOWN_EFFECTS
+    | _LINK_DOWN_EFFECTS
     | {"address-changed", "config-drift", "replication-not-persisted", "wrong-primary", "replication-auth"},
-    "address-changed": _OF_A_DEAD_NODE | {"host-down", "no-replica", "quorum-unreachable"},
-    "host-down": _OF_A_DEAD_NODE,
+    "address-changed": _NODE_DOWN_EFFECTS | {"host-down", "no-replica", "quorum-unreachable"},
+    "host-down": _NODE_DOWN_EFFECTS,
     "maxclients-reached": frozenset({"no-replica", "not-checked"}),
     "server-refuses": frozenset({"no-replica", "not-checked", "replication-broken"}),
-    "cannot-load": _OF_A_LOST_LINK,
-    "resync-loop": _OF_A_LOST_LINK,
-    "replication-auth": _OF_A_LOST_LINK,
+    "cannot-load": _LINK_DOWN_EFFECTS,
+    "resync-loop": _LINK_DOWN_EFFECTS,
+    "replication-auth": _LINK_DOWN_EFFECTS,
 }
-#: Findings about the whole deployment that last until the node is back.
-_UNTIL_IT_IS_BACK = frozenset({"no-eligible-replica", "no-replica", "quorum-unreachable"})
+#: Deployment-wide findings that any node that is down can cause.
+_GLOBAL_EFFECTS = frozenset({"no-eligible-replica", "no-replica", "quorum-unreachable"})
 
 
 def with_causes(checkup: Checkup, findings: Iterable[Finding]) -> list[Finding]:
-    """Findings that follow from another one name it as their ``cause``."""
-    every = list(findings)
+    """Returns the findings, with ``cause`` set on those that result from another finding."""
+    all_findings = list(findings)
     names = {str(node.address): node.name for node in checkup.nodes}
     names |= {str(address): name for address, name in checkup.known_as.items()}
 
     def nodes(finding: Finding) -> frozenset[str]:
-        return frozenset(names.get(one, one) for one in finding.about or (finding.subject,))
+        return frozenset(names.get(key, key) for key in finding.about or (finding.subject,))
 
-    causes = [(f, _FOLLOWS[f.rule], nodes(f)) for rule in _FOLLOWS for f in every if f.rule == rule]
-    down = next((f for rule in ("start-failed", "host-down") for f in every if f.rule == rule), None)
+    causes = [(f, _EFFECTS[f.rule], nodes(f)) for rule in _EFFECTS for f in all_findings if f.rule == rule]
+    down = next((f for rule in ("start-failed", "host-down") for f in all_findings if f.rule == rule), None)
 
     def cause_of(finding: Finding) -> Finding | None:
         about = nodes(finding)
-        for cause, followers, its_nodes in causes:
-            if finding.rule in followers and cause is not finding and about & its_nodes:
+        for cause, effects, cause_nodes in causes:
+            if finding.rule in effects and cause is not finding and about & cause_nodes:
                 return cause
-        return down if finding.rule in _UNTIL_IT_IS_BACK else None
+        return down if finding.rule in _GLOBAL_EFFECTS else None
 
-    return [replace(f, cause=f"{cause.rule} {cause.subject}") if (cause := cause_of(f)) else f for f in every]
+    return [
+        replace(f, cause=f"{cause.rule} {cause.subject}") if (cause := cause_of(f)) else f
+        for f in all_findings
+    ]

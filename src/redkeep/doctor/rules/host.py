@@ -8,17 +8,17 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from redkeep.doctor.rules.machines import Machine, as_root, machines
-from redkeep.doctor.rules.registry import Found, rule
+from redkeep.doctor.rules.registry import Issue, rule
 from redkeep.doctor.rules.words import by_key
 from redkeep.model.checkup import number
 from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import human
 from redkeep.planning.evidence.lifecycle import (
-    FLAWS,
-    Flaw,
+    VULNERABILITIES,
+    Vulnerability,
     end_of_distribution,
     end_of_fixes,
-    of_distribution,
+    is_distro_package,
 )
 from redkeep.planning.placing.preflight import LEAST_DISK, clock_skew
 
@@ -28,18 +28,18 @@ if TYPE_CHECKING:
     from redkeep.model.process import Disk, Package
     from redkeep.model.topology import NodeView
 
-#: Bytes of a server: fewer than this are pages that it never uses again.
-_SWAPPED = 4 * 1024**2
-#: What servers ask for where their file does not say, and the descriptors that they keep for themselves.
-_MAXCLIENTS, _OWN = 10_000, 32
+#: Minimum swap use of a server to report. Less is only pages that it never uses again.
+_MIN_SWAP_BYTES = 4 * 1024**2
+#: The default of maxclients, and the number of file descriptors that a server reserves for itself.
+_MAXCLIENTS, _RESERVED_FDS = 10_000, 32
 #: The kernel stores net.core.somaxconn in 16 bits.
-_MOST_BACKLOG = 65_535
+_MAX_BACKLOG = 65_535
 
 
 @rule("overcommit", "warning", needs=("host",))
-def overcommit(checkup: Checkup) -> Iterator[Found]:
+def overcommit(checkup: Checkup) -> Iterator[Issue]:
     name = "vm.overcommit_memory"
-    yield from _kernel(
+    yield from _kernel_issues(
         checkup,
         name,
         [m for m in machines(checkup) if m.servers and m.facts.kernel.get(name) in ("0", "2")],
@@ -48,58 +48,58 @@ def overcommit(checkup: Checkup) -> Iterator[Found]:
 
 
 @rule("transparent-huge-pages", "warning", needs=("host",))
-def transparent_huge_pages(checkup: Checkup) -> Iterator[Found]:
-    def concerned(node: Node) -> bool:
+def transparent_huge_pages(checkup: Checkup) -> Iterator[Issue]:
+    def affected(node: Node) -> bool:
         """Servers can switch huge pages off for themselves."""
         switched_off = node.process is not None and node.process.huge_pages is False
         return not switched_off and node.setting("disable-thp") != "yes"
 
     name, file = "transparent_hugepage", "/sys/kernel/mm/transparent_hugepage/enabled"
-    yield from _kernel(
+    yield from _kernel_issues(
         checkup,
         name,
         [
             m
             for m in machines(checkup)
-            if m.facts.kernel.get(name) == "always" and any(map(concerned, m.servers))
+            if m.facts.kernel.get(name) == "always" and any(map(affected, m.servers))
         ],
         f"echo madvise >{file}; echo w {file} - - - - madvise >/etc/tmpfiles.d/redkeep-check.conf",
         "then restart the servers, replicas first",
     )
 
 
-def _kernel(
-    checkup: Checkup, name: str, found: list[Machine], script: str, then: str = ""
-) -> Iterator[Found]:
+def _kernel_issues(
+    checkup: Checkup, name: str, affected: list[Machine], script: str, then: str = ""
+) -> Iterator[Issue]:
     groups: dict[tuple[str, bool], list[Machine]] = defaultdict(list)
-    for machine in found:
-        fixed = machine.facts.root and f"{name}:read-only" in machine.facts.kernel
-        groups[machine.facts.kernel[name], fixed].append(machine)
-    for (value, fixed), hosts in groups.items():
-        yield Found(
+    for machine in affected:
+        read_only = machine.facts.root and f"{name}:read-only" in machine.facts.kernel
+        groups[machine.facts.kernel[name], read_only].append(machine)
+    for (value, read_only), hosts in groups.items():
+        yield Issue(
             listed(m.name for m in hosts),
-            f"{name} {value} ({_PLACES[name]})",
+            f"{name} {value} ({_KERNEL_PATHS[name]})",
             as_root(checkup, hosts, script, then),
-            accepted="the container's host sets this, and it cannot be changed inside" if fixed else "",
-            safe=not fixed and value != "2",  # somebody chose that
+            accepted="the container's host sets this, and it cannot be changed inside" if read_only else "",
+            safe=not read_only and value != "2",  # 2 is a deliberate choice
         )
 
 
-_PLACES = {
+_KERNEL_PATHS = {
     "vm.overcommit_memory": "/proc/sys/vm/overcommit_memory",
     "transparent_hugepage": "/sys/kernel/mm/transparent_hugepage/enabled",
 }
 
 
 @rule("swapping", "warning", needs=("process",))
-def swapping(checkup: Checkup) -> Iterator[Found]:
+def swapping(checkup: Checkup) -> Iterator[Issue]:
     for machine in machines(checkup):
         swapped = [(n, n.process.swapped or 0) for n in machine.servers if n.process]
-        large = [f"{human(s)} of {n}" for n, s in swapped if s >= _SWAPPED]
+        large = [f"{human(s)} of {n}" for n, s in swapped if s >= _MIN_SWAP_BYTES]
         if large:
             shown = listed(large)
             swappiness = machine.facts.kernel.get("vm.swappiness", "not known")
-            yield Found(
+            yield Issue(
                 machine.name,
                 f"swapped out: {shown} (VmSwap in /proc/PID/status); vm.swappiness {swappiness}",
                 "more memory for the host, or fewer servers on it; then sysctl -w vm.swappiness=1",
@@ -107,32 +107,32 @@ def swapping(checkup: Checkup) -> Iterator[Found]:
 
 
 @rule("listen-backlog", "warning", needs=("host", "config"))
-def listen_backlog(checkup: Checkup) -> Iterator[Found]:
+def listen_backlog(checkup: Checkup) -> Iterator[Issue]:
     name = "net.core.somaxconn"
     for machine in machines(checkup):
         limit = machine.facts.kernel.get(name, "")
         if not limit.isdigit():
             continue
         wanted = [(n, backlog) for n in machine.servers if (backlog := number(n.setting("tcp-backlog")))]
-        cut = [n for n, backlog in wanted if backlog > int(limit)]
-        if cut:
-            most = max(backlog for _, backlog in wanted)
-            yield Found(
+        capped = [n for n, backlog in wanted if backlog > int(limit)]
+        if capped:
+            largest = max(backlog for _, backlog in wanted)
+            yield Issue(
                 machine.name,
-                f"{name} {limit} (/proc/sys/net/core/somaxconn), and tcp-backlog {most} of {listed(cut)} "
+                f"{name} {limit} (/proc/sys/net/core/somaxconn), and tcp-backlog {largest} of {listed(capped)} "
                 "(CONFIG GET)",
                 as_root(
                     checkup,
                     [machine],
-                    f"sysctl -q -w {name}={most}; echo {name} = {most} >/etc/sysctl.d/90-redkeep-check-backlog.conf",
+                    f"sysctl -q -w {name}={largest}; echo {name} = {largest} >/etc/sysctl.d/90-redkeep-check-backlog.conf",
                     f"then restart the servers, replicas first. Or write tcp-backlog {limit} into their files",
                 ),
-                safe=most <= _MOST_BACKLOG and f"{name}:read-only" not in machine.facts.kernel,
+                safe=largest <= _MAX_BACKLOG and f"{name}:read-only" not in machine.facts.kernel,
             )
 
 
 @rule("file-limit", "warning", needs=("process", "config"))
-def file_limit(checkup: Checkup) -> Iterator[Found]:
+def file_limit(checkup: Checkup) -> Iterator[Issue]:
     groups: dict[tuple[int, int, int], list[Node]] = defaultdict(list)
     for node, _ in checkup.servers:
         process, running = node.process, number(node.setting("maxclients"), -1)
@@ -141,23 +141,23 @@ def file_limit(checkup: Checkup) -> Iterator[Found]:
         values = (node.process.settings or {}).get("maxclients", ()) if node.process else ()
         value = values[-1] if values else ""
         wanted = number(value, _MAXCLIENTS)
-        if running < wanted and process.open_files < wanted + _OWN:
+        if running < wanted and process.open_files < wanted + _RESERVED_FDS:
             groups[process.open_files, running, wanted].append(node)
     for (files, lowered, asked), nodes in groups.items():
         unit = next((n.process.supervisor for n in nodes if n.process and n.process.supervisor), "its unit")
-        yield Found(
+        yield Issue(
             listed(nodes),
             f"{files} open files allowed (/proc/PID/limits), so maxclients is {lowered} (CONFIG GET) instead of {asked}",
-            f"LimitNOFILE={asked + _OWN} or more in {unit} (systemctl edit), or ulimit -n before its start; then restart "
-            "it, replicas first",
+            f"LimitNOFILE={asked + _RESERVED_FDS} or more in {unit} (systemctl edit), or ulimit -n before its start; "
+            "then restart it, replicas first",
         )
 
 
 @rule("clock-skew", "warning", needs=("host",))
-def clocks(checkup: Checkup) -> Iterator[Found]:
+def clocks(checkup: Checkup) -> Iterator[Issue]:
     known = {m.name: m.facts for m in machines(checkup)}
     if skew := clock_skew(known):
-        yield Found(
+        yield Issue(
             skew.fast,
             f"{skew} (date on both)",
             f"timedatectl set-ntp true (or chrony) on {skew.fast} and {skew.slow}, and look at timedatectl",
@@ -165,7 +165,7 @@ def clocks(checkup: Checkup) -> Iterator[Found]:
 
 
 @rule("disk-low", "warning", needs=("process",))
-def disk_low(checkup: Checkup) -> Iterator[Found]:
+def disk_low(checkup: Checkup) -> Iterator[Issue]:
     for machine in machines(checkup):
         disks: dict[str, list[tuple[Node, NodeView, Disk]]] = defaultdict(list)
         for node in machine.servers:
@@ -176,7 +176,7 @@ def disk_low(checkup: Checkup) -> Iterator[Found]:
             needed = sum(view.memory for _, view, _ in users) + LEAST_DISK
             disk = users[0][2]
             if disk.free < needed:
-                yield Found(
+                yield Issue(
                     machine.name,
                     f"{human(disk.free)} are free of the {human(disk.size)} below {disk.folder}; the next snapshots or "
                     f"rewrites of {listed(n for n, _, _ in users)} may take {human(needed)}",
@@ -189,23 +189,23 @@ def disk_low(checkup: Checkup) -> Iterator[Found]:
 
 
 @rule("not-supervised", "warning", needs=("process", "restart"))
-def not_supervised(checkup: Checkup) -> Iterator[Found]:
+def not_supervised(checkup: Checkup) -> Iterator[Issue]:
     groups: dict[tuple[str, str, str], list[Node]] = defaultdict(list)
     for node, _ in checkup.seen:
         if node.process is None:
             continue
         process, accepted = node.process, ""
         if not process.supervisor:
-            seen = "it belongs to no unit, container or supervisor (/proc/PID/cgroup)"
+            evidence = "it belongs to no unit, container or supervisor (/proc/PID/cgroup)"
         elif process.restart == "no":
-            seen = f"{process.supervisor} has Restart=no (systemctl show)"
+            evidence = f"{process.supervisor} has Restart=no (systemctl show)"
         elif process.starts_at_boot is False:
-            seen = f"{process.supervisor} is not enabled (systemctl is-enabled)"
+            evidence = f"{process.supervisor} is not enabled (systemctl is-enabled)"
         elif process.supervisor == "bin/supervise":
-            seen = "bin/supervise restarts it after a crash, and nothing starts it after a reboot"
+            evidence = "bin/supervise restarts it after a crash, and nothing starts it after a reboot"
             host = checkup.hosts.get(node.host)
-            without = host and host.seen and not host.seen.systemd
-            accepted = "the host has no systemd that may be used" if without else ""
+            no_systemd = host and host.seen and not host.seen.systemd
+            accepted = "the host has no systemd that may be used" if no_systemd else ""
         else:
             continue
         gap = "with RestartSec= above the time of a failover, so that no old primary comes back first"
@@ -214,52 +214,52 @@ def not_supervised(checkup: Checkup) -> Iterator[Found]:
             fix = Command("redkeep apply")
         elif (unit := process.supervisor).endswith(".service"):
             fix = f"systemctl edit {unit}: [Service] Restart=always, {gap}; then systemctl enable {unit}"
-        groups[seen, accepted, fix].append(node)
-    for (seen, accepted, fix), nodes in groups.items():
-        yield Found(
+        groups[evidence, accepted, fix].append(node)
+    for (evidence, accepted, fix), nodes in groups.items():
+        yield Issue(
             listed(nodes),
-            seen,
+            evidence,
             "redkeep apply on a host with systemd" if accepted else fix,
             accepted=accepted,
         )
 
 
 @rule("version-end-of-life", "warning")
-def version_end_of_life(checkup: Checkup) -> Iterator[Found]:
+def version_end_of_life(checkup: Checkup) -> Iterator[Issue]:
     groups: dict[tuple[str, str, str], list[Node]] = defaultdict(list)
     for node, view in checkup.seen:
         problems = _problems(checkup, node, view)
         if problems:
             package = node.process.package if node.process else None
             accepted = ""
-            if package and of_distribution(package):
-                problems, accepted = _patched(checkup, node, package, problems)
+            if package and is_distro_package(package):
+                problems, accepted = _after_patches(checkup, node, package, problems)
             evidence = f"{view.engine} (INFO server): {'; '.join(problems)}"
-            groups[evidence, accepted, _upgrade(view.engine, package)].append(node)
+            groups[evidence, accepted, _upgrade_fix(view.engine, package)].append(node)
     for (evidence, accepted, fix), nodes in groups.items():
-        yield Found(listed(nodes), evidence, fix, accepted=accepted)
+        yield Issue(listed(nodes), evidence, fix, accepted=accepted)
 
 
-def _problems(checkup: Checkup, node: Node, view: NodeView) -> dict[str, Flaw | None]:
-    """What there is to say, with the flaw that it is about."""
-    found: dict[str, Flaw | None] = {}
+def _problems(checkup: Checkup, node: Node, view: NodeView) -> dict[str, Vulnerability | None]:
+    """Returns the version's problems: description -> security flaw (``None`` for end of life)."""
+    problems: dict[str, Vulnerability | None] = {}
     ended = end_of_fixes(view.engine)
     if ended and ended <= checkup.time.date():
-        found[f"no security fixes since {ended}"] = None
+        problems[f"no security fixes since {ended}"] = None
     visit = checkup.visit(node)
     has_tls = (node.setting("tls-port") or "0") != "0" or (visit is not None and visit.tls)
-    for flaw in FLAWS:
+    for flaw in VULNERABILITIES:
         fix = flaw.fix(view.engine)
         if fix is not None and (has_tls or not flaw.tls):
-            mended = f"mended in {fix}" if fix else "mended in newer lines only"
-            found[f"{flaw.id}, {flaw.what}, is {mended}"] = flaw
-    return found
+            fixed = f"fixed in {fix}" if fix else "fixed in newer release series only"
+            problems[f"{flaw.id}, {flaw.what}, is {fixed}"] = flaw
+    return problems
 
 
-def _patched(
-    checkup: Checkup, node: Node, package: Package, problems: dict[str, Flaw | None]
-) -> tuple[dict[str, Flaw | None], str]:
-    """What is left of the problems of a distribution's package, and why it counts as information, if it does."""
+def _after_patches(
+    checkup: Checkup, node: Node, package: Package, problems: dict[str, Vulnerability | None]
+) -> tuple[dict[str, Vulnerability | None], str]:
+    """Adjusts the problems for a distribution's patches. Returns them with the reason to accept them, if any."""
     host = checkup.hosts.get(node.host)
     facts = host.seen if host else None
     ended = end_of_distribution(facts.system, facts.system_version) if facts else None
@@ -269,7 +269,7 @@ def _patched(
     if package.fixes is None:
         return (
             problems,
-            f"{package.name} {package.version} is the distribution's, which mends flaws without a new number",
+            f"{package.name} {package.version} is the distribution's, which backports security fixes",
         )
     open_flaws = {p: f for p, f in problems.items() if f and f.id not in package.fixes}
     if open_flaws:
@@ -282,9 +282,9 @@ def _patched(
     return problems, f"{package.name} {package.version} is the distribution's, which sends fixes{proof}"
 
 
-def _upgrade(engine: Engine, package: Package | None) -> str:
+def _upgrade_fix(engine: Engine, package: Package | None) -> str:
     order = "replicas first, then a switchover, the old primary last; keep a snapshot from before"
-    if package and of_distribution(package):
+    if package and is_distro_package(package):
         return (
             f"apt-get install --only-upgrade {package.name} (or dnf update), which restarts the server at once: on the "
             "replicas' hosts first, then a switchover, then on the old primary's; keep a snapshot from before"
@@ -303,10 +303,10 @@ def _upgrade(engine: Engine, package: Package | None) -> str:
 
 
 @rule("versions-mixed", "info")
-def versions_mixed(checkup: Checkup) -> Iterator[Found]:
+def versions_mixed(checkup: Checkup) -> Iterator[Issue]:
     groups = by_key((str(view.engine), node.name) for node, view in checkup.seen if view.role != "sentinel")
     if len(groups) > 1:
-        yield Found(
+        yield Issue(
             "deployment",
             "; ".join(f"{engine} on {listed(names)}" for engine, names in sorted(groups.items()))
             + " (INFO server)",

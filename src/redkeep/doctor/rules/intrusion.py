@@ -5,23 +5,22 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from redkeep.doctor.rules.registry import Found, rule
+from redkeep.doctor.rules.registry import Issue, rule
 from redkeep.model.checkup import BREAKS_OFF, NOT_THIS_PROTOCOL, Checkup, Node
 from redkeep.model.finding import listed
 from redkeep.model.topology import Address, NodeView
 
-#: A line of a crontab that starts something: five fields of time with a star in them, or a word for them, and then a
-#: download, a shell or a decoder.
-_WHEN = r"(?:(?=[\d*/, \t-]*\*)(?:[\d*/,-]+[ \t]+){5}|@(?:reboot|hourly|daily|weekly|monthly)[ \t])"
+#: A crontab line: a schedule (five fields with a star, or @daily and the like), then a download, shell or decoder.
+_SCHEDULE = r"(?:(?=[\d*/, \t-]*\*)(?:[\d*/,-]+[ \t]+){5}|@(?:reboot|hourly|daily|weekly|monthly)[ \t])"
 _CRON = re.compile(
-    rf"^[ \t]*{_WHEN}.*?"
+    rf"^[ \t]*{_SCHEDULE}.*?"
     r"(?:\b(?:curl|wget|wd1|cd1|bash|sh|python[23]?|perl|base64|chattr|nc)\b|/tmp/|/dev/tcp/)",
     re.MULTILINE,
 )
 #: A line of authorized_keys: at the beginning of a line, and long enough to be a key.
 _SSH_KEY = re.compile(r"^\s*(?:ssh-(?:rsa|ed25519|dss)|ecdsa-sha2-\S+) AAAA[0-9A-Za-z+/]{40,}", re.MULTILINE)
 
-#: Where a snapshot is a file that something else runs or trusts.
+#: Folders and file names that make the system execute or trust a snapshot.
 _FOLDERS = re.compile(
     r"/(?:var/spool/cron(?:/.*)?|etc/cron(?:\.[a-z]+|tab)?(?:/.*)?|etc/(?:profile|init|rc\d?)\.d|(?:.*/)?\.ssh|etc"
     r"|usr/(?:local/)?(?:s?bin|lib(?:64)?)(?:/.*)?|s?bin|lib(?:64)?|var/www(?:/.*)?|etc/systemd(?:/.*)?)/?"
@@ -45,13 +44,13 @@ _FIX = (
 
 
 @rule("signs-of-intrusion", "error", needs=("config", "data", "modules"))
-def signs_of_intrusion(checkup: Checkup) -> Iterator[Found]:
+def signs_of_intrusion(checkup: Checkup) -> Iterator[Issue]:
     for node, view in checkup.servers:
         unknown = [name for name in node.details.modules if name.lower() not in _MODULES]
         module = f"module {listed(unknown)} is loaded (MODULE LIST), which no known vendor ships; a module runs any code"
-        found = [*_in_data(node), *_in_settings(node), *([module] if unknown else [])]
-        for evidence in (*found, *_strangers(checkup, node, view)):
-            yield Found(node.name, evidence, _FIX)
+        signs = [*_in_data(node), *_in_settings(node), *([module] if unknown else [])]
+        for evidence in (*signs, *_unknown_peers(checkup, node, view)):
+            yield Issue(node.name, evidence, _FIX)
 
 
 def _in_data(node: Node) -> Iterator[str]:
@@ -59,7 +58,7 @@ def _in_data(node: Node) -> Iterator[str]:
         for pattern, what in ((_CRON, "a cron line"), (_SSH_KEY, "an SSH public key")):
             if match := pattern.search(sample.text):
                 excerpt = " ".join(match[0].split())[:60]
-                # cron and sshd find their lines in a snapshot only if these are lines of their own
+                # cron and sshd find the payload in a snapshot only if it is on its own line
                 alone = sample.text.startswith("\n") and sample.text.endswith("\n")
                 around = ", with line feeds around it" if alone else ""
                 yield f"the key {sample.key[:60]!r} holds {what}: {excerpt!r} (GET){around}"
@@ -78,28 +77,28 @@ def _in_settings(node: Node) -> Iterator[str]:
     if _FOLDERS.fullmatch(folder) and not harmless:
         yield f"dir is {folder} (CONFIG GET), where snapshots become something that the system runs or trusts"
     if _FILES.fullmatch(file):
-        yield f"dbfilename is {file} (CONFIG GET), which is no name of a snapshot"
+        yield f"dbfilename is {file} (CONFIG GET), which is not a snapshot name"
 
 
-def _strangers(checkup: Checkup, node: Node, view: NodeView) -> Iterator[str]:
-    """Replication with an unknown server. Without a deployment file, only with programs that are no Redis or Valkey."""
+def _unknown_peers(checkup: Checkup, node: Node, view: NodeView) -> Iterator[str]:
+    """Reports replication with an unknown peer. Without a deployment file, only peers that are not Redis or Valkey."""
     primary = checkup.primary_of(node)
     if view.primary is not None and (primary is None or primary.seen is None):
         visit = checkup.visits.get(view.primary)
-        # a server that says nothing may hang, be full, or ask for a certificate
-        pretends = visit and not visit.tls and any(w in visit.detail for w in (BREAKS_OFF, NOT_THIS_PROTOCOL))
+        # silence proves nothing: the server may hang, be full, or require a certificate
+        fake = visit and not visit.tls and any(w in visit.detail for w in (BREAKS_OFF, NOT_THIS_PROTOCOL))
         # an attacker uses REPLICAOF, which a Cluster refuses
-        if visit and visit.connects and not visit.ping and pretends and not view.cluster:
+        if visit and visit.connects and not visit.ping and fake and not view.cluster:
             yield f"it replicates from {view.primary} (INFO replication), where no Redis or Valkey answers PING and INFO"
-        elif view.link_up and _outside(checkup, view.primary):
+        elif view.link_up and _is_foreign(checkup, view.primary):
             yield f"it replicates from {view.primary} (INFO replication), which is not in the deployment file"
     for line in view.replicas:
-        if not view.cluster and _outside(checkup, line.address):
+        if not view.cluster and _is_foreign(checkup, line.address):
             yield f"{line.address} replicates from it (INFO replication), which is not in the deployment file"
 
 
-def _outside(checkup: Checkup, address: Address) -> bool:
-    """Whether this is no node of the deployment file. A node may be known by another address of its host."""
+def _is_foreign(checkup: Checkup, address: Address) -> bool:
+    """Whether the address belongs to no host of the deployment file. A host may have several addresses."""
     if checkup.spec is None:
         return False
     known = {n.address.host for n in checkup.nodes}

@@ -1,4 +1,4 @@
-"""The logins of replicas and Sentinels at a server: which users they use, and what these may do."""
+"""The users that replicas and Sentinels authenticate as, and their permissions."""
 
 from __future__ import annotations
 
@@ -10,27 +10,31 @@ from redkeep.model.values import Value
 from redkeep.planning.evidence.aclrights import AclUser, permitted, users
 from redkeep.wire.examine import NEEDED_BY_SENTINELS
 
-#: What a replica asks of its primary.
-_NEEDED = ("psync", "replconf", "ping")
+#: Commands that a replica sends to its primary.
+_REPLICA_COMMANDS = ("psync", "replconf", "ping")
 
 
-class Login(Value):
-    """User and password that a server uses at its primary; an empty password: it does not log in."""
+class ReplicaLogin(Value):
+    """Credentials that a server sends to its primary. With an empty password, it does not authenticate."""
 
     user: str
     password: str = field(repr=False)
 
     def __str__(self) -> str:
-        """Without the password."""
+        """Never includes the password."""
         if not self.password:
             return "masterauth is not set"
         return f"masterauth is set, for user {self.user}" if self.user else "masterauth is set"
 
 
-def login_of(node: Node) -> Login | None:
-    """``None`` where the settings could not be read."""
+def login_of(node: Node) -> ReplicaLogin | None:
+    """Returns the node's replication login, or ``None`` if its settings could not be read."""
     password = _setting(node, "masterauth", "primaryauth")
-    return None if password is None else Login(_setting(node, "masteruser", "primaryuser") or "", password)
+    return (
+        None
+        if password is None
+        else ReplicaLogin(_setting(node, "masteruser", "primaryuser") or "", password)
+    )
 
 
 def _setting(node: Node, *names: str) -> str | None:
@@ -38,16 +42,16 @@ def _setting(node: Node, *names: str) -> str | None:
 
 
 def sentinel_users(checkup: Checkup, node: Node) -> frozenset[str]:
-    """Users of the Sentinels at this server. If that may not be asked: all users that are not off."""
+    """Returns the users that Sentinels use on this server; all enabled users if CLIENT LIST was refused."""
     if "clients" not in node.details.refused or not checkup.sentinels or node.seen is None:
         return node.details.sentinel_users
     return frozenset(user.name for user in users(node.seen.acl) if user.on)
 
 
-def sentinels_lack(node: Node) -> dict[str, list[str]]:
-    """User of the Sentinels -> rights that it needs and lacks.
+def missing_sentinel_rights(node: Node) -> dict[str, list[str]]:
+    """Returns the missing permissions of each user that Sentinels use.
 
-    Servers report this themselves since 7.0; for older ones, the list of users is evaluated here.
+    Servers report them since 7.0. For older versions, they are computed from ACL LIST.
     """
     accounts = users(node.seen.acl) if node.seen else ()
     lacking = {
@@ -60,28 +64,28 @@ def sentinels_lack(node: Node) -> dict[str, list[str]]:
     return {name: commands for name, commands in lacking.items() if commands}
 
 
-def refusal(node: Node, login: Login) -> str:
-    """Why the node would refuse this login; empty if it would not, or if that is not known."""
+def refusal(node: Node, login: ReplicaLogin) -> str:
+    """Returns why the node would refuse this login; empty if it would accept it, or if unknown."""
     view = node.seen
     if view is None:
         return ""
     if view.acl:
         name = login.user or "default"
         account = next((u for u in users(view.acl) if u.name == name), None)
-        return _by_account(account, login, name)
+        return _acl_refusal(account, login, name)
     required = node.setting("requirepass")
     if required is None or login.user not in ("", "default") or required == login.password:
         return ""
     if not required:
         return "no password is set there, and an AUTH is an error then (CONFIG GET requirepass)"
-    return f"{_not_this(login)} (CONFIG GET requirepass)"
+    return f"{_password_error(login)} (CONFIG GET requirepass)"
 
 
-def _not_this(login: Login) -> str:
+def _password_error(login: ReplicaLogin) -> str:
     return "it takes another password" if login.password else "it asks for a password"
 
 
-def _by_account(account: AclUser | None, login: Login, name: str) -> str:
+def _acl_refusal(account: AclUser | None, login: ReplicaLogin, name: str) -> str:
     if account is None or not account.on:
         state = "no" if account is None else "switched off the"
         return f"it has {state} user {name} (ACL LIST)"
@@ -89,19 +93,19 @@ def _by_account(account: AclUser | None, login: Login, name: str) -> str:
         if login.password and not login.user:
             return "its default user has no password, and an AUTH is an error then (ACL LIST)"
     elif not login.password or sha256(login.password.encode()).hexdigest() not in account.digests:
-        return f"{_not_this(login)} (ACL LIST)"
-    missing = [command for command in _NEEDED if not permitted(account, command)]
+        return f"{_password_error(login)} (ACL LIST)"
+    missing = [command for command in _REPLICA_COMMANDS if not permitted(account, command)]
     return f"its user {name} may not use {', '.join(missing)} (ACL LIST)" if missing else ""
 
 
-def from_file(node: Node, directive: str, name: str) -> str | None:
-    """A setting in a Sentinel's file for a name that it watches; empty without one, ``None`` if the file cannot be read."""
+def sentinel_setting(node: Node, directive: str, name: str) -> str | None:
+    """Returns a setting for the primary ``name`` from a Sentinel's file; empty if unset, ``None`` if unreadable."""
     settings = node.process.settings if node.process else None
     if not settings or "sentinel" not in settings:
         return None
     words = [line.split(maxsplit=2) for line in settings["sentinel"]]
-    found = [w[2] for w in words if len(w) == 3 and w[0].lower() == directive and w[1] == name]
-    value = found[-1] if found else ""
+    values = [w[2] for w in words if len(w) == 3 and w[0].lower() == directive and w[1] == name]
+    value = values[-1] if values else ""
     if "\\" in value:
-        return None  # quoted: only the server reads this reliably
+        return None  # only the server parses escapes reliably
     return value.strip("\"'")

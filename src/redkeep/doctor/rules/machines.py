@@ -1,4 +1,4 @@
-"""The hosts of a checkup with the nodes on each, their zones, and whether other machines are to use them."""
+"""The hosts of a checkup: their nodes, their zones, and whether they serve remote clients."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
-from redkeep.planning.evidence.handouts import handouts
+from redkeep.planning.evidence.handouts import advertised_addresses
 from redkeep.planning.evidence.trust import is_loopback
 
 
 class Machine(Value):
-    """A host that could be looked at; ``name`` is for people. ``login``: the session of the user's that it was seen by."""
+    """An examined host. ``name``: its display name. ``login``: the user's SSH login that was used for it."""
 
     name: str
     facts: HostFacts
@@ -27,13 +27,13 @@ class Machine(Value):
 
 
 class HostCommand(Command):
-    """Changes a kernel setting of these hosts, as root. ``check --fix`` does the same (``Found.safe``)."""
+    """Changes a kernel setting of these hosts, as root. ``check --fix`` does the same (``Issue.safe``)."""
 
     machines: Sequence[Machine]
 
 
 def as_root(checkup: Checkup, on: Sequence[Machine], script: str, then: str = "") -> Fix:
-    """A script for these hosts."""
+    """Returns a fix that runs the script as root on these hosts."""
     command = HostCommand(script)
     command.machines = on
     by_apply = "redkeep apply does this; by hand, " if checkup.spec and not checkup.spec.is_local else ""
@@ -41,7 +41,7 @@ def as_root(checkup: Checkup, on: Sequence[Machine], script: str, then: str = ""
 
 
 def machines(checkup: Checkup) -> Iterator[Machine]:
-    """Each once: this machine may have several addresses among those that were found."""
+    """Yields each machine once, even if it was found under several addresses."""
     names: dict[int, list[str]] = {}
     facts: dict[int, HostFacts] = {}
     for name, host in checkup.hosts.items():
@@ -55,7 +55,7 @@ def machines(checkup: Checkup) -> Iterator[Machine]:
 
 
 def machine(checkup: Checkup, node: Node) -> str:
-    """The host's name. If several addresses lead to one host, always the same of them."""
+    """Returns the name of the node's host. All addresses of one host give the same name."""
     view = checkup.hosts.get(node.host)
     if checkup.spec is not None or view is None or view.seen is None:
         return node.host
@@ -63,61 +63,61 @@ def machine(checkup: Checkup, node: Node) -> str:
 
 
 def zone(checkup: Checkup, node: Node) -> str:
-    """Empty if it is not known."""
+    """Returns the node's zone; empty if unknown."""
     view = checkup.hosts.get(node.host)
     return view.zone if view else ""
 
 
-def meant_for_others(checkup: Checkup) -> bool:
-    """A node was asked at, hands out, or listens on an address that other machines can use."""
+def serves_remote(checkup: Checkup) -> bool:
+    """Whether any node was reached at, announces, or listens on an address that other machines can use."""
     if any(not is_loopback(checkup.ip_of(n)) for n in checkup.nodes):
         return True
-    if any(h.address.host and not is_loopback(h.address.host) for h in handouts(checkup)):
+    if any(h.address.host and not is_loopback(h.address.host) for h in advertised_addresses(checkup)):
         return True
-    return any(listens_to_others(n) and lets_others_in(checkup, n) for n, _ in checkup.servers)
+    return any(listens_to_others(n) and accepts_remote(checkup, n) for n, _ in checkup.servers)
 
 
 def listens_to_others(node: Node) -> bool:
-    """Its ``bind`` names more than loopback. Unknown counts as no."""
-    bind = door(node, "bind")
-    return bind is not None and any(not is_loopback(a) or _any(a) for a in _bound(bind))
+    """Whether ``bind`` includes a non-loopback address. False if unknown."""
+    bind = listen_setting(node, "bind")
+    return bind is not None and any(not is_loopback(a) or _is_wildcard(a) for a in _bind_addresses(bind))
 
 
-def door(node: Node, name: str) -> str | None:
-    """``bind`` or ``protected-mode``. Sentinels have no CONFIG GET for these, so their file is read."""
+def listen_setting(node: Node, name: str) -> str | None:
+    """Returns ``bind`` or ``protected-mode``. Sentinels have no CONFIG GET for these, so their file is read."""
     settings = node.process.settings if node.process else None
     if node.seen is None or node.seen.role != "sentinel" or settings is None:
         return node.setting(name)
     return settings[name][-1] if settings.get(name) else _SENTINEL_DEFAULTS[name]
 
 
-#: As ``initSentinelConfig`` has it: nothing is bound, and protected mode is off.
+#: From ``initSentinelConfig``: all addresses, and protected mode off.
 _SENTINEL_DEFAULTS = {"bind": "", "protected-mode": "no"}
 
 
 def listens_to_all(node: Node) -> bool:
     bind = node.setting("bind")
-    return bind is not None and any(map(_any, _bound(bind)))
+    return bind is not None and any(map(_is_wildcard, _bind_addresses(bind)))
 
 
-def lets_others_in(checkup: Checkup, node: Node) -> bool:
+def accepts_remote(checkup: Checkup, node: Node) -> bool:
     """Protected mode refuses clients of other hosts if the server needs no password."""
     visit = checkup.visit(node)
-    needs_password = visit is not None and not visit.lets_strangers_in
+    needs_password = visit is not None and not visit.allows_anonymous
     return needs_password or node.setting("protected-mode") == "no"
 
 
-def _bound(bind: str) -> list[str]:
-    """No address at all means every one."""
+def _bind_addresses(bind: str) -> list[str]:
+    """Parses ``bind``. An empty value means all addresses."""
     return [word.removeprefix("-") for word in bind.split()] or ["*"]
 
 
-def _any(address: str) -> bool:
+def _is_wildcard(address: str) -> bool:
     return address in ("*", "0.0.0.0", "::", "::*")
 
 
-def unannounced(checkup: Checkup, node: Node) -> list[str]:
-    """Servers of the same shard that announce an address, if this one does not, and Sentinels watch them."""
+def announcing_peers(checkup: Checkup, node: Node) -> list[str]:
+    """If this server lacks replica-announce-ip, returns the servers of its shard that have it. Sentinel mode only."""
     if node.seen is None or node.seen.cluster or not checkup.sentinels:
         return []
     if node.setting("replica-announce-ip") != "":

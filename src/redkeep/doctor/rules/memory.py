@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.doctor.rules.machines import machines
-from redkeep.doctor.rules.registry import Fix, Found, rule
+from redkeep.doctor.rules.registry import Fix, Issue, rule
 from redkeep.doctor.rules.words import cli, set_on_each
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, listed
@@ -13,16 +13,16 @@ from redkeep.model.sizes import duration, human
 from redkeep.model.topology import NodeView
 from redkeep.planning.placing.preflight import MEMORY_SHARE
 
-#: Share of the limit from which on it is worth a warning: at usual growth, days are left.
+#: Warn from this fraction of maxmemory: at typical growth, a few days are left.
 _NEARLY_FULL = 0.9
 _FULL = 0.95
 
 
 @rule("memory-full", "error")
-def memory_full(checkup: Checkup) -> Iterator[Found]:
-    """Only if a full server refuses writes. With another policy it evicts keys, as a cache should."""
+def memory_full(checkup: Checkup) -> Iterator[Issue]:
+    """Applies only if the policy makes a full server refuse writes. Eviction is normal for a cache."""
     for node, view in checkup.primaries:
-        limit, policy = _limit(node, view) or 0, view.info.get("maxmemory_policy", "")
+        limit, policy = _maxmemory(node, view) or 0, view.info.get("maxmemory_policy", "")
         used = view.memory - number(view.info.get("mem_not_counted_for_evict"))
         expiring = any(
             "expires=" in text and "expires=0" not in text for k, text in view.info.items() if k[:2] == "db"
@@ -35,11 +35,11 @@ def memory_full(checkup: Checkup) -> Iterator[Found]:
             continue
         # buffers of the refused writes are free again, so a full server shows a little less than its limit
         full = used >= limit or (used >= limit * _FULL and "errorstat_OOM" in view.info)
-        yield Found(
+        yield Issue(
             node.name,
             f"Memory is {'full' if full else f'{used / limit:.0%} full'}: {human(used)} of maxmemory {human(limit)}, "
             f"maxmemory-policy {policy} (INFO memory)",
-            _more_room(checkup, node, limit),
+            _raise_limit_fix(checkup, node, limit),
             severity=None if full else "warning",
             why=(
                 "All writes that need memory are refused: OOM command not allowed when used memory > 'maxmemory'. Reads and "
@@ -50,12 +50,13 @@ def memory_full(checkup: Checkup) -> Iterator[Found]:
         )
 
 
-def _more_room(checkup: Checkup, node: Node, limit: int) -> Fix:
-    """Twice the limit, or what is used with room to grow, if the host has that much memory. A quarter stays free for forks
-    and buffers."""
+def _raise_limit_fix(checkup: Checkup, node: Node, limit: int) -> Fix:
+    """Suggests twice the limit, or the current use plus headroom, as far as the host's memory allows. A quarter of
+    that memory stays free for forks and buffers.
+    """
     group = [node, *(n for n, _ in checkup.replicas_of(node))]
     used = max(n.seen.memory for n in group if n.seen)
-    larger = min(max(limit * 2, int(used * _ROOM)), _share(checkup, group)) // 1024**2
+    larger = min(max(limit * 2, int(used * _HEADROOM)), _available_bytes(checkup, group)) // 1024**2
     see = ("see which keys take most memory, and delete what is not needed:", cli(checkup, node, "--bigkeys"))
     if larger * 1024**2 < max(limit, used) * 1.1:
         return (f"the host has no room for a higher limit. {see[0][0].upper()}{see[0][1:]}", see[1])
@@ -72,25 +73,25 @@ def _more_room(checkup: Checkup, node: Node, limit: int) -> Fix:
     )
 
 
-def _share(checkup: Checkup, nodes: list[Node]) -> int:
-    """Bytes that each of these servers can have: what the host with the least memory for them has, divided equally."""
+def _available_bytes(checkup: Checkup, nodes: list[Node]) -> int:
+    """Returns the bytes available to each of these servers: an equal share on the host with the least room."""
     shares = []
     for host in {n.host for n in nodes}:
         here = [(n, v) for n, v in checkup.servers if n.host == host]
         facts = checkup.hosts[host].seen if host in checkup.hosts else None
         memory = facts.memory if facts else max(number(v.info.get("total_system_memory")) for _, v in here)
-        others = [_limit(n, v) or 0 for n, v in here if n not in nodes]
+        others = [_maxmemory(n, v) or 0 for n, v in here if n not in nodes]
         shares.append((memory * MEMORY_SHARE - sum(others)) / (len(here) - len(others)))
     return int(min(shares))
 
 
 @rule("evicting-jobs", "error")
-def evicting_jobs(checkup: Checkup) -> Iterator[Found]:
+def evicting_jobs(checkup: Checkup) -> Iterator[Issue]:
     for node, view in checkup.primaries:
         policy, evicted = view.info.get("maxmemory_policy", ""), number(view.info.get("evicted_keys"))
         if not evicted or policy == "noeviction" or not node.details.queues:
             continue
-        yield Found(
+        yield Issue(
             node.name,
             f"{evicted} keys evicted since its start, maxmemory-policy {policy} (INFO); keys of "
             f"{listed(node.details.queues)} are in there (SCAN)",
@@ -111,20 +112,20 @@ def evicting_jobs(checkup: Checkup) -> Iterator[Found]:
         )
 
 
-#: Seconds: an outage that is looked into, and the longest time until a killed server is started again.
-_DAY, _RESTARTED = 86_400, 600
+#: Maximum age of a reported kill, and maximum time between the kill and the restart.
+_DAY_S, _RESTART_S = 86_400, 600
 
 
 @rule("oom-killed", "error", needs=("process",))
-def oom_killed(checkup: Checkup) -> Iterator[Found]:
+def oom_killed(checkup: Checkup) -> Iterator[Issue]:
     for node, view in checkup.servers:
         ago = node.process.oom_killed if node.process else None
-        if ago is None or ago > _DAY:
+        if ago is None or ago > _DAY_S:
             continue
-        if not -1 <= ago - number(view.info.get("uptime_in_seconds")) < _RESTARTED:
-            continue  # a process that wrote a snapshot, or a restart for another reason
-        limited = bool(_limit(node, view))
-        yield Found(
+        if not -1 <= ago - number(view.info.get("uptime_in_seconds")) < _RESTART_S:
+            continue  # a snapshot process was killed, or the restart had another cause
+        limited = bool(_maxmemory(node, view))
+        yield Issue(
             node.name,
             f"the kernel killed it {duration(ago)} ago, because the host had no memory left (dmesg); it was started again",
             "it has a limit now (maxmemory); see which other programs on the host take memory: ps aux --sort=-rss | head"
@@ -133,36 +134,36 @@ def oom_killed(checkup: Checkup) -> Iterator[Found]:
             if checkup.spec
             else (
                 "limit its memory, so that it refuses writes instead:",
-                *_set_limit(checkup, [node], _share(checkup, [node])),
+                *_set_limit(checkup, [node], _available_bytes(checkup, [node])),
             ),
             severity="info" if limited else "error",
         )
 
 
 @rule("maxmemory-unset", "warning")
-def maxmemory_unset(checkup: Checkup) -> Iterator[Found]:
-    unlimited = [(n, v) for n, v in checkup.servers if _limit(n, v) == 0]
+def maxmemory_unset(checkup: Checkup) -> Iterator[Issue]:
+    unlimited = [(n, v) for n, v in checkup.servers if _maxmemory(n, v) == 0]
     if unlimited:
         nodes = [n for n, _ in unlimited]
         used = max(v.memory for _, v in unlimited)
         source = "CONFIG GET" if all(n.setting("maxmemory") for n in nodes) else "INFO memory"
-        yield Found(
+        yield Issue(
             listed(nodes),
-            f"maxmemory 0 ({source}); used are up to {human(used)} (INFO memory)",
+            f"maxmemory 0 ({source}); up to {human(used)} in use (INFO memory)",
             "write maxmemory into the deployment file, then redkeep apply"
             if checkup.spec
-            else _set_limit(checkup, nodes, _share(checkup, nodes)),
+            else _set_limit(checkup, nodes, _available_bytes(checkup, nodes)),
         )
 
 
-#: A limit that is reached at once refuses writes or evicts keys: the data must have room to grow below it.
-_ROOM = 1.5
+#: Minimum ratio of a suggested limit to the memory in use. A tight limit would refuse writes or evict keys.
+_HEADROOM = 1.5
 
 
 def _set_limit(checkup: Checkup, nodes: list[Node], limit: int) -> str | tuple[str, ...]:
     group = [*nodes, *(p for n in nodes if (p := checkup.primary_of(n)))]
     used = max(n.seen.memory for n in group if n.seen)
-    if limit < used * _ROOM:
+    if limit < used * _HEADROOM:
         room = f"there is room for {human(limit)}" if limit > 0 else "there is no room for it"
         return (
             f"a host with more memory, or less data: {human(used)} are used, and {room}. A limit near what is used "
@@ -173,22 +174,22 @@ def _set_limit(checkup: Checkup, nodes: list[Node], limit: int) -> str | tuple[s
     return set_on_each(checkup, nodes, "maxmemory", f"{limit // 1024**2}mb")
 
 
-def _limit(node: Node, view: NodeView) -> int | None:
-    """Bytes; ``None`` if it could not be read. INFO has it, too, for users that may not use CONFIG."""
+def _maxmemory(node: Node, view: NodeView) -> int | None:
+    """Returns maxmemory in bytes, or ``None`` if unknown. Falls back to INFO if CONFIG is denied."""
     text = node.setting("maxmemory") or view.info.get("maxmemory", "")
-    found = number(text, -1)
-    return found if found >= 0 else None
+    limit = number(text, -1)
+    return limit if limit >= 0 else None
 
 
 @rule("maxmemory-over-host", "error", needs=("host",))
-def maxmemory_over_host(checkup: Checkup) -> Iterator[Found]:
+def maxmemory_over_host(checkup: Checkup) -> Iterator[Issue]:
     for machine in machines(checkup):
-        limits = [(n, _limit(n, n.seen) or 0) for n in machine.servers if n.seen]
+        limits = [(n, _maxmemory(n, n.seen) or 0) for n in machine.servers if n.seen]
         total = sum(limit for _, limit in limits)
         if total <= machine.facts.memory * MEMORY_SHARE:
             continue
         limited = [n for n, limit in limits if limit]
-        yield Found(
+        yield Issue(
             machine.name,
             f"maxmemory of {len(limits)} server{'s' * (len(limits) != 1)} together {human(total)} (CONFIG GET); the "
             f"host has {human(machine.facts.memory)} (/proc/meminfo), of which a quarter is for forks and buffers",

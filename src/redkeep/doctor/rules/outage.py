@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from redkeep.doctor.rules.clusterviews import Whole, slots_text, wholes
-from redkeep.doctor.rules.dataloss import forgets_too_much
-from redkeep.doctor.rules.promotion import barred, in_tilt, obstacle
-from redkeep.doctor.rules.registry import Fix, Found, rule
-from redkeep.doctor.rules.words import by_key, cli, explained, on_host, reset_fix, start
+from redkeep.doctor.rules.clusterviews import Cluster, clusters, slots_text
+from redkeep.doctor.rules.dataloss import reset_risk
+from redkeep.doctor.rules.promotion import in_tilt, obstacle, why_ineligible
+from redkeep.doctor.rules.registry import Fix, Issue, rule
+from redkeep.doctor.rules.words import by_key, cli, explain_command, on_host, reset_fix, start_advice
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import duration
@@ -18,48 +18,50 @@ from redkeep.planning.evidence.startfailures import restart, start_failure
 from redkeep.planning.evidence.trust import is_loopback
 from redkeep.planning.votes import votes
 
-#: Sentinels ping every second, and primaries their replicas every ten: older answers say nothing about now.
+#: Older replies do not prove that a node is up: Sentinels ping every second, primaries every ten seconds.
 _RECENT_MS, _RECENT_S = 3000, 10
 
 
 @rule("host-down", "error")
-def host_down(checkup: Checkup) -> Iterator[Found]:
+def host_down(checkup: Checkup) -> Iterator[Issue]:
     for host, nodes in checkup.once(down_nodes).items():
-        if bound := _bound_elsewhere(checkup, nodes[0]):
-            yield _not_at_this_address(checkup, nodes[0], bound)
+        if bound := _loopback_only(checkup, nodes[0]):
+            yield _bind_issue(checkup, nodes[0], bound)
             continue
         visit = checkup.visit(nodes[0])
         off = visit is None or visit.outcome in ("timeout", "unreachable")
         off = off and not any(n.host == host and n.seen for n in checkup.nodes)
-        yield _stopped(
+        yield _down_issue(
             checkup, host if off else listed(nodes), f"Host {host}" if off else nodes[0].name, nodes
         )
 
 
 def down_nodes(checkup: Checkup) -> dict[str, list[Node]]:
-    """Host -> its nodes that do not answer; a primary first."""
-    found = by_key((node.host, node) for node in checkup.nodes if checkup.seen and _is_down(checkup, node))
-    for nodes in found.values():
-        nodes.sort(key=lambda n: _lost(checkup, n) is None)
-    return dict(sorted(found.items(), key=lambda item: _lost(checkup, item[1][0]) is None))
+    """Returns host -> its nodes that are down, primaries first."""
+    by_host = by_key((node.host, node) for node in checkup.nodes if checkup.seen and _is_down(checkup, node))
+    for nodes in by_host.values():
+        nodes.sort(key=lambda n: _down_shard(checkup, n) is None)
+    return dict(sorted(by_host.items(), key=lambda item: _down_shard(checkup, item[1][0]) is None))
 
 
-def _bound_elsewhere(checkup: Checkup, node: Node) -> str:
-    """The address at which a program does listen on its port, where its host shows one."""
+def _loopback_only(checkup: Checkup, node: Node) -> str:
+    """Returns the loopback address that the node's port is bound to, if it is bound to no other address."""
     host, visit = checkup.hosts.get(node.host), checkup.visit(node)
     if is_loopback(node.address.host) or visit is None or visit.outcome != "refused":
         return ""
-    here = [one for one in host.seen.listeners if one.port == node.address.port] if host and host.seen else []
-    return here[0].address if here and all(is_loopback(one.address) for one in here) else ""
+    listeners = (
+        [item for item in host.seen.listeners if item.port == node.address.port] if host and host.seen else []
+    )
+    return listeners[0].address if listeners and all(is_loopback(item.address) for item in listeners) else ""
 
 
-def _not_at_this_address(checkup: Checkup, node: Node, bound: str) -> Found:
+def _bind_issue(checkup: Checkup, node: Node, bound: str) -> Issue:
     address, local = checkup.ip_of(node), f"redis-cli -h {bound} -p {node.address.port}"
-    return Found(
+    return Issue(
         node.name,
         f"{node.name} does not answer: it runs, and listens on {bound} alone (ss -ltn)",
         (
-            "let it listen on this address as well. It needs a password then (requirepass), or it turns others away:",
+            "let it listen on this address as well. It needs a password then (requirepass), or it refuses remote clients:",
             on_host(checkup, node, f'{local} CONFIG SET bind "{bound} {address}" && {local} CONFIG REWRITE'),
         ),
         about=(node,),
@@ -68,7 +70,7 @@ def _not_at_this_address(checkup: Checkup, node: Node, bound: str) -> Found:
 
 
 def _is_down(checkup: Checkup, node: Node) -> bool:
-    """Neither this command nor another node gets an answer. If another node does, only this command cannot reach it."""
+    """Whether the node answers neither this check nor any other node."""
     if not isinstance(node.view, Unreachable) or node.view.holders:
         return False
     visit, host = checkup.visit(node), checkup.hosts.get(node.host)
@@ -76,12 +78,12 @@ def _is_down(checkup: Checkup, node: Node) -> bool:
         silent = node.view.refused or (host is not None and host.seen is None)
     else:
         if visit.silent:
-            return True  # it hangs: others notice that later
+            return True  # it hangs; the other nodes notice that later
         silent = not visit.connects
-    return silent and not _is_heard(checkup, node)
+    return silent and not _peers_reach(checkup, node)
 
 
-def _is_heard(checkup: Checkup, node: Node) -> bool:
+def _peers_reach(checkup: Checkup, node: Node) -> bool:
     if any(not v.link_up and not v.syncing and checkup.primary_of(n) is node for n, v in checkup.replicas):
         return False
     for _, view in checkup.seen:
@@ -105,33 +107,33 @@ def _is_heard(checkup: Checkup, node: Node) -> bool:
     return False
 
 
-class _Lost(Value):
-    """The replicas and Sentinels of a primary that does not answer. ``whole`` and ``node_id``: in a Cluster."""
+class _DownShard(Value):
+    """The replicas and Sentinels of a primary that does not answer. ``cluster`` and ``node_id``: in a Cluster."""
 
-    followers: tuple[tuple[Node, NodeView], ...] = ()
+    replicas: tuple[tuple[Node, NodeView], ...] = ()
     watching: tuple[tuple[Node, SentinelEntry], ...] = ()
-    whole: Whole | None = None
+    cluster: Cluster | None = None
     node_id: str = ""
 
 
-def _lost(checkup: Checkup, node: Node) -> _Lost | None:
-    """``None`` if the other nodes do not regard it as a primary."""
-    for whole in wholes(checkup):
-        for node_id, lines in whole.lines.items():
-            mine = [line for _, line in lines if line.address == node.address]
-            if mine and node_id not in whole.ids:
-                if not any(line.is_primary and line.slots for line in mine):
+def _down_shard(checkup: Checkup, node: Node) -> _DownShard | None:
+    """Returns the shard that has lost this primary, or ``None`` if other nodes do not list it as a primary."""
+    for cluster in clusters(checkup):
+        for node_id, lines in cluster.lines.items():
+            matching = [line for _, line in lines if line.address == node.address]
+            if matching and node_id not in cluster.ids:
+                if not any(line.is_primary and line.slots for line in matching):
                     return None
-                replicas = [(n, n.seen) for n, v in whole.members if v.me.primary_id == node_id and n.seen]
-                return _Lost(tuple(replicas), whole=whole, node_id=node_id)
+                replicas = [(n, n.seen) for n, v in cluster.members if v.me.primary_id == node_id and n.seen]
+                return _DownShard(tuple(replicas), cluster=cluster, node_id=node_id)
     watching = [(s, e) for s, v in checkup.sentinels for e in v.monitored if checkup.at(e.address) is node]
-    followers = [(n, v) for n, v in checkup.replicas if checkup.primary_of(n) is node]
-    if not watching and (not followers or checkup.sentinels):
+    orphans = [(n, v) for n, v in checkup.replicas if checkup.primary_of(n) is node]
+    if not watching and (not orphans or checkup.sentinels):
         return None  # the Sentinels have promoted another one
-    return _Lost(tuple(followers), tuple(watching))
+    return _DownShard(tuple(orphans), tuple(watching))
 
 
-def _stopped(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> Found:
+def _down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> Issue:
     addresses, visit = [n.address for n in nodes], checkup.visit(nodes[0])
     reason = (visit.detail or visit.outcome) if visit else getattr(nodes[0].view, "reason", "")
     reason = (
@@ -141,79 +143,86 @@ def _stopped(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> Fo
     )
     verb = "does" if len(nodes) == 2 else "do"
     rest = f" Nor {verb} {listed(nodes[1:])}." if nodes[1:] and subject != nodes[0].host else ""
-    lost = _lost(checkup, nodes[0])
-    if lost is None:
+    shard = _down_shard(checkup, nodes[0])
+    if shard is None:
         writes = " Writes: going on." if checkup.primaries else ""
-        every = [w.address for _, v in checkup.sentinels for e in v.monitored for w in e.watched_sentinels]
-        what = "Sentinel" if set(addresses) <= set(every) else "copy of the data"
-        gone = _forget(checkup, addresses) if what == "Sentinel" else ()
-        return Found(
+        sentinels = [
+            w.address for _, v in checkup.sentinels for e in v.monitored for w in e.watched_sentinels
+        ]
+        what = "Sentinel" if set(addresses) <= set(sentinels) else "copy of the data"
+        reset = _forget_fix(checkup, addresses) if what == "Sentinel" else ()
+        return Issue(
             subject,
             f"{name} does not answer: {reason}.{writes}{rest}",
-            _replaced(checkup, nodes[0].host, addresses)
+            _replace_host_fix(checkup, nodes[0].host, addresses)
             if checkup.spec
             else (
-                f"{_start(checkup, addresses)}. If it is gone for good:",
-                *(gone or (explained("host-down"),)),
+                f"{_start_advice(checkup, addresses)}. If it is gone for good:",
+                *(reset or (explain_command("host-down"),)),
             ),
             about=tuple(nodes),
             why=f"There is one {what} less. The next failure may stop all writes.",
         )
-    downs = [number(v.info.get("master_link_down_since_seconds"), -1) for _, v in lost.followers]
-    since = f"has not answered for {duration(max(downs))}" if downs and max(downs) > 0 else "does not answer"
+    down_seconds = [number(v.info.get("master_link_down_since_seconds"), -1) for _, v in shard.replicas]
+    since = (
+        f"has not answered for {duration(max(down_seconds))}"
+        if down_seconds and max(down_seconds) > 0
+        else "does not answer"
+    )
     part = "stopped"
-    if lost.whole:
-        slots = [s for s, owner in enumerate(lost.whole.maps[0].owners) if owner == lost.node_id]
+    if shard.cluster:
+        slots = [s for s, owner in enumerate(shard.cluster.maps[0].owners) if owner == shard.node_id]
         part = f"stopped for {slots_text(slots)}"
-        why, fix = _in_cluster(checkup, lost, addresses)
+        why, fix = _cluster_outage(checkup, shard, addresses)
     else:
-        why, fix = (_with_sentinels if lost.watching else _by_hand)(checkup, lost, addresses)
-    role = "a primary" if lost.whole else "the primary"
-    seen = f"{name}, {role}, {since}: {reason}. Writes: {part}.{rest}"
-    return Found(subject, seen, fix, about=tuple(nodes), why=(why))
+        why, fix = (_sentinel_outage if shard.watching else _standalone_outage)(checkup, shard, addresses)
+    role = "a primary" if shard.cluster else "the primary"
+    evidence = f"{name}, {role}, {since}: {reason}. Writes: {part}.{rest}"
+    return Issue(subject, evidence, fix, about=tuple(nodes), why=(why))
 
 
-def _forget(checkup: Checkup, sentinels: list[Address]) -> tuple[str, ...]:
-    """Commands that remove them from the lists of the others; none if that would remove other nodes, too."""
+def _forget_fix(checkup: Checkup, sentinels: list[Address]) -> tuple[str, ...]:
+    """Returns commands that make the other Sentinels forget these; none if SENTINEL RESET is unsafe."""
     entries = [
         (s.name, e)
         for s, v in checkup.sentinels
         for e in v.monitored
         if any(w.address in sentinels for w in e.watched_sentinels)
     ]
-    if any(forgets_too_much(checkup, entry) for _, entry in entries):
+    if any(reset_risk(checkup, entry) for _, entry in entries):
         return ()
     by_primary = {entry.name: [n for n, e in entries if e.name == entry.name] for _, entry in entries}
-    return tuple(line for name, who in by_primary.items() for line in reset_fix(checkup, name, who))
+    return tuple(line for name, names in by_primary.items() for line in reset_fix(checkup, name, names))
 
 
-def _start(checkup: Checkup, addresses: list[Address]) -> str:
-    return f"{start(checkup, addresses)}{'; redkeep apply starts stopped servers' if checkup.spec else ''}"
+def _start_advice(checkup: Checkup, addresses: list[Address]) -> str:
+    return f"{start_advice(checkup, addresses)}{'; redkeep apply starts stopped servers' if checkup.spec else ''}"
 
 
-def _replaced(checkup: Checkup, host: str, addresses: list[Address]) -> Fix:
-    """In a deployment of Redkeep, ``apply`` also promotes a replica where nothing else does."""
+def _replace_host_fix(checkup: Checkup, host: str, addresses: list[Address]) -> Fix:
+    """Returns the fix for a Redkeep deployment. ``apply`` also promotes a replica if there is no automatic failover."""
     return (
-        f"{_start(checkup, addresses)}. If host {host} is lost for good, remove or replace it in the deployment file, then:",
+        f"{_start_advice(checkup, addresses)}. If host {host} is lost for good, "
+        "remove or replace it in the deployment file, then:",
         Command(f"redkeep apply --lost {host}"),
     )
 
 
-def _with_sentinels(checkup: Checkup, lost: _Lost, addresses: list[Address]) -> tuple[str, Fix]:
-    sentinel, entry = max(lost.watching, key=lambda pair: votes(pair[1])[0])
+def _sentinel_outage(checkup: Checkup, shard: _DownShard, addresses: list[Address]) -> tuple[str, Fix]:
+    sentinel, entry = max(shard.watching, key=lambda pair: votes(pair[1])[0])
     up, voters, needed = votes(entry)
     by_hand = cli(checkup, sentinel, "SENTINEL", "FAILOVER", entry.name)
-    if not lost.followers:
+    if not shard.replicas:
         return (
             "There is no replica that could be promoted. Writes stay stopped until the server is back.",
-            _start(checkup, addresses),
+            _start_advice(checkup, addresses),
         )
     if up < needed:
         return (
             f"No failover begins by itself: {up} of {voters} Sentinels answer, and {needed} must agree.",
             (
-                f"{_start(checkup, addresses)}. If the primary stays off, this Sentinel can promote a replica without the "
-                "others. If the primary still runs, there are two primaries then:",
+                f"{_start_advice(checkup, addresses)}. If the primary stays off, this Sentinel can promote a replica "
+                "without the others. If the primary still runs, there are two primaries then:",
                 by_hand,
                 "If it answers NOGOODSLAVE, repeat it after ten seconds: it has to ask the replicas first",
             ),
@@ -221,20 +230,20 @@ def _with_sentinels(checkup: Checkup, lost: _Lost, addresses: list[Address]) -> 
     if entry.name in in_tilt(checkup):
         return (
             "The Sentinels are in TILT mode and start no failover for 30 s: their clock jumped, or they were blocked.",
-            f"wait 30 s and check again. {_start(checkup, addresses)}",
+            f"wait 30 s and check again. {_start_advice(checkup, addresses)}",
         )
-    found = [
+    obstacles = [
         (n, obstacle(checkup, checkup.at(entry.address) or n, n, v, sentinel, entry))
-        for n, v in lost.followers
+        for n, v in shard.replicas
     ]
-    if all(o for _, o in found):
-        newest = max(lost.followers, key=lambda pair: pair[1].offset)[0]
-        reason = next(o for n, o in found if n is newest and o)
+    if all(o for _, o in obstacles):
+        newest = max(shard.replicas, key=lambda pair: pair[1].offset)[0]
+        reason = next(o for n, o in obstacles if n is newest and o)
         return (
-            f"The Sentinels cannot promote a replica: {reason.seen}. Writes stay stopped until the server is back or you "
-            "mend that.",
+            f"The Sentinels cannot promote a replica: {reason.evidence}. Writes stay stopped until the server is "
+            "back or you fix that.",
             (
-                f"{_start(checkup, addresses)}. If that takes too long, this promotes the replica:",
+                f"{_start_advice(checkup, addresses)}. If that takes too long, this promotes the replica:",
                 *reason.fix,
             ),
         )
@@ -244,31 +253,31 @@ def _with_sentinels(checkup: Checkup, lost: _Lost, addresses: list[Address]) -> 
         (
             f"wait {after} and check again. If writes are still stopped then, this promotes a replica by hand:",
             by_hand,
-            f"{_start(checkup, addresses)}. It comes back as a replica",
+            f"{_start_advice(checkup, addresses)}. It comes back as a replica",
         ),
     )
 
 
 def _has_data(view: NodeView) -> bool:
-    """Not a replica that has started empty and never reached its primary."""
+    """False for a replica that started empty and never reached its primary."""
     return bool(view.keys) or view.info.get("master_link_down_since_seconds") != "-1"
 
 
-def _by_hand(checkup: Checkup, lost: _Lost, addresses: list[Address]) -> tuple[str, Fix]:
-    """Replication without Sentinels: the replica with the newest data becomes the primary, and the others follow it."""
-    copies = [(n, v) for n, v in lost.followers if _has_data(v)]
-    if not copies:
+def _standalone_outage(checkup: Checkup, shard: _DownShard, addresses: list[Address]) -> tuple[str, Fix]:
+    """Returns the explanation and fix without Sentinels: promote the most up-to-date replica, and repoint the others."""
+    candidates = [(n, v) for n, v in shard.replicas if _has_data(v)]
+    if not candidates:
         return (
             "Its replica never got a copy of the data and cannot replace it. Writes stay stopped until the server is back.",
-            _start(checkup, addresses),
+            _start_advice(checkup, addresses),
         )
     if checkup.spec and (node := checkup.at(addresses[0])):
         return (
             "There are no Sentinels, so no replica is promoted by itself. Writes stay stopped until the server is back.",
-            _replaced(checkup, node.host, addresses),
+            _replace_host_fix(checkup, node.host, addresses),
         )
-    newest = max(copies, key=lambda pair: pair[1].offset)[0]
-    others = [n for n, _ in lost.followers if n is not newest]
+    newest = max(candidates, key=lambda pair: pair[1].offset)[0]
+    others = [n for n, _ in shard.replicas if n is not newest]
     host, port = newest.address.host, str(newest.address.port)
     best = (
         ", which has the newest data"
@@ -276,10 +285,10 @@ def _by_hand(checkup: Checkup, lost: _Lost, addresses: list[Address]) -> tuple[s
         else f". If it has more replicas, first compare them (redkeep check {newest.address} OTHER)"
     )
     return (
-        "There are no Sentinels, so no replica is promoted by itself. Writes stay stopped until the server is back or you "
-        "promote a replica.",
+        "There are no Sentinels, so no replica is promoted by itself. Writes stay stopped until the server is "
+        "back or you promote a replica.",
         (
-            f"{_start(checkup, addresses)}. If that takes too long, promote {newest}{best}:",
+            f"{_start_advice(checkup, addresses)}. If that takes too long, promote {newest}{best}:",
             cli(checkup, newest, "REPLICAOF", "NO", "ONE"),
             *(cli(checkup, node, "REPLICAOF", host, port) for node in others),
             f"then give the applications {newest.address}. Before the old server starts again, write "
@@ -288,85 +297,94 @@ def _by_hand(checkup: Checkup, lost: _Lost, addresses: list[Address]) -> tuple[s
     )
 
 
-def _in_cluster(checkup: Checkup, lost: _Lost, addresses: list[Address]) -> tuple[str, Fix]:
-    assert lost.whole is not None
-    voters = {owner for owner in lost.whole.maps[0].owners if owner}
-    up = len(voters & lost.whole.ids.keys())
-    able = [
+def _cluster_outage(checkup: Checkup, shard: _DownShard, addresses: list[Address]) -> tuple[str, Fix]:
+    assert shard.cluster is not None
+    voters = {owner for owner in shard.cluster.maps[0].owners if owner}
+    up = len(voters & shard.cluster.ids.keys())
+    candidates = [
         (n, v)
-        for n, v in lost.followers
-        if _has_data(v) and not ((b := barred(checkup, n, n, v)) and not b.setting)
+        for n, v in shard.replicas
+        if _has_data(v) and not ((b := why_ineligible(checkup, n, n, v)) and not b.setting)
     ]
     if up * 2 <= len(voters):
         return (
             f"No failover can be voted: {up} of {len(voters)} primaries answer, and more than half must. Applications get "
             "CLUSTERDOWN for all keys.",
-            (f"{_start(checkup, addresses)}. If it is gone for good:", explained("node-failing")),
+            (
+                f"{_start_advice(checkup, addresses)}. If it is gone for good:",
+                explain_command("node-failing"),
+            ),
         )
-    if not able:
+    if not candidates:
         return (
             "It has no replica that could be promoted. Its keys cannot be read or written until it is back; with "
             "cluster-require-full-coverage yes, no key can.",
-            (f"{_start(checkup, addresses)}. If its disk is lost:", explained("slots-uncovered")),
+            (
+                f"{_start_advice(checkup, addresses)}. If its disk is lost:",
+                explain_command("slots-uncovered"),
+            ),
         )
-    newest, view = max(able, key=lambda pair: pair[1].offset)
+    newest, view = max(candidates, key=lambda pair: pair[1].offset)
     timeout = duration(number(newest.setting("cluster-node-timeout"), 15_000) / 1000)
     by_hand = Command(cli(checkup, newest, "CLUSTER", "FAILOVER", "FORCE"))
-    if reason := barred(checkup, newest, newest, view):
+    if reason := why_ineligible(checkup, newest, newest, view):
         return (
-            f"The Cluster does not promote its replica {newest}: {reason.seen}. Writes stay stopped until the server is "
+            f"The Cluster does not promote its replica {newest}: {reason.evidence}. Writes stay stopped until the server is "
             "back or you promote it.",
-            (f"{_start(checkup, addresses)}. If that takes too long, this promotes the replica:", by_hand),
+            (
+                f"{_start_advice(checkup, addresses)}. If that takes too long, this promotes the replica:",
+                by_hand,
+            ),
         )
     return (
         f"The Cluster promotes its replica when it has not answered for {timeout}. Applications follow by themselves.",
         (
             f"wait {timeout} and check again. If writes are still stopped then, promote {newest} by hand:",
             by_hand,
-            f"{_start(checkup, addresses)}. It comes back as a replica",
+            f"{_start_advice(checkup, addresses)}. It comes back as a replica",
         ),
     )
 
 
 @rule("start-failed", "error", needs=("host",))
-def start_failed(checkup: Checkup) -> Iterator[Found]:
+def start_failed(checkup: Checkup) -> Iterator[Issue]:
     for node in checkup.nodes:
         if node.seen or node.log is None or not node.log.unit:
             continue
         failure, state = start_failure(node.log), node.log.properties
-        cures = [c for c in failure.commands if checkup.spec is None or c != restart(node.log)]
-        lines = [on_host(checkup, node, line) for line in cures]
-        if checkup.spec:  # it also writes the unit's file again
+        commands = [c for c in failure.commands if checkup.spec is None or c != restart(node.log)]
+        lines = [on_host(checkup, node, line) for line in commands]
+        if checkup.spec:  # apply also rewrites the unit file
             lines = [*([] if state.get("LoadState") == "masked" else lines), Command("redkeep apply")]
         unit = f"container {node.log.unit}" if node.log.container else node.log.unit
-        yield Found(
+        yield Issue(
             node.name,
             f"{unit} is {state.get('ActiveState', 'not active')} ({state.get('SubState', '?')}): {failure.said}",
             (failure.advice, *lines),
         )
 
 
-#: Reasons that are told, at most.
-_TOLD = 3
+#: Maximum number of reasons in one finding.
+_MAX_REASONS = 3
 
 
 @rule("deployment-degraded", "error")
-def deployment_degraded(checkup: Checkup) -> Iterator[Found]:
+def deployment_degraded(checkup: Checkup) -> Iterator[Issue]:
     if checkup.steps:
         silent = any(node.seen is None for node in checkup.nodes)
         broken = silent or not checkup.primaries or not all(view.link_up for _, view in checkup.replicas)
         nodes = list(dict.fromkeys(s.node or s.host or "deployment" for s in checkup.steps))
         reasons = [f"{s.node or s.host}: {s.why}" if s.node or s.host else s.why for s in checkup.steps]
-        yield Found(
+        yield Issue(
             listed(nodes),
-            listed(reasons, _TOLD, "; "),
+            listed(reasons, _MAX_REASONS, "; "),
             ("this repairs it:", Command("redkeep apply")),
             severity=None if broken else "warning",
             about=tuple(nodes),
             why="The deployment is not as its file says.",
         )
     for name, addresses in checkup.returned.items():
-        yield Found(
+        yield Issue(
             name,
             "it is not in the deployment file any more, and its old servers run",
             ("this stops them, and keeps their data:", Command("redkeep apply")),
@@ -376,7 +394,7 @@ def deployment_degraded(checkup: Checkup) -> Iterator[Found]:
     down = {node.host for nodes in checkup.once(down_nodes).values() for node in nodes}
     for host in checkup.left_out:
         if host.need == "host" and host.name not in down:
-            yield Found(
+            yield Issue(
                 host.name,
                 host.reason,
                 host.next,

@@ -1,4 +1,4 @@
-"""Which replicas Sentinels and Clusters promote, and what is in the way."""
+"""Which replicas Sentinel and Cluster can promote, and what prevents a promotion."""
 
 from __future__ import annotations
 
@@ -6,55 +6,55 @@ import shlex
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
-from redkeep.doctor.rules.logins import sentinels_lack
-from redkeep.doctor.rules.registry import Fix, Found
-from redkeep.doctor.rules.words import cli, keep_users
+from redkeep.doctor.rules.logins import missing_sentinel_rights
+from redkeep.doctor.rules.registry import Fix, Issue
+from redkeep.doctor.rules.words import cli, save_users
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.topology import NodeView, SentinelEntry
 from redkeep.model.values import Value
 from redkeep.planning.votes import votes
 
-#: Both engines' defaults, where CONFIG GET was refused.
+#: Defaults of Redis and Valkey, used if CONFIG GET was refused.
 _NODE_TIMEOUT_MS, _VALIDITY_FACTOR, _PING_PERIOD_S = 15_000, 10, 10
 
 #: Sentinel ignores a replica whose link is down for longer than ten times down-after-milliseconds (sentinel.c).
 _SENTINEL_FACTOR = 10
 
 
-class Barred(Value):
-    """The reason; and the ``setting`` that must have this ``value``, if that is the only reason."""
+class Ineligible(Value):
+    """Why a replica cannot be promoted. If one ``setting`` is the cause, ``value`` is the value that fixes it."""
 
-    seen: str
+    evidence: str
     setting: str = ""
     value: str = ""
 
 
-def barred(checkup: Checkup, primary: Node, node: Node, view: NodeView) -> Barred | None:
-    """Why this replica would not be promoted; ``None`` if it would, as far as that is known."""
+def why_ineligible(checkup: Checkup, primary: Node, node: Node, view: NodeView) -> Ineligible | None:
+    """Returns why this replica would not be promoted, or ``None`` if no reason is known."""
     return _in_cluster(node, view) if view.cluster else _with_sentinel(checkup, primary, node, view)
 
 
-def _in_cluster(node: Node, view: NodeView) -> Barred | None:
+def _in_cluster(node: Node, view: NodeView) -> Ineligible | None:
     assert view.cluster is not None
     name = "cluster-replica-no-failover"
     if node.setting(name) is None and node.setting("cluster-slave-no-failover") is not None:
         name = "cluster-slave-no-failover"
     if node.setting(name) == "yes":
-        return Barred(f"{name} yes (CONFIG GET)", name, "no")
+        return Ineligible(f"{name} yes (CONFIG GET)", name, "no")
     if "nofailover" in view.cluster.me.flags:
-        return Barred("flag nofailover (CLUSTER NODES)", name, "no")
+        return Ineligible("flag nofailover (CLUSTER NODES)", name, "no")
     old = node.setting("cluster-slave-validity-factor") or ""
     factor = number(node.setting("cluster-replica-validity-factor") or old, _VALIDITY_FACTOR)
     timeout = number(node.setting("cluster-node-timeout"), _NODE_TIMEOUT_MS)
     period = number(node.setting("repl-ping-replica-period"), _PING_PERIOD_S) * 1000
-    return _cut_off(view, timeout * factor + period) if factor else None
+    return _stale_link(view, timeout * factor + period) if factor else None
 
 
-def _with_sentinel(checkup: Checkup, primary: Node, node: Node, view: NodeView) -> Barred | None:
+def _with_sentinel(checkup: Checkup, primary: Node, node: Node, view: NodeView) -> Ineligible | None:
     if view.info.get("slave_priority") == "0":
         old = node.setting("replica-priority") is None and node.setting("slave-priority") is not None
-        return Barred(
+        return Ineligible(
             "replica-priority 0 (INFO replication)", "slave-priority" if old else "replica-priority", "100"
         )
     entries = [
@@ -66,58 +66,58 @@ def _with_sentinel(checkup: Checkup, primary: Node, node: Node, view: NodeView) 
     if not entries:
         return None
     if node.setting("replica-announced") == "no":
-        return Barred("replica-announced no (CONFIG GET)", "replica-announced", "yes")
+        return Ineligible("replica-announced no (CONFIG GET)", "replica-announced", "yes")
     down_after = max(number(e.settings.get("down-after-milliseconds"), 30_000) for _, e in entries)
     lines = [[w for w in entry.watched_replicas if checkup.at(w.address) is node] for _, entry in entries]
-    if all(its and all("s_down" in w.flags for w in its) for its in lines):
-        return Barred(f"s_down (SENTINEL REPLICAS {entries[0][1].name})")
-    return _cut_off(view, down_after * _SENTINEL_FACTOR)
+    if all(matches and all("s_down" in w.flags for w in matches) for matches in lines):
+        return Ineligible(f"s_down (SENTINEL REPLICAS {entries[0][1].name})")
+    return _stale_link(view, down_after * _SENTINEL_FACTOR)
 
 
-def _cut_off(view: NodeView, allowed_ms: int) -> Barred | None:
-    """A link that has been down for too long, or was never up."""
+def _stale_link(view: NodeView, allowed_ms: int) -> Ineligible | None:
+    """Returns a reason if the replication link has been down for too long, or was never up."""
     since = view.info.get("master_link_down_since_seconds", "")
     if view.link_up or view.syncing or not since:
         return None
     seconds = number(since)
     if seconds < 0:
-        return Barred("it never had a copy (master_link_down_since_seconds -1)")
+        return Ineligible("it never had a copy (master_link_down_since_seconds -1)")
     if seconds * 1000 <= allowed_ms:
         return None
-    return Barred(f"its link is down for {seconds} s, and {allowed_ms // 1000} s are allowed")
+    return Ineligible(f"its link is down for {seconds} s, and {allowed_ms // 1000} s are allowed")
 
 
-#: Of one transaction, with which a Sentinel gives a server another role (sentinelSendReplicaOf in sentinel.c).
+#: Commands in the transaction that a Sentinel sends to change a server's role (sentinelSendReplicaOf in sentinel.c).
 _ROLE_CHANGE = ("multi", "slaveof", "config", "client", "exec")
 
-#: Seconds within which a Sentinel whose primary is down reads the replicas' INFO again, and chooses one.
+#: Time that a Sentinel needs to refresh the replicas' INFO and choose one, while the primary is down.
 _INFO_SECONDS = 2
 #: Milliseconds without an answer; a Sentinel pings every second.
 _SILENT_MS = 1000
 
 
 class Obstacle(Value):
-    """Why Sentinels fail to promote this replica, and what makes them succeed."""
+    """Why Sentinels fail to promote a replica, and the fix."""
 
-    seen: str
+    evidence: str
     fix: tuple[str, ...]
 
 
 def in_tilt(checkup: Checkup) -> dict[str, list[Node]]:
-    """Name of a primary -> its Sentinels in TILT mode, if the others are too few for a failover."""
-    found: dict[str, list[Node]] = {}
+    """Returns primary name -> its Sentinels in TILT mode, if too few others are left for a failover."""
+    blocked: dict[str, list[Node]] = {}
     for _, view in checkup.sentinels:
         for entry in view.monitored:
             watching = [(n, v) for n, v in checkup.sentinels if entry.name in {e.name for e in v.monitored}]
             tilted = [n for n, v in watching if v.info.get("sentinel_tilt") == "1"]
             up, _, needed = votes(entry)
             if tilted and up - len(tilted) < needed:
-                found[entry.name] = tilted
-    return found
+                blocked[entry.name] = tilted
+    return blocked
 
 
-def cut_off(checkup: Checkup) -> Iterator[Found]:
-    """Sentinels that get no answer from a server that answers this check."""
+def isolated_sentinels(checkup: Checkup) -> Iterator[Issue]:
+    """Reports Sentinels that cannot reach a primary that this check can reach."""
     grouped: dict[tuple[str, str], list[Node]] = defaultdict(list)
     by_name = {node.name: node for node, _ in checkup.servers}
     for sentinel, view in checkup.sentinels:
@@ -134,7 +134,7 @@ def cut_off(checkup: Checkup) -> Iterator[Found]:
                 "it takes only TLS. Write two lines into the files of the Sentinels, and restart them: tls-replication yes; "
                 "tls-ca-cert-file with the CA of the servers"
             )
-        yield Found(
+        yield Issue(
             name,
             f"{listed(sentinels)} regard the primary {other} as down (SENTINEL MASTER {name}), and it answers here",
             fix,
@@ -144,21 +144,21 @@ def cut_off(checkup: Checkup) -> Iterator[Found]:
         )
 
 
-def renamed(checkup: Checkup, node: Node) -> list[str]:
-    """Commands that a failover needs, that the server has renamed or removed, and of which no Sentinel was told."""
+def renamed_commands(checkup: Checkup, node: Node) -> list[str]:
+    """Returns the failover commands that the server has renamed or removed, unless a Sentinel has the new name."""
     if node.details.commands is None:
         return []
-    told = {
+    configured = {
         words[2].lower()
         for sentinel, _ in checkup.sentinels
         for line in ((sentinel.process and sentinel.process.settings) or {}).get("sentinel", ())
         if (words := line.split())[0] == "rename-command" and len(words) > 2
     }
-    return [name for name in _ROLE_CHANGE if name not in node.details.commands and name not in told]
+    return [name for name in _ROLE_CHANGE if name not in node.details.commands and name not in configured]
 
 
-def new_names(checkup: Checkup, nodes: list[Node], missing: Sequence[str]) -> Fix:
-    """Tells the Sentinels the new names, if the servers' files show them. Removed commands have to come back."""
+def rename_fix(checkup: Checkup, nodes: list[Node], missing: Sequence[str]) -> Fix:
+    """Returns the fix: give the Sentinels the new names from the servers' files, or else restore the commands."""
     lines = [
         shlex.split(line)
         for node in nodes
@@ -183,24 +183,24 @@ def new_names(checkup: Checkup, nodes: list[Node], missing: Sequence[str]) -> Fi
 def obstacle(
     checkup: Checkup, primary: Node, node: Node, view: NodeView, sentinel: Node, entry: SentinelEntry
 ) -> Obstacle | None:
-    """``sentinel`` is one that can be asked to promote it."""
+    """Returns what prevents the promotion of ``node``, if anything. The fix sends its commands to ``sentinel``."""
     by_hand = cli(checkup, sentinel, "SENTINEL", "FAILOVER", entry.name)
-    # a failover that the server refused waits until the replica is a primary: the second command makes it one
+    # if the server refuses the Sentinel's commands, the failover waits; REPLICAOF NO ONE completes it
     at_once = (by_hand, cli(checkup, node, "REPLICAOF", "NO", "ONE"))
-    if missing := renamed(checkup, node):
+    if missing := renamed_commands(checkup, node):
         return Obstacle(
             f"{node} has no command {listed(n.upper() for n in missing)} (rename-command)", at_once
         )
-    for user, rights in sentinels_lack(node).items():
+    for user, rights in missing_sentinel_rights(node).items():
         more = [right if right[0] == "&" else f"+{right}" for right in rights]
         return Obstacle(
             f"{node} refuses {listed(rights)} to {user}, the user of the Sentinels",
-            (cli(checkup, node, "ACL", "SETUSER", user, *more), keep_users(checkup, node), *at_once),
+            (cli(checkup, node, "ACL", "SETUSER", user, *more), save_users(checkup, node), *at_once),
         )
-    reason = barred(checkup, primary, node, view)
+    reason = why_ineligible(checkup, primary, node, view)
     if reason and reason.setting:
         return Obstacle(
-            f"{node} has {reason.seen}",
+            f"{node} has {reason.evidence}",
             (
                 cli(checkup, node, "CONFIG", "SET", reason.setting, reason.value),
                 Command(f"sleep {_INFO_SECONDS}"),
@@ -211,9 +211,9 @@ def obstacle(
         before = entry.settings.get("down-after-milliseconds", "30000")
         option = ("SENTINEL", "SET", entry.name, "down-after-milliseconds")
         return Obstacle(
-            f"{node} lost its link too long ago: {reason.seen}",
+            f"{node} lost its link too long ago: {reason.evidence}",
             (
-                "what was written after that is lost if you promote it. To do so, let the Sentinels forgive more:",
+                "what was written after that is lost if you promote it. To do so, raise the Sentinel's limit temporarily:",
                 cli(checkup, sentinel, *option, str(seconds * 1000)),
                 by_hand,
                 Command(f"sleep {_INFO_SECONDS}"),

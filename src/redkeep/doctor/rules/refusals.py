@@ -1,40 +1,40 @@
-"""Servers that answer, but refuse to work."""
+"""Rules on servers that are reachable but refuse commands."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from redkeep.doctor.rules.registry import Fix, Found, rule
-from redkeep.doctor.rules.words import cli, explained, on_host, set_on_each
+from redkeep.doctor.rules.registry import Fix, Issue, rule
+from redkeep.doctor.rules.words import cli, explain_command, on_host, set_on_each
 from redkeep.model.checkup import TOO_MANY_CLIENTS, Checkup, Node, number
 from redkeep.model.finding import Command
 from redkeep.model.sizes import duration
 from redkeep.model.topology import NodeView, Unreachable
-from redkeep.planning.clientlimit import told
+from redkeep.planning.clientlimit import describe_top_client
 
 
 @rule("server-refuses", "error")
-def server_refuses(checkup: Checkup) -> Iterator[Found]:
+def server_refuses(checkup: Checkup) -> Iterator[Issue]:
     for node in checkup.nodes:
         visit = checkup.visit(node)
-        said = node.view.reason if isinstance(node.view, Unreachable) else ""
-        said = next((s for s in (said, visit.ping if visit else "") if s.startswith(tuple(_MEANING))), "")
-        if said:
-            yield Found(
+        reply = node.view.reason if isinstance(node.view, Unreachable) else ""
+        reply = next((s for s in (reply, visit.ping if visit else "") if s.startswith(tuple(_MEANING))), "")
+        if reply:
+            yield Issue(
                 node.name,
-                said.partition(". ")[0],
-                _cure(checkup, node, said),
-                why=(_MEANING[said.split()[0]]),
+                reply.partition(". ")[0],
+                _refusal_fix(checkup, node, reply),
+                why=(_MEANING[reply.split()[0]]),
             )
     for node, view in checkup.servers:
         yield from _paused(checkup, node, view)
     for node, view in checkup.replicas:
-        yield from _written_to(checkup, node, view)
+        yield from _readonly_errors(checkup, node, view)
     for node, view in checkup.primaries:
         yield from _too_few_replicas(checkup, node, view)
 
 
-#: How servers begin to refuse a PING (``processCommand`` in server.c).
+#: Error prefixes in replies to PING (``processCommand`` in server.c).
 _MEANING = {
     "BUSY": "A script or function runs and does not end. Until then no other client gets an answer.",
     "DENIED": "It has no password, and in protected mode it answers only programs on its own host: no replica and no "
@@ -45,46 +45,48 @@ _MEANING = {
 }
 
 
-def _cure(checkup: Checkup, node: Node, said: str) -> Fix:
-    if said.startswith("LOADING"):
+def _refusal_fix(checkup: Checkup, node: Node, reply: str) -> Fix:
+    if reply.startswith("LOADING"):
         return "wait; this shows how many seconds are left:", Command(
             f"{cli(checkup, node, 'INFO', 'persistence')} | grep loading_eta"
         )
-    if said.startswith("DENIED"):
+    if reply.startswith("DENIED"):
         return _first_password(checkup, node)
-    if said.startswith("MASTERDOWN"):
+    if reply.startswith("MASTERDOWN"):
         return (
             "bring its primary back (see host-down or replication-broken). To read old data until then:",
             cli(checkup, node, "CONFIG", "SET", "replica-serve-stale-data", "yes"),
         )
     return (
         "end it. If it has written data, the server refuses that (UNKILLABLE): redkeep explain server-refuses",
-        cli(checkup, node, "FUNCTION" if "FUNCTION KILL" in said else "SCRIPT", "KILL"),
+        cli(checkup, node, "FUNCTION" if "FUNCTION KILL" in reply else "SCRIPT", "KILL"),
     )
 
 
 def _first_password(checkup: Checkup, node: Node) -> Fix:
-    """On its own host, since it refuses all others; in one connection, because the next one needs the password."""
-    said = "printf 'CONFIG SET requirepass %s\\nCONFIG REWRITE\\n' $NEW | "
+    """Sets a password on the server's own host, because it refuses remote clients. Uses a single connection, because
+    the next one would need the password.
+    """
+    pipe = "printf 'CONFIG SET requirepass %s\\nCONFIG REWRITE\\n' $NEW | "
     replicas = [cli(checkup, n, "CONFIG", "SET", "masterauth") for n, _ in checkup.replicas_of(node)]
     return (
         "give it a password, and tell its replicas and applications:",
         Command("NEW=$(openssl rand -hex 16); echo $NEW"),
-        Command(said + on_host(checkup, node, f"redis-cli -h 127.0.0.1 -p {node.address.port}")),
+        Command(pipe + on_host(checkup, node, f"redis-cli -h 127.0.0.1 -p {node.address.port}")),
         *(Command(f"{line} $NEW") for line in replicas),
     )
 
 
-#: Milliseconds: a switchover pauses writes for less.
-_SHORT_PAUSE = 5000
+#: Shorter pauses are ignored: a switchover causes them.
+_SHORT_PAUSE_MS = 5000
 
 
-def _paused(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Found]:
-    """Valkey shows this since 8.1."""
+def _paused(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issue]:
+    """Reports a long CLIENT PAUSE. Valkey shows it in INFO since 8.1."""
     left = number(view.info.get("paused_timeout_milliseconds"))
-    if left > _SHORT_PAUSE and view.info.get("paused_reason") == "client_pause":
+    if left > _SHORT_PAUSE_MS and view.info.get("paused_reason") == "client_pause":
         what = "all commands" if view.info.get("paused_actions") == "all" else "all writes"
-        yield Found(
+        yield Issue(
             node.name,
             f"CLIENT PAUSE: {what} wait for {duration(left / 1000)} more (INFO clients)",
             (
@@ -95,15 +97,15 @@ def _paused(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Found]:
         )
 
 
-def _written_to(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Found]:
-    """Only for the server that the user named: after a failover, all applications get this error for a moment."""
+def _readonly_errors(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issue]:
+    """Reports writes to a replica, but only if the user named it: every failover causes a few READONLY errors."""
     count = number(view.info.get("errorstat_READONLY", "").removeprefix("count="))
     if not count or view.cluster or str(node.address) not in checkup.target:
         return
     primary = checkup.primary_of(node)
     entry = next((e for _, v in checkup.sentinels for e in v.monitored), None)
     address = primary.address if primary else view.primary
-    yield Found(
+    yield Issue(
         node.name,
         f"READONLY: {count} writes were refused, since this is a replica of {address} (INFO errorstats)",
         f"let the applications ask the Sentinels for {entry.name}: they name the primary, after a failover too"
@@ -118,11 +120,11 @@ def _written_to(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Found]
     )
 
 
-def _too_few_replicas(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Found]:
+def _too_few_replicas(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issue]:
     wanted = number(node.setting("min-replicas-to-write") or node.setting("min-slaves-to-write"))
     good = number(view.info.get("min_slaves_good_slaves"), wanted)
     if good < wanted:
-        yield Found(
+        yield Issue(
             node.name,
             f"NOREPLICAS: {good} replicas are connected and up to date, and min-replicas-to-write is {wanted} (INFO "
             "replication)",
@@ -135,23 +137,23 @@ def _too_few_replicas(checkup: Checkup, node: Node, view: NodeView) -> Iterator[
 
 
 @rule("maxclients-reached", "error")
-def maxclients_reached(checkup: Checkup) -> Iterator[Found]:
+def maxclients_reached(checkup: Checkup) -> Iterator[Issue]:
     for node in checkup.nodes:
         if not isinstance(node.view, Unreachable):
             continue
         visit = checkup.visit(node)
-        said = (
+        reply = (
             node.view.reason if node.view.reason.startswith(TOO_MANY_CLIENTS) else visit.ping if visit else ""
         )
-        if not node.view.holders and not said.startswith(TOO_MANY_CLIENTS):
+        if not node.view.holders and not reply.startswith(TOO_MANY_CLIENTS):
             continue
-        yield Found(
+        yield Issue(
             node.name,
-            told(node.view) if node.view.holders else said,
+            describe_top_client(node.view) if node.view.holders else reply,
             ("this closes them, and the application connects again:", Command("redkeep apply"))
             if checkup.spec
             else (
                 "see which client holds most connections, and close those:",
-                explained("maxclients-reached"),
+                explain_command("maxclients-reached"),
             ),
         )

@@ -1,4 +1,4 @@
-"""How a rule is written down: its identifier, its severity, what it needs to look at, and the function that looks."""
+"""The ``@rule`` decorator, the registry of rules, and the ``Issue`` that a rule yields."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from redkeep.model.finding import Severity
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
 
-#: What a rule looks at beyond each node's INFO:
-#: ``config`` (CONFIG GET), ``acl`` (ACL LIST), ``cluster`` (CLUSTER NODES), ``sentinel`` (SENTINEL MASTERS), ``modules``
-#: (MODULE LIST), ``data`` (small values), ``latency`` (LATENCY LATEST), ``vantage`` (connections from where clients are),
-#: ``host`` (the machine), ``process`` (a server's process on its machine), ``restart`` (what starts it again), ``file``
-#: (the configuration file that it was started with).
+#: Data that a rule needs in addition to each node's INFO:
+#: ``config`` (CONFIG GET), ``acl`` (ACL LIST), ``cluster`` (CLUSTER NODES), ``sentinel`` (SENTINEL MASTERS),
+#: ``modules`` (MODULE LIST), ``data`` (small values), ``latency`` (LATENCY LATEST), ``vantage`` (connections from
+#: client hosts), ``host`` (host facts), ``process`` (the server's process), ``restart`` (its restart policy), ``file``
+#: (its configuration file).
 Need = Literal[
     "config",
     "acl",
@@ -31,19 +31,19 @@ Need = Literal[
 ]
 
 
-#: Sentences and commands, a line each.
+#: Sentences and commands, one per line.
 Fix = str | tuple[str, ...]
 
 
-class Found(Value):
-    """What a rule says. The rule's name and severity are added; ``severity`` and ``rule`` replace them.
+class Issue(Value):
+    """A problem that a rule yields. It becomes a ``Finding``; ``severity`` and ``rule`` override the rule's defaults.
 
     ``subject``: a node's name, a shard, a host, or ``deployment``. ``evidence``: the value, and where it was read.
-    ``fix``: sentences and commands, a line each. A ``Command`` (``words.cli``) must work when it is pasted, and cost neither
-    data nor access. ``why``: what will happen; by default the first paragraph of "What it means" on the rule's page.
-    ``safe``: ``check --fix`` may carry out the ``Setting`` and ``HostCommand`` of the fix.
-    ``accepted``: the reason why this is information only. ``about``: the nodes or addresses that it is about, if the subject
-    is not a node: ``context.py`` uses them to find out which finding follows from which.
+    ``fix``: each ``Command`` in it must work when pasted, and must not lose data or lock out clients.
+    ``why``: the consequence; by default the first paragraph of "What it means" on the rule's page.
+    ``safe``: ``check --fix`` may run each ``SettingCommand`` and ``HostCommand`` of the fix.
+    ``accepted``: the reason to report this as information only.
+    ``about``: the affected nodes or addresses, if the subject is not a node. ``with_causes`` links findings by them.
     """
 
     subject: str
@@ -57,7 +57,7 @@ class Found(Value):
     safe: bool = False
 
 
-Check = Callable[[Checkup], Iterator[Found]]
+Check = Callable[[Checkup], Iterator[Issue]]
 
 
 class Rule(Value):
@@ -71,7 +71,7 @@ RULES: dict[str, Rule] = {}
 
 
 def rule(identifier: str, severity: Severity, *, needs: tuple[Need, ...] = ()) -> Callable[[Check], Check]:
-    """Registers a rule. A function yields nothing for what it cannot see: ``needs`` makes that a ``not-checked``."""
+    """Registers a rule. A rule skips missing data; ``needs`` reports that data as ``not-checked``."""
 
     def register(check: Check) -> Check:
         assert identifier not in RULES, identifier

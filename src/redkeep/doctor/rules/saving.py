@@ -7,26 +7,26 @@ import shlex
 from collections.abc import Iterator
 
 from redkeep.doctor.rules.intrusion import suspicious_file
-from redkeep.doctor.rules.registry import Fix, Found, rule
-from redkeep.doctor.rules.words import cli, on_host, set_and_keep
+from redkeep.doctor.rules.registry import Fix, Issue, rule
+from redkeep.doctor.rules.words import cli, on_host, set_and_save
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command
 from redkeep.model.process import Disk
 from redkeep.model.sizes import duration, human
 from redkeep.model.topology import NodeView
-from redkeep.planning.evidence.startfailures import OWN_FOLDER, allowed_folder, own_folder
+from redkeep.planning.evidence.startfailures import DEFAULT_DATA_DIR, allow_write_command, is_dedicated_folder
 
-#: Writes that waited for the disk since the start: so many, and more than one an hour, are a problem.
-_DELAYED, _HOUR = 3, 3600
+#: Delayed fsyncs are reported from this count on, and only at a rate of at least one per hour.
+_MIN_DELAYED, _HOUR = 3, 3600
 
 
 @rule("disk-slow", "warning")
-def disk_slow(checkup: Checkup) -> Iterator[Found]:
+def disk_slow(checkup: Checkup) -> Iterator[Issue]:
     for node, view in checkup.servers:
         delayed, uptime = (number(view.info.get(k)) for k in ("aof_delayed_fsync", "uptime_in_seconds"))
-        if node.setting("appendfsync") != "everysec" or delayed < max(_DELAYED, uptime / _HOUR):
+        if node.setting("appendfsync") != "everysec" or delayed < max(_MIN_DELAYED, uptime / _HOUR):
             continue
-        yield Found(
+        yield Issue(
             node.name,
             f"its disk was too slow {delayed} times in {duration(uptime)}: it waited more than 2 s for an fsync "
             "(aof_delayed_fsync of INFO persistence)",
@@ -36,17 +36,17 @@ def disk_slow(checkup: Checkup) -> Iterator[Found]:
             else (
                 "a faster disk, or one of its own. Until then, do not wait for it (if the host fails, up to 30 s are "
                 "missing):",
-                set_and_keep(checkup, node, "appendfsync", "no"),
+                set_and_save(checkup, node, "appendfsync", "no"),
             ),
         )
 
 
-#: A disk with less than this is full for a server.
-_FULL = 1024**2
+#: A disk with less free space counts as full.
+_MIN_FREE_BYTES = 1024**2
 
 
 @rule("persistence-failing", "error")
-def persistence_failing(checkup: Checkup) -> Iterator[Found]:
+def persistence_failing(checkup: Checkup) -> Iterator[Issue]:
     for node, view in checkup.servers:
         failed = list(_failures(checkup, node, view))
         if not failed:
@@ -61,7 +61,7 @@ def persistence_failing(checkup: Checkup) -> Iterator[Found]:
         )
         if not _full_disk(node) and (reason := _reason(node)):
             failed.append(f"its log says: {reason}")
-        yield Found(
+        yield Issue(
             node.name,
             "; ".join(failed),
             _persistence_fix(checkup, node),
@@ -87,7 +87,7 @@ def _failures(checkup: Checkup, node: Node, view: NodeView) -> Iterator[str]:
 def _full_disk(node: Node) -> Disk | None:
     disk = node.process.disk if node.process else None
     persists = node.setting("save") or node.setting("appendonly") == "yes"
-    return disk if disk and disk.free < _FULL and persists else None
+    return disk if disk and disk.free < _MIN_FREE_BYTES and persists else None
 
 
 #: How both engines log that a snapshot, a rewrite or an append failed (rdb.c, aof.c).
@@ -102,11 +102,13 @@ def _reason(node: Node) -> str:
     if _full_disk(node):
         return "No space left on device"
     lines = reversed(node.log.lines if node.log else ())
-    return next((found[1] or found[2] for line in lines if (found := _REASON.search(line))), "")
+    return next((match[1] or match[2] for line in lines if (match := _REASON.search(line))), "")
 
 
-def _restarted(checkup: Checkup, node: Node, unit: str, folder: str, prepare: str) -> tuple[Command, ...]:
-    """A restart with the present data. Writes wait, and the server is not stopped before the copy is complete."""
+def _restart_with_data(
+    checkup: Checkup, node: Node, unit: str, folder: str, prepare: str
+) -> tuple[Command, ...]:
+    """Returns commands that restart the server without data loss: pause writes, copy and verify a snapshot, restart."""
     file = shlex.quote(f"{folder}/{node.setting('dbfilename') or 'dump.rdb'}")
     unit = unit.removesuffix(".service")
     tool = "valkey-check-rdb" if node.seen and node.seen.engine.flavor == "valkey" else "redis-check-rdb"
@@ -128,45 +130,45 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
     if suspicious_file(node):
         return "let it write nothing there: see signs-of-intrusion first"
     written = (node.process.settings or {}).get("dir", ()) if node.process else ()
-    # a server whose folder was removed does not know its name any more; of several lines in its file, the last one counts
+    # a server cannot report a ``dir`` that was removed, so fall back to the last ``dir`` line in its file
     folder, reason = node.setting("dir") or next(iter(written[::-1]), "its dir"), _reason(node)
-    own = own_folder(folder)
-    path = shlex.quote(folder if own else OWN_FOLDER)
+    own = is_dedicated_folder(folder)
+    path = shlex.quote(folder if own else DEFAULT_DATA_DIR)
     append_only = node.setting("appendonly") == "yes"
-    again = cli(checkup, node, "BGREWRITEAOF" if append_only else "BGSAVE")
-    owner = f"chown -R $(ps -o user= -p {node.process.pid if node.process else 'PID'}): {path}"
+    save = cli(checkup, node, "BGREWRITEAOF" if append_only else "BGSAVE")
+    chown = f"chown -R $(ps -o user= -p {node.process.pid if node.process else 'PID'}): {path}"
     if reason == "Permission denied" and own:
-        return "let its user write into its folder:", on_host(checkup, node, owner), again
+        return "let its user write into its folder:", on_host(checkup, node, chown), save
     supervisor = node.process.supervisor if node.process else ""
     unit = supervisor if supervisor.endswith(".service") and not append_only else ""
     if reason == "No such file or directory" and own and unit:
         return (
             "its folder was removed while it ran. Make it again, and restart the server with the data that it has:",
-            *_restarted(checkup, node, unit, folder, f"mkdir -p {path} && {owner}"),
+            *_restart_with_data(checkup, node, unit, folder, f"mkdir -p {path} && {chown}"),
         )
     if reason in ("Permission denied", "No such file or directory"):
-        return _other_folder(checkup, node, folder, owner)
+        return _new_folder_fix(checkup, node, folder, chown)
     if reason == "Read-only file system" and unit:
         return (
             f"{unit} may not write to {folder} (ProtectSystem). Allow it, and restart the server with the data that it has:",
-            *_restarted(checkup, node, unit, folder, allowed_folder(unit, folder)),
+            *_restart_with_data(checkup, node, unit, folder, allow_write_command(unit, folder)),
         )
     if reason in ("Is a directory", "File exists", "Directory not empty"):
         file = shlex.quote(f"{folder}/{node.setting('dbfilename') or 'dump.rdb'}")
         return (
             "a folder has the name of its snapshot; put it aside:",
             on_host(checkup, node, f"mv {file} {file}.old"),
-            again,
+            save,
         )
     if reason.startswith("terminated by signal"):
         return (
-            "the process that wrote it was killed, mostly by the kernel for want of memory. Make room for it:",
+            "the process that wrote it was killed, usually by the kernel when memory ran out. Make room for it:",
             on_host(checkup, node, "free -m; ps -eo rss,args --sort=-rss | head"),
-            again,
+            save,
         )
     if reason == "Cannot allocate memory":
         keep = "sysctl -w vm.overcommit_memory=1 | tee /etc/sysctl.d/90-redis-overcommit.conf"
-        return "allow the fork that a snapshot needs:", on_host(checkup, node, keep), again
+        return "allow the fork that a snapshot needs:", on_host(checkup, node, keep), save
     if reason == "No space left on device":
         here = shlex.quote(folder)
         return (
@@ -176,31 +178,31 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
                 node,
                 f'find {here} -name "temp-*.rdb" -mmin +60 -delete; du -xah {here} | sort -h | tail',
             ),
-            again,
+            save,
         )
     log = node.setting("logfile") or "the server's log"
     return (
         f"{log} names the reason: no room below {folder} (df {folder}), no permission there, or no memory for a fork "
-        "(vm.overcommit_memory). To accept writes until it is mended, in memory only:",
+        "(vm.overcommit_memory). To accept writes until it is fixed, in memory only:",
         cli(checkup, node, "CONFIG", "SET", "stop-writes-on-bgsave-error", "no"),
-        "when it is mended:",
-        again,
+        "when it is fixed:",
+        save,
     )
 
 
-def _other_folder(checkup: Checkup, node: Node, folder: str, owner: str) -> Fix:
+def _new_folder_fix(checkup: Checkup, node: Node, folder: str, chown: str) -> Fix:
     """Saves the data in a folder that its user may write to. The server uses that folder from its next start on."""
-    own, append_only = own_folder(folder), node.setting("appendonly") == "yes"
-    path = shlex.quote(folder if own else OWN_FOLDER)
-    file = shlex.quote(f"{folder if own else OWN_FOLDER}/{node.setting('dbfilename') or 'dump.rdb'}")
-    change = ([] if own else [f"dir {OWN_FOLDER}"]) + (["appendonly no"] if append_only else [])
+    own, append_only = is_dedicated_folder(folder), node.setting("appendonly") == "yes"
+    path = shlex.quote(folder if own else DEFAULT_DATA_DIR)
+    file = shlex.quote(f"{folder if own else DEFAULT_DATA_DIR}/{node.setting('dbfilename') or 'dump.rdb'}")
+    change = ([] if own else [f"dir {DEFAULT_DATA_DIR}"]) + (["appendonly no"] if append_only else [])
     return (
         "its folder was removed while it ran, and it finds a new one only when it starts"
         if own
         else f"its data folder is {folder}, which belongs to the system; give it one of its own",
         "accept writes again, and save a copy:",
         cli(checkup, node, "CONFIG", "SET", "stop-writes-on-bgsave-error", "no"),
-        on_host(checkup, node, f"mkdir -p {path} && {cli(checkup, node)} --rdb {file} && {owner} {file}"),
+        on_host(checkup, node, f"mkdir -p {path} && {cli(checkup, node)} --rdb {file} && {chown} {file}"),
         (f"write {' and '.join(change)} into its configuration file, " if change else "")
         + "then restart it without saving (SHUTDOWN NOSAVE), at a time without writes: it loads this copy"
         + (". Afterwards: CONFIG SET appendonly yes, and the same in the file" if append_only else ""),

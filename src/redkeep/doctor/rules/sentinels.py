@@ -6,29 +6,29 @@ import shlex
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping
 
-from redkeep.doctor.rules.dataloss import forgets_too_much, may_come_back
-from redkeep.doctor.rules.logins import from_file
-from redkeep.doctor.rules.machines import machine, meant_for_others
-from redkeep.doctor.rules.registry import Fix, Found, rule
-from redkeep.doctor.rules.words import and_on, by_key, cli, explained, on_host, reset_fix, start
+from redkeep.doctor.rules.dataloss import may_come_back, reset_risk
+from redkeep.doctor.rules.logins import sentinel_setting
+from redkeep.doctor.rules.machines import machine, serves_remote
+from redkeep.doctor.rules.registry import Fix, Issue, rule
+from redkeep.doctor.rules.words import by_key, cli, explain_command, on_host, reset_fix, same_on, start_advice
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
-from redkeep.model.topology import Address, SentinelEntry, Watched
+from redkeep.model.topology import Address, SentinelEntry, SentinelPeer
 from redkeep.model.values import Value
 from redkeep.planning.evidence.trust import is_loopback
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.votes import HIGHEST_EPOCH, epoch_of, votes
 
-_FEWEST = 3
+_MIN_SENTINELS = 3
 
 
 Entry = tuple[Node, SentinelEntry]
 
 
-class Group(Value):
-    """Sentinels that watch one primary together, under one name. Other Sentinels may use that name for another one.
+class SentinelGroup(Value):
+    """The Sentinels that monitor one primary under one name. Another group may use the same name.
 
-    ``voters``: all that any of them lists, by name or address, with their machines; ``down``: those that did not answer.
+    ``voters``: name or address -> host, for every Sentinel that any member lists.
     """
 
     name: str
@@ -37,7 +37,7 @@ class Group(Value):
 
     @property
     def down(self) -> list[str]:
-        """A Sentinel that is gone for good counts as a voter until the others forget it."""
+        """Voters that did not answer. A removed Sentinel counts as a voter until the others forget it."""
         return sorted(self.voters.keys() - {node.name for node, _ in self.entries})
 
     @property
@@ -45,33 +45,33 @@ class Group(Value):
         return majority(len(self.voters))
 
 
-def groups(checkup: Checkup) -> list[Group]:
-    found = by_key(
+def sentinel_groups(checkup: Checkup) -> list[SentinelGroup]:
+    by_name = by_key(
         (entry.name, (node, entry)) for node, view in checkup.sentinels for entry in view.monitored
     )
     return [
-        Group(name, tuple(together), _voters(checkup, together))
-        for name, entries in found.items()
-        for together in _together(checkup, entries)
+        SentinelGroup(name, tuple(members), _voters(checkup, members))
+        for name, entries in by_name.items()
+        for members in _split_groups(checkup, entries)
     ]
 
 
-def _together(checkup: Checkup, entries: list[Entry]) -> list[list[Entry]]:
-    """Entries that belong together: their Sentinels list each other, or watch the same servers."""
+def _split_groups(checkup: Checkup, entries: list[Entry]) -> list[list[Entry]]:
+    """Splits entries into groups whose Sentinels list each other or monitor the same servers."""
     parts: list[tuple[set[str], list[Entry]]] = []
     for node, entry in entries:
-        # the servers and Sentinels of an entry, by name or address; with the primary that a watched replica follows
+        # collect the entry's Sentinels and servers, and the primaries of those servers
         others = [
             checkup.by_id(w.run_id) or checkup.at(w.address) or w.address for w in entry.watched_sentinels
         ]
         servers = [checkup.at(a) or a for a in (entry.address, *(w.address for w in entry.watched_replicas))]
         primaries = [p for s in servers if isinstance(s, Node) and (p := checkup.primary_of(s))]
-        known, together = {node.name, *map(str, (*others, *servers, *primaries))}, [(node, entry)]
+        known, members = {node.name, *map(str, (*others, *servers, *primaries))}, [(node, entry)]
         for part in [p for p in parts if p[0] & known]:
             parts.remove(part)
-            known, together = known | part[0], [*part[1], *together]
-        parts.append((known, together))
-    return [together for _, together in parts]
+            known, members = known | part[0], [*part[1], *members]
+        parts.append((known, members))
+    return [members for _, members in parts]
 
 
 def _voters(checkup: Checkup, entries: list[tuple[Node, SentinelEntry]]) -> dict[str, str]:
@@ -86,14 +86,14 @@ def _voters(checkup: Checkup, entries: list[tuple[Node, SentinelEntry]]) -> dict
     return voters
 
 
-#: In a deployment that Redkeep made.
-APPLIED = "this starts Sentinels that are down, and removes those that are gone:", Command("redkeep apply")
+#: The fix for deployments that Redkeep manages.
+_APPLY_FIX = "this starts Sentinels that are down, and removes those that are gone:", Command("redkeep apply")
 
 
-def quorum_set(checkup: Checkup, group: Group, nodes: list[Node]) -> tuple[str, ...]:
-    """Not while a Sentinel is missing: the majority of those that are there may be another one."""
+def quorum_fix(checkup: Checkup, group: SentinelGroup, nodes: list[Node]) -> tuple[str, ...]:
+    """Returns commands that set the quorum to the majority, unless a Sentinel is down and the count is uncertain."""
     if group.down and checkup.spec is not None:
-        return APPLIED
+        return _APPLY_FIX
     if group.down:
         return (
             f"first start {listed(group.down)}, or let the Sentinels forget what is gone for good (sentinel-ghost); then "
@@ -106,32 +106,32 @@ def quorum_set(checkup: Checkup, group: Group, nodes: list[Node]) -> tuple[str, 
 
 
 def sentinel_set(checkup: Checkup, nodes: list[Node], name: str, *options: str) -> str:
-    """Sentinel writes it into its own file."""
+    """Returns a SENTINEL SET command. The Sentinel saves the change in its own file."""
     command = cli(checkup, nodes[0], "SENTINEL", "SET", name, *options)
     if checkup.spec is not None:
-        return f"redkeep apply sets it again; by hand: {command}{and_on(nodes[1:])}"
-    return f"{command}{and_on(nodes[1:])}" if nodes[1:] else command
+        return f"redkeep apply sets it again; by hand: {command}{same_on(nodes[1:])}"
+    return f"{command}{same_on(nodes[1:])}" if nodes[1:] else command
 
 
 @rule("sentinels-too-few", "error", needs=("sentinel",))
-def sentinels_too_few(checkup: Checkup) -> Iterator[Found]:
-    grouped: dict[str, list[Group]] = defaultdict(list)
-    for group in groups(checkup):
+def sentinels_too_few(checkup: Checkup) -> Iterator[Issue]:
+    grouped: dict[str, list[SentinelGroup]] = defaultdict(list)
+    for group in sentinel_groups(checkup):
         count = len(group.voters)
         host, most = Counter(group.voters.values()).most_common(1)[0]
         where = f"{listed(group.voters)} (SENTINEL SENTINELS)"
-        if count < _FEWEST:
+        if count < _MIN_SENTINELS:
             grouped[f"{count} Sentinel{'s' if count > 1 else ''}: {where}"].append(group)
         elif count - most < group.majority:
             grouped[
                 f"{most} of {count} Sentinels are on host {host}, and {group.majority} must agree: {where}"
             ].append(group)
-    for seen, members in grouped.items():
+    for evidence, members in grouped.items():
         entry = members[0].entries[0][1]
-        yield Found(
+        yield Issue(
             listed(g.name for g in members),
-            seen,
-            f"have three on three hosts that fail apart, each with: sentinel monitor {entry.name} "
+            evidence,
+            f"run three Sentinels on three independent hosts, each with: sentinel monitor {entry.name} "
             f"{entry.address.host} {entry.address.port} 2"
             if checkup.spec is None
             else "write sentinels: 3 and at least three hosts into the deployment file, then redkeep apply",
@@ -139,59 +139,59 @@ def sentinels_too_few(checkup: Checkup) -> Iterator[Found]:
 
 
 @rule("quorum-too-low", "warning", needs=("sentinel",))
-def quorum_too_low(checkup: Checkup) -> Iterator[Found]:
+def quorum_too_low(checkup: Checkup) -> Iterator[Issue]:
     yield from _quorum(checkup, lambda quorum, needed: quorum < needed)
 
 
 @rule("quorum-too-high", "warning", needs=("sentinel",))
-def quorum_too_high(checkup: Checkup) -> Iterator[Found]:
+def quorum_too_high(checkup: Checkup) -> Iterator[Issue]:
     yield from _quorum(checkup, lambda quorum, needed: quorum > needed)
 
 
-def _quorum(checkup: Checkup, wrong: Callable[[int, int], bool]) -> Iterator[Found]:
-    grouped: dict[tuple[int, int], list[tuple[Group, list[Node]]]] = defaultdict(list)
-    for group in groups(checkup):
+def _quorum(checkup: Checkup, wrong: Callable[[int, int], bool]) -> Iterator[Issue]:
+    grouped: dict[tuple[int, int], list[tuple[SentinelGroup, list[Node]]]] = defaultdict(list)
+    for group in sentinel_groups(checkup):
         for quorum, nodes in by_key((entry.quorum, node) for node, entry in group.entries).items():
             if wrong(quorum, group.majority):
                 grouped[quorum, len(group.voters)].append((group, nodes))
     for (quorum, count), members in grouped.items():
-        yield Found(
+        yield Issue(
             listed(group.name for group, _ in members),
             f"quorum {quorum} at {listed(n for _, nodes in members for n in nodes)} (SENTINEL MASTER); there are {count} "
             f"Sentinels, and {majority(count)} are their majority",
-            tuple(line for group, nodes in members for line in quorum_set(checkup, group, nodes)),
+            tuple(line for group, nodes in members for line in quorum_fix(checkup, group, nodes)),
         )
 
 
 @rule("quorum-unreachable", "error", needs=("sentinel",))
-def quorum_unreachable(checkup: Checkup) -> Iterator[Found]:
+def quorum_unreachable(checkup: Checkup) -> Iterator[Issue]:
     grouped: dict[tuple[str, str], list[Node]] = defaultdict(list)
-    for group in groups(checkup):
+    for group in sentinel_groups(checkup):
         for node, entry in group.entries:
             up, voters, needed = votes(entry)
             if up < needed:
                 missing = f"; down for it: {listed(down)}" if (down := entry.silent) else ""
-                seen = f"{up} of {voters} Sentinels are up, quorum {entry.quorum}, majority {majority(voters)}{missing}"
-                grouped[group.name, seen].append(node)
-    copies = _copies(checkup)
-    if copies:
-        yield Found(
-            listed(copies),
+                evidence = f"{up} of {voters} Sentinels are up, quorum {entry.quorum}, majority {majority(voters)}{missing}"
+                grouped[group.name, evidence].append(node)
+    clones = _clones(checkup)
+    if clones:
+        yield Issue(
+            listed(clones),
             "they have the same ID (SENTINEL MYID): their file was copied, with its line sentinel myid",
             (
                 "let all but one get an ID of their own:",
-                *(line for node in copies[1:] for line in _new_id(checkup, node)),
+                *(line for node in clones[1:] for line in _new_id(checkup, node)),
             ),
-            about=tuple(copies),
+            about=tuple(clones),
             why="Each counts the others as itself, so there is never a majority, and no failover can happen.",
         )
-    for (name, seen), nodes in grouped.items():
-        if {n.name for n in nodes} <= {n.name for n in copies}:
+    for (name, evidence), nodes in grouped.items():
+        if {n.name for n in nodes} <= {n.name for n in clones}:
             continue
-        yield Found(
+        yield Issue(
             name,
-            f"as {listed(nodes)} see it: {seen} (SENTINEL SENTINELS {name})",
-            APPLIED
+            f"as {listed(nodes)} see it: {evidence} (SENTINEL SENTINELS {name})",
+            _APPLY_FIX
             if checkup.spec is not None
             else (
                 "start the missing Sentinels and open their port between their hosts. For each that is gone for good start "
@@ -201,17 +201,19 @@ def quorum_unreachable(checkup: Checkup) -> Iterator[Found]:
         )
 
 
-def _copies(checkup: Checkup) -> list[Node]:
-    """Sentinels with the same ID that are different processes."""
-    found: dict[str, dict[str, Node]] = defaultdict(dict)
+def _clones(checkup: Checkup) -> list[Node]:
+    """Returns Sentinels that have the same ID but are different processes."""
+    by_id: dict[str, dict[str, Node]] = defaultdict(dict)
     for node, view in checkup.sentinels:
         if node.details.sentinel_id:
-            found[node.details.sentinel_id][view.run_id] = node
-    return next((list(nodes.values()) for nodes in found.values() if len(nodes) > 1), [])
+            by_id[node.details.sentinel_id][view.run_id] = node
+    return next((list(nodes.values()) for nodes in by_id.values() if len(nodes) > 1), [])
 
 
 def _new_id(checkup: Checkup, node: Node) -> tuple[str, ...]:
-    """A Sentinel writes its file while it runs: it has to be stopped first."""
+    """Returns commands that give a Sentinel a new ID. It is stopped first, because it rewrites its file while it
+    runs.
+    """
     file = shlex.quote((node.seen.info.get("config_file") if node.seen else "") or "sentinel.conf")
     remove = f"sed -i '/^sentinel myid/d' {file}"
     unit = node.process.supervisor if node.process else ""
@@ -226,10 +228,10 @@ def _new_id(checkup: Checkup, node: Node) -> tuple[str, ...]:
 
 
 @rule("sentinel-epoch", "error", needs=("sentinel",))
-def sentinel_epoch(checkup: Checkup) -> Iterator[Found]:
-    for group in groups(checkup):
+def sentinel_epoch(checkup: Checkup) -> Iterator[Issue]:
+    for group in sentinel_groups(checkup):
         if (epoch := max(epoch_of(entry) for _, entry in group.entries)) > HIGHEST_EPOCH:
-            yield Found(
+            yield Issue(
                 group.name,
                 f"config-epoch {epoch} (SENTINEL MASTER {group.name}, which shows the highest ones as negative)",
                 (
@@ -241,12 +243,12 @@ def sentinel_epoch(checkup: Checkup) -> Iterator[Found]:
 
 
 @rule("sentinels-disagree", "error", needs=("sentinel",))
-def sentinels_disagree(checkup: Checkup) -> Iterator[Found]:
-    every = groups(checkup)
-    for name, count in Counter(group.name for group in every).items():
+def sentinels_disagree(checkup: Checkup) -> Iterator[Issue]:
+    all_groups = sentinel_groups(checkup)
+    for name, count in Counter(group.name for group in all_groups).items():
         if count > 1:
-            parts = [listed(node for node, _ in g.entries) for g in every if g.name == name]
-            yield Found(
+            parts = [listed(node for node, _ in g.entries) for g in all_groups if g.name == name]
+            yield Issue(
                 name,
                 f"{count} groups of Sentinels use this name, each for a primary of its own: {'; '.join(parts)}",
                 "if they are two deployments: give each client the Sentinels of one. If they shall be one: look which "
@@ -254,11 +256,11 @@ def sentinels_disagree(checkup: Checkup) -> Iterator[Found]:
                 severity="warning",
                 why="A client that has Sentinels of both groups sometimes uses one primary, and sometimes the other.",
             )
-    for group in every:
+    for group in all_groups:
         passwords = by_key(  # compared, and never shown
             (password, node)
             for node, _ in group.entries
-            if (password := from_file(node, "auth-pass", group.name)) is not None
+            if (password := sentinel_setting(node, "auth-pass", group.name)) is not None
         )
         aspects = {
             "primary": by_key((str(checkup.at(e.address) or e.address), n) for n, e in group.entries),
@@ -268,38 +270,40 @@ def sentinels_disagree(checkup: Checkup) -> Iterator[Found]:
         }
         differing = {what: values for what, values in aspects.items() if len(values) > 1}
         if differing:
-            yield Found(
+            yield Issue(
                 group.name,
-                "; ".join(_told(what, values) for what, values in differing.items()),
-                _agree(checkup, group, differing),
+                "; ".join(_describe_difference(what, values) for what, values in differing.items()),
+                _disagreement_fix(checkup, group, differing),
             )
 
 
-def _told(what: str, values: dict[str, list[Node]]) -> str:
+def _describe_difference(what: str, values: dict[str, list[Node]]) -> str:
     if what == "auth-pass":
         parts = [
             f"{'none' if not value else f'one for {listed(nodes)}' if i == 0 else f'another for {listed(nodes)}'}"
             for i, (value, nodes) in enumerate(values.items())
         ]
         return f"auth-pass differs: {', '.join(parts)} (their files)"
-    told = ", ".join(f"{value} by {listed(nodes)}" for value, nodes in values.items())
-    return f"{what}: {told} (SENTINEL MASTER)"
+    summary = ", ".join(f"{value} by {listed(nodes)}" for value, nodes in values.items())
+    return f"{what}: {summary} (SENTINEL MASTER)"
 
 
-def _agree(checkup: Checkup, group: Group, differing: dict[str, dict[str, list[Node]]]) -> tuple[str, ...]:
+def _disagreement_fix(
+    checkup: Checkup, group: SentinelGroup, differing: dict[str, dict[str, list[Node]]]
+) -> tuple[str, ...]:
     lines: list[str] = []
     if "primary" in differing or "config-epoch" in differing:
-        lines.append(_one_primary(checkup, group))
+        lines.append(_primary_advice(checkup, group))
     if "quorum" in differing:
         wrong = [n for n, e in group.entries if e.quorum != group.majority]
-        lines += quorum_set(checkup, group, wrong)
+        lines += quorum_fix(checkup, group, wrong)
     if "auth-pass" in differing:
         lines += [sentinel_set(checkup, [n], group.name, "auth-pass", "PASSWORD") for n, _ in group.entries]
     return tuple(lines)
 
 
-def _one_primary(checkup: Checkup, group: Group) -> str:
-    """No SENTINEL MONITOR: the server that it names makes all others its copies."""
+def _primary_advice(checkup: Checkup, group: SentinelGroup) -> str:
+    """Never suggests SENTINEL MONITOR: all other servers would become replicas of the named one and lose their data."""
     watched = {str(node): node for _, e in group.entries if (node := checkup.at(e.address))}
     primaries = [n for n in watched.values() if n.seen and n.seen.role == "primary"]
     if len(primaries) > 1:
@@ -316,22 +320,24 @@ def _one_primary(checkup: Checkup, group: Group) -> str:
 
 
 @rule("sentinel-ghost", "warning", needs=("sentinel",))
-def sentinel_ghost(checkup: Checkup) -> Iterator[Found]:
-    gone: dict[tuple[str, str, Address], dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
-    for node, entry, kind, watched, reason in ghosts(checkup):
-        gone[entry.name, kind, watched.address][reason].append(node.name)
-    for (name, kind, address), reasons in gone.items():
-        names = [n for who in reasons.values() for n in who]
-        seen = "; ".join(f"{reason}, listed by {listed(who)}" for reason, who in reasons.items())
-        yield Found(
+def sentinel_ghost(checkup: Checkup) -> Iterator[Issue]:
+    stale: dict[tuple[str, str, Address], dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
+    for node, entry, kind, watched, reason in stale_entries(checkup):
+        stale[entry.name, kind, watched.address][reason].append(node.name)
+    for (name, kind, address), reasons in stale.items():
+        names = [n for sentinels in reasons.values() for n in sentinels]
+        evidence = "; ".join(
+            f"{reason}, listed by {listed(sentinels)}" for reason, sentinels in reasons.items()
+        )
+        yield Issue(
             f"{kind} {address}",
-            f"{seen} (SENTINEL {'REPLICAS' if kind == 'replica' else 'SENTINELS'} {name})",
-            _forget_ghost(checkup, name, kind, address, names),
+            f"{evidence} (SENTINEL {'REPLICAS' if kind == 'replica' else 'SENTINELS'} {name})",
+            _stale_entry_fix(checkup, name, kind, address, names),
             about=(address,),
         )
 
 
-def _forget_ghost(checkup: Checkup, name: str, kind: str, address: Address, sentinels: list[str]) -> Fix:
+def _stale_entry_fix(checkup: Checkup, name: str, kind: str, address: Address, sentinels: list[str]) -> Fix:
     if checkup.spec is not None:
         return (
             "this starts it if it belongs to the deployment, and else removes it from their lists:",
@@ -341,26 +347,28 @@ def _forget_ghost(checkup: Checkup, name: str, kind: str, address: Address, sent
     if kind == "replica" and any(
         w.address == address and may_come_back(checkup, w) for e in entries for w in e.watched_replicas
     ):
-        return f"{start(checkup, [address])}. If it is gone for good:", explained("sentinel-ghost")
-    if reason := next((r for e in entries if (r := forgets_too_much(checkup, e))), ""):
-        return f"not now, since SENTINEL RESET forgets more than this one: {reason}; mend that first"
+        return f"{start_advice(checkup, [address])}. If it is gone for good:", explain_command(
+            "sentinel-ghost"
+        )
+    if reason := next((r for e in entries if (r := reset_risk(checkup, e))), ""):
+        return f"not now, since SENTINEL RESET forgets more than this one: {reason}; fix that first"
     return reset_fix(checkup, name, sentinels)
 
 
-def ghosts(checkup: Checkup) -> Iterator[tuple[Node, SentinelEntry, str, Watched, str]]:
-    """Sentinel, primary, kind and entry of its lists, and why the entry is wrong."""
+def stale_entries(checkup: Checkup) -> Iterator[tuple[Node, SentinelEntry, str, SentinelPeer, str]]:
+    """Yields (Sentinel, monitored primary, kind, stale entry, reason) for each stale replica or Sentinel entry."""
     for node, view in checkup.sentinels:
         for entry in view.monitored:
             pairs = [("replica", w) for w in entry.watched_replicas]
             pairs += [("Sentinel", w) for w in entry.watched_sentinels]
             for kind, watched in pairs:
-                if reason := _ghost(checkup, entry, kind, watched):
+                if reason := _why_stale(checkup, entry, kind, watched):
                     yield node, entry, kind, watched, reason
 
 
-def _ghost(checkup: Checkup, entry: SentinelEntry, kind: str, watched: Watched) -> str:
-    """Why this entry is wrong; empty if it is right."""
-    if is_loopback(watched.address.host) and meant_for_others(checkup):
+def _why_stale(checkup: Checkup, entry: SentinelEntry, kind: str, watched: SentinelPeer) -> str:
+    """Returns why this entry is stale; empty if it is valid."""
+    if is_loopback(watched.address.host) and serves_remote(checkup):
         return "a loopback address"
     visit = checkup.visits.get(watched.address)
     if "s_down" in watched.flags and (visit is None or not visit.connects):
@@ -375,7 +383,7 @@ def _ghost(checkup: Checkup, entry: SentinelEntry, kind: str, watched: Watched) 
         watches = {e.name for e in view.monitored}
         return "" if entry.name in watches else f"it does not watch {entry.name} any more"
     primary = checkup.at(entry.address)
-    follows = checkup.primary_of(node)
-    if primary is None or view.role == "primary" or follows is None or follows is primary:
+    upstream = checkup.primary_of(node)
+    if primary is None or view.role == "primary" or upstream is None or upstream is primary:
         return ""
-    return f"it follows {follows.name}, which is not the primary of {entry.name}"
+    return f"it follows {upstream.name}, which is not the primary of {entry.name}"

@@ -13,8 +13,8 @@ from redkeep.model.topology import Unreachable
 
 NOT_CHECKED = "not-checked"
 
-#: need -> (what it is, how to make it possible)
-_WORDS: dict[Need, tuple[str, str]] = {
+#: need -> (description, how to make it available)
+_NEEDS: dict[Need, tuple[str, str]] = {
     "config": (
         "CONFIG GET",
         "use a user with +config|get, or ask the provider which of these it takes care of",
@@ -47,7 +47,7 @@ _WORDS: dict[Need, tuple[str, str]] = {
 
 
 def unchecked(checkup: Checkup, rules: Iterable[Rule]) -> Iterator[Finding]:
-    yield from _silent(checkup)
+    yield from _unreachable_nodes(checkup)
     if checkup.unasked:
         yield Finding(
             NOT_CHECKED,
@@ -57,14 +57,14 @@ def unchecked(checkup: Checkup, rules: Iterable[Rule]) -> Iterator[Finding]:
             "No deployment is that large: a node lists false addresses. No rule looked at the rest.",
             "see what the nodes list: CLUSTER NODES, INFO replication, SENTINEL REPLICAS",
         )
-    every = list(rules)
-    yield from _left_out(checkup, every)
-    for need, (what, fix) in _WORDS.items():
-        left_out = [r.id for r in every if need in r.needs]
+    all_rules = list(rules)
+    yield from _unusable_hosts(checkup, all_rules)
+    for need, (what, fix) in _NEEDS.items():
+        skipped = [r.id for r in all_rules if need in r.needs]
         reasons = by_key(
             (reason, node.name)
             for node in checkup.nodes
-            if left_out and (reason := _missing(checkup, node, need))
+            if skipped and (reason := _missing(checkup, node, need))
         )
         for reason, nodes in reasons.items():
             yield Finding(
@@ -72,13 +72,13 @@ def unchecked(checkup: Checkup, rules: Iterable[Rule]) -> Iterator[Finding]:
                 "info",
                 listed(nodes),
                 f"{what}: {reason}",
-                f"These rules did not look there: {', '.join(left_out)}.",
+                f"These rules did not look there: {', '.join(skipped)}.",
                 fix,
                 about=frozenset(nodes),
             )
 
 
-def _left_out(checkup: Checkup, rules: list[Rule]) -> Iterator[Finding]:
+def _unusable_hosts(checkup: Checkup, rules: list[Rule]) -> Iterator[Finding]:
     """Hosts that the user named, and that could not be used."""
     for host in checkup.left_out:
         what = "connections from it" if host.need == "vantage" else "the host"
@@ -94,8 +94,8 @@ def _left_out(checkup: Checkup, rules: list[Rule]) -> Iterator[Finding]:
         )
 
 
-def _silent(checkup: Checkup) -> Iterator[Finding]:
-    """Nodes that were not asked at all, by reason."""
+def _unreachable_nodes(checkup: Checkup) -> Iterator[Finding]:
+    """Reports nodes that could not be queried, grouped by reason."""
     reasons: dict[str, list[str]] = defaultdict(list)
     for node in checkup.nodes:
         if isinstance(node.view, Unreachable):
@@ -116,26 +116,26 @@ def _silent(checkup: Checkup) -> Iterator[Finding]:
 
 def _advice(reason: str) -> str:
     if "--trust-discovered" in reason or "--allow-clear-text" in reason:
-        return "if these are yours, say so with the option that is named"
+        return "if these are your servers, repeat the command with that option"
     if reason.startswith(("NOAUTH", "WRONGPASS", "ERR invalid password", "no password")):
         return "give the password: redis://:PASSWORD@HOST, REDKEEP_PASSWORD, or --password-file"
     if "max number of clients" in reason:
         return "make room first (maxclients-reached)"
     return (
-        "start them, or let this machine through to them; where they have another address that leads there from here, "
+        "start them, or let this machine through to them; if they are reachable at another address, "
         "name that as well: redkeep check FIRST OTHER ..."
     )
 
 
 def _missing(checkup: Checkup, node: Node, need: Need) -> str:
-    """Why this could not be examined on this node; empty if it was, or if the node did not answer at all."""
+    """Returns why ``need`` is unavailable for this node; empty if it is available or the node is unreachable."""
     if need == "restart":
         hidden = (
             node.process is not None and node.process.supervisor == "container" and not node.process.restart
         )
         return "it runs in a container, and the host does not show its restart policy" if hidden else ""
     if need in ("host", "process", "file"):
-        return _not_on_the_host(checkup, node, need)
+        return _missing_on_host(checkup, node, need)
     if need == "vantage":
         tried = {name: vantage.visits.get(node.address) for name, vantage in checkup.vantages.items()}
         return "; ".join(
@@ -147,26 +147,26 @@ def _missing(checkup: Checkup, node: Node, need: Need) -> str:
 
 
 def _refused(node: Node, need: Need) -> str:
-    """Its error message; empty if it answered, or if there is nothing to ask for."""
-    view, said = node.seen, node.details.refused
+    """Returns the server's error for ``need``; empty if it answered or ``need`` does not apply."""
+    view, errors = node.seen, node.details.refused
     if view is None or (view.role == "sentinel") != (need == "sentinel"):
         return ""
     lacking = {
         "config": not view.config,
         "acl": view.engine.version.major >= 6 and not view.acl,
         "cluster": view.cluster_hidden,
-        "sentinel": "sentinel" in said and not view.monitored,
-        "modules": "modules" in said or "details" in said,
-        "data": "data" in said or "details" in said,
-        "latency": "latency" in said or "details" in said,
+        "sentinel": "sentinel" in errors and not view.monitored,
+        "modules": "modules" in errors or "details" in errors,
+        "data": "data" in errors or "details" in errors,
+        "latency": "latency" in errors or "details" in errors,
     }
-    return said.get(need) or said.get("details", "refused") if lacking[need] else ""
+    return errors.get(need) or errors.get("details", "refused") if lacking[need] else ""
 
 
-def _not_on_the_host(checkup: Checkup, node: Node, need: Need) -> str:
+def _missing_on_host(checkup: Checkup, node: Node, need: Need) -> str:
     host = checkup.hosts.get(node.host)
     if host is None:
-        return "no way there: neither this machine nor one that --ssh names"
+        return "no access: it is not this machine, and --ssh does not name it"
     if isinstance(host.facts, Unreachable):
         return host.facts.reason
     if need == "process" and node.seen and node.process is None:

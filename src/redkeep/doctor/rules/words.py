@@ -20,15 +20,15 @@ Value = TypeVar("Value")
 
 
 def by_key(pairs: Iterable[tuple[Key, Value]]) -> dict[Key, list[Value]]:
-    """Key -> all values that came with it."""
-    found: dict[Key, list[Value]] = {}
+    """Groups the values by key."""
+    groups: dict[Key, list[Value]] = {}
     for key, value in pairs:
-        found.setdefault(key, []).append(value)
-    return found
+        groups.setdefault(key, []).append(value)
+    return groups
 
 
 def cli(checkup: Checkup, node: Node, *command: str) -> Command:
-    """The command line that sends this to the node. redis-cli takes the password from REDISCLI_AUTH."""
+    """Returns the shell command that sends ``command`` to the node. redis-cli reads the password from REDISCLI_AUTH."""
     if checkup.spec is not None:
         file = [] if checkup.target == "redkeep.yaml" else ["-f", checkup.target]
         options = ["--"] if any(word.startswith("-") for word in command) else []
@@ -38,7 +38,7 @@ def cli(checkup: Checkup, node: Node, *command: str) -> Command:
 
 
 def tls_options(checkup: Checkup, node: Node) -> tuple[str, ...]:
-    """TLS options of redis-cli for this node. It refuses certificates that are expired, or not signed by a known CA."""
+    """Returns redis-cli's TLS options for this node. An expired or untrusted certificate needs ``--insecure``."""
     visit = checkup.visit(node)
     if not (visit and visit.tls):
         return ()
@@ -46,8 +46,8 @@ def tls_options(checkup: Checkup, node: Node) -> tuple[str, ...]:
     return ("--tls", *(checkup.tls_options if trusted else (*checkup.tls_options, "--insecure")))
 
 
-class Setting(Command):
-    """Changes a setting of one node at run time and in its file. ``check --fix`` does the same (``Found.safe``)."""
+class SettingCommand(Command):
+    """Changes a setting of one node at run time and in its file. ``check --fix`` does the same (``Issue.safe``)."""
 
     node: Node
     name: str
@@ -56,51 +56,50 @@ class Setting(Command):
 
 @cache
 def meaning(rule: str) -> str:
-    """What a rule's findings mean: the first paragraph of "What it means" on its page."""
+    """Returns the first paragraph of "What it means" on the rule's page."""
     page = Path(__file__).parents[2] / "pages/en" / f"{rule}.md"
     paragraph = page.read_text(encoding="utf-8").partition("## What it means\n")[2].partition("\n\n")[0]
     return " ".join(paragraph.replace("`", "").split())
 
 
-def explained(topic: str) -> Command:
-    """The page with the whole procedure."""
+def explain_command(topic: str) -> Command:
     return Command(f"redkeep explain {topic}")
 
 
-def set_and_keep(checkup: Checkup, node: Node, name: str, value: str) -> str:
-    """Changes a setting at run time and in the file. In deployments of Redkeep, ``apply`` does it."""
+def set_and_save(checkup: Checkup, node: Node, name: str, value: str) -> str:
+    """Returns a fix that changes a setting at run time and in the file. In Redkeep deployments, ``apply`` does that."""
     if node.seen is not None and not node.seen.config:
         return f"{name} {value} where this server is configured (this user may not use CONFIG)"
     if checkup.spec is not None:
         return f"redkeep apply sets it again; by hand: {cli(checkup, node, 'CONFIG', 'SET', name, value)}"
     line = f"{cli(checkup, node, 'CONFIG', 'SET', name, value)} && {cli(checkup, node, 'CONFIG', 'REWRITE')}"
-    setting = Setting(line)
+    setting = SettingCommand(line)
     setting.node, setting.name, setting.value = node, name, value
     return setting
 
 
-def set_and_keep_on(checkup: Checkup, nodes: Sequence[Node], name: str, value: str) -> str:
-    """The same for several nodes: filled in for the first, the others by name."""
-    return set_and_keep(checkup, nodes[0], name, value) + and_on(nodes[1:])
+def set_and_save_on(checkup: Checkup, nodes: Sequence[Node], name: str, value: str) -> str:
+    """Returns ``set_and_save`` for the first node, followed by the names of the others."""
+    return set_and_save(checkup, nodes[0], name, value) + same_on(nodes[1:])
 
 
 def set_on_each(checkup: Checkup, nodes: Sequence[Node], name: str, value: str) -> tuple[str, ...]:
-    """A line for each of them."""
-    return tuple(dict.fromkeys(set_and_keep(checkup, node, name, value) for node in nodes))
+    """Returns one ``set_and_save`` line for each node."""
+    return tuple(dict.fromkeys(set_and_save(checkup, node, name, value) for node in nodes))
 
 
-def keep_users(checkup: Checkup, node: Node) -> Command:
+def save_users(checkup: Checkup, node: Node) -> Command:
     """Saves changes of ACL SETUSER for the next start."""
     return cli(checkup, node, *(("ACL", "SAVE") if node.setting("aclfile") else ("CONFIG", "REWRITE")))
 
 
-def and_on(others: Sequence[Node]) -> str:
+def same_on(others: Sequence[Node]) -> str:
     """``; the same on b, c``, or nothing."""
     return f"; the same on {listed(others)}" if others else ""
 
 
 def on_host(checkup: Checkup, node: Node, command: str) -> Command:
-    """A command line for the node's host, typed on this machine."""
+    """Wraps a command in ``ssh`` if the node is on another host."""
     host = checkup.hosts.get(node.host)
     if host is None or host.here:
         return Command(command)
@@ -113,14 +112,14 @@ def on_host(checkup: Checkup, node: Node, command: str) -> Command:
 
 
 def file_of(node: Node) -> str:
-    """The configuration file that it was started with."""
+    """Returns the path of the node's configuration file, or a placeholder."""
     return (node.seen.info.get("config_file", "") if node.seen else "") or "(the one it is started with)"
 
 
 def reachable_address(checkup: Checkup, node: Node) -> str:
-    """The IP address at which the node answered, if others can use it, too; else empty."""
-    found = [vantage.visits.get(node.address) for vantage in checkup.vantages.values()]
-    if any(v is not None and v.outcome != "untried" and not v.connects for v in found):
+    """Returns the IP address at which the node answered; empty if other machines cannot use it."""
+    visits = [vantage.visits.get(node.address) for vantage in checkup.vantages.values()]
+    if any(v is not None and v.outcome != "untried" and not v.connects for v in visits):
         return ""
     try:
         parsed = str(ipaddress.ip_address(node.address.host))
@@ -129,8 +128,8 @@ def reachable_address(checkup: Checkup, node: Node) -> str:
     return "" if node.seen is None or is_loopback(parsed) else parsed
 
 
-def start(checkup: Checkup, addresses: Iterable[Address]) -> str:
-    """What to do about nodes that do not answer."""
+def start_advice(checkup: Checkup, addresses: Iterable[Address]) -> str:
+    """Returns advice for unreachable nodes, depending on how the connection failed."""
     off: list[str] = []
     stopped: list[Address] = []
     hanging: list[Address] = []
@@ -171,32 +170,37 @@ def start(checkup: Checkup, addresses: Iterable[Address]) -> str:
 
 
 def announce_fix(checkup: Checkup, rule: str, owner: Node | None) -> tuple[str, ...]:
-    """How the owner gets to announce another address. Others may use the old one, so ``check --fix`` changes one node at a
-    time, and restores the address if the others lose the node."""
+    """Returns the fix for a wrong announced address. Peers may depend on the old address, so ``check --fix`` changes
+    one node at a time, and reverts the change if they lose contact.
+    """
     if checkup.spec is not None:
         return "check private: and public: in the deployment file, then:", Command("redkeep apply")
     if owner is not None and reachable_address(checkup, owner):
-        return "let it announce another address, which is taken back if the others lose it:", repair(checkup)
-    return "redkeep check with the address that clients shall use can change this; by hand:", explained(rule)
+        return "let it announce another address, which is reverted if its peers lose contact:", fix_command(
+            checkup
+        )
+    return "redkeep check with the address that clients shall use can change this; by hand:", explain_command(
+        rule
+    )
 
 
-def repair(checkup: Checkup) -> Command:
-    """The command line that shows the safe repairs of this deployment, and carries them out when approved."""
+def fix_command(checkup: Checkup) -> Command:
+    """Returns the ``redkeep check --fix`` command for this deployment."""
     places = [f"--from {shlex.quote(name)}" for name in checkup.places if name not in (HERE, THE_HOSTS)]
     return Command(
         " ".join(["redkeep check", *map(shlex.quote, checkup.target.split(", ")), *places, "--fix"])
     )
 
 
-#: Seconds in which a Sentinel finds all replicas (INFO every 10 s) and Sentinels (a greeting every 2 s) again.
-_LEARNS = 30
+#: Time that a Sentinel needs to rediscover all replicas (INFO every 10 s) and Sentinels (hello every 2 s).
+_DISCOVERY_S = 30
 
 
 def reset_fix(checkup: Checkup, name: str, sentinels: Iterable[str]) -> tuple[str, ...]:
-    """Sentinels are reset one at a time, so that the others go on watching."""
+    """Resets the Sentinels one at a time, so that the others keep monitoring."""
     by_name = {n.name: n for n in checkup.nodes}
     commands = [cli(checkup, by_name[s], "SENTINEL", "RESET", name) for s in dict.fromkeys(sentinels)]
-    wait = Command(f"sleep {_LEARNS}")
+    wait = Command(f"sleep {_DISCOVERY_S}")
     return tuple(line for command in commands for line in (command, wait))[:-1]
 
 
@@ -211,37 +215,39 @@ def new_password(checkup: Checkup, is_open: bool = False) -> tuple[str, ...]:
         return (
             "all at once: requirepass and masterauth of every server, auth-pass of the Sentinels, the applications",
         )
-    client = to_each(checkup, servers)
-    files = [n for n in servers if n.setting("aclfile")]
-    rest = [n for n in servers if n not in files]
+    client = loop_cli(checkup, servers)
+    with_aclfile = [n for n in servers if n.setting("aclfile")]
+    rest = [n for n in servers if n not in with_aclfile]
     lines: list[str] = [Command("NEW=$(openssl rand -hex 16); echo $NEW")]
     if not is_open:
-        lines += loop(servers, f'{client} ACL SETUSER default ">$NEW"')
+        lines += shell_loop(servers, f'{client} ACL SETUSER default ">$NEW"')
     default = [
         n for n in servers if (n.setting("masteruser") or n.setting("primaryuser") or "default") == "default"
     ]
-    lines += loop(default, f"{client} CONFIG SET masteruser default; {client} CONFIG SET masterauth $NEW")
-    lines += [*loop(files, f"{client} ACL SAVE"), *loop(rest, f"{client} CONFIG REWRITE")]
+    lines += shell_loop(
+        default, f"{client} CONFIG SET masteruser default; {client} CONFIG SET masterauth $NEW"
+    )
+    lines += [*shell_loop(with_aclfile, f"{client} ACL SAVE"), *shell_loop(rest, f"{client} CONFIG REWRITE")]
     if all("default" in n.details.sentinel_users for n in servers if n.details.sentinel_users):
-        sentinel = to_each(checkup, sentinels)
+        sentinel = loop_cli(checkup, sentinels)
         for name in dict.fromkeys(e.name for _, v in checkup.sentinels for e in v.monitored):
-            told = f"{sentinel} SENTINEL SET {shlex.quote(name)}"
-            lines += loop(sentinels, f"{told} auth-user default; {told} auth-pass $NEW")
+            prefix = f"{sentinel} SENTINEL SET {shlex.quote(name)}"
+            lines += shell_loop(sentinels, f"{prefix} auth-user default; {prefix} auth-pass $NEW")
     lines.append("give the applications this password, with the user name default; when all of them have it:")
-    # in one connection: the next one has to log in with the new one
+    # use a single connection: the next one would need the new password
     last = "ACL SETUSER default resetpass >%s\\n"
-    lines += loop(files, f"printf '{last}ACL SAVE\\n' $NEW | {client}")
-    lines += loop(rest, f"printf 'CONFIG SET requirepass %s\\nCONFIG REWRITE\\n' $NEW | {client}")
+    lines += shell_loop(with_aclfile, f"printf '{last}ACL SAVE\\n' $NEW | {client}")
+    lines += shell_loop(rest, f"printf 'CONFIG SET requirepass %s\\nCONFIG REWRITE\\n' $NEW | {client}")
     return tuple(lines)
 
 
-def to_each(checkup: Checkup, nodes: Sequence[Node]) -> str:
-    """redis-cli for ``loop``, with ``$n`` for the node."""
+def loop_cli(checkup: Checkup, nodes: Sequence[Node]) -> str:
+    """Returns a redis-cli command for ``shell_loop``, with ``$n`` as the node's address."""
     encrypted = next((options for n in nodes if (options := tls_options(checkup, n))), ())
     return f"{shlex.join(('redis-cli', *encrypted[1:]))} -u {'rediss' if encrypted else 'redis'}://$n"
 
 
-def loop(nodes: Sequence[Node], said: str) -> tuple[Command, ...]:
-    """A loop of the shell over these nodes, ``$n`` in what is said."""
-    every = " ".join(shlex.quote(str(n.address)) for n in nodes)
-    return (Command(f"for n in {every}; do {said}; done"),) if nodes else ()
+def shell_loop(nodes: Sequence[Node], body: str) -> tuple[Command, ...]:
+    """Returns a shell loop that runs ``body`` with ``$n`` set to each node's address."""
+    addresses = " ".join(shlex.quote(str(n.address)) for n in nodes)
+    return (Command(f"for n in {addresses}; do {body}; done"),) if nodes else ()

@@ -1,1 +1,1 @@
-"""What servers say of themselves and of each other, in the form that rules and repairs ask for. Pure."""
+"""Facts derived from what servers report, for use by doctor rules and repairs. Pure."""

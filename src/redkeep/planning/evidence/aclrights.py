@@ -1,4 +1,4 @@
-"""What a user may run, read from ACL LIST."""
+"""Parses ACL LIST and determines which commands a user may run."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from functools import lru_cache
 from redkeep.model.commands import allowed, members
 from redkeep.model.values import Value
 
-#: What tells nothing of the data and changes nothing: health checks of a load balancer may have it without a password.
+#: Commands that reveal no data and change nothing. A load balancer's health check may run them without a password.
 _HARMLESS_WORDS = (
     "ping echo auth hello reset quit info time role command client|setname client|setinfo client|id"
 )
@@ -16,9 +16,9 @@ _HARMLESS = frozenset().union(*map(members, _HARMLESS_WORDS.split()))
 
 
 class AclUser(Value):
-    """One line of ACL LIST. ``digests`` are SHA-256 of the passwords; ``rules`` the command rules in their order.
+    """One line of ACL LIST. ``digests``: SHA-256 of the passwords. ``rules``: the command rules, in order.
 
-    ``selectors``: the command rules of each further set of rights (7.0), of which one is enough.
+    ``selectors``: the command rules of each selector (7.0). A command is allowed if any set of rules allows it.
     """
 
     name: str
@@ -30,7 +30,7 @@ class AclUser(Value):
 
 
 def users(lines: Iterable[str]) -> tuple[AclUser, ...]:
-    """Those of a deployment's servers are mostly the same, and read once."""
+    """Parses ACL LIST. Cached, because the servers of a deployment mostly have the same users."""
     return _users(tuple(lines))
 
 
@@ -65,12 +65,12 @@ def _commands(words: Iterable[str]) -> tuple[str, ...]:
 
 
 def harmless(user: AclUser) -> bool:
-    """Whether all that the user may run tells nothing of the data and changes nothing."""
+    """Whether the user can only run commands that reveal no data and change nothing."""
     return all(allowed(rules) <= _HARMLESS for rules in (user.rules, *user.selectors))
 
 
 @lru_cache(maxsize=1024)
 def permitted(user: AclUser, command: str) -> bool:
-    """Whether one of the sets of rules leaves the user the whole command or ``command|subcommand``."""
+    """Whether any of the user's rule sets allows the whole command, or ``command|subcommand``."""
     parts = {name for name in members(command) if "|" in name and not name.endswith("|help")} or {command}
     return any(parts <= allowed(rules) for rules in (user.rules, *user.selectors))

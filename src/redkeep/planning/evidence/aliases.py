@@ -1,7 +1,7 @@
-"""Addresses under which others know a node that was asked elsewhere: behind a NAT each server has several.
+"""Matches additional addresses to known nodes. Behind a NAT, each server has several addresses.
 
-``10.0.0.12:6379``, which a Sentinel lists with a run ID, is the server that told us this run ID at its public address:
-one server, and not a second one that does not answer.
+Example: a Sentinel lists ``10.0.0.12:6379`` with a run ID, and a server reports the same run ID at its public
+address. Both are one server, so ``10.0.0.12:6379`` must not be reported as unreachable.
 """
 
 from __future__ import annotations
@@ -12,59 +12,59 @@ from dataclasses import replace
 
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.topology import Address
-from redkeep.planning.evidence.handouts import handouts
+from redkeep.planning.evidence.handouts import advertised_addresses
 from redkeep.planning.evidence.trust import is_loopback
 
 
-def recognised(checkup: Checkup, named: Collection[Address]) -> Checkup:
-    """Without the nodes that are others' further addresses, except where the user ``named`` them."""
+def merge_aliases(checkup: Checkup, named: Collection[Address]) -> Checkup:
+    """Drops unreachable nodes that are only aliases of other nodes, unless the user ``named`` them."""
     known = aliases(checkup)
     nodes = tuple(n for n in checkup.nodes if n.seen or n.address not in known or n.address in named)
     return replace(checkup, nodes=nodes, known_as=known)
 
 
 def aliases(checkup: Checkup) -> Mapping[Address, str]:
-    """Address -> name of the node that is meant by it, for addresses that were not asked."""
-    seen = replace(checkup, nodes=tuple(n for n in checkup.nodes if n.seen), known_as={})
-    asked = {n.address for n in seen.nodes}
-    told: dict[Address, set[str]] = defaultdict(set)
-    for handout in handouts(seen):
-        owner = seen.by_id(handout.identity) if handout.identity else None
+    """Returns address -> node name, for addresses at which no node was observed."""
+    reachable = replace(checkup, nodes=tuple(n for n in checkup.nodes if n.seen), known_as={})
+    asked = {n.address for n in reachable.nodes}
+    owners: dict[Address, set[str]] = defaultdict(set)
+    for handout in advertised_addresses(reachable):
+        owner = reachable.by_id(handout.identity) if handout.identity else None
         if owner is not None:
-            told[handout.address].add(owner.name)
-    for node, view in seen.replicas:
-        primary = seen.primary_of(node)
+            owners[handout.address].add(owner.name)
+    for node, view in reachable.replicas:
+        primary = reachable.primary_of(node)
         if primary is not None and view.primary and view.link_up and not view.cluster:
-            if line := line_of(seen, primary, node):
-                told[line].add(node.name)
-            told[view.primary].add(primary.name)
+            if line := listed_address(reachable, primary, node):
+                owners[line].add(node.name)
+            owners[view.primary].add(primary.name)
     return {
         address: next(iter(names))
-        for address, names in told.items()
+        for address, names in owners.items()
         if len(names) == 1 and address not in asked and not is_loopback(address.host)
     }
 
 
-def line_of(checkup: Checkup, primary: Node, replica: Node) -> Address | None:
-    """The address under which its primary lists a replica; ``None`` where that cannot be told."""
-    view, theirs = replica.seen, primary.seen
-    if view is None or theirs is None or not view.link_up:
+def listed_address(checkup: Checkup, primary: Node, replica: Node) -> Address | None:
+    """Returns the address at which the primary lists this replica, or ``None`` if that is unclear."""
+    view, primary_view = replica.seen, primary.seen
+    if view is None or primary_view is None or not view.link_up:
         return None
     port = replica.setting("replica-announce-port") or "0"
     port = port if port != "0" else view.info.get("tcp_port", "")
-    lines = {line.address for line in theirs.replicas if str(line.address.port) == port}
+    lines = {line.address for line in primary_view.replicas if str(line.address.port) == port}
     listed = _listed(checkup)
-    mine = {replica.address, *{a for a, i in listed if i == view.run_id}} & lines
-    if len(mine) == 1:
-        return mine.pop()
-    # its link is up, so that one of these lines is its own
+    matches = {replica.address, *{a for a, i in listed if i == view.run_id}} & lines
+    if len(matches) == 1:
+        return matches.pop()
+    # The replica's link is up, so one of these lines must belong to it.
     others = {a for a, i in listed if i and i != view.run_id}
     left = {a for a in lines - others if checkup.at(a) in (None, replica)}
     return left.pop() if len(left) == 1 else None
 
 
 def _listed(checkup: Checkup) -> set[tuple[Address, str]]:
-    """Replicas as Sentinels list them, with their run IDs."""
+    """Returns the address and run ID of each replica that a Sentinel lists."""
     return {
         (watched.address, watched.run_id)
         for _, view in checkup.sentinels

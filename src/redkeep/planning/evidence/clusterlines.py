@@ -1,4 +1,4 @@
-"""Lines of CLUSTER NODES with the nodes that send them: N nodes send N lines each, and most of these are the same."""
+"""Groups the lines of CLUSTER NODES. N nodes report N lines each, and most of these are identical."""
 
 from __future__ import annotations
 
@@ -8,31 +8,31 @@ from collections.abc import Iterable
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.topology import ClusterNode, ClusterView, NodeView
 
-#: A line, and the nodes that send it in the same words.
-Said = tuple["ClusterNode", list["Node"]]
+#: A line, and the nodes that report it.
+ReportedLine = tuple["ClusterNode", list["Node"]]
 
 
-def said_by(members: Iterable[tuple[Node, ClusterView]]) -> list[Said]:
-    """What was read as one (``cluster_node`` in wire/replies.py) is told as one."""
+def group_lines(members: Iterable[tuple[Node, ClusterView]]) -> list[ReportedLine]:
+    """Groups by object identity: ``cluster_node`` in wire/replies.py returns the same object for identical lines."""
     lines: dict[int, ClusterNode] = {}
-    by: dict[int, list[Node]] = defaultdict(list)
+    reporters: dict[int, list[Node]] = defaultdict(list)
     for node, view in members:
         keys = list(map(id, view.nodes))
         lines.update(zip(keys, view.nodes, strict=True))
         for key in keys:
-            by[key].append(node)
-    return [(line, by[key]) for key, line in lines.items()]
+            reporters[key].append(node)
+    return [(line, reporters[key]) for key, line in lines.items()]
 
 
-def clustered(seen: Iterable[tuple[Node, NodeView]]) -> list[tuple[Node, ClusterView]]:
-    """The servers of Clusters among these."""
+def cluster_members(seen: Iterable[tuple[Node, NodeView]]) -> list[tuple[Node, ClusterView]]:
+    """Returns the servers that run in Cluster mode, with their Cluster views."""
     return [(n, v.cluster) for n, v in seen if v.cluster and v.role != "sentinel"]
 
 
-def said(checkup: Checkup) -> list[Said]:
-    """By all nodes; worked out once for a checkup."""
-    return checkup.once(_said)
+def reported_lines(checkup: Checkup) -> list[ReportedLine]:
+    """Returns the grouped lines of all nodes. Cached per checkup."""
+    return checkup.once(_reported_lines)
 
 
-def _said(checkup: Checkup) -> list[Said]:
-    return said_by(clustered(checkup.seen))
+def _reported_lines(checkup: Checkup) -> list[ReportedLine]:
+    return group_lines(cluster_members(checkup.seen))

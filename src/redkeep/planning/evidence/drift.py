@@ -1,4 +1,4 @@
-"""Where a server's running settings, its file and the deployment file differ."""
+"""Finds differences between a server's running settings, its configuration file and the deployment file."""
 
 from __future__ import annotations
 
@@ -8,19 +8,21 @@ from redkeep.model.checkup import Node
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.config import SECRET_SETTINGS, same_value
 
-#: Of a file, what says nothing about the running value: lists of other things, what the start changes or the role,
-#: and what the operating system cuts down (rule file-limit).
+#: Directives that do not predict the running value: lists of other things, values that depend on the start or the
+#: role, and values that the operating system lowers (rule file-limit).
 _NOT_COMPARED = frozenset(
     {"user", "loadmodule", "rename-command", "replicaof", "sentinel", "daemonize", "supervised", "maxclients"}
 )
 
 
-#: Characters of a value, at most.
-_SHOWN = 60
+#: Maximum number of characters shown of a value.
+_MAX_CHARS = 60
 
 
 class Difference(Value):
-    """``None``: not known there, or not different there. ``by_server``: it wrote the line of its file itself."""
+    """``file`` and ``wanted`` are ``None`` if unknown or equal to ``running``. ``by_server``: the server wrote the
+    line.
+    """
 
     name: str
     running: str
@@ -29,21 +31,21 @@ class Difference(Value):
     by_server: bool = False
 
     def said(self, file: str) -> str:
-        """For people; secrets are not shown."""
+        """Describes the difference for users, without secrets."""
         if self.name in SECRET_SETTINGS:
             parts = [*(["its file"] if self.file is not None else [])]
             parts += ["the deployment file"] if self.wanted is not None else []
-            return f"{self.name} is another one than in {' and in '.join(parts)}"
-        text = f"{self.name} is {_shown(self.running)} (CONFIG GET)"
+            return f"{self.name} differs from the value in {' and in '.join(parts)}"
+        text = f"{self.name} is {_shorten(self.running)} (CONFIG GET)"
         if self.file is not None:
-            text += f", {_shown(self.file)} in {file}"
+            text += f", {_shorten(self.file)} in {file}"
         if self.wanted is not None:
-            text += f", {_shown(self.wanted)} by the deployment file"
+            text += f", {_shorten(self.wanted)} by the deployment file"
         return text
 
 
 def differences(node: Node) -> Iterator[Difference]:
-    """In the order of their names. Settings that could not be read, or that the version has not, are left out."""
+    """Yields the differences by name. Skips settings that could not be read or that this version lacks."""
     view, process = node.seen, node.process
     if view is None or not view.config:
         return
@@ -56,7 +58,7 @@ def differences(node: Node) -> Iterator[Difference]:
             continue
         file = in_file.get(name) if name not in skipped else None
         if name == "dir" and file and not file.startswith("/"):
-            file = None  # the server shows the folder that it meant
+            file = None  # the server reports the absolute path
         other_file = file is not None and not same_value(name, file, running)
         other_wanted = name in wanted and not same_value(name, wanted[name], running)
         if other_file or other_wanted:
@@ -71,17 +73,17 @@ def differences(node: Node) -> Iterator[Difference]:
 
 
 def _in_file(settings: Mapping[str, tuple[str, ...]]) -> dict[str, str]:
-    """One value for each: the last line counts, but for those whose lines add up."""
-    found = {name: values[-1] for name, values in settings.items() if values}
+    """Returns one value per setting. The last line wins, except for settings whose lines accumulate."""
+    effective = {name: values[-1] for name, values in settings.items() if values}
     if "save" in settings:
         points: list[str] = []
         for value in settings["save"]:
             points = [*points, *value.split()] if value else []
-        found["save"] = " ".join(points)
+        effective["save"] = " ".join(points)
     if limits := settings.get("client-output-buffer-limit"):
-        found["client-output-buffer-limit"] = " ".join(limits)
-    return found
+        effective["client-output-buffer-limit"] = " ".join(limits)
+    return effective
 
 
-def _shown(value: str) -> str:
-    return (value if len(value) <= _SHOWN else f"{value[:_SHOWN]}...") if value else "(empty)"
+def _shorten(value: str) -> str:
+    return (value if len(value) <= _MAX_CHARS else f"{value[:_MAX_CHARS]}...") if value else "(empty)"

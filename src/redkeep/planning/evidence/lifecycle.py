@@ -1,7 +1,7 @@
-"""Which versions still get security fixes, and which known remote flaws a version has.
+"""End-of-life dates and known remote vulnerabilities of engine versions.
 
-Dates are those of endoflife.date and of the projects' own pages ("Security policy" of Redis, "Releases" of Valkey), read
-in November 2026; flaws are those of the release notes and CVE records of both. What is not in here is not judged.
+Dates come from endoflife.date, Redis's "Security policy" and Valkey's "Releases", read in November 2026.
+Vulnerabilities come from the release notes and CVE records. Anything not listed here is not checked.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from redkeep.model.values import Value
 #: major, minor
 Line = tuple[int, int]
 
-#: The day after which a line gets no fixes; ``None``: none is known yet.
+#: The last day on which a release line gets fixes; ``None``: not known yet.
 _ENDS: dict[Flavor, dict[Line, date | None]] = {
-    # Redis keeps the three newest lines, and what its security policy lists beside: 6.2, 7.2 and 7.4 had fixes in
-    # August 2026, 8.0 had none after February.
+    # Redis maintains the three newest lines, plus those in its security policy: 6.2, 7.2 and 7.4 had fixes in August
+    # 2026, 8.0 had none after February.
     "redis": {
         (5, 0): date(2022, 4, 27),
         (6, 0): date(2022, 5, 31),
@@ -31,8 +31,8 @@ _ENDS: dict[Flavor, dict[Line, date | None]] = {
         (8, 0): date(2026, 2, 11),
         (8, 2): None,
     },
-    # Valkey: three years of maintenance from a line's first release; the last line of a major version five of
-    # security fixes.
+    # Valkey maintains a line for three years from its first release. The last line of a major version gets five years
+    # of security fixes.
     "valkey": {
         (7, 2): date(2029, 4, 16),
         (8, 0): date(2027, 9, 15),
@@ -42,18 +42,19 @@ _ENDS: dict[Flavor, dict[Line, date | None]] = {
 }
 
 
-class Flaw(Value):
-    """``fixed``: by line the patch release that mends it; lines after the last one had it mended from their start,
-    lines before and in between never. ``tls``: only servers with a TLS port have it. ``stranger``: it needs no password."""
+class Vulnerability(Value):
+    """``fixed``: release line -> the patch release with the fix. Newer lines are not affected; other unlisted lines
+    have no fix. ``tls``: affects only servers with a TLS port. ``pre_auth``: can be exploited without a password.
+    """
 
     id: str
     what: str
     fixed: Mapping[Flavor, Mapping[Line, int]]
     tls: bool = False
-    stranger: bool = False
+    pre_auth: bool = False
 
     def fix(self, engine: Engine) -> str | None:
-        """The release that mends it, ``""`` where its line has none, ``None`` where it is not concerned."""
+        """Returns the release with the fix, ``""`` if the engine's line has none, or ``None`` if it is not affected."""
         lines = self.fixed.get(engine.flavor)
         line = (engine.version.major, engine.version.minor)
         if lines is None or line > max(lines):
@@ -64,9 +65,9 @@ class Flaw(Value):
         return None if engine.version.patch >= patch else f"{line[0]}.{line[1]}.{patch}"
 
 
-FLAWS = (
+VULNERABILITIES = (
     # Advisory and releases of October 2025; Redis 8.4 and Valkey 9.0 came after it.
-    Flaw(
+    Vulnerability(
         "CVE-2025-49844",
         "anyone who may run a script can run code on the host",
         {
@@ -75,9 +76,9 @@ FLAWS = (
         },
     ),
     # CVE record of CISA, August 2026: without a password, where TLS is on.
-    Flaw(
+    Vulnerability(
         "CVE-2026-81934",
-        "a stranger may run code on the host through the TLS port",
+        "anyone can run code on the host through the TLS port",
         {
             "redis": {
                 (6, 2): 24,
@@ -91,18 +92,18 @@ FLAWS = (
             }
         },
         tls=True,
-        stranger=True,
+        pre_auth=True,
     ),
-    # Release notes of July 2026. Which 7.2 release has it they do not say: 0, not judged.
-    Flaw(
+    # Release notes of July 2026. They do not name the fixed 7.2 release, so 7.2 is not checked (patch 0).
+    Vulnerability(
         "CVE-2026-56684",
-        "a client that may kill others runs code on the host through the TLS port",
+        "a client that may kill other connections can run code on the host through the TLS port",
         {"valkey": {(7, 2): 0, (8, 0): 10, (8, 1): 9, (9, 0): 5, (9, 1): 1}},
         tls=True,
     ),
 )
 
-#: Until when distributions send fixes to everybody (long term support of volunteers included); their own schedules.
+#: End of public security support, from each distribution's own schedule. Includes community LTS.
 _DISTRIBUTIONS: dict[tuple[str, str], date] = {
     ("debian", "9"): date(2022, 6, 30),
     ("debian", "10"): date(2024, 6, 30),
@@ -126,22 +127,22 @@ _DISTRIBUTIONS: dict[tuple[str, str], date] = {
     ("almalinux", "9"): date(2032, 5, 31),
 }
 
-#: Packages from the makers of the servers, or that repackage their releases: their version number is the server's.
+#: Vendors that package upstream releases, so that the package version is the server's real version.
 _UPSTREAM = re.compile(r"redis\.(?:com|io)|redis ?labs|remi|percona|bitnami", re.IGNORECASE)
 
 
 def end_of_fixes(engine: Engine) -> date | None:
-    """The day, past or to come, where it is known. What is older than the table ended before its first line."""
+    """Returns the end-of-life date, if known. Versions older than the table get the date of its oldest line."""
     ends = _ENDS[engine.flavor]
     line = (engine.version.major, engine.version.minor)
     return ends[min(ends)] if line < min(ends) else ends.get(line)
 
 
 def end_of_distribution(system: str, version: str) -> date | None:
-    """By the ID and VERSION_ID of os-release; ``None`` where nothing is known."""
+    """Returns the end of support for the ID and VERSION_ID of os-release, or ``None`` if unknown."""
     return _DISTRIBUTIONS.get((system, version)) or _DISTRIBUTIONS.get((system, version.partition(".")[0]))
 
 
-def of_distribution(package: Package) -> bool:
-    """Whether a distribution made it, which mends flaws without a new number."""
+def is_distro_package(package: Package) -> bool:
+    """Whether a distribution built the package. Distributions backport fixes without changing the version number."""
     return not _UPSTREAM.search(f"{package.vendor} {package.version}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 
-#: Shorter ones fall to trying: a server checks some hundred thousand a second.
+#: Shorter passwords can be brute-forced: a server checks several hundred thousand per second.
 SHORTEST = 12
 
 #: From lists of leaked passwords, tutorials, images and honeypots of Redis.
@@ -22,12 +22,12 @@ _COMMON = """
 """
 COMMON = frozenset(_COMMON.split())
 
-#: As ACL LIST shows passwords.
+#: In the form that ACL LIST shows.
 COMMON_DIGESTS = frozenset(hashlib.sha256(word.encode()).hexdigest() for word in COMMON)
 
 
 def weakness(password: str) -> str:
-    """What is weak about it, as the end of a sentence; empty where nothing is known to be."""
+    """Returns why the password is weak, as the end of a sentence. Empty if no weakness is known."""
     if password.lower() in COMMON:
         return "one of the most common ones"
     if len(password) < SHORTEST:

@@ -1,29 +1,29 @@
-"""How fast a primary's replicas are sent writes, from two looks at its INFO."""
+"""Estimates the rate at which a primary sends writes to its replicas, from two samples of INFO."""
 
 from __future__ import annotations
 
 from redkeep.model.checkup import Node, number
 from redkeep.model.topology import NodeView
 
-#: Bytes that may be on the way to a replica without it counting as behind.
-BYTES = 1024**2
+#: Bytes that may be in flight to a replica before it counts as lagging.
+MAX_LAG_BYTES = 1024**2
 #: Seconds of writes that a backlog should hold.
 BACKLOG_S = 60
 
 
-def wants_second_look(view: NodeView) -> bool:
-    """Whether a primary's INFO, once more a moment later, could make any of these rules say something."""
+def needs_second_sample(view: NodeView) -> bool:
+    """Whether a second INFO sample of this primary could reveal replica lag or a backlog that is too small."""
     if not view.replicas:
         return False
     behind = max(view.offset - line.offset for line in view.replicas)
     backlog = number(view.info.get("repl_backlog_size"))
-    return behind > BYTES or _average(view) * BACKLOG_S > backlog
+    return behind > MAX_LAG_BYTES or _average(view) * BACKLOG_S > backlog
 
 
 def write_rate(primary: Node, view: NodeView) -> float:
-    """Bytes each second that replicas are sent. A single burst between two looks is none: the server's own average counts.
+    """Returns the bytes per second sent to a replica, capped by the server's own average to ignore a single burst.
 
-    The average is over some 1.6 s, and of what is sent to all replicas (7.0), or of what arrives at all.
+    That average covers about 1.6 s. It measures replication output since 7.0, and all input before.
     """
     details = primary.details
     written = number(details.later.get("master_repl_offset")) - view.offset
@@ -33,7 +33,7 @@ def write_rate(primary: Node, view: NodeView) -> float:
 
 
 def input_rate(view: NodeView) -> float:
-    """Bytes that arrive each second: what is written where no replica is linked."""
+    """Returns the bytes per second that the server receives. Stands in for the write rate if no replica is connected."""
     try:
         return float(view.info.get("instantaneous_input_kbps", "0")) * 1024
     except ValueError:

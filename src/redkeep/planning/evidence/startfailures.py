@@ -1,4 +1,4 @@
-"""Why a server does not start: what its log, its journal or its unit says, and the commands that cure it on its host."""
+"""Diagnoses why a server does not start, from its log, journal and unit, and suggests commands that fix it."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from redkeep.model.checkup import ServerLog
 from redkeep.model.values import Value
 
 Groups = tuple[str, ...]
-#: What may become part of a command from a log.
+#: Log text that is safe to put into a command.
 _SAFE = re.compile(r"[\w./:*-]*", re.ASCII)
 
 
 class StartFailure(Value):
-    """``said``: the line that tells. ``advice`` stands before the commands."""
+    """``said``: the log line that shows the cause. ``advice`` is printed before the commands."""
 
     said: str
     advice: str
@@ -23,31 +23,35 @@ class StartFailure(Value):
 
 
 def start_failure(log: ServerLog) -> StartFailure:
-    """The journal of the last start comes first: a server that cannot read its file has not written its log yet."""
+    """Returns the diagnosis. Checks the journal first: a server that cannot read its configuration writes no log."""
     if log.properties.get("LoadState") == "masked":
         unmask = f"systemctl unmask {shlex.quote(log.unit)}"
         return StartFailure("it is masked, so systemd does not start it", "start it:", (unmask, restart(log)))
     if log.properties.get("ActiveState") == "inactive" and log.properties.get("Result") == "success":
-        again = (f"{log.container} update --restart unless-stopped {shlex.quote(log.unit)}",)
-        once = log.container and log.properties.get("Restart") == "no"
+        auto_restart = (f"{log.container} update --restart unless-stopped {shlex.quote(log.unit)}",)
+        no_restart = log.container and log.properties.get("Restart") == "no"
         return StartFailure(
-            "it was stopped, and did not fail", "start it:", (restart(log), *(again if once else ()))
+            "it was stopped, and did not fail",
+            "start it:",
+            (restart(log), *(auto_restart if no_restart else ())),
         )
     for text in ("\n".join(log.journal), "\n".join(log.lines)):
-        found = [(m, advice, cure) for pattern, advice, cure in _CAUSES for m in re.finditer(pattern, text)]
-        if found:
-            # the last words are what it died of; what stands before may be a warning
-            match, advice, cure = max(found, key=lambda one: one[0].end())
-            if cure is _without_line and log.container and not log.config_file:
+        matches = [(m, advice, fix) for pattern, advice, fix in _CAUSES for m in re.finditer(pattern, text)]
+        if matches:
+            # The last match is the cause; earlier ones may be warnings.
+            match, advice, fix = max(matches, key=lambda item: item[0].end())
+            if fix is _comment_out and log.container and not log.config_file:
                 return StartFailure(
-                    _shown(match[0]),
+                    _one_line(match[0]),
                     "correct this option in docker-compose.yml, or after the image's name in docker run, and create the "
                     "container again; its volume keeps the data",
                 )
             groups = tuple(group or "" for group in match.groups())
-            if not all(map(_SAFE.fullmatch, groups)):  # applications can write into the log what they like
-                return StartFailure(_shown(match[0]), "see its last words:", (_words(log), restart(log)))
-            return StartFailure(_shown(match[0]), advice, (*cure(log, groups), restart(log)))
+            if not all(map(_SAFE.fullmatch, groups)):  # applications can write any text into the log
+                return StartFailure(
+                    _one_line(match[0]), "read the end of its log:", (_log_command(log), restart(log))
+                )
+            return StartFailure(_one_line(match[0]), advice, (*fix(log, groups), restart(log)))
     status, result = log.properties.get("ExecMainStatus", ""), log.properties.get("Result", "")
     if result == "oom-kill":
         return StartFailure(
@@ -65,14 +69,16 @@ def start_failure(log: ServerLog) -> StartFailure:
             "let it tell systemd:",
             (f"echo 'supervised systemd' >> {shlex.quote(log.config_file)}", restart(log)),
         )
-    last = next((line for line in reversed((*log.lines, *log.journal)) if line.strip()), "no word in its log")
+    last = next((line for line in reversed((*log.lines, *log.journal)) if line.strip()), "its log is empty")
     return StartFailure(
-        _shown(last), "see its last words, mend that, and start it again:", (_words(log), restart(log))
+        _one_line(last),
+        "read the end of its log, fix the cause, and start it again:",
+        (_log_command(log), restart(log)),
     )
 
 
 def restart(log: ServerLog) -> str:
-    """Also after too many attempts, which systemd stops counting only when it is told."""
+    """Returns the command that restarts the server. It also resets systemd's count of failed starts."""
     unit = shlex.quote(log.unit.removesuffix(".service"))
     if log.container:
         return f"{log.container} restart {unit}"
@@ -81,14 +87,14 @@ def restart(log: ServerLog) -> str:
     return f"systemctl reset-failed {unit}; systemctl restart {unit}"
 
 
-def _words(log: ServerLog) -> str:
+def _log_command(log: ServerLog) -> str:
     if log.container:
         return f"{log.container} logs --tail 30 {shlex.quote(log.unit)}"
     return f"journalctl -u {shlex.quote(log.unit)} -n 30 --no-pager"
 
 
-def _shown(text: str) -> str:
-    """Without time and process ID, and on one line."""
+def _one_line(text: str) -> str:
+    """Returns log text as one line, without timestamps and process IDs."""
     lines = [re.sub(r"^\d+:\w \d+ \w+ \d+ [\d:.]+ [#*.-] ", "", line).strip() for line in text.splitlines()]
     return " ".join(filter(None, lines))[:300]
 
@@ -102,48 +108,48 @@ def _folder(log: ServerLog) -> str:
 
 
 #: Where distributions keep a server's data.
-OWN_FOLDER = "/var/lib/redis"
+DEFAULT_DATA_DIR = "/var/lib/redis"
 
 
-def own_folder(path: str) -> bool:
-    """Whether a folder can be a server's alone, so that its user may become the owner: not ``/``, ``/root`` or ``/etc``."""
+def is_dedicated_folder(path: str) -> bool:
+    """Whether the folder may safely be given to the server's user, unlike ``/``, ``/root`` or ``/etc``."""
     return bool(
         re.fullmatch(r"/(?:var/lib|var/log|srv|data|opt|mnt|home/[^/]+|etc)/+[\w][^/]*(?:/+[^/]+)*/*", path)
     ) and (".." not in path and not re.match(r"/etc/+(?!redis|valkey|keydb)", path))
 
 
-def _give(log: ServerLog, path: str, *, make: bool = False) -> tuple[str, ...]:
-    """The command that makes the server's user the owner of a folder or file; none for what other programs need."""
-    if not own_folder(path):
+def _chown(log: ServerLog, path: str, *, make: bool = False) -> tuple[str, ...]:
+    """Returns the command that makes the server's user own the path. Empty for paths that other programs need."""
+    if not is_dedicated_folder(path):
         return ()
     quoted = shlex.quote(path)
     return (f"{f'mkdir -p {quoted} && ' if make else ''}chown -R {_user(log)}: {quoted}",)
 
 
 def _label(folder: str) -> tuple[str, ...]:
-    """SELinux allows a server only folders with this label; a disk or folder of one's own has another one."""
-    if not own_folder(folder):
+    """Returns the command that sets the SELinux label for server data, which a custom disk or folder lacks."""
+    if not is_dedicated_folder(folder):
         return ()
     name, below = shlex.quote(folder), shlex.quote(f"{folder.rstrip('/')}(/.*)?")
     labelled = f"semanage fcontext -a -t redis_var_lib_t {below}; restorecon -R {name}"
     return (f"if selinuxenabled 2>/dev/null; then {labelled}; fi",)
 
 
-#: Without them a server would accept every client, or start without its data.
+#: Directives that must not be commented out: the server would accept every client, or start without its data.
 _NEEDED = re.compile(
     r"requirepass|masterauth|primaryauth|user|aclfile|append|save|db|dir|tls|bind|protected|rename|port", re.I
 )
 
 
-def _without_line(log: ServerLog, groups: Groups) -> tuple[str, ...]:
+def _comment_out(log: ServerLog, groups: Groups) -> tuple[str, ...]:
     number, directive = groups
     if _NEEDED.match(directive) or not log.config_file:
         return ()
     return (f"sed -i '{int(number)}s/^/# /' {shlex.quote(log.config_file)}",)
 
 
-def allowed_folder(unit: str, folder: str) -> str:
-    """The commands that let a unit write to a folder in spite of ProtectSystem or ReadOnlyDirectories."""
+def allow_write_command(unit: str, folder: str) -> str:
+    """Returns the commands that let a unit write to a folder despite ProtectSystem or ReadOnlyDirectories."""
     place = shlex.quote(f"/etc/systemd/system/{unit}.d")
     line = shlex.quote(f"[Service]\nReadWritePaths=-{folder}\n")
     return f"mkdir -p {place} && printf {line} > {place}/data.conf && systemctl daemon-reload"
@@ -151,16 +157,18 @@ def allowed_folder(unit: str, folder: str) -> str:
 
 def _let_write(log: ServerLog, groups: Groups) -> tuple[str, ...]:
     folder = _folder(log)
-    return (allowed_folder(log.unit, folder), *_give(log, folder)) if own_folder(folder) else ()
+    return (
+        (allow_write_command(log.unit, folder), *_chown(log, folder)) if is_dedicated_folder(folder) else ()
+    )
 
 
 def _log_file(log: ServerLog, groups: Groups) -> tuple[str, ...]:
     path = log.file
     folder = path.rpartition("/")[0] or "/"
-    if not own_folder(path):
+    if not is_dedicated_folder(path):
         return ()
     return (
-        *_give(log, folder, make=True),
+        *_chown(log, folder, make=True),
         f"touch {shlex.quote(path)} && chown {_user(log)}: {shlex.quote(path)}",
     )
 
@@ -180,7 +188,7 @@ def _repair_aof(log: ServerLog, groups: Groups) -> tuple[str, ...]:
 
 
 def _repair_in_container(log: ServerLog, file: str) -> tuple[str, ...]:
-    """The image has the tool, and the host may have none. The container's own folder is its working directory."""
+    """Uses the image's repair tool, since the host may have none. ``file`` is relative to the working directory."""
     image, name = shlex.quote(log.properties["Image"]), shlex.quote(log.unit)
     tool = "valkey-check-aof" if "valkey" in image else "redis-check-aof"
     folder = shlex.quote(_folder(log))
@@ -189,8 +197,9 @@ def _repair_in_container(log: ServerLog, file: str) -> tuple[str, ...]:
 
 
 def _repair_nodes(log: ServerLog, groups: Groups) -> tuple[str, ...]:
-    """A line for each node, then the epochs, which it learns again. Shard IDs may contradict each other
-    (github.com/valkey-io/valkey/issues/2171). Without its own line a server starts as a new node."""
+    """Keeps the intact node lines and resets the epochs, which the server learns again. Drops shard IDs, which may
+    conflict (github.com/valkey-io/valkey/issues/2171). If its own line is lost, the server starts as a new node.
+    """
     file = shlex.quote(f"{_folder(log)}/{log.settings.get('cluster-config-file', 'nodes.conf')}")
     return (
         f"f={file}; mv $f $f.damaged; grep -aE '^[0-9a-f]{{40}} .*connected' $f.damaged | sed 's/,shard-id=[0-9a-f]*//' > $f"
@@ -199,7 +208,7 @@ def _repair_nodes(log: ServerLog, groups: Groups) -> tuple[str, ...]:
 
 
 def _bind(log: ServerLog, groups: Groups) -> tuple[str, ...]:
-    """A - before an address lets the server start without it (6.2)."""
+    """Prefixes the address with ``-``, which lets the server start without it (6.2)."""
     address = re.escape(groups[0])
     return (f"sed -i -E '/^ *bind /s/(^| )({address})( |$)/\\1-\\2\\3/' {shlex.quote(log.config_file)}",)
 
@@ -218,23 +227,23 @@ _CAUSES: tuple[tuple[str, str, Callable[[ServerLog, Groups], tuple[str, ...]]], 
     ),
     (
         r">>> 'dir .*'\n.*",
-        "let it have this folder (or correct dir, if the folder is another one):",
-        lambda log, groups: _give(log, _folder(log), make=True),
+        "give it access to this folder (or correct dir, if the path is wrong):",
+        lambda log, groups: _chown(log, _folder(log), make=True),
     ),
     (
         r"at line (\d+)\n>>> '(\S*).*'\n.*",
-        "correct this line of its configuration file (or start without it, where a line for that is printed):",
-        _without_line,
+        "correct this line of its configuration file (or comment it out, if a command for that follows):",
+        _comment_out,
     ),
     (
         r"can't open config file '(.*)': Permission denied",
         "let its user read the file:",
-        lambda log, groups: _give(log, log.config_file),
+        lambda log, groups: _chown(log, log.config_file),
     ),
     (
         r"entinel config file (\S+) is not writable: .*",
-        "a Sentinel writes into its file and the folder of that:",
-        lambda log, groups: (*_give(log, log.config_file.rpartition("/")[0]), *_give(log, log.config_file)),
+        "a Sentinel needs write access to its configuration file and folder:",
+        lambda log, groups: (*_chown(log, log.config_file.rpartition("/")[0]), *_chown(log, log.config_file)),
     ),
     (
         r"(?:Bad file format|Unexpected end of file) reading the append only file ?(\S*).*",
@@ -255,11 +264,11 @@ _CAUSES: tuple[tuple[str, str, Callable[[ServerLog, Groups], tuple[str, ...]]], 
     (
         r"/run/systemd/unit-root(/[^:\s]+): No such file or directory",
         "its unit names a folder that is gone:",
-        lambda log, groups: _give(log, groups[0], make=True),
+        lambda log, groups: _chown(log, groups[0], make=True),
     ),
     (
         r"Unrecoverable error: corrupted cluster config file.*",
-        "its nodes.conf is damaged. Keep a copy, and start with the lines that are whole; the Cluster tells it the rest:",
+        "its nodes.conf is damaged. Keep a copy, and start with the intact lines; it learns the rest from the Cluster:",
         _repair_nodes,
     ),
     (
@@ -274,8 +283,8 @@ _CAUSES: tuple[tuple[str, str, Callable[[ServerLog, Groups], tuple[str, ...]]], 
     ),
     (
         r".*: Permission denied.*",
-        "let its user write into its data folder, and SELinux, where that is on:",
-        lambda log, groups: (*_give(log, _folder(log)), *_label(_folder(log))),
+        "let its user write into its data folder, and set the SELinux label if needed:",
+        lambda log, groups: (*_chown(log, _folder(log)), *_label(_folder(log))),
     ),
     (
         r".*socket (\S+?):?\d*: bind: Cannot assign requested address",

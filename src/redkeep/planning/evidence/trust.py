@@ -1,9 +1,10 @@
-"""Which servers may get a password. A foreign node that another node names must not get it.
+"""Decides which servers may be sent a password. A foreign node must not get it just because another node lists it.
 
-A password goes to the addresses that the user named. A node that those reveal gets it when one of these proves that it
-belongs: it is on the same machine as a named one; its address is a private one beside that of a named one, and a server
-that got the password names it; a CA that the user gave vouches for its certificate; or the user trusts whatever is
-found. And never in clear text to a public address, unless the user agrees.
+Addresses that the user named get the password. A discovered node gets it in these cases:
+- a server that got the password lists it, and it is on the machine or in the private subnet of a named address;
+- its certificate was signed by a CA that the user gave;
+- the user trusts all discovered nodes.
+The password is never sent in clear text to a public address, unless the user allows it.
 """
 
 from __future__ import annotations
@@ -16,15 +17,15 @@ from functools import lru_cache
 from redkeep.model.values import Value
 from redkeep.planning.placing.networks import is_private
 
-#: Neighbours: the last part of an IPv4 address, or of an IPv6 prefix, may differ.
-_NEIGHBOURS = {4: 24, 6: 64}
+#: IP version -> prefix length of what counts as the same subnet.
+_SUBNET_PREFIX = {4: 24, 6: 64}
 
 
 class Peer(Value):
-    """A server that could get a password. ``address`` is an IP address (names are resolved before).
+    """A server that could get a password. ``address`` is an IP address (names are already resolved).
 
-    ``named``: by the user. ``vouched``: a server that got the password named it. ``encrypted``: over TLS, with a
-    certificate that was verified. ``own_ca``: by a CA that the user gave; foreign servers have no certificate of it.
+    ``named``: the user named it. ``vouched``: a server that got the password lists it. ``encrypted``: uses TLS with a
+    verified certificate. ``own_ca``: verified against the user's own CA, which signs no foreign servers.
     """
 
     address: str
@@ -34,7 +35,7 @@ class Peer(Value):
     own_ca: bool = False
 
 
-class Policy(Value):
+class PasswordPolicy(Value):
     """``named``: the IP addresses that the user named."""
 
     named: frozenset[str] = field(default_factory=frozenset)
@@ -42,9 +43,9 @@ class Policy(Value):
     allow_clear_text: bool = False
 
     def withheld(self, peer: Peer) -> str:
-        """Why this peer is not shown the password; empty where it is."""
+        """Returns why this peer must not get the password. Empty if it may."""
         if not self._belongs(peer):
-            return "the password was not sent: others name this address, you did not (--trust-discovered)"
+            return "the password was not sent: this address was discovered, not given by you (--trust-discovered)"
         if not peer.encrypted and is_public(peer.address) and not self.allow_clear_text:
             return "the password was not sent: in clear text over a public address (rediss://, or --allow-clear-text)"
         return ""
@@ -52,20 +53,20 @@ class Policy(Value):
     def _belongs(self, peer: Peer) -> bool:
         if peer.named or self.trust_discovered or (peer.own_ca and peer.encrypted):
             return True
-        return peer.vouched and (peer.address in self.named or _beside(peer.address, self.named))
+        return peer.vouched and (peer.address in self.named or _same_subnet(peer.address, self.named))
 
 
-def _beside(address: str, named: Iterable[str]) -> bool:
+def _same_subnet(address: str, named: Iterable[str]) -> bool:
     if not is_private(address):
         return False
     parsed = ipaddress.ip_address(address)
-    network = ipaddress.ip_network((parsed, _NEIGHBOURS[parsed.version]), strict=False)
+    network = ipaddress.ip_network((parsed, _SUBNET_PREFIX[parsed.version]), strict=False)
     return any(ipaddress.ip_address(other) in network for other in named)
 
 
 @lru_cache(maxsize=4096)
 def is_public(address: str) -> bool:
-    """An address of the internet (or a laboratory's); neither private nor of this machine alone. Names are not."""
+    """Whether this is a public IP address (or one that a test lab uses as such). False for host names."""
     try:
         parsed = ipaddress.ip_address(address)
     except ValueError:
@@ -75,7 +76,7 @@ def is_public(address: str) -> bool:
 
 @lru_cache(maxsize=4096)
 def is_loopback(address: str) -> bool:
-    """Of this machine alone, or no address at all: useless to other machines."""
+    """Whether the address is loopback, unspecified or empty, and so useless to other machines."""
     try:
         parsed = ipaddress.ip_address(address)
     except ValueError:

@@ -1,1 +1,1 @@
-"""What lies on a host, as text: settings, users, units, and the scripts that run there. Pure."""
+"""Renders the files on a host: settings, users, systemd units and scripts. Pure."""

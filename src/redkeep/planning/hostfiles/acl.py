@@ -1,21 +1,21 @@
-"""Who may do what on a server and on a Sentinel, as the lines of an aclfile.
+"""The ACL users of servers and Sentinels, as lines of an aclfile.
 
     user          on a server                                   on a Sentinel
-    default       the application (model/application.py),       discovery: where is the primary?
+    default       the application (model/application.py),       discovery of the primary
                   no messages to Sentinels
     redkeep       administration: everything                    administration: everything
     replication   what a replica sends to its primary           -
     sentinel      what a Sentinel sends to a server             what Sentinels send to each other
-    gate          the start gate's questions                    the start gate's questions
-    watch         what redkeep watch and an exporter ask        -
+    gate          the start gate's commands                     the start gate's commands
+    watch         what redkeep watch and an exporter send       -
 
-The application is ``default`` because many clients in use send a password and no user name. Passwords are in the
-lines as SHA-256 only. Every line begins with ``reset``, so that the same words do for an aclfile and for ACL SETUSER.
+The application is ``default`` because many clients send a password but no user name. The lines contain passwords only
+as SHA-256. Every line begins with ``reset``, so it works both in an aclfile and with ACL SETUSER.
 
-``acl_changes`` compares with what ACL LIST prints. Since 7.2 a server keeps the command rules but for those that a later
-one undoes; up to 7.0 it keeps a bitmap, and describes that anew with categories that fit and single commands
-(``ACLDescribe...Rules`` in acl.c). So the commands are compared that both leave; for 6.2 and older the rules are written as
-the server itself would put them. Selectors (7.0), the further sets of rights in parentheses, are printed at the end.
+``acl_changes`` compares the lines with ACL LIST. Since 7.2, a server prints the command rules as given, except those
+that a later rule overrides. Up to 7.0, it stores a bitmap and derives new rules from that (``ACLDescribe...Rules`` in
+acl.c). So we compare the commands that the rules allow. For 6.2 and older, we write the rules as the server prints
+them. Selectors (7.0) are printed last, in parentheses.
 """
 
 from __future__ import annotations
@@ -57,12 +57,13 @@ class Secrets(Value):
     previous: Mapping[str, str] = field(default_factory=dict, repr=False)
 
 
-#: Sentinels believe every message on this channel of a server that they watch (``sentinelProcessHelloMessage`` in
-#: sentinel.c). It may name another primary, which then gets all replicas and passwords, or an epoch that ends failovers.
+#: Sentinels trust every message on this channel of a monitored server (``sentinelProcessHelloMessage`` in sentinel.c).
+#: A forged one can name another primary, which then gets all replicas and passwords, or an epoch that blocks
+#: failovers.
 HELLO = "__sentinel__:hello"
 
-#: Patterns for every other channel, since a rule cannot exclude one: those that differ in one character or go on after
-#: it, and those that end before it does.
+#: Patterns that match every channel except HELLO, since an ACL rule cannot exclude a channel: names that differ in a
+#: character, longer names, and prefixes.
 _NOT_HELLO = " ".join(
     (
         *(f"&{HELLO[:i]}[^{c}]*" for i, c in enumerate(HELLO)),
@@ -71,8 +72,8 @@ _NOT_HELLO = " ".join(
     )
 )
 
-#: Patterns of keyspace events that libraries subscribe to. Where channels are limited, PSUBSCRIBE is allowed only for
-#: patterns that stand in the user's rules letter by letter.
+#: Patterns of keyspace events that libraries subscribe to. If channels are restricted, PSUBSCRIBE only accepts
+#: patterns that appear literally in the user's rules.
 _EVENTS = " ".join(
     f"&__{kind}@{database}__:{what}"
     for kind in ("keyevent", "keyspace")
@@ -90,7 +91,7 @@ _SENTINEL_ON_SERVER = (
     "+client|setname +client|kill +script|kill"
 )
 
-#: A write that changes nothing, and what redis_exporter reads; neither keys and values nor the slow log, which has them.
+#: A write that changes nothing, and what redis_exporter reads. No access to keys and values, or to the slow log.
 _WATCH = "+ping +info +setrange +cluster|nodes +cluster|info +client|setname +latency|latest +slowlog|len"
 PROBE = "redkeep:probe"
 
@@ -104,7 +105,7 @@ _DISCOVERY = (
 _DISCOVERY_SETINFO = "+client|setinfo"
 _DISCOVERY_PRIMARY = "+sentinel|get-primary-addr-by-name +sentinel|primaries +sentinel|primary"
 
-#: sentinel.c: the question of the vote and hello messages, which Sentinels also send to each other.
+#: From sentinel.c: vote requests, and the hello messages that Sentinels also send to each other.
 _SENTINEL_PEER = "+ping +hello +auth +publish +client|setname +sentinel|is-master-down-by-addr"
 _SENTINEL_PEER_PRIMARY = "+sentinel|is-primary-down-by-addr"
 
@@ -117,7 +118,7 @@ def server_users(
     gate_rules: str,
     application: Application = _APPLICATION,
 ) -> tuple[str, ...]:
-    """The lines of a server's aclfile. ``gate_rules``: the commands that the start gate sends (``+role +cluster|nodes``)."""
+    """Returns the lines of a server's aclfile. ``gate_rules``: the start gate's commands (``+role +cluster|nodes``)."""
     user = _Users(engine, secrets)
     rules = application.rules(engine)
     words, channels = " ".join(rules), "&*"
@@ -128,7 +129,7 @@ def server_users(
         channels = f"resetchannels {_NOT_HELLO} {_EVENTS}"
     watching = _SENTINEL_ON_SERVER
     if engine.supports(Capability.SENTINEL_COORDINATED):
-        # SENTINEL FAILOVER name COORDINATED asks the primary itself to hand over (seen in the ACL LOG of Valkey 9.1)
+        # SENTINEL FAILOVER name COORDINATED has the primary do the switchover (seen in the ACL LOG of Valkey 9.1)
         watching += " +client|pause +failover"
     return (
         user.line(APP, "app", words, keys="~*", channels=channels),
@@ -141,13 +142,13 @@ def server_users(
 
 
 def publishing_note(engine: Engine) -> str:
-    """What is different for applications, or for safety, where Sentinels watch servers without selectors."""
+    """Returns a warning for Sentinel deployments whose engine has no ACL selectors. Empty for other engines."""
     if engine.supports(Capability.ACL_SELECTORS):
         return ""
     if engine.supports(Capability.PUBSUB_ACL):
         return (
             f"{engine.name}: the application's user cannot PSUBSCRIBE, except to keyspace events, and apply disconnects "
-            "clients that did. Only so can this version keep it from commanding the Sentinels. SUBSCRIBE and PUBLISH "
+            "clients that did. This version has no other way to block forged Sentinel messages. SUBSCRIBE and PUBLISH "
             "work. Redis 7.0 and later have no such limit"
         )
     return (
@@ -159,7 +160,7 @@ def publishing_note(engine: Engine) -> str:
 def sentinel_users(
     engine: Engine, secrets: Secrets, *, gate_rules: str, open_to_all: bool = False
 ) -> tuple[str, ...]:
-    """The lines of a Sentinel's aclfile; none where it knows no users (Redis 6.0: ``requirepass`` is all there is)."""
+    """Returns the lines of a Sentinel's aclfile. Empty for Redis 6.0, whose Sentinel only has ``requirepass``."""
     if not engine.supports(Capability.SENTINEL_ACL):
         return ()
     discovery, peer = [_DISCOVERY], [_SENTINEL_PEER]
@@ -178,7 +179,7 @@ def sentinel_users(
 
 
 def aclfile(lines: Iterable[str]) -> str:
-    """The file's text. It holds nothing but users: an aclfile knows no comments."""
+    """Returns the text of an aclfile. The format does not allow comments."""
     return "".join(line + "\n" for line in lines)
 
 
@@ -215,18 +216,18 @@ class _Users(Value):
 
 
 def digest(password: str) -> str:
-    """As ACL LIST shows it, without the ``#``."""
+    """Returns the password's hash as ACL LIST shows it, without the ``#``."""
     return hashlib.sha256(password.encode()).hexdigest()
 
 
-# What differs -------------------------------------------------------------------------------------------------------
+# Comparison with a running server
 
 
 def acl_changes(wanted: Iterable[str], listed: Iterable[str], engine: Engine) -> tuple[str, ...]:
-    """Lines for ACL SETUSER (without the word ``user``) that give a running server, whose ACL LIST is ``listed``, the
-    users of ``wanted``. Others stay: see ``users_of_others``.
+    """Returns the ACL SETUSER arguments that give a server the ``wanted`` users. ``listed`` is its ACL LIST. Other
+    users are kept: see ``unmanaged_users``.
 
-    Better than ACL LOAD, which up to Redis 7.0 closes every connection but those of ``default``: replication links,
+    We avoid ACL LOAD, which up to Redis 7.0 closes all connections except those of ``default``: replication links,
     Sentinels and our own (measured on 6.0.20, 6.2.14 and 7.0.15; 8.0 and Valkey keep them).
     """
     wanted_users = {line.split()[1]: line for line in wanted}
@@ -245,10 +246,11 @@ def _same(wanted: str, listed: str, engine: Engine) -> bool:
     return exact and _canonical(wanted, engine) == _canonical(listed, engine)
 
 
-def withdrawn(user: str, wanted: Iterable[str], listed: Iterable[str], engine: Engine) -> frozenset[str]:
-    """What a user may do on a running server, whose ACL LIST is ``listed``, and not by ``wanted``: passwords (``#...``,
-    ``nopass``), keys, channels, and commands by name. Up to 6.2 rules instead, of which those that take something away
-    (``-keys``) stand for what they take."""
+def revoked_rights(user: str, wanted: Iterable[str], listed: Iterable[str], engine: Engine) -> frozenset[str]:
+    """Returns what the user has in ``listed`` (ACL LIST) but not in ``wanted``: passwords (``#...``, ``nopass``),
+    keys, channels and command names. Up to 6.2 it returns rules instead of command names, including new rules that
+    deny something (``-keys``).
+    """
     exact = engine if engine.supports(Capability.ACL_SUBCOMMANDS) else None
     after, before = (
         frozenset(
@@ -269,11 +271,11 @@ def open_to_all(user: str, lines: Iterable[str]) -> bool:
     return any("nopass" in line.split() for line in lines if line.split()[1] == user)
 
 
-def users_of_others(listed: Iterable[str], saved: Iterable[str] = ()) -> tuple[str, ...]:
-    """Users that Redkeep did not make, as an exporter's, by name: their lines of an aclfile.
+def unmanaged_users(listed: Iterable[str], saved: Iterable[str] = ()) -> tuple[str, ...]:
+    """Returns the aclfile lines of users that Redkeep did not create (an exporter's, for example), sorted by name.
 
-    They are kept. ``listed`` is the running server's ACL LIST, and ``saved`` the lines of its aclfile: where both mean
-    the same, the latter's words are taken, because older servers print the rules in another order after each start.
+    ``listed`` is the server's ACL LIST, ``saved`` its aclfile. Of two equivalent lines the saved one is used, because
+    older servers print the rules in a different order after each start.
     """
     written = {_canonical(line): line for line in saved}
     ours = {APP, ADMIN, REPLICATION, SENTINEL, GATE, WATCH}
@@ -282,12 +284,12 @@ def users_of_others(listed: Iterable[str], saved: Iterable[str] = ()) -> tuple[s
     )
 
 
-#: Words that say what holds anyway, or that some versions print and others do not (``alldbs``: Valkey 9.1.0, not 9.1.2).
+#: Words that state a default, or that only some versions print (``alldbs``: Valkey 9.1.0, not 9.1.2).
 _NOISE = frozenset(("reset", "resetchannels", "resetkeys", "sanitize-payload", "alldbs", "-@all"))
 _SPELLINGS = {"allkeys": "~*", "allchannels": "&*", "allcommands": "+@all", "nocommands": "-@all"}
 
 
-#: A Sentinel knows few commands, so that up to 7.0 it describes users by these categories (6.2.14 and 7.0.15).
+#: A Sentinel has few commands, so up to 7.0 it describes users by these categories (seen on 6.2.14 and 7.0.15).
 _SENTINEL_CATEGORIES = {
     "@pubsub": ("publish", "subscribe", "unsubscribe", "psubscribe", "punsubscribe"),
     "@fast": ("publish", "role", "ping", "auth", "hello"),
@@ -297,20 +299,20 @@ _SENTINEL_CATEGORIES = {
 
 
 def _canonical(line: str, engine: Engine | None = None) -> tuple[tuple[tuple[str, ...], frozenset[str]], ...]:
-    """The user's own rights, and those of each selector. With an engine: the commands that the rules leave."""
+    """Returns the permissions of the user and each selector in comparable form. ``engine`` expands rules to commands."""
     parts = (part.rstrip(")").split() for part in " ".join(line.split()[2:]).split(" ("))
     return tuple(_rights(words, engine) for words in parts)
 
 
 def _rights(words: list[str], engine: Engine | None) -> tuple[tuple[str, ...], frozenset[str]]:
-    """Categories in their order, which matters, and everything else as a set.
+    """Returns the categories in order, which matters, and everything else as a set.
 
-    Older servers print single commands in the order of a hash table, another one at every start.
+    Older servers print single commands in hash table order, which changes at every start.
     """
     spelled = [_SPELLINGS.get(word, word) for word in words]
     rules = [word for word in spelled if word not in _NOISE]
     if any(rule.startswith("+sentinel|") for rule in rules):
-        return (), _expanded(rules)
+        return (), _sentinel_commands(rules)
     if engine:
         others = (r for r in rules if r[0] not in "+-" or not members(r[1:], engine))
         return tuple(sorted(allowed(spelled, engine))), frozenset(others)
@@ -318,8 +320,8 @@ def _rights(words: list[str], engine: Engine | None) -> tuple[tuple[str, ...], f
     return categories, frozenset(rules) - frozenset(categories)
 
 
-def _expanded(rules: list[str]) -> frozenset[str]:
-    """The rules of a Sentinel's user as the commands that are left when all are applied in order."""
+def _sentinel_commands(rules: list[str]) -> frozenset[str]:
+    """Applies the rules of a Sentinel user in order, and returns the commands that they allow."""
     left: set[str] = set()
     for rule in rules:
         names = _SENTINEL_CATEGORIES.get(rule[1:], (rule[1:],))
@@ -335,21 +337,22 @@ def users_to_keep(
     hosts: Mapping[str, HostFacts | Unreachable],
     views: Mapping[str, NodeView | Unreachable],
 ) -> dict[str, tuple[str, ...]]:
-    """Node -> the users that others made there: as the server says, else as its file says. A new node gets those that the
-    others of its kind have."""
-    found: dict[str, tuple[str, ...]] = {}
+    """Returns node -> its unmanaged users, read from the running server or else from its aclfile. A new node gets the
+    users of an existing node of the same kind.
+    """
+    kept: dict[str, tuple[str, ...]] = {}
     new = []
     for node in nodes:
         facts, view = hosts[node.host], views.get(node.name)
         lines = [line.partition(":") for line in facts.users] if isinstance(facts, HostFacts) else []
         saved = [user for path, _, user in lines if path == node.paths.acl]
         listed = view.acl if isinstance(view, NodeView) else saved
-        if users := users_of_others(listed, saved):
-            found[node.name] = users
+        if users := unmanaged_users(listed, saved):
+            kept[node.name] = users
         elif not listed:
             new.append(node)
     for node in new:
-        same = (found[n.name] for n in nodes if n.name in found and n.sentinel == node.sentinel)
+        same = (kept[n.name] for n in nodes if n.name in kept and n.sentinel == node.sentinel)
         if users := next(same, ()):
-            found[node.name] = users
-    return found
+            kept[node.name] = users
+    return kept

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from redkeep.model.engine import Capability, Engine, defaults_beside
+from redkeep.model.engine import Capability, Engine, defaults_except
 from redkeep.model.sizes import parse_size
 from redkeep.model.spec import Spec
 from redkeep.model.values import Value
@@ -23,22 +23,26 @@ SAVE_POINTS = "3600 1 300 100 60 10000"
 #: Cloud networks forget idle connections after some minutes; the engines' default of 300 s is too late for some.
 TCP_KEEPALIVE = 60
 
-#: Bytes kept for replicas that were away for a moment: the default of 1 MiB lasts seconds.
+#: Bytes kept for replicas that disconnect briefly. The default of 1 MiB lasts only seconds.
 BACKLOG = 64 * 1024**2
 
-#: While a Cluster is being created, and only then: nodes rejoin after clamp(node timeout, 500, 5000) ms, and
-#: with the shortest the whole creation takes half a second instead of seven (measured on Redis 7.0 and Valkey 9.1).
-#: What a replica loads straight from its primary it has at once; Valkey 9 looks at a file it wrote only every second.
-HASTE = {"cluster-node-timeout": "500", "repl-diskless-sync-delay": "0", "repl-diskless-load": "on-empty-db"}
-#: In a large fleet the timeout grows with it: all nodes ping all others twice in that time, and would drown in it.
-HASTE_PER_NODE = 30
+#: Used only while a Cluster is being created. Nodes rejoin after clamp(node timeout, 500, 5000) ms, so the shortest
+#: timeout cuts creation from 7 s to 0.5 s (measured on Redis 7.0 and Valkey 9.1). Diskless loading avoids another
+#: delay: Valkey 9 checks for a received snapshot file only once per second.
+CREATION_SETTINGS = {
+    "cluster-node-timeout": "500",
+    "repl-diskless-sync-delay": "0",
+    "repl-diskless-load": "on-empty-db",
+}
+#: Milliseconds of timeout per node. All nodes ping each other twice per timeout, which would overload a large Cluster.
+CREATION_TIMEOUT_PER_NODE = 30
 
 #: Never shown in a plan, a journal or an error.
 SECRET_SETTINGS = frozenset({"masterauth", "primaryauth", "requirepass", "tls-key-file-pass"})
 
 
-class Wire(Value):
-    """How one node is reached: what it binds, and what it tells others and clients."""
+class NodeNetwork(Value):
+    """The addresses that a node binds, and those that it announces to peers and clients."""
 
     port: int
     bind: tuple[str, ...]
@@ -52,31 +56,37 @@ class Wire(Value):
 
 
 def server_settings(
-    spec: Spec, wire: Wire, engine: Engine, layout: Layout, paths: NodePaths, *, replication_password: str
+    spec: Spec,
+    wire: NodeNetwork,
+    engine: Engine,
+    layout: Layout,
+    paths: NodePaths,
+    *,
+    replication_password: str,
 ) -> dict[str, str]:
-    """All settings that we keep on a server, with the values that CONFIG GET shows for them.
+    """Returns all settings that Redkeep manages on a server, with values as CONFIG GET shows them.
 
-    Defaults of the engine are among them: else a setting that was taken out of the file would stay in force.
+    Includes engine defaults. Otherwise a setting removed from the deployment file would stay in effect.
     """
     settings = {
         **_network(wire, layout),
         "protected-mode": "no" if spec.auth == "none" else "yes",
         "dir": paths.data,
         "aclfile": paths.acl,
-        # The gate reads there whether the last shutdown was an orderly one.
+        # The gate reads the log to see whether the last shutdown was clean.
         "logfile": f"{paths.data}/server.log",
         "tcp-keepalive": str(TCP_KEEPALIVE),
         "masteruser": "replication",
         "masterauth": replication_password,
         "replica-announce-ip": wire.announce,
         "replica-announce-port": str(wire.port),
-        # A switchover puts one replica first for a moment; what a cut left of that is set back.
+        # A switchover briefly changes a replica's priority. This restores it after an interruption.
         "replica-priority": "100",
         "repl-backlog-size": str(BACKLOG),
         "repl-diskless-sync": "yes",
         # Waiting lets several replicas share one snapshot; with one there is no other to wait for.
         "repl-diskless-sync-delay": "1" if spec.replicas > 1 else "0",
-        # An empty replica has nothing to lose, so its copy needs no file in between.
+        # An empty replica has nothing to lose, so it needs no temporary snapshot file.
         "repl-diskless-load": "on-empty-db",
         "maxmemory": str(spec.maxmemory or 0),
         "maxmemory-policy": spec.eviction,
@@ -93,21 +103,21 @@ def server_settings(
         settings["tls-replication"] = "yes"
     if spec.mode == "cluster":
         settings |= _cluster(spec, wire, engine)
-    return {**defaults_beside(spec.settings), **settings, **spec.settings}
+    return {**defaults_except(spec.settings), **settings, **spec.settings}
 
 
-def haste(settings: Mapping[str, str], nodes: int = 0) -> dict[str, str]:
-    """What is set otherwise while the Cluster is created, and set back afterwards."""
-    found = {k: v for k, v in HASTE.items() if settings.get(k, v) != v}
+def creation_settings(settings: Mapping[str, str], nodes: int = 0) -> dict[str, str]:
+    """Returns the temporary settings for creating a Cluster. They are reverted afterwards."""
+    overrides = {k: v for k, v in CREATION_SETTINGS.items() if settings.get(k, v) != v}
     name = "cluster-node-timeout"
-    if name in found:
-        found[name] = str(max(int(found[name]), HASTE_PER_NODE * nodes))
-        if int(found[name]) >= int(settings[name]):
-            del found[name]
-    return found
+    if name in overrides:
+        overrides[name] = str(max(int(overrides[name]), CREATION_TIMEOUT_PER_NODE * nodes))
+        if int(overrides[name]) >= int(settings[name]):
+            del overrides[name]
+    return overrides
 
 
-def _network(wire: Wire, layout: Layout) -> dict[str, str]:
+def _network(wire: NodeNetwork, layout: Layout) -> dict[str, str]:
     settings = {"bind": " ".join(wire.bind), "port": str(wire.port)}
     if wire.tls:
         settings |= {
@@ -116,13 +126,13 @@ def _network(wire: Wire, layout: Layout) -> dict[str, str]:
             "tls-cert-file": layout.certificate,
             "tls-key-file": layout.key,
             "tls-ca-cert-file": layout.ca,
-            # Clients prove themselves by password; the bus asks for certificates whatever stands here.
+            # Clients authenticate by password. The Cluster bus requires certificates regardless of this setting.
             "tls-auth-clients": "no",
         }
     return settings
 
 
-def _cluster(spec: Spec, wire: Wire, engine: Engine) -> dict[str, str]:
+def _cluster(spec: Spec, wire: NodeNetwork, engine: Engine) -> dict[str, str]:
     settings = {
         "cluster-enabled": "yes",
         "cluster-config-file": "nodes.conf",
@@ -134,7 +144,7 @@ def _cluster(spec: Spec, wire: Wire, engine: Engine) -> dict[str, str]:
     if wire.tls:
         settings["tls-cluster"] = "yes"
     if engine.supports(Capability.SHUTDOWN_FAILOVER):
-        # For a stop without the hook; after the hook, no replica is left to hand over to.
+        # For a stop that bypasses the stop hook. After the hook, the node has no replica to fail over to.
         settings["shutdown-on-sigterm"] = "failover"
     if wire.client_announce and engine.supports(Capability.CLIENT_ADDRESS):
         kind = "ipv6" if ":" in wire.client_announce else "ipv4"
@@ -143,7 +153,7 @@ def _cluster(spec: Spec, wire: Wire, engine: Engine) -> dict[str, str]:
 
 
 def server_file(settings: Mapping[str, str]) -> str:
-    """managed.conf: what is listed several times over several lines (``save``) begins empty, so that it replaces."""
+    """Returns the text of managed.conf. ``save`` lines accumulate, so an empty one first clears earlier values."""
     lines = [
         "# Written by Redkeep and read last: what stands here wins at every start. Change the deployment file instead."
     ]
@@ -161,7 +171,7 @@ def server_file(settings: Mapping[str, str]) -> str:
 
 def sentinel_file(
     spec: Spec,
-    wire: Wire,
+    wire: NodeNetwork,
     layout: Layout,
     paths: NodePaths,
     *,
@@ -170,12 +180,12 @@ def sentinel_file(
     peer_password: str,
     engine: Engine,
 ) -> str:
-    """The seed of a Sentinel's own file. ``primary`` is the announced address of the primary to watch."""
+    """Returns the initial sentinel.conf. ``primary`` is the announced address of the primary to monitor."""
     host, port = primary
     lines = [
         *(f"{k} {v if k == 'bind' else quote(v)}" for k, v in _network(wire, layout).items()),
         *(["tls-replication yes"] if wire.tls else []),
-        # else it refuses all other hosts if sentinel_auth: none comes later: it reads this at its start only
+        # Read only at startup. Without it, a later sentinel_auth: none would lock out all other hosts.
         "protected-mode no",
         f"dir {quote(paths.data)}",
         *([f"aclfile {quote(paths.acl)}"] if engine.supports(Capability.SENTINEL_ACL) else []),
@@ -196,7 +206,7 @@ def sentinel_file(
 
 
 def sentinel_settings(spec: Spec) -> dict[str, str]:
-    """What every Sentinel is told about the primary, as SENTINEL SET takes it and SENTINEL MASTER shows it."""
+    """Returns a Sentinel's settings for the primary, as SENTINEL SET takes them and SENTINEL MASTER shows them."""
     return {
         "quorum": str(spec.quorum),
         "down-after-milliseconds": str(spec.timing.detection_ms),
@@ -207,7 +217,7 @@ def sentinel_settings(spec: Spec) -> dict[str, str]:
 
 
 def same_value(key: str, wanted: str, running: str) -> bool:
-    """Whether a running setting is what we want, however the server spells it (``2gb`` and its bytes, ``""``)."""
+    """Whether two values of a setting are equivalent, such as ``2gb`` and its number of bytes."""
     if wanted == running:
         return True
     if key == "bind":
@@ -227,17 +237,17 @@ def same_value(key: str, wanted: str, running: str) -> bool:
 
 
 def events(flags: str) -> set[str]:
-    """The letters of ``notify-keyspace-events``: the server shows them in its own order, and all of them as A."""
+    """Returns the flags of ``notify-keyspace-events`` as a set. The server reorders them and abbreviates "all" as A."""
     return set(flags.replace("A", "g$lshzxetd"))
 
 
 def _buffer_limits(value: str) -> dict[str, tuple[int | str, ...]]:
-    """``replica 256mb 64mb 60``: by class, in bytes. Classes that are not named keep theirs."""
+    """Parses ``replica 256mb 64mb 60`` into limits by client class, in bytes. Unnamed classes keep their limits."""
     words = value.lower().split()
-    found: dict[str, tuple[int | str, ...]] = {}
+    limits: dict[str, tuple[int | str, ...]] = {}
     for kind, hard, soft, seconds in zip(words[::4], words[1::4], words[2::4], words[3::4], strict=False):
-        found["replica" if kind == "slave" else kind] = (_bytes(hard), _bytes(soft), seconds)
-    return found
+        limits["replica" if kind == "slave" else kind] = (_bytes(hard), _bytes(soft), seconds)
+    return limits
 
 
 def _bytes(text: str) -> int | str:

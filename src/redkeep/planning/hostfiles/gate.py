@@ -1,9 +1,8 @@
-"""Scripts that run on the hosts (start gate, stop hook, crash hook, the simple supervisor), and the settings they read.
+"""Renders the scripts that run on the hosts (start gate, stop hook, crash hook, supervisor) and their settings.
 
-``hooks/gate.sh`` says why a restart is gated and by which rules, ``hooks/leave.sh`` how a primary hands over before it
-stops, and ``hooks/crashed.sh`` what happens when it dies; this module renders what they need to know about the
-deployment. All run as the server's own user (or as root,
-and then become the owner of the data folder).
+``hooks/gate.sh`` decides whether a server may start, ``hooks/leave.sh`` does a switchover before a primary stops, and
+``hooks/crashed.sh`` requests a failover after a crash. All run as the server's user. If started as root, they switch
+to the owner of the data folder.
 """
 
 from __future__ import annotations
@@ -31,11 +30,12 @@ class TlsFiles:
 
 @dataclass(frozen=True)
 class GateSettings:
-    """What one node's gate knows about its deployment.
+    """The settings of one node's hooks.
 
-    ``address`` is what this node announces (what Sentinels report when it is the primary), ``aliases`` other names
-    of it. ``peers`` are all other servers of the deployment, since in a Cluster they may change shards. ``server`` is
-    the engine's binary. Without a ``cli`` the gate speaks the protocol itself, which needs a deployment without TLS.
+    ``address`` is what this node announces (what Sentinels report when it is the primary); ``aliases`` are its other
+    addresses. ``peers`` are all other servers of the deployment, since in a Cluster they may change shards.
+    ``server`` is the engine's binary. Without a ``cli`` the gate speaks the protocol itself, which does not work with
+    TLS.
     """
 
     mode: Mode
@@ -54,7 +54,7 @@ class GateSettings:
     crash_failover: bool = False
     persistence: Persistence = "rdb"
     appendfsync: str = "everysec"
-    #: Seconds to wait for peers that do not answer (after a power cut of everything), and for one silent peer.
+    #: Seconds to wait for unreachable peers (as after a power cut on all hosts), and for a single reply.
     wait_peers_seconds: int = 5
     ask_seconds: int = 2
 
@@ -64,7 +64,7 @@ class GateSettings:
 
 
 def gate_env(settings: GateSettings) -> str:
-    """``gate.env``: one ``KEY='value'`` a line, for bash. It holds a password: mode 0600."""
+    """Returns the text of ``gate.env``: ``KEY='value'`` lines for bash. It contains a password, so use mode 0600."""
     tls = settings.tls or TlsFiles("", "", "")
     values = {
         "MODE": settings.mode,
@@ -92,13 +92,13 @@ def gate_env(settings: GateSettings) -> str:
 
 
 def gate_acl_rules(engine: Engine, mode: Mode, *, sentinel: bool = False) -> str:
-    """What the hooks' user may do on a server, or on a Sentinel, without name and password.
+    """Returns the ACL rules of the hooks' user on a server or Sentinel, without name and password.
 
-    In a Cluster the hooks ask the best replica for the engine's failover. In the other modes they give servers other roles
-    themselves, and hold writes meanwhile. Backups begin with a new base of the append-only file.
+    In a Cluster the hooks request a failover from the best replica. In other modes they pause writes and change the
+    roles themselves. Backups need BGREWRITEAOF for a new base file.
 
-    ``+command|subcommand`` is understood since Redis 6.0; ``resetchannels`` since 6.2, which without it would let
-    a new user listen to every channel.
+    ``+command|subcommand`` needs Redis 6.0. ``resetchannels`` needs 6.2, where a new user could otherwise subscribe
+    to every channel.
     """
     if sentinel:
         commands = "+sentinel|master +sentinel|ckquorum +sentinel|failover"
@@ -106,26 +106,26 @@ def gate_acl_rules(engine: Engine, mode: Mode, *, sentinel: bool = False) -> str
         commands = "+info +bgrewriteaof +cluster|nodes +cluster|failover"
     else:
         commands = "+info +bgrewriteaof +replicaof +config|rewrite +client|pause +client|unpause"
-        if mode == "standalone" and engine.supports(Capability.PAUSE_WRITES):  # FAILOVER came with it
+        if mode == "standalone" and engine.supports(Capability.PAUSE_WRITES):  # implies FAILOVER
             commands += " +failover"
     channels = "resetchannels " if engine.supports(Capability.PUBSUB_ACL) else ""
     return f"resetkeys {channels}-@all +ping {commands}"
 
 
 def _addresses(addresses: tuple[Address, ...]) -> str:
-    """``host,port host,port``: a comma, since IPv6 addresses are full of colons."""
+    """Returns ``host,port host,port``. Uses a comma because IPv6 addresses contain colons."""
     return " ".join(f"{address.host},{address.port}" for address in addresses)
 
 
 @cache
 def hook(name: str) -> str:
-    """The text of a script in ``hooks``, as it lies on the hosts."""
-    return whole_script(
+    """Returns a script from ``hooks`` as it is installed on the hosts."""
+    return expand_includes(
         files("redkeep.planning.hostfiles").joinpath("hooks", f"{name}.sh").read_text(encoding="utf-8")
     )
 
 
-def whole_script(text: str) -> str:
-    """What scripts on the hosts share is put in where they say so: each is one file there."""
+def expand_includes(text: str) -> str:
+    """Replaces ``#include talk.sh`` with the shared code, so that each script is a single file on the host."""
     shared = files("redkeep.planning.hostfiles").joinpath("hooks", "talk.sh").read_text(encoding="utf-8")
     return text.replace("#include talk.sh\n", shared)

@@ -1,12 +1,12 @@
-"""Where things lie on a host.
+"""The paths of a deployment on a host.
 
 BASE                        /var/lib/redkeep/<deployment>; without root ~/.local/share/redkeep/<deployment>
   identity                  which deployment this folder belongs to
   bin/gate, leave, crashed  the start gate, the stop hook, the crash hook
-  bin/supervise             the supervision where there is no systemd
+  bin/supervise             the supervisor for hosts without systemd
   tls/                      the CA's certificate, the host's certificate and key
-  6379/conf/                ours: managed.conf, users.acl, gate.env
-  6379/data/                the server's: node.conf, nodes.conf, dump.rdb, appendonlydir
+  6379/conf/                Redkeep's files: managed.conf, users.acl, gate.env
+  6379/data/                the server's files: node.conf, nodes.conf, dump.rdb, appendonlydir
   sentinel-26379/...        the same for a Sentinel, whose data/sentinel.conf is seeded once
 """
 
@@ -24,7 +24,7 @@ ROOT_BASE = "/var/lib/redkeep"
 
 
 def service_user(name: str) -> str:
-    """The system user of a deployment's servers: one that was taken over cannot read the data of another."""
+    """Returns the deployment's own system user. A compromised server then cannot read another deployment's data."""
     user = f"redkeep-{name}"
     if len(user) <= _USER_NAME_LIMIT:
         return user
@@ -32,18 +32,18 @@ def service_user(name: str) -> str:
     return f"{user[: _USER_NAME_LIMIT - len(digest) - 1]}-{digest}"
 
 
-#: ``NodePaths.own``, in any folder.
+#: Matches ``NodePaths.own`` under any base folder.
 _OWN = re.compile(r".*/([^/]+)/(?:sentinel-)?\d+/data/(?:node|sentinel)\.conf")
 
 
 def deployment_of(config_file: str) -> str:
-    """The deployment that Redkeep made this server for; empty for a server that others made."""
-    found = _OWN.fullmatch(config_file)
-    return found[1] if found else ""
+    """Returns the name of the deployment that this file belongs to. Empty if Redkeep did not create the server."""
+    match = _OWN.fullmatch(config_file)
+    return match[1] if match else ""
 
 
 class _Path:
-    """A path that follows from the fields of its class: ``{base}/identity``."""
+    """A descriptor that builds a path from the instance's fields, such as ``{base}/identity``."""
 
     def __init__(self, pattern: str) -> None:
         self._pattern = pattern
@@ -64,18 +64,18 @@ class NodePaths(Value):
     managed = _Path("{folder}/conf/managed.conf")
     acl = _Path("{folder}/conf/users.acl")
     gate_env = _Path("{folder}/conf/gate.env")
-    #: What a Cluster's node remembers of itself and the others; it is there from the first start on.
+    #: The node's saved Cluster state. Exists from its first start.
     members = _Path("{folder}/data/nodes.conf")
     unit_file = _Path("/etc/systemd/system/{unit}")
 
     @property
     def own(self) -> str:
-        """The file that the server was started with and rewrites; its existence says that the node was set up."""
+        """The configuration file that the server starts with and rewrites. If it exists, the node has been set up."""
         return f"{self.data}/sentinel.conf" if self.sentinel else f"{self.data}/node.conf"
 
     @property
     def files(self) -> tuple[str, ...]:
-        """What we write for a node, and look at again."""
+        """The node's files that Redkeep writes and checks for changes."""
         return (self.managed, self.acl, self.gate_env, self.unit_file)
 
 
@@ -95,13 +95,13 @@ class Layout(Value):
     ca = _Path("{base}/tls/ca.crt")
     certificate = _Path("{base}/tls/node.crt")
     key = _Path("{base}/tls/node.key")
-    #: All passwords, for root alone: the way back when the operator's folder is lost.
+    #: All passwords, readable only by root. Used for recovery if the operator's folder is lost.
     secrets = _Path("{base}/secrets.json")
-    #: What a command began that was interrupted, for root alone; see ``run/unfinished.py``.
+    #: The request of an interrupted command, readable only by root; see ``run/unfinished.py``.
     unfinished = _Path("{base}/unfinished.json")
-    #: Seconds since 1970: until then a drill may crash one primary of a shard after the other.
+    #: Holds a Unix time. Until then, a drill may crash the primaries of a shard one after another.
     drill_until = _Path("{base}/drill-until")
-    #: While it is there, servers stop without handing over.
+    #: While this file exists, servers stop without a switchover.
     taken_down = _Path("{base}/taken-down")
     firewall = _Path("{base}/firewall.nft")
     firewall_unit = _Path("redkeep-{name}-firewall.service")
@@ -111,7 +111,7 @@ class Layout(Value):
 
     @property
     def files(self) -> tuple[str, ...]:
-        """What we write for a host, and look at again."""
+        """The host's files that Redkeep writes and checks for changes."""
         return (
             *(self.identity, self.secrets, self.ca, self.certificate, self.key),
             *(self.gate, self.leave, self.crashed, self.supervise),

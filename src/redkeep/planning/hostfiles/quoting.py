@@ -1,8 +1,8 @@
-"""Values as text of other people's formats: redis.conf, sentinel.conf, users.acl and redis:// addresses.
+"""Quoting for redis.conf, sentinel.conf, users.acl and redis:// URLs.
 
-The rules of ``redis.conf`` and ``sentinel.conf`` are those of ``sdssplitargs`` in the server's ``sds.c``: words apart
-by blanks, and within double quotes ``\\"``, ``\\\\`` and ``\\xHH``. A line is read as one whole first, so a line break
-cannot be quoted as itself. An aclfile knows no quotes at all (``ACLLoadFromFile`` splits at single blanks).
+``redis.conf`` and ``sentinel.conf`` follow ``sdssplitargs`` in the server's ``sds.c``: spaces separate words, and
+double quotes allow ``\\"``, ``\\\\`` and ``\\xHH``. The file is split into lines first, so a literal line break
+cannot be quoted. An aclfile has no quoting at all (``ACLLoadFromFile`` splits at single spaces).
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ _NOT_AN_ACL_WORD = re.compile(r"[\s\x00-\x1f\x7f]")
 
 
 def check_secret(value: str, *, where: str = "") -> str:
-    """A password that every file format and every client library can carry; never quoted back in the error.
+    """Returns the password if all file formats and client libraries support it. Errors never include the password.
 
-    Control characters are refused: a line break ends a configuration line, and a zero byte ends ``masterauth``,
-    which the server keeps as a C string.
+    Control characters are refused: a line break ends a configuration line, and a zero byte ends ``masterauth``, which
+    the server keeps as a C string.
     """
     if not value:
         raise UsageError("an empty password", where=where, next="leave the key out and Redkeep makes one")
@@ -35,10 +35,10 @@ def check_secret(value: str, *, where: str = "") -> str:
 
 
 def quote(value: str) -> str:
-    """One word of ``redis.conf`` or ``sentinel.conf``, always in double quotes.
+    """Returns the value as one double-quoted word of ``redis.conf`` or ``sentinel.conf``.
 
-    What is not printable ASCII becomes ``\\xHH`` of its UTF-8 bytes, as the server's own CONFIG REWRITE writes it:
-    the file is the same whatever encoding someone opens it with.
+    UTF-8 bytes outside printable ASCII become ``\\xHH``, as with CONFIG REWRITE, so the file does not depend on an
+    encoding.
     """
     if _CONTROL.search(value):
         raise UsageError(
@@ -55,7 +55,7 @@ _QUOTED = tuple(
 
 
 def acl_word(value: str) -> str:
-    """One word of an aclfile (a user name, a rule), which has no way of quoting a blank."""
+    """Validates one word of an aclfile (a user name or rule). The format cannot quote a space."""
     if not value or _NOT_AN_ACL_WORD.search(value):
         raise UsageError(
             f"not a word of an ACL rule: {value!r}", next="no blanks or control characters there"
@@ -64,14 +64,14 @@ def acl_word(value: str) -> str:
 
 
 def url_word(value: str) -> str:
-    """A user or password inside an address: everything but letters, digits and ``_.-~`` percent-encoded as UTF-8."""
+    """Percent-encodes a user name or password for a URL: everything except letters, digits and ``_.-~``, as UTF-8."""
     return percent_encoded(value, safe="")
 
 
 def redis_url(address: Address, *, user: str = "", password: str | None = None, tls: bool = False) -> str:
-    """``redis://user:password@host:port``.
+    """Returns ``redis://user:password@host:port``.
 
-    The application's user is named, too: ``:password@`` is the empty user for ``redis-cli -u`` (7.0.15), and refused.
+    Name the default user too: ``redis-cli -u`` (7.0.15) reads ``:password@`` as an empty user name, which is refused.
     """
     login = "" if password is None else f"{url_word(user)}:{url_word(password)}@"
     return f"{'rediss' if tls else 'redis'}://{login}{address}"

@@ -12,7 +12,7 @@ SOMAXCONN = 4096
 
 
 def sysctl(backlog: int) -> str:
-    """``backlog``: what the host has now, which is never made less."""
+    """Returns the sysctl file. ``backlog`` is the host's current somaxconn, which is never lowered."""
     return f"""\
 # Written by Redkeep. A fork for a snapshot must not fail because memory looks short; connections may come in bursts.
 vm.overcommit_memory = 1
@@ -27,7 +27,7 @@ w- /sys/kernel/mm/transparent_hugepage/enabled - - - - madvise
 
 
 def logrotate(layout: Layout) -> str:
-    """A server opens its log anew for each line, so that a renamed one is simply followed by the next."""
+    """Returns the logrotate file. A server reopens its log for each line, so renaming the log is enough."""
     return f"""\
 # Written by Redkeep.
 {layout.base}/*/data/server.log {{
@@ -46,7 +46,7 @@ DENIED_CALLS = (
     "@clock @cpu-emulation @debug @keyring @module @mount @obsolete @privileged @raw-io @reboot @swap"
 )
 
-#: What the kernel should say, for what we write above: name -> values that are fine.
+#: Kernel setting -> acceptable values, for the settings written above.
 KERNEL_WANTED = {
     "vm.overcommit_memory": ("1",),
     "transparent_hugepage": ("madvise", "never"),
@@ -54,16 +54,15 @@ KERNEL_WANTED = {
 
 
 def command(server: str, paths: NodePaths) -> tuple[str, ...]:
-    """Starts the program with the node's files."""
+    """Returns the command line that starts the node."""
     return (server, paths.own, *(("--sentinel",) if paths.sentinel else ("--include", paths.managed)))
 
 
 def node_unit(layout: Layout, paths: NodePaths, server: str, title: str, *, cluster: bool = False) -> str:
-    """A server's unit: started behind the gate, stopped after handing over, restarted when it dies, locked in as far as it
-    can be."""
+    """Returns a node's sandboxed systemd unit. Servers also get the start gate, the stop hook and the crash hook."""
     gate = "" if paths.sentinel else f"ExecStartPre=+{layout.gate} {paths.folder}\n"
-    beside = f"ExecStartPost=+/bin/sh -c '{layout.gate} --after {paths.folder} &'\n"
-    after = "" if paths.sentinel or cluster else beside
+    post_start = f"ExecStartPost=+/bin/sh -c '{layout.gate} --after {paths.folder} &'\n"
+    after = "" if paths.sentinel or cluster else post_start
     leave = "" if paths.sentinel else f"ExecStop=-+{layout.leave} {paths.folder}\n"
     crashed = "" if paths.sentinel else f"ExecStopPost=-+{layout.crashed} {paths.folder}\n"
     return f"""\
@@ -121,8 +120,8 @@ WantedBy=multi-user.target
 """
 
 
-def ordinary(unit: str, paths: NodePaths, *, restart_seconds: int) -> str:
-    """A node's unit without Redkeep's scripts and files: ``redkeep release``."""
+def released_unit(unit: str, paths: NodePaths, *, restart_seconds: int) -> str:
+    """Returns the unit without Redkeep's scripts and files, for ``redkeep release``."""
     ours = ("#", "Condition", "ExecStartPre=", "ExecStartPost=", "ExecStop", "RestartSec=", "ReadWritePaths=")
     lines = [line for line in unit.splitlines() if not line.startswith(ours)]
     more = f"[Service]\nRestartSec={restart_seconds}\nReadWritePaths={paths.folder}"
@@ -131,7 +130,7 @@ def ordinary(unit: str, paths: NodePaths, *, restart_seconds: int) -> str:
 
 
 def firewall_unit(layout: Layout, nft: str = "/usr/sbin/nft") -> str:
-    """Loads the deployment's own table at boot, before any server listens."""
+    """Returns the unit that loads the deployment's nftables table at boot, before any server listens."""
     return f"""\
 # Written by Redkeep.
 [Unit]

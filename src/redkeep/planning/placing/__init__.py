@@ -1,1 +1,1 @@
-"""Who runs where, under which addresses, and what that survives. Pure."""
+"""Places nodes on hosts, chooses their addresses, and computes which failures the result survives. Pure."""

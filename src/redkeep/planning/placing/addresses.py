@@ -1,8 +1,8 @@
-"""What each node listens on and announces, and what is sent over public networks.
+"""Decides which addresses each node binds and announces, and lists the traffic that crosses public networks.
 
-A server announces one address, for its peers and for clients alike; only newer engines in Cluster mode tell the two
-apart. So where an application or a server is outside, all use public addresses, and hosts of one network meet through
-the provider's NAT, which turns such a connection round (the hairpin).
+A server announces the same address to peers and clients; only newer engines in Cluster mode can announce two. So if
+an application or server is outside the network, all servers announce public addresses. Hosts in the same network then
+reach each other through the provider's NAT (hairpin).
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from redkeep.model.finding import listed
 from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.placing.networks import LOOPBACK, Found, find, is_private
+from redkeep.planning.placing.networks import LOOPBACK, DetectedAddresses, detect_addresses, is_private
 
-Way = Literal["private", "public", "hairpin", "client-address"]
+AddressMode = Literal["private", "public", "hairpin", "client-address"]
 
 
 class HostAddresses(Value):
@@ -30,9 +30,9 @@ class HostAddresses(Value):
     network: str
     private: str
     public: str
-    #: What servers and Sentinels hand out, and what the Cluster bus uses.
+    #: The address that servers and Sentinels announce, and that the Cluster bus uses.
     announce: str
-    #: What clients get instead, where the engine tells the two apart; else empty.
+    #: A separate address for clients, if the engine supports one; otherwise empty.
     client_announce: str
     #: The first one is also the source of outgoing connections (Redis 6.2).
     bind: tuple[str, ...]
@@ -44,8 +44,8 @@ class HostAddresses(Value):
         return self.client_announce or self.announce
 
 
-class Crossing(Value):
-    """Something that is sent over public addresses: between which hosts, what, and over which network."""
+class PublicTraffic(Value):
+    """Traffic that uses public addresses."""
 
     kind: Literal["server-server", "server-client"]
     between: str
@@ -56,17 +56,17 @@ class Crossing(Value):
         return f"{self.between}: {self.what}, over {self.network}"
 
 
-class Decided(Value):
-    """What was decided when the deployment was made, as its hosts have stored it.
+class NetworkDecisions(Value):
+    """The decisions made when the deployment was created, as stored on its hosts.
 
-    It stays as it is when hosts do not answer, leave or come, because applications have these addresses. Only another
-    file changes it, or a host that the others cannot reach by private addresses.
+    Applications depend on the addresses, so the decisions stay when hosts are added, removed or down. They change
+    only with the deployment file, or with a host that the others cannot reach by its private address.
     """
 
     way: str
     clients: str
     tls: bool
-    #: host -> what its servers hand out
+    #: host -> the address that its servers announce
     announced: Mapping[str, str] = field(default_factory=dict)
 
     @property
@@ -75,13 +75,15 @@ class Decided(Value):
 
 
 class AddressPlan(Value):
-    """All hosts' addresses, and the reason for them. ``notes`` tell what was found out on the hosts, ``simpler`` how the
-    deployment could be changed to private addresses."""
+    """The addresses of all hosts, and the reason for them.
+
+    ``notes``: what was discovered on the hosts. ``simpler``: a hint on how to switch to private addresses.
+    """
 
     hosts: Mapping[str, HostAddresses]
-    way: Way
+    way: AddressMode
     why: str
-    crossings: tuple[Crossing, ...]
+    crossings: tuple[PublicTraffic, ...]
     notes: tuple[str, ...] = ()
     simpler: str = ""
 
@@ -89,19 +91,19 @@ class AddressPlan(Value):
         return self.hosts[host]
 
     def seen_as(self, source: str, target: str) -> tuple[str, ...]:
-        """The addresses that a connection from one host may have at the other, which it reaches where that announces.
+        """Returns the source addresses that ``target`` may see when ``source`` connects to its announced address.
 
-        Through a hairpin it may keep its private address or get its public one; clouds differ.
+        Through a hairpin NAT this is the private or the public address, depending on the cloud.
         """
-        here, there = self.hosts[source], self.hosts[target]
-        near = here.private if here.network == there.network else ""
-        through = "" if there.announce == there.private != there.public else here.public
-        return tuple(dict.fromkeys(address for address in (through, near) if address))
+        sender, receiver = self.hosts[source], self.hosts[target]
+        private = sender.private if sender.network == receiver.network else ""
+        public = "" if receiver.announce == receiver.private != receiver.public else sender.public
+        return tuple(dict.fromkeys(address for address in (public, private) if address))
 
-    def turns_round(self, host: str) -> bool:
-        """What the host sends to its own announced address leaves it, and comes back through a NAT."""
-        its = self.hosts[host]
-        return its.announce == its.public != its.private and not its.direct
+    def uses_hairpin(self, host: str) -> bool:
+        """Whether traffic from the host to its own announced address goes through a NAT."""
+        addrs = self.hosts[host]
+        return addrs.announce == addrs.public != addrs.private and not addrs.direct
 
 
 class TlsDecision(Value):
@@ -116,16 +118,16 @@ def addresses(
     spec: Spec,
     facts: Mapping[str, HostFacts | Unreachable] | None = None,
     engine: Engine | None = None,
-    decided: Decided | None = None,
+    decided: NetworkDecisions | None = None,
 ) -> AddressPlan:
-    """Decides for all hosts at once. Without ``engine`` no separate client address is counted on.
+    """Chooses the addresses of all hosts. Without ``engine``, assumes no support for a separate client address.
 
-    ``decided``: of a deployment that exists. A Cluster that announced public addresses goes on with them also because, while
-    one engine takes another's place, node by node, those that do not know a separate one for clients would hand out the
-    private address of those that do (measured: 16 s without writes for a client that was told one).
+    ``decided``: the decisions of an existing deployment. A Cluster keeps announcing public addresses after an
+    upgrade, too. Otherwise, during the rolling restart, old nodes would give clients the private addresses of
+    upgraded nodes (measured: 16 s without writes for such a client).
 
-    Raises ``SpecError`` where an address that is needed is neither in the file nor found on the host. One that could
-    not be asked is left without.
+    Raises ``SpecError`` if a required address is neither in the deployment file nor found on the host. Unreachable
+    hosts are exempt.
     """
     only = spec.hosts[0]
     if spec.is_local and not (only.private or only.public):
@@ -133,47 +135,54 @@ def addresses(
         return AddressPlan(
             {only.name: here}, "private", "everything is on this machine, and announces 127.0.0.1", ()
         )
-    known = {name: found for name, found in (facts or {}).items() if isinstance(found, HostFacts)}
+    known = {name: detected for name, detected in (facts or {}).items() if isinstance(detected, HostFacts)}
     before = decided.announced if decided else {}
-    found = {host.name: find(host, known.get(host.name), before.get(host.name, "")) for host in spec.hosts}
-    if any(not its.public for host, its in found.items() if host in known and host not in before):
-        decided = None  # a new host has no public address, so the others may have to announce private ones
-    way, why = _way(spec, found, engine, decided)
-    # what a silent host has is not known just now
-    _require(spec, {h: f for h, f in found.items() if not isinstance((facts or {}).get(h), Unreachable)}, way)
-    plan = {host: _host(host, its, way) for host, its in found.items()}
-    plan = {
-        host: its if its.announce else replace(its, announce=before.get(host, ""))
-        for host, its in plan.items()
+    detected = {
+        host.name: detect_addresses(host, known.get(host.name), before.get(host.name, ""))
+        for host in spec.hosts
     }
-    notes = tuple(its.note for its in found.values() if its.note)
+    if any(not addrs.public for host, addrs in detected.items() if host in known and host not in before):
+        decided = None  # a new host has no public address, so the others may have to announce private ones
+    mode, why = _choose_mode(spec, detected, engine, decided)
+    # The addresses of an unreachable host cannot be detected now.
+    _require(
+        spec, {h: f for h, f in detected.items() if not isinstance((facts or {}).get(h), Unreachable)}, mode
+    )
+    plan = {host: _host(host, addrs, mode) for host, addrs in detected.items()}
+    plan = {
+        host: addrs if addrs.announce else replace(addrs, announce=before.get(host, ""))
+        for host, addrs in plan.items()
+    }
+    notes = tuple(addrs.note for addrs in detected.values() if addrs.note)
     simpler = ""
     if (
-        way != "private"
+        mode != "private"
         and spec.clients == "private"
-        and len(_networks(found)) == 1
-        and not _all_direct(found)
+        and len(_networks(detected)) == 1
+        and not _all_direct(detected)
     ):
         simpler = (
             "all hosts are in one network now. If all applications are in it, too, leave out public: of the hosts: then "
             "servers announce private addresses"
         )
-    return AddressPlan(plan, way, why, tuple(_crossings(spec, plan, way)), notes, simpler)
+    return AddressPlan(plan, mode, why, tuple(_crossings(spec, plan, mode)), notes, simpler)
 
 
-def remembered(entries: Mapping[str, Mapping[str, Any]]) -> dict[str, HostAddresses]:
-    """Of hosts that the file does not name any more: what their nodes hand out was written down with the others."""
-    found = {}
-    for name, its in entries.items():
-        entry, announce = its.get("entry", {}), str(its.get("announce", ""))
-        private, public = (str(its.get(key) or entry.get(key, "")) for key in ("private", "public"))
+def removed_host_addresses(entries: Mapping[str, Mapping[str, Any]]) -> dict[str, HostAddresses]:
+    """Returns the recorded addresses of hosts that are no longer in the deployment file."""
+    hosts = {}
+    for name, record in entries.items():
+        entry, announce = record.get("entry", {}), str(record.get("announce", ""))
+        private, public = (str(record.get(key) or entry.get(key, "")) for key in ("private", "public"))
         bind = tuple(dict.fromkeys(a for a in (private, announce, LOOPBACK) if a))
-        found[name] = HostAddresses(name, "", private, public, announce, "", bind, direct=False)
-    return found
+        hosts[name] = HostAddresses(name, "", private, public, announce, "", bind, direct=False)
+    return hosts
 
 
-def decide_tls(spec: Spec, plan: AddressPlan, engine: Engine, decided: Decided | None = None) -> TlsDecision:
-    """Encryption for all traffic or for none; a mixture would hide which is which. ``decided``: as for ``addresses``."""
+def decide_tls(
+    spec: Spec, plan: AddressPlan, engine: Engine, decided: NetworkDecisions | None = None
+) -> TlsDecision:
+    """Turns TLS on for all traffic or for none; a mix would hide what is encrypted. ``decided``: see ``addresses``."""
     crossing = tuple(str(c) for c in plan.crossings)
     if spec.tls is True and not engine.tls:
         raise SpecError(
@@ -196,63 +205,66 @@ def decide_tls(spec: Spec, plan: AddressPlan, engine: Engine, decided: Decided |
     return TlsDecision(False, f"{engine} was built without TLS", crossing)
 
 
-def _networks(hosts: Mapping[str, Found] | Mapping[str, HostAddresses]) -> Counter[str]:
-    """How many hosts each network has. A host of which nothing is known is taken to be among the others."""
+def _networks(hosts: Mapping[str, DetectedAddresses] | Mapping[str, HostAddresses]) -> Counter[str]:
+    """Counts the hosts in each network. A host whose network is unknown does not add one."""
     return Counter(host.network for host in hosts.values() if host.network)
 
 
-def _way(
-    spec: Spec, found: Mapping[str, Found], engine: Engine | None, decided: Decided | None
-) -> tuple[Way, str]:
-    networks = _networks(found)
+def _choose_mode(
+    spec: Spec,
+    detected: Mapping[str, DetectedAddresses],
+    engine: Engine | None,
+    decided: NetworkDecisions | None,
+) -> tuple[AddressMode, str]:
+    networks = _networks(detected)
     several = len(networks) > 1
     outside = spec.clients == "public"
-    public = decided is not None and decided.public and any(its.public for its in found.values())
+    public = decided is not None and decided.public and any(addrs.public for addrs in detected.values())
     if decided and public and not several and decided.clients == spec.clients == "private":
         return "public", "servers announce public addresses, as they did when the deployment was made"
     if not several and not outside:
         return "private", "private, because applications and servers are in one network"
     if several:
-        who = "applications are outside, and " if outside else ""
-        why = f"public, because {who}the hosts are in {len(networks)} networks"
+        prefix = "applications are outside, and " if outside else ""
+        why = f"public, because {prefix}the hosts are in {len(networks)} networks"
         near = [name for name, count in networks.items() if count > 1]
         hairpin = (
             f"; hosts within {', '.join(near[:4])} reach each other through their provider's NAT (hairpin)"
         )
-        return "public", why + (hairpin if near and not _all_direct(found) else "")
-    apart = spec.mode == "cluster" and engine and engine.supports(Capability.CLIENT_ADDRESS)
-    if apart and not public:
+        return "public", why + (hairpin if near and not _all_direct(detected) else "")
+    separate = spec.mode == "cluster" and engine and engine.supports(Capability.CLIENT_ADDRESS)
+    if separate and not public:
         return (
             "client-address",
             f"servers talk privately, and {engine} tells clients a public address of its own",
         )
-    if _all_direct(found) or spec.nodes_total + spec.sentinels == 1:
+    if _all_direct(detected) or spec.nodes_total + spec.sentinels == 1:
         return "public", "applications are outside: servers announce their public addresses"
     lacks = f", as {engine} has no separate one for clients" if spec.mode == "cluster" and engine else ""
-    if apart:
+    if separate:
         lacks = ", as they did when it was made"
     why = f"applications are outside: servers announce public addresses, to each other as well{lacks}"
     return "hairpin", f"{why}; hosts reach each other through their provider's NAT (hairpin)"
 
 
-def _all_direct(found: Mapping[str, Found]) -> bool:
-    return all(host.direct for host in found.values())
+def _all_direct(detected: Mapping[str, DetectedAddresses]) -> bool:
+    return all(host.direct for host in detected.values())
 
 
-def _require(spec: Spec, found: Mapping[str, Found], way: Way) -> None:
-    """Raises ``SpecError`` for all hosts without the address that is needed, so that the file is edited once."""
-    inside = [host for host, its in found.items() if not its.private and way in ("private", "client-address")]
+def _require(spec: Spec, detected: Mapping[str, DetectedAddresses], way: AddressMode) -> None:
+    """Raises one ``SpecError`` for all hosts that lack a required address, so that one edit fixes them all."""
+    inside = [
+        host for host, addrs in detected.items() if not addrs.private and way in ("private", "client-address")
+    ]
     if inside:
         raise SpecError(
             f"the private address of {listed(inside, 4)} is not known: it could not be found on the host",
             where=f"hosts: {listed(inside, 4)}",
             next="add private: its address inside the network",
         )
-    outside = [host for host, its in found.items() if not its.public and way != "private"]
+    outside = [host for host, addrs in detected.items() if not addrs.public and way != "private"]
     if outside:
-        reason = (
-            "applications are outside" if spec.clients == "public" else "the others are reached by theirs"
-        )
+        reason = "applications are outside" if spec.clients == "public" else "the others use public addresses"
         logins = {host: spec.host(host).ssh_host for host in outside}
         guess = ", ".join(f"{host}: {ssh}" for host, ssh in logins.items() if ssh not in (host, "local"))
         raise SpecError(
@@ -265,32 +277,34 @@ def _require(spec: Spec, found: Mapping[str, Found], way: Way) -> None:
         )
 
 
-def _host(host: str, found: Found, way: Way) -> HostAddresses:
+def _host(host: str, detected: DetectedAddresses, way: AddressMode) -> HostAddresses:
     inside = way in ("private", "client-address")
     return HostAddresses(
         host=host,
-        network=found.network,
-        private=found.private,
-        public=found.public,
-        announce=found.private if inside else found.public,
-        client_announce=found.public if way == "client-address" else "",
-        bind=_bind(found, way),
-        direct=found.direct,
+        network=detected.network,
+        private=detected.private,
+        public=detected.public,
+        announce=detected.private if inside else detected.public,
+        client_announce=detected.public if way == "client-address" else "",
+        bind=_bind(detected, way),
+        direct=detected.direct,
     )
 
 
-def _bind(found: Found, way: Way) -> tuple[str, ...]:
-    """Loopback is for Redkeep, which comes through SSH. Behind a NAT the public address is on no interface."""
-    wanted = [found.private] if found.private else []
-    if way != "private" and found.direct:
-        wanted.append(found.public)
+def _bind(detected: DetectedAddresses, way: AddressMode) -> tuple[str, ...]:
+    """Returns the addresses to bind. Redkeep uses loopback through SSH. A public address behind a NAT cannot be
+    bound.
+    """
+    wanted = [detected.private] if detected.private else []
+    if way != "private" and detected.direct:
+        wanted.append(detected.public)
     if way in ("public", "hairpin"):
-        # peers are out there: what goes to them has to leave with an address that the default route takes
-        wanted.sort(key=lambda address: address != found.outgoing)
+        # Connections to public peers must use the source address of the default route, so bind that first.
+        wanted.sort(key=lambda address: address != detected.outgoing)
     return tuple(dict.fromkeys((*wanted, LOOPBACK)))
 
 
-def _crossings(spec: Spec, hosts: Mapping[str, HostAddresses], way: Way) -> Iterator[Crossing]:
+def _crossings(spec: Spec, hosts: Mapping[str, HostAddresses], way: AddressMode) -> Iterator[PublicTraffic]:
     outside = spec.clients == "public"
     announced = [
         host
@@ -302,19 +316,19 @@ def _crossings(spec: Spec, hosts: Mapping[str, HostAddresses], way: Way) -> Iter
     if outside or announced:
         where = listed([host.host for host in (hosts.values() if outside else announced)], 4)
         network = "the internet" if outside or way == "public" else "their network, by public addresses"
-        yield Crossing(
+        yield PublicTraffic(
             "server-client", f"applications and {where}", "commands, replies and passwords", network
         )
 
 
-def _between_servers(spec: Spec, hosts: Mapping[str, HostAddresses]) -> Iterator[Crossing]:
+def _between_servers(spec: Spec, hosts: Mapping[str, HostAddresses]) -> Iterator[PublicTraffic]:
     traffic = {"cluster": "the Cluster bus and replication", "sentinel": "replication and what Sentinels say"}
     what = traffic.get(spec.mode, "replication")
     if spec.nodes_total + spec.sentinels < 2:
         return
     networks = _networks(hosts)
     if len(networks) > 1:
-        yield Crossing("server-server", f"hosts of {listed(sorted(networks), 4)}", what, "the internet")
+        yield PublicTraffic("server-server", f"hosts of {listed(sorted(networks), 4)}", what, "the internet")
     near = sorted(name for name, count in networks.items() if count > 1)
     if near or not networks:
         within = f"hosts within {listed(near, 4)}" if near else "hosts"
@@ -322,4 +336,4 @@ def _between_servers(spec: Spec, hosts: Mapping[str, HostAddresses]) -> Iterator
         network = (
             "their network, by public addresses" if direct else "their provider's NAT, by public addresses"
         )
-        yield Crossing("server-server", within, what, network)
+        yield PublicTraffic("server-server", within, what, network)

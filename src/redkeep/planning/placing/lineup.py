@@ -1,7 +1,7 @@
-"""Which nodes stay, come and leave, when the deployment file differs from what its hosts have stored.
+"""Decides which nodes stay, join and leave when the deployment file differs from what the hosts have stored.
 
-A node that has been marked as leaving leaves, whatever the file says meanwhile: what is missing then is made anew beside
-it. So a change that was interrupted, or overtaken by another one, always knows what is left to do.
+A node marked as leaving is always removed, even if the file changes again; a new node is created if needed. So the
+remaining work is well defined after a change is interrupted or superseded.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ from redkeep.model.topology import NodeView, Role, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.placing.placement import Existing, PlacedNode, Placement, host_of, place, port_of
 
-#: What is remembered of a host: ``entry``, its part of the deployment file; ``private`` and ``public``, its addresses, also
-#: those that were found on it; ``announce``, what its nodes hand out. With it, a host that has left the file is found.
+#: The stored record of a host, used to find it after it leaves the deployment file. Keys: ``entry`` (its part of the
+#: file), ``private`` and ``public`` (configured or detected addresses), ``announce`` (the address its nodes announce).
 HostEntry = Mapping[str, Any]
 
 
-class Memory(Value):
-    """What the hosts of a deployment remember, all together. ``places`` has the leaving nodes as well.
+class StoredMembership(Value):
+    """The merged membership records of all hosts. ``places`` includes the leaving nodes.
 
-    ``joining``: shards that still get their share of the slots.
+    ``joining``: new shards that still need their share of the hash slots.
     """
 
     places: Existing
@@ -33,8 +33,8 @@ class Memory(Value):
     entries: Mapping[str, HostEntry] = field(default_factory=dict)
 
 
-class Seen(Value):
-    """What a node was found to be: its role, the shard whose primary it is or follows, and whether it owns slots."""
+class ObservedRole(Value):
+    """A node's observed role and shard, and whether it owns hash slots."""
 
     role: Role
     shard: int | None
@@ -42,7 +42,9 @@ class Seen(Value):
 
 
 class Lineup(Value):
-    """``entries`` are those of the hosts that only leaving nodes are on and that the file does not name."""
+    """The desired nodes and the leaving nodes. ``entries``: records of hosts that are no longer in the deployment
+    file.
+    """
 
     placement: Placement
     leaving: tuple[PlacedNode, ...] = ()
@@ -58,13 +60,17 @@ class Lineup(Value):
         return tuple(n for n in self.nodes if n.host == host)
 
 
-def lineup(spec: Spec, memory: Memory | None, seen: Mapping[str, Seen] | None = None) -> Lineup:
-    """``seen``: what is known of the nodes' present roles and shards; it decides only where something changes."""
+def lineup(
+    spec: Spec, memory: StoredMembership | None, seen: Mapping[str, ObservedRole] | None = None
+) -> Lineup:
+    """Returns the nodes that stay, join and leave. ``seen``: observed roles and shards, used only if membership
+    changes.
+    """
     if memory is None:
         return Lineup(place(spec))
-    staying, going = _chosen(spec, memory, {})
+    staying, going = _split_nodes(spec, memory, {})
     if seen and (going or {n.name for n in place(spec, staying).nodes} != memory.places.keys()):
-        staying, going = _chosen(spec, memory, seen)
+        staying, going = _split_nodes(spec, memory, seen)
     placement = place(spec, staying, taken=going)
     leaving = tuple(
         PlacedNode(n, host_of(n), port_of(n), "sentinel" if shard is None else "server", shard, role, 0)
@@ -77,36 +83,39 @@ def lineup(spec: Spec, memory: Memory | None, seen: Mapping[str, Seen] | None = 
     return Lineup(placement, leaving, _joining(spec, memory, staying, going, seen or {}), entries)
 
 
-def seen_of(
+def observed_roles(
     lineup: Lineup, views: Mapping[str, NodeView | Unreachable], gone: Collection[str]
-) -> dict[str, Seen]:
-    """From the nodes' own views; a replica belongs to the shard of its primary. ``gone``: nodes of which nothing is
-    left on their hosts."""
+) -> dict[str, ObservedRole]:
+    """Returns the role and shard that each node reports. A replica belongs to the shard of its primary. ``gone``:
+    nodes already deleted from their hosts.
+    """
     shards = {n.name: n.shard for n in lineup.nodes}
     by_id = {v.cluster.my_id: n for n, v in views.items() if isinstance(v, NodeView) and v.cluster}
-    found = {n.name: Seen(n.initial_role, n.shard, owner=False) for n in lineup.leaving if n.name in gone}
+    roles = {
+        n.name: ObservedRole(n.initial_role, n.shard, owner=False) for n in lineup.leaving if n.name in gone
+    }
     for name, view in views.items():
         if name not in shards or not isinstance(view, NodeView):
             continue
         shard = shards[name]
         if view.cluster and not view.cluster.me.is_primary:
             shard = shards.get(by_id.get(view.cluster.me.primary_id, ""), shard)
-        found[name] = Seen(view.role, shard, bool(view.cluster and view.cluster.me.slots))
-    return found
+        roles[name] = ObservedRole(view.role, shard, bool(view.cluster and view.cluster.me.slots))
+    return roles
 
 
-def _chosen(
-    spec: Spec, memory: Memory, seen: Mapping[str, Seen]
+def _split_nodes(
+    spec: Spec, memory: StoredMembership, seen: Mapping[str, ObservedRole]
 ) -> tuple[dict[str, tuple[int | None, Role]], set[str]]:
-    """The nodes that stay, with shard and first role, and those that leave."""
-    named = {h.name: h.zone or h.name for h in spec.hosts}
+    """Returns the nodes that stay, with shard and initial role, and the names of those that leave."""
+    zones = {h.name: h.zone or h.name for h in spec.hosts}
     staying: dict[str, tuple[int | None, Role]] = {}
     for name, (shard, role) in memory.places.items():
-        its = seen.get(name)
-        if shard is not None and its is not None and its.shard is not None:
-            shard = its.shard  # the engine moved it: it counts where it is
+        actual = seen.get(name)
+        if shard is not None and actual is not None and actual.shard is not None:
+            shard = actual.shard  # the engine may have moved the node to another shard
         wanted = shard is None or shard < spec.shards
-        if name not in memory.leaving and host_of(name) in named and wanted:
+        if name not in memory.leaving and host_of(name) in zones and wanted:
             staying[name] = (shard, role)
     roles = {n: seen[n].role if n in seen else role for n, (_, role) in staying.items()}
     groups: dict[int | None, list[str]] = defaultdict(list)
@@ -114,19 +123,21 @@ def _chosen(
         groups[shard].append(name)
     load = Counter(host_of(n) for n in staying)
     for shard, names in groups.items():
-        most = spec.sentinels if shard is None else 1 + spec.replicas
-        while len(names) > most:
-            first = max(names, key=lambda n: _dispensable(n, names, named, roles, load))
-            names.remove(first)
-            load[host_of(first)] -= 1
-            del staying[first]
+        limit = spec.sentinels if shard is None else 1 + spec.replicas
+        while len(names) > limit:
+            surplus = max(names, key=lambda n: _removal_rank(n, names, zones, roles, load))
+            names.remove(surplus)
+            load[host_of(surplus)] -= 1
+            del staying[surplus]
     return staying, memory.places.keys() - staying.keys()
 
 
-def _dispensable(
+def _removal_rank(
     name: str, group: list[str], zones: Mapping[str, str], roles: Mapping[str, Role], load: Mapping[str, int]
 ) -> tuple[object, ...]:
-    """How little a node would be missed: a primary last; then one that shares its host or zone with others of its kind."""
+    """Sort key; the highest is removed first. Prefers replicas, then nodes that share a host or zone within the
+    group.
+    """
     host = host_of(name)
     others = [host_of(n) for n in group if n != name]
     return (
@@ -140,12 +151,16 @@ def _dispensable(
 
 
 def _joining(
-    spec: Spec, memory: Memory, staying: Existing, going: Iterable[str], seen: Mapping[str, Seen]
+    spec: Spec,
+    memory: StoredMembership,
+    staying: Existing,
+    going: Iterable[str],
+    seen: Mapping[str, ObservedRole],
 ) -> frozenset[int]:
     """New shards that still need hash slots. A shard whose nodes are all replaced is not new, unless it is empty already."""
     if spec.mode != "cluster":
         return frozenset()
-    there = {shard for shard, _ in staying.values()}
-    there |= {memory.places[n][0] for n in going if n not in seen or seen[n].owner}
-    fresh = {shard for shard in range(spec.shards) if shard not in there}
+    existing = {shard for shard, _ in staying.values()}
+    existing |= {memory.places[n][0] for n in going if n not in seen or seen[n].owner}
+    fresh = {shard for shard in range(spec.shards) if shard not in existing}
     return frozenset(fresh | {shard for shard in memory.joining if shard < spec.shards})

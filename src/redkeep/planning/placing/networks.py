@@ -1,4 +1,4 @@
-"""Which addresses a host has, as far as the deployment file and the host itself tell."""
+"""Detects a host's addresses from the deployment file and the host facts."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from redkeep.model.values import Value
 
 LOOPBACK = "127.0.0.1"
 
-#: Not routed on the internet: RFC 1918, shared address space (overlay networks use it), unique local IPv6. Python's own
-#: ``is_private`` counts more than that, such as the networks of documentation, which laboratories use as public ones.
+#: Not routed on the internet: RFC 1918, shared address space (used by overlay networks), unique local IPv6. Python's
+#: ``is_private`` also includes the documentation ranges, which test labs use as public addresses.
 _PRIVATE = tuple(
     ipaddress.ip_network(text)
     for text in ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")
@@ -23,8 +23,8 @@ _PRIVATE = tuple(
 _BRIDGE = "172.17.0.1"
 
 
-class Found(Value):
-    """A host's addresses; empty where they are not known. ``outgoing``: the source of what it sends to the internet."""
+class DetectedAddresses(Value):
+    """A host's addresses; empty if unknown. ``outgoing``: the source address of its traffic to the internet."""
 
     private: str
     public: str
@@ -35,24 +35,24 @@ class Found(Value):
 
 
 def is_private(address: str) -> bool:
-    """No address of the internet."""
     return private_range(address) is not None
 
 
 def private_range(address: str) -> str | None:
-    """The range of private addresses that this one belongs to."""
+    """Returns the private range that contains the address, if any."""
     parsed = ipaddress.ip_address(address)
     return next((str(network) for network in _PRIVATE if parsed in network), None)
 
 
 def cidr(address: str) -> str:
-    """One address, or a range as it is, in the notation of firewalls."""
+    """Returns an address or range in CIDR notation."""
     return str(ipaddress.ip_network(address))
 
 
-def find(host: HostSpec, facts: HostFacts | None, before: str = "") -> Found:
-    """What the file says, and else what the host shows. ``before``: the address that its servers announce until now: a host
-    that gets another one keeps it."""
+def detect_addresses(host: HostSpec, facts: HostFacts | None, before: str = "") -> DetectedAddresses:
+    """Returns the host's addresses from the deployment file, or else from its facts. ``before``: the currently
+    announced address, which is kept if the host gets an additional one.
+    """
     private, note = host.private or "", ""
     if facts:
         if private and facts.addresses and private not in (*facts.addresses, facts.outgoing):
@@ -61,7 +61,7 @@ def find(host: HostSpec, facts: HostFacts | None, before: str = "") -> Found:
                 where=f"hosts: {host.name}: private",
                 next=f"it has {', '.join(facts.addresses)}: write one of these, or leave private out",
             )
-        if not private and (private := _discovered(facts, before)):
+        if not private and (private := _internal_address(facts, before)):
             source = (
                 "the source of its default route"
                 if private == facts.outgoing
@@ -72,7 +72,7 @@ def find(host: HostSpec, facts: HostFacts | None, before: str = "") -> Found:
     public = host.public or (private if private and not is_private(private) else "")
     if not public and (before in on_interfaces or len(on_interfaces) == 1):
         public = before if before in on_interfaces else on_interfaces[0]
-    return Found(
+    return DetectedAddresses(
         private=private,
         public=public,
         network=host.network_name or (network_of(private) if private else ""),
@@ -82,21 +82,21 @@ def find(host: HostSpec, facts: HostFacts | None, before: str = "") -> Found:
     )
 
 
-def zoned(spec: Spec, facts: Mapping[str, HostFacts | Unreachable]) -> Spec:
-    """For placing nodes: of hosts in several networks, which usually are clouds, each network is a zone."""
-    known = {name: its for name, its in facts.items() if isinstance(its, HostFacts)}
-    networks = {h.name: find(h, known.get(h.name)).network for h in spec.hosts}
+def with_network_zones(spec: Spec, facts: Mapping[str, HostFacts | Unreachable]) -> Spec:
+    """Returns the spec with each network as a default zone, if the hosts are in several networks (usually clouds)."""
+    known = {name: f for name, f in facts.items() if isinstance(f, HostFacts)}
+    networks = {h.name: detect_addresses(h, known.get(h.name)).network for h in spec.hosts}
     if len(set(networks.values()) - {""}) < 2:
         return spec
     hosts = (h.model_copy(update={"zone": h.zone or networks[h.name]}) for h in spec.hosts)
     return spec.model_copy(update={"hosts": tuple(hosts)})
 
 
-def _discovered(facts: HostFacts, before: str) -> str:
-    """The address at which hosts beside it reach it.
+def _internal_address(facts: HostFacts, before: str) -> str:
+    """Returns the address at which other hosts of the same network reach this host.
 
-    Usually the source of the default route. Where that is a public address and there is exactly one private one, the
-    host has a second card for the private network.
+    This is usually the source of the default route. If that is public and the host has exactly one private address,
+    the host has a second interface for the private network.
     """
     usable = [address for address in facts.addresses if _usable(address)]
     outgoing = facts.outgoing if facts.outgoing in usable else ""

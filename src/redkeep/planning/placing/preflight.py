@@ -1,4 +1,4 @@
-"""Judges, before anything is changed, what was measured on the hosts and between them."""
+"""Checks the hosts and the network between them before anything is changed."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from redkeep.planning.provision import kernel_deviations
 
 _MIB, _GIB = 1024**2, 1024**3
 
-#: Of a host's memory; the rest is for the copies that a fork makes, for buffers, and for the system.
+#: Fraction of a host's memory for data. The rest is for copy-on-write after a fork, buffers and the system.
 MEMORY_SHARE = 0.75
 #: Room for the server software, logs, and small data.
 LEAST_DISK = 256 * _MIB
-#: Seconds. Sentinels turn to TILT and leases misjudge when clocks jump by more; logs stop being comparable.
+#: Seconds. Larger clock jumps put Sentinels into TILT mode and break leases, and logs cannot be compared.
 _CLOCK_SKEW = 0.5
 #: The bundled servers are for this architecture, and built against this C library.
 _ARCHITECTURE, LEAST_GLIBC = "x86_64", (2, 17)
@@ -39,29 +39,39 @@ def preflight(
     *,
     running: Collection[str] = (),
 ) -> list[Finding]:
-    """Everything that speaks against going on. ``running``: our nodes that run already, whose ports are rightly taken."""
-    known = {host: its for host, its in facts.items() if isinstance(its, HostFacts) and host in plan.hosts}
-    found: list[Finding] = [*blocked_paths(spec, plan, probes), *_clocks(known)]
-    for host, its in known.items():
+    """Returns all preflight findings. ``running``: our running nodes, whose ports are expected to be in use."""
+    known = {
+        host: host_facts
+        for host, host_facts in facts.items()
+        if isinstance(host_facts, HostFacts) and host in plan.hosts
+    }
+    findings: list[Finding] = [*blocked_paths(spec, plan, probes), *_clocks(known)]
+    for host, host_facts in known.items():
         nodes = placement.on(host)
-        found += chain(
-            _ports(spec, nodes, plan[host].bind, its, running),
-            _outgoing(spec, host, nodes, its),
-            _memory(spec, host, nodes, its),
-            _disk(spec, host, nodes, its, running),
-            _kernel(host, its),
-            _old_system(host, its),
-            _bundled(spec, host, its),
+        findings += chain(
+            _ports(spec, nodes, plan[host].bind, host_facts, running),
+            _ephemeral_ports(spec, host, nodes, host_facts),
+            _memory(spec, host, nodes, host_facts),
+            _disk(spec, host, nodes, host_facts, running),
+            _kernel(host, host_facts),
+            _old_system(host, host_facts),
+            _bundled(spec, host, host_facts),
         )
-    return found
+    return findings
 
 
 def memory(
     spec: Spec, placement: Placement, facts: Mapping[str, HostFacts | Unreachable], hosts: Collection[str]
 ) -> list[Finding]:
-    """Of hosts whose servers run, and are to take more memory than they have."""
-    known = {host: its for host, its in facts.items() if isinstance(its, HostFacts) and host in hosts}
-    return [f for host, its in known.items() for f in _memory(spec, host, placement.on(host), its)]
+    """Checks the memory of ``hosts``, whose servers already run and are about to get a higher limit."""
+    known = {
+        host: host_facts
+        for host, host_facts in facts.items()
+        if isinstance(host_facts, HostFacts) and host in hosts
+    }
+    return [
+        f for host, host_facts in known.items() for f in _memory(spec, host, placement.on(host), host_facts)
+    ]
 
 
 def _ports(
@@ -71,18 +81,18 @@ def _ports(
     facts: HostFacts,
     running: Collection[str],
 ) -> Iterator[Finding]:
-    """Another program listens on a port that a node needs."""
+    """Reports ports that a node needs and another program listens on."""
     addresses = ("", "*", "0.0.0.0", "::", *bind)
     for node in nodes:
         if node.name in running:
             continue
-        for port in _listening(spec, node):
-            there = [one for one in facts.listeners if one.port == port and one.address in addresses]
-            if there:
-                yield _taken(node, port, there[0])
+        for port in _node_ports(spec, node):
+            conflicts = [sock for sock in facts.listeners if sock.port == port and sock.address in addresses]
+            if conflicts:
+                yield _port_conflict(node, port, conflicts[0])
 
 
-def _taken(node: PlacedNode, port: int, listener: Listener) -> Finding:
+def _port_conflict(node: PlacedNode, port: int, listener: Listener) -> Finding:
     redis = any(word in listener.process for word in ("redis", "valkey", "sentinel"))
     pid = f", pid {listener.pid}" if listener.pid else ""
     key = "sentinel_port" if node.kind == "sentinel" else "port"
@@ -90,7 +100,7 @@ def _taken(node: PlacedNode, port: int, listener: Listener) -> Finding:
         rule="preflight-other-redis" if redis else "preflight-port-taken",
         severity="error",
         subject=f"{node.host}:{port}",
-        evidence=f"port {port} is taken: {listener.process or 'a program that could not be told'}{pid} "
+        evidence=f"port {port} is taken: {listener.process or 'an unknown program'}{pid} "
         f"listens on {listener.address}",
         why="another Redis or Valkey is there, which is not this deployment's and is not touched"
         if redis
@@ -99,8 +109,10 @@ def _taken(node: PlacedNode, port: int, listener: Listener) -> Finding:
     )
 
 
-def _outgoing(spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostFacts) -> Iterator[Finding]:
-    """Ports to listen on among those that the kernel gives to outgoing connections (ip-sysctl in its documentation)."""
+def _ephemeral_ports(
+    spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostFacts
+) -> Iterator[Finding]:
+    """Reports node ports inside the kernel's ephemeral port range (see ip-sysctl in the kernel documentation)."""
     bounds = facts.kernel.get("net.ipv4.ip_local_port_range", "").split()
     if len(bounds) != 2:
         return
@@ -108,7 +120,7 @@ def _outgoing(spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostF
     reserved = facts.kernel.get("net.ipv4.ip_local_reserved_ports", "")
     ranges = [part.partition("-") for part in reserved.split(",") if part]  # 33500-33505, or one port
     kept = {port for a, _, b in ranges for port in range(int(a), int(b or a) + 1)}
-    wanted = {port: node for node in nodes for port in _listening(spec, node)}
+    wanted = {port: node for node in nodes for port in _node_ports(spec, node)}
     shared = sorted(port for port in wanted if first <= port <= last and port not in kept)
     if not shared:
         return
@@ -120,13 +132,13 @@ def _outgoing(spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostF
         subject=host,
         evidence=f"port {shared[0]}{bus} is one of those that outgoing connections get there ({first} to {last})"
         + (f"; so are {len(shared) - 1} more" if shared[1:] else ""),
-        why="a connection that has got it keeps the server from starting, for as long as it lasts",
+        why="the server cannot start while an outgoing connection uses its port",
         fix=f"keep them free there: sysctl -w net.ipv4.ip_local_reserved_ports={every}, the same line in /etc/sysctl.d, "
         "or write another port: in the deployment file",
     )
 
 
-def _listening(spec: Spec, node: PlacedNode) -> tuple[int, ...]:
+def _node_ports(spec: Spec, node: PlacedNode) -> tuple[int, ...]:
     return (node.port, node.bus_port) if spec.mode == "cluster" else (node.port,)
 
 
@@ -143,7 +155,7 @@ def _memory(spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostFac
         subject=host,
         evidence=f"{servers} x maxmemory {_size(spec.maxmemory or 0)} = {_size(wanted)}, and it has {_size(facts.memory)}",
         why="snapshots and full synchronisations fork, and every page written meanwhile is copied; buffers come on top. "
-        "Where memory ends, the kernel kills the server",
+        "When memory runs out, the kernel kills the server",
         fix=f"write maxmemory: {fitting}MiB or less, or take hosts with more memory",
     )
 
@@ -151,13 +163,15 @@ def _memory(spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostFac
 def _disk(
     spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostFacts, running: Collection[str]
 ) -> Iterator[Finding]:
-    """A snapshot is written beside the old one; an append-only file grows until it is rewritten beside itself."""
+    """Reports too little disk space. A new snapshot or rewritten append-only file is written while the old one
+    exists.
+    """
     copies = 3 if spec.aof else 2 if spec.rdb else 0
     servers = [node for node in nodes if node.kind == "server"]
-    there = sum(node.name in running for node in servers) if copies else 0
+    started = sum(node.name in running for node in servers) if copies else 0
     data = spec.maxmemory or 0
-    needed = LEAST_DISK + (copies * len(servers) - there) * data
-    least = LEAST_DISK + (len(servers) - there) * data * (copies > 0)
+    needed = LEAST_DISK + (copies * len(servers) - started) * data
+    least = LEAST_DISK + (len(servers) - started) * data * (copies > 0)
     if facts.disk_free >= needed:
         return
     yield Finding(
@@ -174,7 +188,7 @@ def _disk(
 
 
 class Skew(Value):
-    """The two hosts whose clocks are farthest apart, by how many seconds, and how sure that is."""
+    """The two hosts whose clocks differ most, with the difference and its uncertainty in seconds."""
 
     fast: str
     slow: str
@@ -188,7 +202,7 @@ class Skew(Value):
 
 
 def clock_skew(known: Mapping[str, HostFacts]) -> Skew | None:
-    """Where it is more than servers bear, for sure."""
+    """Returns the largest clock skew if it exceeds the limit by more than the measurement error."""
     if len(known) < 2:
         return None
     slow = min(known, key=lambda host: known[host].clock)
@@ -213,7 +227,7 @@ def _clocks(known: Mapping[str, HostFacts]) -> Iterator[Finding]:
 
 
 def _kernel(host: str, facts: HostFacts) -> Iterator[Finding]:
-    """Only what ``apply`` does not set itself: without root, without systemd, and in containers."""
+    """Reports bad kernel settings that ``apply`` cannot change: without root, without systemd, or in a container."""
     reasons = {
         "vm.overcommit_memory": "a fork fails when half of the memory is in use, so no snapshot and no full synchronisation",
         "net.core.somaxconn": "many clients that connect at once, as after a failover, are turned away",
@@ -253,7 +267,7 @@ def _version(name: str, version: tuple[int, int]) -> str:
 
 
 def _bundled(spec: Spec, host: str, facts: HostFacts) -> Iterator[Finding]:
-    """The server that comes with Redkeep is one binary: for one architecture, and for a C library not too old."""
+    """Reports a host whose architecture or C library cannot run the bundled server."""
     if spec.engine.source != "bundled":
         return
     fix = "write engine: {source: package} (or tarball) to run what is made for that system"
@@ -270,5 +284,4 @@ def _bundled(spec: Spec, host: str, facts: HostFacts) -> Iterator[Finding]:
 
 
 def _size(number: int) -> str:
-    """For people: one digit after the point."""
     return f"{number / _GIB:.1f} GiB" if number >= _GIB else f"{number / _MIB:.0f} MiB"

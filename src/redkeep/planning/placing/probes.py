@@ -1,4 +1,4 @@
-"""Which paths must be open between hosts, and for clients; and what it means where one is not."""
+"""Lists the network paths that hosts and clients need, and turns blocked paths into findings."""
 
 from __future__ import annotations
 
@@ -18,19 +18,19 @@ Outcome = Literal["untried", "open", "refused", "timeout", "unreachable"]
 
 #: The source of probes from the operator's machine.
 HERE = "here"
-#: Where clients inside the hosts' network are: one host visits the others.
+#: The source of probes for clients inside the hosts' network: one host connects to the others.
 THE_HOSTS = "the hosts"
 
 #: Up to this number of hosts, each host tests all others.
 _MATRIX_UP_TO = 30
-#: Hosts that are named in one finding, at most.
-_NAMED = 6
+#: Maximum number of hosts named in one finding.
+_MAX_NAMED = 6
 
 
 class Probe(Value):
-    """A TCP connection from a host, or from ``here``, to an address of a host: to be tried, or with its outcome.
+    """A planned or completed TCP connection test from a host, or from ``here``, to an address of a host.
 
-    ``refused`` is good news: the network path is open, and the server does not run yet.
+    ``refused`` counts as passed: the network path is open, and the server does not run yet.
     """
 
     source: str
@@ -47,9 +47,9 @@ class Probe(Value):
 
 
 def wanted_probes(spec: Spec, placement: Placement, plan: AddressPlan) -> tuple[Probe, ...]:
-    """From every host to every node's ports, at the address that it will use; and from here, where clients are outside.
+    """Returns probes from every host to every node's announced ports, and from this machine if clients are public.
 
-    In a large fleet each host is tried from its neighbours at distances 1, 2, 4, ... and from one host of each network.
+    In a large deployment, each host is probed from the hosts at distances 1, 2, 4, ... and from one host per network.
     """
     hosts = list(dict.fromkeys(node.host for node in placement.nodes))
     if all(plan[host].announce.startswith("127.") for host in hosts):
@@ -72,7 +72,7 @@ def _ports(spec: Spec, node: PlacedNode) -> Iterator[tuple[int, Purpose]]:
 
 
 def _sources(target: str, hosts: list[str], placement: Placement, plan: AddressPlan) -> list[str]:
-    itself = [target] if plan.turns_round(target) and len(placement.on(target)) > 1 else []
+    itself = [target] if plan.uses_hairpin(target) and len(placement.on(target)) > 1 else []
     if len(hosts) <= _MATRIX_UP_TO:
         return [host for host in hosts if host != target] + itself
     place = hosts.index(target)
@@ -82,7 +82,7 @@ def _sources(target: str, hosts: list[str], placement: Placement, plan: AddressP
 
 
 def blocked_paths(spec: Spec, plan: AddressPlan, probes: Collection[Probe]) -> Iterator[Finding]:
-    """One finding for each port that is needed and cannot be reached, or for each host where that is all of them."""
+    """Yields a finding for each blocked port, or one per host if all ports of its private address are blocked."""
     passing = {(p.source, p.target, p.address) for p in probes if p.passed}
     unrouted: dict[str, list[Probe]] = defaultdict(list)
     closed: dict[tuple[str, int, Purpose], list[Probe]] = defaultdict(list)
@@ -94,14 +94,14 @@ def blocked_paths(spec: Spec, plan: AddressPlan, probes: Collection[Probe]) -> I
             unrouted[probe.target].append(probe)
         else:
             closed[probe.target, probe.port, probe.purpose].append(probe)
-    for found in unrouted.values():
-        yield _unrouted(found)
-    for _, found in sorted(closed.items()):
-        yield _closed_to_clients(spec, found) if found[0].purpose == "client" else _closed(plan, found)
+    for group in unrouted.values():
+        yield _unrouted(group)
+    for _, group in sorted(closed.items()):
+        yield _closed_to_clients(spec, group) if group[0].purpose == "client" else _closed(plan, group)
 
 
 def _unrouted(probes: list[Probe]) -> Finding:
-    """Nothing at all gets through by the private address."""
+    """Returns the finding for a private address at which no port is reachable."""
     target, address = probes[0].target, probes[0].address
     ports = sorted({probe.port for probe in probes})
     return Finding(
@@ -110,22 +110,22 @@ def _unrouted(probes: list[Probe]) -> Finding:
         subject=target,
         evidence=f"{listed(p.source for p in probes)} cannot reach {address}, ports {', '.join(map(str, ports))}: "
         f"{_outcome(probes[0])}",
-        why="hosts of one network talk to each other by private addresses, and this one is not reached by its own",
-        fix=f"if {target} is in another network than these, give each of both its own network: and a public: address; "
-        "else let its security group and firewall accept these ports from the hosts beside it",
+        why="hosts of one network talk to each other by private addresses, and this host's address is unreachable",
+        fix=f"if {target} is in another network than these, give each side its own network: and a public: address; "
+        "else let its security group and firewall accept these ports from the hosts in its network",
     )
 
 
 def _closed(plan: AddressPlan, probes: list[Probe]) -> Finding:
-    """A port that other hosts of the deployment need."""
+    """Returns the finding for a blocked port that other hosts need."""
     first = probes[0]
     sources = list(dict.fromkeys(probe.source for probe in probes))
-    allow = [cidr(a) for source in sources[:_NAMED] for a in plan.seen_as(source, first.target)]
+    allow = [cidr(a) for source in sources[:_MAX_NAMED] for a in plan.seen_as(source, first.target)]
     reasons = {
         "bus": "without the bus port (port + 10000) the nodes never become one Cluster",
         "sentinel": "Sentinels that cannot hear each other never agree on a failover",
     }
-    more = len(sources) - _NAMED
+    more = len(sources) - _MAX_NAMED
     rest = f", and {more} more, as the plan lists them" if more > 0 else ""
     return Finding(
         rule="preflight-port-closed",
@@ -133,12 +133,12 @@ def _closed(plan: AddressPlan, probes: list[Probe]) -> Finding:
         subject=f"{first.target}:{first.port}",
         evidence=f"{listed(sources)} cannot reach {first.address} port {first.port} ({first.purpose}): {_outcome(first)}",
         why=reasons.get(first.purpose, "servers replicate from each other through this port"),
-        fix=_missing(first.target, first.port, allow) + rest,
+        fix=_rule_hint(first.target, first.port, allow) + rest,
     )
 
 
 def _closed_to_clients(spec: Spec, probes: list[Probe]) -> Finding:
-    """Seen from here. Where ``allow_from`` limits clients, that proves nothing, as we may not be one of them."""
+    """Returns the finding for a port blocked from this machine. Only a warning if ``allow_from`` may exclude us."""
     first = probes[0]
     limited = bool(spec.allow_from)
     severity: Severity = "warning" if limited else "error"
@@ -152,11 +152,11 @@ def _closed_to_clients(spec: Spec, probes: list[Probe]) -> Finding:
         why=f"{why}; as allow_from limits them, it matters only if this machine is among them"
         if limited
         else why,
-        fix=_missing(first.target, first.port, spec.allow_from or (anywhere,)),
+        fix=_rule_hint(first.target, first.port, spec.allow_from or (anywhere,)),
     )
 
 
-def _missing(target: str, port: int, sources: Collection[str]) -> str:
+def _rule_hint(target: str, port: int, sources: Collection[str]) -> str:
     listed = ", ".join(dict.fromkeys(sources))
     return f"add to the security group of {target}: inbound, TCP, port {port}, source {listed}"
 

@@ -1,4 +1,4 @@
-"""What must not be deployed although every single part of it could be."""
+"""Refuses combinations of settings that are valid on their own but unsafe together."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from redkeep.model.engine import Engine
 from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.planning.desired import Desired
-from redkeep.planning.evidence.lifecycle import FLAWS
+from redkeep.planning.evidence.lifecycle import VULNERABILITIES
 from redkeep.planning.placing.addresses import AddressPlan
 from redkeep.planning.placing.networks import LOOPBACK, is_private
 
 
 def one_way_failover(engines: Mapping[str, Engine]) -> RefusedError | None:
-    """Why it is refused, where one host's server cannot load what another's sends.
+    """Returns an error if one host's engine cannot load the data of another host's engine.
 
-    After a failover to the newer one, the older can never rejoin: redundancy is gone for good, at night.
+    After a failover to the newer engine, the older one could never rejoin, and the redundancy would be lost.
     """
     for host, engine in engines.items():
         for other, newer in engines.items():
@@ -30,10 +30,10 @@ def one_way_failover(engines: Mapping[str, Engine]) -> RefusedError | None:
     return None
 
 
-def open_to_strangers(spec: Spec, engine: Engine, *, tls: bool) -> RefusedError | None:
-    """Why it is refused, where a server that we bring has a flaw that needs no password. Distributions mend theirs."""
-    for flaw in FLAWS if spec.engine.source == "bundled" else ():
-        if flaw.stranger and (tls or not flaw.tls) and flaw.fix(engine) is not None:
+def vulnerable_engine(spec: Spec, engine: Engine, *, tls: bool) -> RefusedError | None:
+    """Returns an error if the bundled server can be exploited without a password. Distributions patch their packages."""
+    for flaw in VULNERABILITIES if spec.engine.source == "bundled" else ():
+        if flaw.pre_auth and (tls or not flaw.tls) and flaw.fix(engine) is not None:
             newer = flaw.fix(engine) or "a newer version"
             return RefusedError(
                 f"{engine}: {flaw.what} ({flaw.id})",
@@ -44,27 +44,27 @@ def open_to_strangers(spec: Spec, engine: Engine, *, tls: bool) -> RefusedError 
 
 
 def check_firewall(desired: Desired, facts: Mapping[str, HostFacts | Unreachable], plan: AddressPlan) -> None:
-    """Raises ``RefusedError`` where a host needs a firewall of ours and cannot have one.
+    """Raises ``RefusedError`` if a host needs Redkeep's firewall and cannot run it.
 
-    A bus that is only announced privately is left to the cloud's security group there.
+    A Cluster bus on private addresses does not need it: the cloud's security group protects the bus.
     """
     spec = desired.spec
     tls = any(node.wire.tls for node in desired.nodes)
     for name, host in desired.hosts.items():
-        found = facts.get(name)
-        if name not in plan.hosts or not isinstance(found, HostFacts):
+        host_facts = facts.get(name)
+        if name not in plan.hosts or not isinstance(host_facts, HostFacts):
             continue
-        bus = spec.mode == "cluster" and not tls and _outside(plan, name)
+        bus = spec.mode == "cluster" and not tls and _is_exposed(plan, name)
         if set(plan[name].bind) <= {LOOPBACK} or not (spec.allow_from or bus):
             continue
-        what = "allow_from" if spec.allow_from else "the Cluster bus, which knows no password,"
+        what = "allow_from" if spec.allow_from else "the Cluster bus, which has no password,"
         if not host.systemd:
             raise RefusedError(
-                f"{what} needs a firewall on this machine, and only root can have one, where systemd runs",
+                f"{what} needs a firewall on this machine, and only root can set one up, and only with systemd",
                 where=f"host {name}",
                 next="run it as root on a machine with systemd, or leave private: and public: out of the file",
             )
-        if "nft" not in found.commands:
+        if "nft" not in host_facts.commands:
             raise RefusedError(
                 f"{what} needs a firewall on the host, and nft does not work there",
                 where=f"host {name}",
@@ -72,25 +72,25 @@ def check_firewall(desired: Desired, facts: Mapping[str, HostFacts | Unreachable
             )
 
 
-def _outside(plan: AddressPlan, host: str) -> bool:
-    """The host's servers answer on an address that is reached from beyond its network."""
-    its = plan[host]
-    return plan.way in ("public", "hairpin") or (bool(its.public) and its.public in its.bind)
+def _is_exposed(plan: AddressPlan, host: str) -> bool:
+    """Whether the host's servers are reachable from outside its network."""
+    addrs = plan[host]
+    return plan.way in ("public", "hairpin") or (bool(addrs.public) and addrs.public in addrs.bind)
 
 
 def check_passwordless(spec: Spec, plan: AddressPlan) -> None:
-    """Raises ``RefusedError`` where servers that ask for no password would answer on public addresses."""
+    """Raises ``RefusedError`` if servers without a password would listen on public addresses."""
     if spec.auth != "none":
         return
-    shown = {
-        host: its.for_clients
-        for host, its in plan.hosts.items()
-        if its.announce != LOOPBACK and (_outside(plan, host) or not is_private(its.for_clients))
+    exposed = {
+        host: addrs.for_clients
+        for host, addrs in plan.hosts.items()
+        if addrs.announce != LOOPBACK and (_is_exposed(plan, host) or not is_private(addrs.for_clients))
     }
-    if shown:
+    if exposed:
         raise RefusedError(
             "auth: none is for private addresses only, and servers would answer on public ones",
-            where=", ".join(f"{host} ({address})" for host, address in list(shown.items())[:4]),
+            where=", ".join(f"{host} ({address})" for host, address in list(exposed.items())[:4]),
             next="write auth: password; or, where private addresses are routed between all hosts, give all of them "
             "the same network:",
         )

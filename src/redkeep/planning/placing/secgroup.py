@@ -1,4 +1,4 @@
-"""Which addresses may reach which port: the rules that a cloud's console needs, and the host's own firewall."""
+"""Builds the security group rules for the cloud console, and each host's nftables firewall."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from redkeep.planning.placing.placement import Placement
 ANYWHERE = ("0.0.0.0/0", "::/0")
 
 
-class Rule(Value):
+class InboundRule(Value):
     """Inbound TCP to a range of ports of some hosts, from one source (a CIDR)."""
 
     hosts: tuple[str, ...]
@@ -36,7 +36,7 @@ class Rule(Value):
         return self.as_dict("hosts", "protocol", "ports", "source", "why")
 
 
-class _Open(Value):
+class _OpenPort(Value):
     """One port of one host, open to one source: an address, or a range."""
 
     host: str
@@ -46,20 +46,21 @@ class _Open(Value):
     bus: bool = False
 
 
-def security_group_rules(spec: Spec, placement: Placement, plan: AddressPlan) -> tuple[Rule, ...]:
-    """Inbound rules beyond SSH, which is the operator's own. Nothing that another rule lets in anyway is repeated.
+def security_group_rules(spec: Spec, placement: Placement, plan: AddressPlan) -> tuple[InboundRule, ...]:
+    """Returns the inbound rules, except for SSH. Omits rules that another rule already covers.
 
-    Rules that several hosts need are told once. None for a deployment on this machine alone.
+    Hosts that need the same rule share it. A local deployment needs none.
     """
     hosts = list(dict.fromkeys(node.host for node in placement.nodes))
     if all(plan[host].announce.startswith("127.") for host in hosts):
         return ()
     applications = {host: _client_sources(spec, plan[host].for_clients) for host in hosts}
-    let_in = {
-        host: [ipaddress.ip_network(source) for source, _ in found] for host, found in applications.items()
+    allowed = {
+        host: [ipaddress.ip_network(source) for source, _ in sources]
+        for host, sources in applications.items()
     }
     for_applications = [
-        _Open(node.host, node.port, source, why)
+        _OpenPort(node.host, node.port, source, why)
         for node in placement.nodes
         for source, why in applications[node.host]
     ]
@@ -67,13 +68,13 @@ def security_group_rules(spec: Spec, placement: Placement, plan: AddressPlan) ->
         opening
         for opening in _for_peers(spec, placement, plan, hosts)
         if opening.bus
-        or not any(ipaddress.ip_address(opening.source) in network for network in let_in[opening.host])
+        or not any(ipaddress.ip_address(opening.source) in network for network in allowed[opening.host])
     ]
-    return _merged([*for_applications, *for_peers])
+    return _merge([*for_applications, *for_peers])
 
 
-def open_to_all(spec: Spec, rules: Iterable[Rule]) -> str:
-    """Why any address may connect, and how to change that; empty where only some may."""
+def open_to_all(spec: Spec, rules: Iterable[InboundRule]) -> str:
+    """Returns a warning if the rules allow any source address. Otherwise empty."""
     if not any(rule.source in ANYWHERE for rule in rules):
         return ""
     why = (
@@ -89,37 +90,37 @@ def open_to_all(spec: Spec, rules: Iterable[Rule]) -> str:
 
 def _client_sources(spec: Spec, address: str) -> list[tuple[str, str]]:
     if spec.allow_from:
-        return [(source, "applications (allow_from)") for source in collapsed(spec.allow_from)]
+        return [(source, "applications (allow_from)") for source in merge_cidrs(spec.allow_from)]
     if (inside := private_range(address)) and spec.clients == "private":
         return [(inside, "applications; narrow it to their subnet, or set allow_from")]
     return [(ANYWHERE[":" in address], "applications, from anywhere; set allow_from to narrow it")]
 
 
-def _for_peers(spec: Spec, placement: Placement, plan: AddressPlan, hosts: list[str]) -> Iterator[_Open]:
-    """Servers and Sentinels of all hosts reach each other; a host reaches itself from outside only through a NAT."""
+def _for_peers(spec: Spec, placement: Placement, plan: AddressPlan, hosts: list[str]) -> Iterator[_OpenPort]:
+    """Yields the ports that hosts open to each other. A host needs a rule for itself only behind a hairpin NAT."""
     serving = {node.host for node in placement.servers}
     traffic = "replication" if spec.mode != "sentinel" else "replication and Sentinels"
     for node in placement.nodes:
         for peer in hosts:
-            if peer == node.host and not (plan.turns_round(peer) and len(placement.on(peer)) > 1):
+            if peer == node.host and not (plan.uses_hairpin(peer) and len(placement.on(peer)) > 1):
                 continue
             for address in plan.seen_as(peer, node.host):
-                yield _Open(node.host, node.port, address, f"{traffic}, from {peer}")
+                yield _OpenPort(node.host, node.port, address, f"{traffic}, from {peer}")
                 if spec.mode == "cluster" and peer in serving:
-                    yield _Open(node.host, node.bus_port, address, f"Cluster bus, from {peer}", bus=True)
+                    yield _OpenPort(node.host, node.bus_port, address, f"Cluster bus, from {peer}", bus=True)
 
 
-def _merged(openings: Iterable[_Open]) -> tuple[Rule, ...]:
+def _merge(openings: Iterable[_OpenPort]) -> tuple[InboundRule, ...]:
     """Neighbouring ports become a range, and hosts that need the same rule share it."""
     ports: dict[tuple[str, str, str], set[int]] = defaultdict(set)
     for opening in openings:
         ports[opening.source, opening.why, opening.host].add(opening.port)
     shared: dict[tuple[int, int, str, str], list[str]] = defaultdict(list)
     for (source, why, host), numbers in ports.items():
-        for found in to_ranges(numbers):
-            shared[found.first, found.last, source, why].append(host)
+        for span in to_ranges(numbers):
+            shared[span.first, span.last, source, why].append(host)
     rules = [
-        Rule(tuple(hosts), first, last, cidr(source), why)
+        InboundRule(tuple(hosts), first, last, cidr(source), why)
         for (first, last, source, why), hosts in shared.items()
     ]
     return tuple(sorted(rules, key=lambda rule: (rule.first, rule.why, rule.source)))
@@ -136,17 +137,17 @@ def firewall(
     user: str = "redkeep",
     former: Sequence[str] = (),
 ) -> str:
-    """The host's own nftables table; empty where there is nothing to close.
+    """Returns the host's nftables table, or an empty string if it needs none.
 
-    It concerns our ports only and replaces itself when loaded again. With ``allow_from`` all of them are closed to
-    others. The Cluster bus knows no password: without TLS it is for the deployment's hosts alone in any case, since a
-    stranger's MEET takes all slots (measured). For the same reason other users of these hosts cannot connect to it.
+    The table covers only our ports and replaces itself when reloaded. ``allow_from`` closes all of them to other
+    sources. The Cluster bus has no password, and an attacker's MEET can take all slots (measured). So without TLS the
+    bus is open only to the deployment's hosts, and closed to other users of these hosts.
 
-    ``user``: the system user of the servers. ``former``: addresses of hosts that were cut off when they were taken out of
-    the deployment. A former primary there has to learn that there is another one, or it goes on taking writes: its Sentinel
-    makes it a replica only if it reaches the new primary (measured).
+    ``user``: the system user of the servers. ``former``: addresses of hosts that were removed while unreachable. A
+    former primary there keeps accepting writes until its Sentinel can reach the new primary and demotes it
+    (measured).
 
-    ``nft``: the host can have such a table. Then, without TLS, it gets one in any case: see ``_answers_of_ourselves``.
+    ``nft``: the host supports nftables. Without TLS it then always gets a table: see ``_listener_guard``.
     """
     nodes = placement.on(host)
     inbound = bool(spec.allow_from) or (spec.mode == "cluster" and not tls)
@@ -175,8 +176,8 @@ def firewall(
             f"delete table inet {table}",
             f"table inet {table} {{",
             *(_inbound(lines, open_ports | bus) if guarded else ()),
-            *(_bus_for_ourselves(bus, peers, user) if guarded else ()),
-            *(_answers_of_ourselves(every, user) if own_answers else ()),
+            *(_bus_guard(bus, peers, user) if guarded else ()),
+            *(_listener_guard(every, user) if own_answers else ()),
             "}",
             "",
         )
@@ -191,41 +192,45 @@ def _inbound(accepted: Iterable[str], ports: Iterable[int]) -> Iterator[str]:
     yield from (f"\t\ttcp dport {_set(ports)} jump ours", "\t}")
 
 
-def _answers_of_ourselves(ports: Iterable[int], user: str) -> Iterator[str]:
-    """While a server is stopped, any user of its host can listen on its port, and would be sent passwords by applications,
-    replicas, Sentinels and Redkeep. So the kernel drops the answer to a connection's first packet (SYN, ACK) unless root
-    or the servers' user listens."""
+def _listener_guard(ports: Iterable[int], user: str) -> Iterator[str]:
+    """Yields rules that drop the SYN-ACK from our ports unless root or the servers' user is listening. While a server
+    is stopped, any local user could otherwise listen on its port and collect the passwords of applications, replicas,
+    Sentinels and Redkeep.
+    """
     yield from ("\tchain answers {", "\t\ttype filter hook output priority -10; policy accept;")
     flags = "tcp flags & (syn | ack) == syn | ack"
     yield f"\t\ttcp sport {_set(ports)} {flags} meta skuid != {{ root, {user} }} drop"
     yield "\t}"
 
 
-def _bus_for_ourselves(ports: set[int], peers: set[str], user: str) -> Iterator[str]:
-    """Other users of this host come from an address that every node trusts."""
+def _bus_guard(ports: set[int], peers: set[str], user: str) -> Iterator[str]:
+    """Yields rules that keep other local users off the Cluster bus, since every node trusts this host's address."""
     if not ports:
         return
     yield from ("\tchain output {", "\t\ttype filter hook output priority -10; policy accept;")
-    for mine in _from((*peers, "127.0.0.0/8", "::1")):
-        target = mine.replace("saddr", "daddr")
+    for match in _source_matches((*peers, "127.0.0.0/8", "::1")):
+        target = match.replace("saddr", "daddr")
         yield f"\t\t{target} tcp dport {_set(ports)} meta skuid != {{ root, {user} }} reject"
     yield "\t}"
 
 
 def _accept(sources: Iterable[str], ports: str, comment: str) -> Iterator[str]:
-    return (f'{mine}{ports} accept comment "{comment}"' for mine in _from(sources))
+    return (f'{match}{ports} accept comment "{comment}"' for match in _source_matches(sources))
 
 
-def _from(sources: Iterable[str]) -> Iterator[str]:
-    """One condition for each family of addresses."""
-    found = collapsed(sources)
-    for word, mine in (("ip", [s for s in found if ":" not in s]), ("ip6", [s for s in found if ":" in s])):
-        if mine:
-            yield f"{word} saddr {{ {', '.join(mine)} }}"
+def _source_matches(sources: Iterable[str]) -> Iterator[str]:
+    """Yields one source address match per address family."""
+    networks = merge_cidrs(sources)
+    for family, members in (
+        ("ip", [s for s in networks if ":" not in s]),
+        ("ip6", [s for s in networks if ":" in s]),
+    ):
+        if members:
+            yield f"{family} saddr {{ {', '.join(members)} }}"
 
 
-def collapsed(sources: Iterable[str]) -> list[str]:
-    """The same addresses as the fewest ranges. nftables refuses ranges that overlap."""
+def merge_cidrs(sources: Iterable[str]) -> list[str]:
+    """Merges the addresses into the fewest ranges. nftables refuses ranges that overlap."""
     networks: list[Any] = [ipaddress.ip_network(source) for source in sources]
     kinds = ([n for n in networks if n.version == version] for version in (4, 6))
     return [str(network) for kind in kinds for network in ipaddress.collapse_addresses(kind)]

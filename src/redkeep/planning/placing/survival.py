@@ -1,7 +1,7 @@
-"""Which losses a deployment survives, and which arrangements are refused because of it.
+"""Computes which failures a deployment survives, and refuses placements that an ordinary failure would stop.
 
-A loss is judged as if all of it went at once, and before anything is repaired: replicas that the engine would move
-to an orphaned shard later do not count, and neither does what a lost host has on its disk.
+All hosts of a failure are assumed to go down at once, with no repair in between. Replicas that the engine would later
+move to an orphaned shard do not count, and neither does the disk of a lost host.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from redkeep.model.topology import Role
 from redkeep.model.values import Value
 from redkeep.planning.placing.placement import PlacedNode, Placement, majority
 
-#: With more hosts than this, pairs of them are told in one line for each outcome.
+#: Above this number of hosts, pairs of hosts are summarized in one line per outcome.
 _PAIRS_UP_TO = 12
 
 
 class Survival(Value):
-    """What is left after a loss: whether every shard accepts writes again by itself, and whether no data is lost."""
+    """The outcome of a failure. ``writes``: every shard accepts writes again by itself. ``data``: no data is lost."""
 
     loss: str
     writes: bool
@@ -32,58 +32,58 @@ class Survival(Value):
 def survives(
     spec: Spec, placement: Placement, roles: Mapping[str, Role] | None = None
 ) -> tuple[Survival, ...]:
-    """For the loss of every host, of every zone and cloud where ``zone:`` names them, and of every two hosts.
+    """Returns the outcome of losing each host, each pair of hosts, and each zone and cloud that ``zone:`` names.
 
-    ``roles`` are the observed ones; a node that is not among them counts as down. Without them, the
-    deployment is judged as it will be once it is set up.
+    ``roles``: the observed roles; a node missing from them counts as down. Without ``roles``, the planned roles are
+    used.
     """
     fleet = _Fleet(spec, placement, roles)
     hosts = [host.name for host in spec.hosts]
-    found = [fleet.after(f"host {host}", (host,)) for host in hosts]
+    outcomes = [fleet.after(f"host {host}", (host,)) for host in hosts]
     zones = sorted({host.zone for host in spec.hosts if host.zone})
     clouds = sorted({zone.partition("/")[0] for zone in zones if "/" in zone})
     for kind, names in (("zone", zones), ("cloud", clouds if 1 < len(clouds) < len(zones) else [])):
         for name in names:
-            there = tuple(h.name for h in spec.hosts if h.zone and f"{h.zone}/".startswith(f"{name}/"))
-            found.append(fleet.after(f"{kind} {name}", there))
-    pairs = [fleet.after(f"hosts {one} + {two}", (one, two)) for one, two in combinations(hosts, 2)]
-    return (*found, *(pairs if len(hosts) <= _PAIRS_UP_TO else _grouped(pairs)))
+            members = tuple(h.name for h in spec.hosts if h.zone and f"{h.zone}/".startswith(f"{name}/"))
+            outcomes.append(fleet.after(f"{kind} {name}", members))
+    pairs = [fleet.after(f"hosts {a} + {b}", (a, b)) for a, b in combinations(hosts, 2)]
+    return (*outcomes, *(pairs if len(hosts) <= _PAIRS_UP_TO else _summarize(pairs)))
 
 
 def after_loss(
     spec: Spec, placement: Placement, hosts: tuple[str, ...], roles: Mapping[str, Role] | None = None
 ) -> Survival:
-    """For the loss of these hosts together."""
+    """Returns the outcome of losing these hosts together."""
     return _Fleet(spec, placement, roles).after(f"host{'s' * (len(hosts) > 1)} {' + '.join(hosts)}", hosts)
 
 
-def _grouped(pairs: list[Survival]) -> list[Survival]:
-    """One entry for each outcome, the worst last, with the first pair of its kind as an example."""
+def _summarize(pairs: list[Survival]) -> list[Survival]:
+    """Returns one entry per outcome, worst last, with its first pair as an example."""
     groups: dict[tuple[bool, bool], list[Survival]] = defaultdict(list)
     for pair in pairs:
         groups[pair.writes, pair.data].append(pair)
-    found = []
+    summary = []
     for (writes, data), members in sorted(groups.items(), reverse=True):
         which = (
             "any two hosts"
             if len(members) == len(pairs)
             else f"two hosts, {len(members)} of {len(pairs)} pairs"
         )
-        found.append(Survival(which, writes, data, f"for example {members[0].loss}: {members[0].why}"))
-    return found
+        summary.append(Survival(which, writes, data, f"for example {members[0].loss}: {members[0].why}"))
+    return summary
 
 
 class _ShardLoss(Value):
-    """What one shard still has: whether its primary, and which replicas. ``homes``: the hosts of all its nodes."""
+    """What is left of a shard. ``homes``: the hosts of all its nodes."""
 
     number: int
     homes: tuple[str, ...]
-    led: bool
+    has_primary: bool
     replicas: tuple[str, ...]
 
 
 class _Fleet:
-    """The nodes by shard and host, with the roles that count."""
+    """The nodes by shard and host, with their observed or planned roles."""
 
     def __init__(self, spec: Spec, placement: Placement, roles: Mapping[str, Role] | None) -> None:
         self.mode = spec.mode
@@ -103,13 +103,13 @@ class _Fleet:
         self.whole = {number: self._left(number, shard, frozenset()) for number, shard in self.shards}
 
     def after(self, loss: str, hosts: tuple[str, ...]) -> Survival:
-        if not self.used.intersection(hosts) and all(s.led for s in self.whole.values()):
+        if not self.used.intersection(hosts) and all(s.has_primary for s in self.whole.values()):
             return Survival(loss, True, True, "nothing of this deployment runs there")
         gone = frozenset(hosts)
         touched = set().union(*(self.touched[host] for host in hosts))
         left = [self._left(n, shard, gone) if n in touched else self.whole[n] for n, shard in self.shards]
-        orphans = [s for s in left if not s.led and not s.replicas]
-        waiting = [s for s in left if not s.led and s.replicas]
+        orphans = [s for s in left if not s.has_primary and not s.replicas]
+        waiting = [s for s in left if not s.has_primary and s.replicas]
         back = f"until {' or '.join(hosts)} is back"
         if orphans:
             why = f"no copy of {self._names(orphans)} is left until {' or '.join(orphans[0].homes)} is back"
@@ -118,11 +118,12 @@ class _Fleet:
             votes = (
                 "" if self._votes(left, gone) else f"; too few Sentinels are left to promote a replica {back}"
             )
-            return Survival(loss, True, True, f"{self._every()} keeps its primary{votes}")
+            subject = "every shard" if self.mode == "cluster" else "the deployment"
+            return Survival(loss, True, True, f"{subject} keeps its primary{votes}")
         return self._failover(loss, waiting, self._votes(left, gone), self._voters_left(left, gone), back)
 
     def _failover(self, loss: str, waiting: list[_ShardLoss], enough: bool, left: int, back: str) -> Survival:
-        """Copies are left of every shard; can they take over?"""
+        """Returns the outcome when every shard still has a copy, but some need a failover."""
         if self.mode == "standalone":
             successor = waiting[0].replicas[0]
             why = f"standalone promotes no replica by itself; {successor} has the data, writes wait {back}"
@@ -144,10 +145,10 @@ class _Fleet:
     def _voters_left(self, left: list[_ShardLoss], gone: frozenset[str]) -> int:
         if self.mode == "sentinel":
             return sum(n.host not in gone for n in self.sentinels)
-        return sum(shard.led for shard in left)
+        return sum(shard.has_primary for shard in left)
 
     def _votes(self, left: list[_ShardLoss], gone: frozenset[str]) -> bool:
-        """Enough voters are left for a failover, where there is such a thing."""
+        """Whether enough voters are left for a failover. Always true in standalone mode."""
         return self.mode == "standalone" or self._voters_left(left, gone) >= majority(self.voters)
 
     def _names(self, shards: list[_ShardLoss]) -> str:
@@ -156,22 +157,19 @@ class _Fleet:
         numbers = ", ".join(str(s.number + 1) for s in shards[:4]) + (", ..." if len(shards) > 4 else "")
         return f"shard {numbers}" if len(shards) == 1 else f"shards {numbers}"
 
-    def _every(self) -> str:
-        return "every shard" if self.mode == "cluster" else "the deployment"
-
 
 def refusal(spec: Spec, placement: Placement) -> RefusedError | None:
-    """Why this is not deployed: an ordinary loss would stop it. ``None``: nothing speaks against it.
+    """Returns an error if an ordinary failure would stop the deployment, otherwise ``None``.
 
-    Nothing is refused on this machine alone, which is for development, nor where the file accepts the risk.
+    Local deployments, which are for development, and files with ``accept_risk`` are never refused.
     """
     if spec.accept_risk or spec.is_local:
         return None
     checks = {"cluster": _refused_cluster, "sentinel": _refused_sentinel, "standalone": _refused_sharing}
-    found = checks[spec.mode](placement) or _refused_sharing(placement)
-    if found:
-        found.next += ", or write accept_risk: true if losing it is acceptable"
-    return found
+    error = checks[spec.mode](placement) or _refused_sharing(placement)
+    if error:
+        error.next += ", or write accept_risk: true if losing it is acceptable"
+    return error
 
 
 def _refused_cluster(placement: Placement) -> RefusedError | None:

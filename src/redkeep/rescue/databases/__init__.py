@@ -1,1 +1,1 @@
-"""Databases of a dead server as dumps: what MySQL and PostgreSQL have in common."""
+"""Dumps the MySQL and PostgreSQL databases of a dead server."""

@@ -1,11 +1,11 @@
-"""Finds a data directory in the evidence, has a clean server read a copy of it, and writes dumps. Runs in the cage.
+"""Finds a data directory in the evidence, and dumps a copy of it with a clean server. Runs in the isolated process.
 
 DIRECTORY/data/SCHEMA.sql         tables that are proven exact
-DIRECTORY/uncertain/SCHEMA.sql    tables that are not
+DIRECTORY/uncertain/SCHEMA.sql    all other tables
 DIRECTORY/code/SCHEMA.sql         views, triggers, routines, events
 DIRECTORY/accounts.sql            accounts, without their passwords
-DIRECTORY/verify.sql, .expected   what to ask of a server that the dumps were loaded into, and its answer
-DIRECTORY/rescue.json             the document of --json, once all is done
+DIRECTORY/verify.sql, .expected   queries to run after loading the dumps, and their expected output
+DIRECTORY/rescue.json             the --json document, written last
 """
 
 from __future__ import annotations
@@ -26,22 +26,22 @@ from redkeep.rescue.databases.mysql import MySQL
 from redkeep.rescue.databases.mysqldump import dump as dump_mysql
 from redkeep.rescue.databases.postgres import Postgres
 from redkeep.rescue.databases.postgres import dump as dump_postgres
-from redkeep.rescue.databases.result import Result, shown
-from redkeep.rescue.databases.server import DataCopy, NotRead, Server
+from redkeep.rescue.databases.result import DumpResult, display_name
+from redkeep.rescue.databases.server import DatabaseServer, DataCopy, ReadError
 from redkeep.rescue.disk.helperhost import absolute
-from redkeep.rescue.disk.source import Evidence, opened, refuse_inside, require_space
+from redkeep.rescue.disk.source import Evidence, open_evidence, refuse_inside, require_space
 from redkeep.rescue.disk.tree import text_of
-from redkeep.rescue.inspection.databases import list_changes
-from redkeep.rescue.inspection.looking import Index, Look, index
+from redkeep.rescue.inspection.databases import binlog_command
+from redkeep.rescue.inspection.looking import DiskScan, Index, index
 from redkeep.rescue.intrusion.traces import NOTE_NAME
-from redkeep.rescue.workplace import claimed, write_whole
+from redkeep.rescue.workplace import lock_output, write_atomic
 
-KINDS: dict[str, tuple[type[Server], Any]] = {
+KINDS: dict[str, tuple[type[DatabaseServer], Any]] = {
     "mysql": (MySQL, dump_mysql),
     "postgres": (Postgres, dump_postgres),
 }
 RESULT = "rescue.json"
-_OURS = ("data", "uncertain", "code", "work", "accounts.sql", "verify.sql", "verify.expected", RESULT)
+_OUTPUTS = ("data", "uncertain", "code", "work", "accounts.sql", "verify.sql", "verify.expected", RESULT)
 
 
 def job(
@@ -55,56 +55,56 @@ def job(
     again: bool,
     emit: Emit,
 ) -> dict[str, Any]:
-    """The document of ``--json``."""
+    """Returns the ``--json`` document."""
     began = time.monotonic()
     into = Path(out).absolute()
-    with opened(Path(source), partition=partition) as evidence:
+    with open_evidence(Path(source), partition=partition) as evidence:
         refuse_inside(evidence.where, into, "dump")
-        found = _only(evidence, datadir, KINDS[kind][0], emit)
-        files = b"".join(b"%d %d %b\0" % (piece.size, piece.mtime, piece.name) for piece in found.pieces)
+        data = _find_datadir(evidence, datadir, KINDS[kind][0], emit)
+        files = b"".join(b"%d %d %b\0" % (piece.size, piece.mtime, piece.name) for piece in data.pieces)
         identity = {
             "source": absolute(evidence.where),
-            "datadir": text_of(found.path) or "/",
+            "datadir": text_of(data.path) or "/",
             "files": hashlib.sha256(files).hexdigest(),
             "journal": evidence.journal["partitions"] if evidence.journal else [],
         }
-        words = ["redkeep", "rescue", kind, source, "--out", out]
+        argv = ["redkeep", "rescue", kind, source, "--out", out]
         for option, value in {"--datadir": datadir, "--partition": partition}.items():
-            words += [option, value] if value else []
-        words += ["--mount"] if evidence.mounted_here else []
-        with claimed(into, identity, "--out"):
+            argv += [option, value] if value else []
+        argv += ["--mount"] if evidence.mounted_here else []
+        with lock_output(into, identity, "--out"):
             programs = str(Path(server).resolve()) if server else ""
             if (into / RESULT).exists() and not again:
                 before: dict[str, Any] = json.loads((into / RESULT).read_bytes())
                 if programs in ("", before.get("programs")):
                     return before | {"again": True}
             try:
-                for name in _OURS:
+                for name in _OUTPUTS:
                     shutil.rmtree(into / name, ignore_errors=True)
                     (into / name).unlink(missing_ok=True)
                 # A dump is text: numbers and escapes make it larger than tables, indexes make it smaller.
                 require_space(
-                    into, found.size * 2 + (256 << 20), "name a directory on a larger disk with --out"
+                    into, data.size * 2 + (256 << 20), "name a directory on a larger disk with --out"
                 )
-                again_with = shlex.join(words)
-                document = _rescued(kind, found, evidence, into, server, patience, again_with, emit)
+                command = shlex.join(argv)
+                document = _rescue(kind, data, evidence, into, server, patience, command, emit)
                 document |= {"source": str(evidence.where), "datadir": identity["datadir"], "out": str(into)}
                 document |= {"programs": programs, "again": False, "unreplayed_journal": evidence.journal}
                 document["complete"] = document["complete"] and not evidence.journal
                 document["seconds"] = round(time.monotonic() - began, 2)
-                write_whole(into / RESULT, json.dumps(document, indent=1) + "\n")
+                write_atomic(into / RESULT, json.dumps(document, indent=1) + "\n")
                 return document
             except OSError as error:
                 what = f"cannot write: {error.strerror or error}"
-                hint = "make room and run it again: it begins anew"
+                hint = "make room and run it again: it starts from the beginning"
                 raise RedkeepError(what, where=str(into), next=hint) from None
             finally:
                 shutil.rmtree(into / "work", ignore_errors=True)
 
 
-def _rescued(
+def _rescue(
     kind: str,
-    found: DataCopy,
+    data: DataCopy,
     evidence: Evidence,
     into: Path,
     server: str,
@@ -112,77 +112,79 @@ def _rescued(
     again: str,
     emit: Emit,
 ) -> dict[str, Any]:
-    about, (database, dump) = found.about, KINDS[kind]
-    if not re.fullmatch(r"\d+(\.\d+)*", about["version"]):  # from the evidence, and in a command line below
+    about, (database, dump) = data.about, KINDS[kind]
+    if not re.fullmatch(r"\d+(\.\d+)*", about["version"]):  # untrusted, and used in a command line below
         about["version"] = ""
-    name, how = database.obtain(about)
+    name, how = database.install_hint(about)
     wrote = f"{about['flavor']} {about['version'] or '(version unknown)'} wrote these files"
-    best = f"the right server recovers them best: {how}{again} --server {name}"
+    hint = f"the right server recovers them best: {how}{again} --server {name}"
     if not (folders := database.programs(about, server)):
         what = f"{wrote}, and no server that reads them is {'there' if server else 'installed'}"
-        raise EngineError(what, where=server or text_of(found.path) or "/", next=best)
-    running = database(into, found, folders, patience, emit)
-    result = Result(left=[(text_of(s.path), s.why) for s in found.left])
+        raise EngineError(what, where=server or text_of(data.path) or "/", next=hint)
+    running = database(into, data, folders, patience, emit)
+    result = DumpResult(left=[(text_of(s.path), s.why) for s in data.left])
     try:
         refused = running.recover(evidence.tree)
         version = dump(running, into, result, emit)
-    except NotRead as error:
-        where = f"{text_of(found.path) or '/'}: {wrote} ({about['state']})"
-        raise EngineError(str(error), where=where, next=best) from None
+    except ReadError as error:
+        where = f"{text_of(data.path) or '/'}: {wrote} ({about['state']})"
+        raise EngineError(str(error), where=where, next=hint) from None
     finally:
         running.stop()
-    for path, lost in found.unread.items():
+    for path, lost in data.unread.items():
         result.left.append(
             (text_of(path), f"{lost:,} bytes of it cannot be read; they are zeros in the copy")
         )
-    write_whole(into / "verify.sql", result.verify)
-    write_whole(into / "verify.expected", result.expected)
+    write_atomic(into / "verify.sql", result.verify)
+    write_atomic(into / "verify.expected", result.expected)
     tables = [(schema, table) for schema in result.schemas for table in schema.tables]
     for schema, table in tables:
         if NOTE_NAME.search(os.fsencode(f"{schema.name}/{table.name}")):
             result.look_at.append((f"table {schema.name}.{table.name}", "by its name a ransom note"))
     top = evidence.where / "files" if evidence.form == "bundle" else evidence.where
-    logs = list_changes(about["binary_logs"], str(top) if top.is_dir() else "bundle/files")
+    logs = binlog_command(about["binary_logs"], str(top) if top.is_dir() else "bundle/files")
     states = [table.state for _, table in tables]
-    right = version.split(".")[:2] == f"{about['flavor']} {about['version']}".split(".")[:2]
+    same_version = version.split(".")[:2] == f"{about['flavor']} {about['version']}".split(".")[:2]
     return {
         "was": {key: about[key] for key in ("flavor", "version", "state", "why", "bytes")},
         "server": version,
         "refused": refused,
-        "way": running.way,
-        "hint": best if refused and not server and not right else "",
+        "way": running.mode,
+        "hint": hint if refused and not server and not same_version else "",
         "complete": not result.left and set(states) <= {"exact"},
         "tables": {state: states.count(state) for state in dict.fromkeys(["exact", *states])},
         "schemas": [schema.as_json(into) for schema in result.schemas],
-        "look_at": [{"what": shown(what), "why": shown(why)} for what, why in result.look_at],
-        "left_out": [{"what": shown(what), "why": shown(why)} for what, why in result.left],
+        "look_at": [{"what": display_name(what), "why": display_name(why)} for what, why in result.look_at],
+        "left_out": [{"what": display_name(what), "why": display_name(why)} for what, why in result.left],
         "binary_logs": logs,
         "load": database.LOAD,
         "verify": database.VERIFY,
     }
 
 
-def _only(evidence: Evidence, wanted: str, kind: type[Server], emit: Emit) -> DataCopy:
-    """The data directory that was named, or the only one there is."""
+def _find_datadir(evidence: Evidence, wanted: str, kind: type[DatabaseServer], emit: Emit) -> DataCopy:
+    """Returns the requested data directory, or the only one on the disk."""
     where, tree = str(evidence.where), evidence.tree
     path = os.fsencode(wanted).strip(b"/")
     path = b"/" + path if path else b""
-    look = Look(tree, Index())
-    about = kind.about(look, path)
+    scan = DiskScan(tree, Index())
+    about = kind.about(scan, path)
     if wanted and not about:
         hint = "redkeep rescue inspect shows where one is"
         raise UsageError(f"no data directory at {wanted}", where=where, next=hint)
-    found = [DataCopy(path, about)] if about else []
-    if not found:
+    candidates = [DataCopy(path, about)] if about else []
+    if not candidates:
         emit(Note("looking for data directories"))
-        look = Look(tree, index(tree, lambda n: None))
-        found = [DataCopy(one, about) for one in kind.places(look) if (about := kind.about(look, one))]
-    if not found:
+        scan = DiskScan(tree, index(tree, lambda n: None))
+        candidates = [
+            DataCopy(each, about) for each in kind.places(scan) if (about := kind.about(scan, each))
+        ]
+    if not candidates:
         hint = "name it with --datadir /PATH/IN/THERE, if there is one"
         raise UsageError("no data directory of this database", where=where, next=hint)
-    if len(found) > 1:
-        told = ", ".join(f"{text_of(one.path)} ({one.about['state']})" for one in found[:10])
-        what = f"{len(found)} data directories: {told}"
+    if len(candidates) > 1:
+        listing = ", ".join(f"{text_of(each.path)} ({each.about['state']})" for each in candidates[:10])
+        what = f"{len(candidates)} data directories: {listing}"
         raise UsageError(what, where=where, next="name one with --datadir")
-    kind.gather(tree, found[0])
-    return found[0]
+    kind.gather(tree, candidates[0])
+    return candidates[0]

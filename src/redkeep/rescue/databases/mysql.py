@@ -1,4 +1,4 @@
-"""A clean MySQL or MariaDB server over a copy of a victim's data: no network, accounts, plugins or settings."""
+"""Runs a clean MySQL or MariaDB server on a copy of a victim's data: no network, accounts, plugins or settings."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ import pymysql
 
 from redkeep.errors import EngineError
 from redkeep.rescue.databases.result import text
-from redkeep.rescue.databases.server import DataCopy, NotRead, NotStarted, Server, folders, program
+from redkeep.rescue.databases.server import DatabaseServer, DataCopy, ReadError, StartError, folders, program
 from redkeep.rescue.disk.tree import Tree, is_file, raw_of, text_of
-from redkeep.rescue.inspection.databases import BINARY_LOG, data_directory, directories, holds_data
-from redkeep.rescue.inspection.looking import Look
+from redkeep.rescue.inspection.databases import BINARY_LOG, data_directory, holds_data, mysql_directories
+from redkeep.rescue.inspection.looking import DiskScan
 
-#: Understood by every version; ``loose-`` is for what some do not know.
-_SAFE = [
+#: Valid for every version: ``loose-`` marks options that some versions lack.
+_SAFE_OPTIONS = [
     "--no-defaults",
     "--datadir=/work/data",
     "--tmpdir=/work/tmp",
@@ -52,12 +52,12 @@ _SAFE = [
     "--loose-log-error-verbosity=3",
 ]
 _USER = "redkeep"
-IMPORT = (
+IMPORT_HINT = (
     "the rows are still in the .ibd files. On a server of the same version, for each table: CREATE TABLE as it was, "
     "ALTER TABLE ... DISCARD TABLESPACE, copy the .ibd file to its place, ALTER TABLE ... IMPORT TABLESPACE"
 )
-#: No ``SET`` lines: the dump begins with those it needs.
-_DUMP = [
+#: These options suppress ``SET`` lines, because ``mysqldump.py`` writes the necessary ones.
+_DUMP_OPTIONS = [
     "--no-defaults",
     f"--user={_USER}",
     "--socket=/work/s",
@@ -69,74 +69,76 @@ _DUMP = [
     "--max-allowed-packet=1G",
     "--default-character-set=utf8mb4",
 ]
-#: The first line of MariaDB's dumps, which MySQL's client takes for a command.
+#: The first line of MariaDB's dumps, which MySQL's client mistakes for a command.
 _SANDBOX = b"/*M!999999\\- enable the sandbox mode */ \n"
 #: No decoders: values come as they are sent.
-_AS_SENT: dict[Any, Any] = dict(pymysql.converters.encoders)
-#: What comes of an answer that is none.
-_NO_ANSWER = (OSError, ValueError, LookupError, TypeError, AssertionError, struct.error)
-#: Files that hold data, and none that configures a server.
+_RAW_CONVERTERS: dict[Any, Any] = dict(pymysql.converters.encoders)
+#: Exceptions caused by a malformed reply.
+_PROTOCOL_ERRORS = (OSError, ValueError, LookupError, TypeError, AssertionError, struct.error)
+#: Matches data files, but no configuration files.
 _FILES = re.compile(
     rb"ibdata\w*|ib_logfile\d+|undo[\w.]*|aria_log[\w.]*|[\w.-]+\.ib[du]|tc\.log|ddl_recovery[\w.-]*\.log|"
     rb"#ib_\w+\.dblwr|#innodb_redo/#ib_redo\d+(?:_tmp)?|"
     rb"[^/]+/(?:db\.opt|[^/]+\.(?:frm|ibd|MYD|MYI|MAD|MAI|CSV|CSM|ARZ|ARM|ARN|MRG|TRG|TRN|par|sdi|cfg))",
     re.DOTALL,
 )
-_SURE = (b"/ibdata1", b"/mysql.ibd", b"/mysql/user.frm", b"/mysql/global_priv.frm", b"/mysql/db.frm")
-#: Options that a server with other ones asks for, and its words.
-_LEARNED = {
+_MARKER_FILES = (b"/ibdata1", b"/mysql.ibd", b"/mysql/user.frm", b"/mysql/global_priv.frm", b"/mysql/db.frm")
+#: Options that must match the data, with the log pattern that shows the required value.
+_OPTIONS_FROM_LOG = {
     "--lower-case-table-names=": r"data dictionary \('([12])'\)",
     "--innodb-page-size=": r"uses page size (\d+), but",
 }
-_PAGE = 16384  # bytes, if the server was not told otherwise
-_PLACES = [Path(p) for p in ("/usr/sbin", "/usr/bin", "/usr/libexec", "/usr/local/sbin", "/usr/local/bin")]
+_PAGE = 16384  # default page size in bytes
+_BIN_DIRS = [Path(p) for p in ("/usr/sbin", "/usr/bin", "/usr/libexec", "/usr/local/sbin", "/usr/local/bin")]
 
 
-class MySQL(Server):
-    WAYS = ("", *(f"--innodb-force-recovery={level}" for level in range(1, 7)))
+class MySQL(DatabaseServer):
+    MODES = ("", *(f"--innodb-force-recovery={level}" for level in range(1, 7)))
     LOAD = "mariadb < data/SCHEMA.sql"
     VERIFY = "mariadb --batch --skip-column-names < verify.sql | diff verify.expected - && echo the same"
     _connection: Any = None
     _learned: Mapping[str, str] = MappingProxyType({"--lower-case-table-names=": "0"})
 
     @staticmethod
-    def places(look: Look) -> list[bytes]:
-        return directories(look)
+    def places(scan: DiskScan) -> list[bytes]:
+        return mysql_directories(scan)
 
     @staticmethod
-    def about(look: Look, path: bytes) -> dict[str, Any] | None:
-        sure = holds_data(look.tree, path) and any(is_file(look.tree, path + name) for name in _SURE)
-        return data_directory(look, path) if sure else None
+    def about(scan: DiskScan, path: bytes) -> dict[str, Any] | None:
+        is_datadir = holds_data(scan.tree, path) and any(
+            is_file(scan.tree, path + name) for name in _MARKER_FILES
+        )
+        return data_directory(scan, path) if is_datadir else None
 
     @staticmethod
-    def gather(tree: Tree, found: DataCopy) -> None:
-        found.gather(tree, _wanted)
-        # A transaction is committed once the binary log has it; its end in the redo log is written later (XA recovery).
-        logs = [path for path in map(raw_of, found.about["binary_logs"]) if is_file(tree, path)]
+    def gather(tree: Tree, datadir: DataCopy) -> None:
+        datadir.gather(tree, _should_copy)
+        # A transaction is committed once it is in the binary log. The redo log records that later (XA recovery).
+        logs = [path for path in map(raw_of, datadir.about["binary_logs"]) if is_file(tree, path)]
         for path in logs[-2:]:
             place, _, name = path.rpartition(b"/")
             if place == logs[-1].rpartition(b"/")[0]:
-                found.add(tree, path, name, tree.stat(path))
+                datadir.add(tree, path, name, tree.stat(path))
 
     @staticmethod
     def programs(about: Mapping[str, Any], server: str) -> list[Path]:
-        mine = folders(server, _PLACES)
-        mysqld = program(mine, "mariadbd", "mysqld")
-        if mysqld is None or program(mine, "mariadb-dump", "mysqldump") is None:
+        paths = folders(server, _BIN_DIRS)
+        mysqld = program(paths, "mariadbd", "mysqld")
+        if mysqld is None or program(paths, "mariadb-dump", "mysqldump") is None:
             return []
-        new = about["flavor"] == "MySQL" and about["version"] >= "8"  # MariaDB does not read it
+        mysql8 = about["flavor"] == "MySQL" and about["version"] >= "8"  # MariaDB does not read it
         if (
-            new
+            mysql8
             and b"MariaDB" in subprocess.run([mysqld, "--version"], capture_output=True, timeout=60).stdout
         ):
             return []
-        return mine
+        return paths
 
     @staticmethod
-    def obtain(about: Mapping[str, Any]) -> tuple[str, str]:
+    def install_hint(about: Mapping[str, Any]) -> tuple[str, str]:
         flavor, version = about["flavor"].lower(), about["version"] or "VERSION"
         number = tuple(map(int, re.findall(r"\d+", version)))
-        # After a crash, 8.4 and 9 also recover what earlier versions wrote, but for the redo log of those before 8.0.30.
+        # 8.4 and 9 also recover crashed data of earlier versions, except redo logs from before 8.0.30.
         series = (
             "5.7"
             if number[:2] == (5, 7)
@@ -160,8 +162,8 @@ class MySQL(Server):
         )
 
     @staticmethod
-    def newest_page(name: bytes, data: bytes, at: int) -> int:
-        """A page has its place at 16, and the lower half of it again at its end (``fil0types.h``)."""
+    def max_page_lsn(name: bytes, data: bytes, at: int) -> int:
+        """A page stores its LSN at offset 16, and repeats the lower half at its end (``fil0types.h``)."""
         if not (name.endswith(b".ibd") or name.startswith((b"ibdata", b"undo"))):
             return 0
         pages = [data[page : page + _PAGE] for page in range(-at % _PAGE, len(data) - _PAGE + 1, _PAGE)]
@@ -169,72 +171,77 @@ class MySQL(Server):
 
     @property
     def torn(self) -> bool:
-        """Whether the files are of different moments."""
+        """Whether the files were copied at different points in time."""
         ends = [
-            re.findall(rf"{word} log sequence number (\d+)", self.said)
+            re.findall(rf"{word} log sequence number (\d+)", self.recovery_log)
             for word in ("scanned up to", "started;")
         ]
-        end = next((int(found[-1]) for found in ends if found), self.newest)
-        return "is in the future" in self.said or self.newest > end
+        end = next((int(matches[-1]) for matches in ends if matches), self.max_lsn)
+        return "is in the future" in self.recovery_log or self.max_lsn > end
 
-    def furnish(self) -> None:
+    def prepare_sandbox(self) -> None:
         for name in ("tmp", "none"):
             (self.box / name).mkdir(mode=0o700)
         (self.box / "binlog.index").write_text("".join(f"/work/data/{name}\n" for name in self.binlogs))
 
     @property
     def binlogs(self) -> list[str]:
-        return [os.fsdecode(p.name) for p in self.found.pieces if BINARY_LOG.fullmatch(p.name)]
+        return [os.fsdecode(p.name) for p in self.datadir.pieces if BINARY_LOG.fullmatch(p.name)]
 
     @property
     def level(self) -> int:
         """``innodb_force_recovery``"""
-        return int(self.way[-1:] or 0)
+        return int(self.mode[-1:] or 0)
 
     @property
-    def headless(self) -> bool:
-        """Whether the system tablespace is missing. Without it, InnoDB knows none of its tables."""
-        return not any(p.name.startswith(b"ibdata") for p in self.found.pieces)
+    def lacks_ibdata(self) -> bool:
+        """Whether the system tablespace is missing. Without it, InnoDB cannot find its tables."""
+        return not any(p.name.startswith(b"ibdata") for p in self.datadir.pieces)
 
     def recover(self, tree: Tree) -> list[dict[str, str]]:
         try:
             return super().recover(tree)
-        except NotRead:
-            if not self.headless:
+        except ReadError:
+            if not self.lacks_ibdata:
                 raise
-            where = f"{text_of(self.found.path)}/ibdata1"
-            raise EngineError("the file is missing", where=where, next=IMPORT) from None
+            where = f"{text_of(self.datadir.path)}/ibdata1"
+            raise EngineError("the file is missing", where=where, next=IMPORT_HINT) from None
 
     def start(self) -> None:
         self._connection = None
-        if self.headless:  # InnoDB begins anew each time, and tables of other engines can be read
+        if self.lacks_ibdata:  # reinitialize InnoDB, so that tables of other engines can be read
             self.client(["/bin/sh", "-c", "rm -f /work/data/ib*"], len)
         base = self.folders[0].parent
-        argv = [self.tool("mariadbd", "mysqld"), *_SAFE, *filter(None, [self.way]), *_needed(self.found)]
+        argv = [
+            self.tool("mariadbd", "mysqld"),
+            *_SAFE_OPTIONS,
+            *filter(None, [self.mode]),
+            *_innodb_options(self.datadir),
+        ]
         argv += [option + value for option, value in self._learned.items()]
         argv += [] if base.is_relative_to("/usr") else [f"--basedir={base}"]
-        recovers = self.found.about["state"] != "clean" and not self.way and not self.said
+        recovers = self.datadir.about["state"] != "clean" and not self.mode and not self.recovery_log
         if self.binlogs and recovers:
             log = self.binlogs[-1].rpartition(".")[0]
             argv += [f"--log-bin=/work/data/{log}", "--log-bin-index=/work/binlog.index", "--server-id=1"]
         else:
             argv += ["--loose-skip-log-bin"]
         try:
-            self.launch(argv, self._answers)
-        except NotStarted:
-            told = {
-                option: found[1]
-                for option, words in _LEARNED.items()
-                if (found := re.search(words, self.log))
+            self.launch(argv, self._is_ready)
+        except StartError:
+            required = {
+                option: match[1]
+                for option, pattern in _OPTIONS_FROM_LOG.items()
+                if (match := re.search(pattern, self.log))
             }
-            if told.items() <= self._learned.items():
+            if required.items() <= self._learned.items():
                 raise
-            self._learned = {**self._learned, **told}
+            self._learned = {**self._learned, **required}
             self.renew()
             self.start()
-        self.said = self.said or self.log
+        self.recovery_log = self.recovery_log or self.log
 
-    def _answers(self) -> bool:
+    def _is_ready(self) -> bool:
         try:
             self._connection = self._connect()
         except (pymysql.MySQLError, OSError):
@@ -242,24 +249,24 @@ class MySQL(Server):
         return True
 
     def _connect(self) -> Any:
-        """By way of /proc, because the path of a socket may be 107 bytes long (unix(7))."""
-        held = os.open(self.box, os.O_PATH | os.O_DIRECTORY)
+        """Connects through /proc, because a socket path is limited to 107 bytes (unix(7))."""
+        descriptor = os.open(self.box, os.O_PATH | os.O_DIRECTORY)
         try:
             return pymysql.connect(
-                unix_socket=f"/proc/self/fd/{held}/s",
+                unix_socket=f"/proc/self/fd/{descriptor}/s",
                 user=_USER,
                 charset="utf8mb4",
                 use_unicode=False,
-                conv=_AS_SENT,
+                conv=_RAW_CONVERTERS,
                 autocommit=True,
                 connect_timeout=5,
                 init_command="SET SESSION time_zone='+00:00', SESSION sql_mode=''",
             )
         finally:
-            os.close(held)
+            os.close(descriptor)
 
     def rows(self, query: str, *arguments: str) -> list[tuple[str, ...]]:
-        """What a query gives, as text; ``%s`` in it for an argument. Raises ``NotRead``."""
+        """Returns the rows of a query as text. ``%s`` marks an argument. Raises ``ReadError``."""
         for argument in arguments:
             value = argument.encode("utf-8", "surrogateescape").hex()
             query = query.replace("%s", f"X'{value}'" if value else "''", 1)
@@ -270,20 +277,20 @@ class MySQL(Server):
                 with self._connection.cursor() as cursor:
                     cursor.execute(query.encode("utf-8", "surrogateescape"))
                     return [tuple(map(text, row)) for row in cursor.fetchall()]
-            except (pymysql.MySQLError, *_NO_ANSWER) as error:
-                raise NotRead(self.why(_message(error))) from None
+            except (pymysql.MySQLError, *_PROTOCOL_ERRORS) as error:
+                raise ReadError(self.why(_message(error))) from None
 
     def dump(self, write: Callable[[bytes], Any], *words: str, size: int | None = None) -> None:
-        """Rows and definitions as SQL. Raises ``NotRead``; what came until then was written."""
-        argv = [self.tool("mariadb-dump", "mysqldump"), *_DUMP, *words]
+        """Writes rows and definitions as SQL. Raises ``ReadError``, possibly after partial output."""
+        argv = [self.tool("mariadb-dump", "mysqldump"), *_DUMP_OPTIONS, *words]
         with self.reading():
             self.client(argv, lambda data: write(data.removeprefix(_SANDBOX)), size=size)
 
     def show_code(self) -> None:
-        """MariaDB tells routines and events only with system tables of its own version, and with accounts in use."""
+        """Makes routines and events visible. MariaDB needs current system tables and active grant tables for that."""
         try:
             self.rows("SHOW FUNCTION STATUS")
-        except NotRead:
+        except ReadError:
             argv = [self.tool("mariadb-upgrade", "mysql_upgrade"), "--no-defaults", f"--user={_USER}"]
             with self.reading():
                 self.client([*argv, "--socket=/work/s", "--upgrade-system-tables", "--force"], len)
@@ -302,17 +309,19 @@ class MySQL(Server):
         super().stop()
 
 
-def _wanted(name: bytes) -> bool | str:
+def _should_copy(name: bytes) -> bool | str:
     if name.endswith((b".isl", b".sym")):
         return "a file that leads a server to another directory is not followed"
     return bool(_FILES.fullmatch(name))
 
 
-def _needed(found: DataCopy) -> list[str]:
-    """What a server must be told of this data directory: the files of its system tablespace and of an old redo log."""
-    files = {os.fsdecode(p.name): p.size for p in found.pieces if b"/" not in p.name}
-    about = [s for s in found.about["settings"] if re.search("innodb[-_]data[-_]file[-_]path$", s["key"])]
-    named = [part.split(":")[0].strip() for part in (about[-1]["value"] if about else "").split(";")]
+def _innodb_options(datadir: DataCopy) -> list[str]:
+    """Returns the server options that describe the system tablespace, old redo log and undo files."""
+    files = {os.fsdecode(p.name): p.size for p in datadir.pieces if b"/" not in p.name}
+    settings = [
+        s for s in datadir.about["settings"] if re.search("innodb[-_]data[-_]file[-_]path$", s["key"])
+    ]
+    named = [part.split(":")[0].strip() for part in (settings[-1]["value"] if settings else "").split(";")]
     system = [n for n in named if n in files] or sorted(
         (n for n in files if n.startswith("ibdata") and n[6:].isdigit()), key=lambda n: int(n[6:])
     )

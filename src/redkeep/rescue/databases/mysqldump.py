@@ -1,8 +1,8 @@
-"""Dumps what a rescued MySQL server has, and says of each table whether all of it is there.
+"""Dumps a rescued MySQL server, and reports for each table whether it is complete.
 
-``data/SCHEMA.sql`` has the tables that are proven exact, ``uncertain/SCHEMA.sql`` the others: changes may be missing there,
-or rows of transactions that never ended. ``code/SCHEMA.sql`` has what may bring back doors back: views, triggers, routines
-and events.
+``data/SCHEMA.sql`` has the tables that are proven exact. ``uncertain/SCHEMA.sql`` has the others, which may lack
+changes or contain uncommitted rows. ``code/SCHEMA.sql`` has views, triggers, routines and events, which may contain
+back doors.
 """
 
 from __future__ import annotations
@@ -11,155 +11,164 @@ import re
 from pathlib import Path
 
 from redkeep.model.events import Emit, Progress
-from redkeep.rescue.databases.mysql import IMPORT, MySQL
+from redkeep.rescue.databases.mysql import IMPORT_HINT, MySQL
 from redkeep.rescue.databases.result import (
-    Result,
+    DumpResult,
     Schema,
     Table,
-    batch,
+    batch_escape,
     contents_query,
-    decoded,
+    decode_name,
+    display_name,
     file_name,
     quoted,
-    shown,
 )
-from redkeep.rescue.databases.server import TORN, NotRead, NotStarted
+from redkeep.rescue.databases.server import TORN, ReadError, StartError
 from redkeep.rescue.disk.tree import text_of
-from redkeep.rescue.workplace import private
+from redkeep.rescue.workplace import open_private
 
 _SYSTEM = ("mysql", "information_schema", "performance_schema", "sys")
-_CHECKED = {"MyISAM", "Aria", "CSV", "ARCHIVE"}
-_OPEN = "client is using or hasn't closed the table properly"
+_CHECKED_ENGINES = {"MyISAM", "Aria", "CSV", "ARCHIVE"}
+_NOT_CLOSED = "client is using or hasn't closed the table properly"
 _SESSION = (
     "SET NAMES utf8mb4;\nSET time_zone = '+00:00', foreign_key_checks = 0, unique_checks = 0;\n"
     "SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO';\n"
 )
-_CODE = (
+_CODE_HEADER = (
     "-- From a server that may have been broken into: read it before anything here is run.\n"
     "-- Each statement has the DEFINER with whose rights it acts. Events run by themselves.\n"
 )
-_ACCOUNTS = (
+_ACCOUNTS_HEADER = (
     "-- Delete accounts that you do not know. Rights on all schemas are left out.\n"
     "-- Then for each: ALTER USER `name`@`host` IDENTIFIED BY 'new password' ACCOUNT UNLOCK;\n"
 )
-_OWN = ("root", "mysql.sys", "mysql.session", "mysql.infoschema", "mariadb.sys", "debian-sys-maint")
+_BUILTIN_USERS = ("root", "mysql.sys", "mysql.session", "mysql.infoschema", "mariadb.sys", "debian-sys-maint")
 
 
-def dump(server: MySQL, into: Path, result: Result, emit: Emit) -> str:
-    """Returns the server's version. Raises ``NotRead`` where nothing can be read."""
+def dump(server: MySQL, into: Path, result: DumpResult, emit: Emit) -> str:
+    """Dumps all schemas and returns the server's version. Raises ``ReadError`` if nothing can be read."""
     ((version,),) = server.rows("SELECT VERSION()")
-    _settle(server, result)
+    _record_recovery(server, result)
     query = "SELECT schema_name, default_character_set_name, default_collation_name FROM information_schema.schemata"
-    known = sorted(row for row in server.rows(query) if row[0].lower() not in _SYSTEM)
+    schemas = sorted(row for row in server.rows(query) if row[0].lower() not in _SYSTEM)
     sizes: dict[tuple[str, str], int] = {}
-    for piece in server.found.pieces:
-        if of := _table_of(piece.name):
-            sizes[of] = sizes.get(of, 0) + piece.size
-    unread = {_table_of(p.name) for p in server.found.pieces if p.path in server.found.unread and p.data}
-    for number, (name, charset, collation) in enumerate(known):
+    for piece in server.datadir.pieces:
+        if key := _table_of(piece.name):
+            sizes[key] = sizes.get(key, 0) + piece.size
+    unread = {_table_of(p.name) for p in server.datadir.pieces if p.path in server.datadir.unread and p.data}
+    for number, (name, charset, collation) in enumerate(schemas):
         schema = Schema(name)
         result.schemas.append(schema)
         head = f"{_SESSION}CREATE DATABASE IF NOT EXISTS {quoted(name)}"
         head += f" DEFAULT CHARACTER SET {charset} COLLATE {collation};\nUSE {quoted(name)};\n"
         try:
             rows = server.rows(f"SHOW FULL TABLES FROM {quoted(name)}")
-        except NotRead as error:
+        except ReadError as error:
             result.left.append((f"schema {name}", str(error)))
             continue
-        rows.sort(key=lambda row: row[1] != "SEQUENCE")  # defaults of columns need them
+        rows.sort(key=lambda row: row[1] != "SEQUENCE")  # column defaults depend on sequences
         for table in [Table(row[0]) for row in rows if row[1] != "VIEW"]:
-            emit(Progress(f"dumping {shown(name)}.{shown(table.name)}", number, len(known), "schemas"))
+            emit(
+                Progress(
+                    f"dumping {display_name(name)}.{display_name(table.name)}",
+                    number,
+                    len(schemas),
+                    "schemas",
+                )
+            )
             schema.tables.append(table)
             if unread & {(name, table.name), None}:
-                table.doubt("part of its files cannot be read; the rest reads as whole")
+                table.add_problem("part of its files cannot be read; the rest appears intact")
             try:
-                definition, options = _judged(server, schema, table, result)
-                _write(server, schema, table, head, definition, options, sizes, into)
-            except NotRead as error:
-                table.doubt(str(error), "lost")
-        emit(Progress(f"dumping {shown(name)}", number + 1, len(known), "schemas"))
-    _unseen(server, result, sizes)
-    _accounts(server, into, result)
-    _code(server, into, result)
+                definition, options = _check_table(server, schema, table, result)
+                _dump_table(server, schema, table, head, definition, options, sizes, into)
+            except ReadError as error:
+                table.add_problem(str(error), "lost")
+        emit(Progress(f"dumping {display_name(name)}", number + 1, len(schemas), "schemas"))
+    _report_unlisted(server, result, sizes)
+    _dump_accounts(server, into, result)
+    _dump_code(server, into, result)
     return f"{'MariaDB' if 'MariaDB' in version else 'MySQL'} {version.partition('-')[0]}"
 
 
-def _settle(server: MySQL, result: Result) -> None:
-    """What the files did not say, the server said when it started on them."""
-    about = server.found.about
-    recovered = "crash recovery" in server.said
+def _record_recovery(server: MySQL, result: DumpResult) -> None:
+    """Records the crash state and possible losses, based on the server's startup log."""
+    about = server.datadir.about
+    recovered = "crash recovery" in server.recovery_log
     if about["state"] == "unknown" and not server.level:
         about["state"] = "crashed" if recovered else "clean"
         about["why"] = (
             "the server recovered it from its redo log" if recovered else "nothing was to be recovered"
         )
-    if server.headless and any(p.name.endswith(b".ibd") for p in server.found.pieces):
-        result.left.append(("tables of InnoDB", f"ibdata1 is missing; {IMPORT}"))
+    if server.lacks_ibdata and any(p.name.endswith(b".ibd") for p in server.datadir.pieces):
+        result.left.append(("tables of InnoDB", f"ibdata1 is missing; {IMPORT_HINT}"))
     if server.level >= 3:
         result.left.append(("the redo log", "read without it: recent changes may be missing"))
-    found = re.search(r"Found (\d+) prepared [Tt]ransaction", server.said)
-    if found and (server.level or not server.binlogs):
+    prepared = re.search(r"Found (\d+) prepared [Tt]ransaction", server.recovery_log)
+    if prepared and (server.level or not server.binlogs):
         why = "whether they were committed is in the binary log, which is not here"
-        result.left.append((f"the last {found[1]} transactions", why))
+        result.left.append((f"the last {prepared[1]} transactions", why))
 
 
-def _judged(server: MySQL, schema: Schema, table: Table, result: Result) -> tuple[str, list[str]]:
-    """Its definition, and options for its dump. What can be said before it is read to its end goes to ``table``."""
+def _check_table(server: MySQL, schema: Schema, table: Table, result: DumpResult) -> tuple[str, list[str]]:
+    """Checks the table and records problems in ``table``. Returns its definition and its dump options."""
     name = quoted(schema.name, table.name)
     query = (
         "SELECT engine, table_type FROM information_schema.tables WHERE table_schema = %s AND table_name = %s"
     )
     engine, kind = [*server.rows(query, schema.name, table.name), ("", "")][0]
     if server.torn:
-        table.doubt(TORN)
-    if server.level >= 3 and engine not in _CHECKED:
-        table.doubt("read without the redo log: recent changes may be missing or partial")
-    elif server.level or engine in _CHECKED:
-        said = _complaints(server, f"CHECK TABLE {name}")
-        if all(_OPEN in s for s in said):
-            if said and server.found.about["state"] != "clean":
-                table.doubt(
-                    "it was open when the server ended; it reads as whole, and last writes may be missing"
+        table.add_problem(TORN)
+    if server.level >= 3 and engine not in _CHECKED_ENGINES:
+        table.add_problem("read without the redo log: recent changes may be missing or partial")
+    elif server.level or engine in _CHECKED_ENGINES:
+        problems = _problems(server, f"CHECK TABLE {name}")
+        if all(_NOT_CLOSED in s for s in problems):
+            if problems and server.datadir.about["state"] != "clean":
+                table.add_problem(
+                    "it was open when the server ended; it appears intact, but the last writes may be missing"
                 )
         else:
-            again = _complaints(server, f"REPAIR TABLE {name}")
-            table.doubt(
-                f"damaged{'' if again else ', and repaired on the copy'}: {'; '.join(again or said)[:300]}"
+            remaining = _problems(server, f"REPAIR TABLE {name}")
+            table.add_problem(
+                f"damaged{'' if remaining else ', and repaired on the copy'}: {'; '.join(remaining or problems)[:300]}"
             )
     definition, options = server.rows(f"SHOW CREATE TABLE {name}")[0][1] + ";\n", ["--no-create-info"]
-    moment = ""
+    period = ""
     if kind == "SEQUENCE":
         definition, options = "", []  # the dump itself has CREATE SEQUENCE and its next value
     elif kind == "SYSTEM VERSIONED":
         ((version,),) = server.rows("SELECT VERSION()")
         new = tuple(map(int, re.findall(r"\d+", version)[:2])) >= (10, 11)
         if new and not re.search(r" bigint.* GENERATED ALWAYS AS ROW START", definition):
-            options, moment = [*options, "--dump-history"], " FOR SYSTEM_TIME ALL"
-        else:  # mariadb-dump cannot
-            table.doubt("a table with system versioning: its history is not in the dump", "incomplete")
+            options, period = [*options, "--dump-history"], " FOR SYSTEM_TIME ALL"
+        else:  # mariadb-dump cannot dump the history
+            table.add_problem("a table with system versioning: its history is not in the dump", "incomplete")
     query = "SELECT column_name, data_type FROM information_schema.columns WHERE table_schema = %s AND table_name = %s"
     try:
         columns = server.rows(f"{query} ORDER BY ordinal_position", schema.name, table.name)
-        question = contents_query(schema.name, table.name, columns) + moment
-        ((_, count, table.contents),) = server.rows(question)
+        checksum_query = contents_query(schema.name, table.name, columns) + period
+        ((_, count, table.contents),) = server.rows(checksum_query)
         table.rows = int(count)
-    except NotRead as error:
-        table.doubt(str(error))
+    except ReadError as error:
+        table.add_problem(str(error))
     if table.state == "exact":
-        answer = [shown(f"{schema.name}.{table.name}"), count, table.contents]
+        answer = [display_name(f"{schema.name}.{table.name}"), count, table.contents]
         result.verify = result.verify or _SESSION
-        result.verify += f"{question};\n"
-        result.expected += "\t".join(map(batch, answer)) + "\n"
+        result.verify += f"{checksum_query};\n"
+        result.expected += "\t".join(map(batch_escape, answer)) + "\n"
     return definition, options
 
 
-def _complaints(server: MySQL, query: str) -> list[str]:
-    """What CHECK or REPAIR TABLE said that is not well. An engine that cannot be checked is no complaint."""
-    said = [" ".join(row[3].split()) for row in server.rows(query) if row[2].lower() not in ("note", "info")]
-    return [s for s in said if s not in ("OK", "Table is already up to date") and "support" not in s]
+def _problems(server: MySQL, query: str) -> list[str]:
+    """Returns the problems that CHECK or REPAIR TABLE reports. Ignores engines that do not support it."""
+    messages = [
+        " ".join(row[3].split()) for row in server.rows(query) if row[2].lower() not in ("note", "info")
+    ]
+    return [s for s in messages if s not in ("OK", "Table is already up to date") and "support" not in s]
 
 
-def _write(
+def _dump_table(
     server: MySQL,
     schema: Schema,
     table: Table,
@@ -169,10 +178,10 @@ def _write(
     sizes: dict[tuple[str, str], int],
     into: Path,
 ) -> None:
-    """A table that cannot be read to its end goes to the uncertain ones, up to its last whole row."""
+    """Dumps a table. If reading fails, its complete rows go to the uncertain dump instead."""
     while True:
         exact = table.state == "exact"
-        with private(schema.file(into, table.state), "a+b") as out:
+        with open_private(schema.file(into, table.state), "a+b") as out:
             begin = out.tell()
             out.write(f"{'' if begin else head}{definition}".encode("utf-8", "surrogateescape"))
             whole = first = out.tell()
@@ -187,9 +196,9 @@ def _write(
             try:
                 server.dump(write, *words, size=sizes.get((schema.name, table.name)))
                 return
-            except NotRead as error:
+            except ReadError as error:
                 out.truncate(begin if exact else whole)
-                table.doubt(str(error), "incomplete" if exact or whole > first else "lost")
+                table.add_problem(str(error), "incomplete" if exact or whole > first else "lost")
                 table.rows, table.contents = None, ""
                 if not exact:
                     out.write(b";\n" if whole > first else b"")
@@ -197,27 +206,29 @@ def _write(
 
 
 def _table_of(name: bytes) -> tuple[str, str] | None:
-    """Schema and table that a file belongs to, partitions together; None for what belongs to all of them."""
+    """Returns the schema and table of a table or partition file, or None for a shared file."""
     schema, slash, file = name.partition(b"/")
     base = re.split(b"#[Pp]#", file.rpartition(b".")[0])[0]
-    return (decoded(schema), decoded(base)) if slash and base and not schema.startswith(b"#") else None
+    return (
+        (decode_name(schema), decode_name(base)) if slash and base and not schema.startswith(b"#") else None
+    )
 
 
-def _unseen(server: MySQL, result: Result, sizes: dict[tuple[str, str], int]) -> None:
-    """Tables whose files are there and that the server did not name."""
+def _report_unlisted(server: MySQL, result: DumpResult, sizes: dict[tuple[str, str], int]) -> None:
+    """Reports tables that have files but that the server did not list."""
     known = {(schema.name, table.name) for schema in result.schemas for table in schema.tables}
-    data = {_table_of(p.name) for p in server.found.pieces if p.name.endswith((b".ibd", b".MYD", b".MAD"))}
-    for schema, name in sorted(one for one in data if one and one not in known and one[0] not in _SYSTEM):
+    data = {_table_of(p.name) for p in server.datadir.pieces if p.name.endswith((b".ibd", b".MYD", b".MAD"))}
+    for schema, name in sorted(key for key in data if key and key not in known and key[0] not in _SYSTEM):
         if not name.lower().startswith(("#sql", "fts_")):  # full-text indexes
-            path = f"{text_of(server.found.path)}/{schema}/{name}"
-            result.left.append((path, "the server names no such table"))
+            path = f"{text_of(server.datadir.path)}/{schema}/{name}"
+            result.left.append((path, "the server does not list this table"))
 
 
-def _code(server: MySQL, into: Path, result: Result) -> None:
-    """As the server's own tool writes it."""
+def _dump_code(server: MySQL, into: Path, result: DumpResult) -> None:
+    """Dumps views, triggers, routines and events with the server's own dump tool."""
     try:
         server.show_code()
-    except (NotRead, NotStarted) as error:
+    except (ReadError, StartError) as error:
         result.left.append(("routines and events", str(error)))
     for schema in result.schemas:
         try:
@@ -236,12 +247,12 @@ def _code(server: MySQL, into: Path, result: Result) -> None:
                     ("events", "event_name", "event"),
                 )
             ]
-            if not any(found for _, found in counts):
+            if not any(rows for _, rows in counts):
                 continue
             file = into / "code" / f"{file_name(schema.name)}.sql"
-            with private(file, "a+b") as out:
+            with open_private(file, "a+b") as out:
                 out.write(
-                    f"{_CODE}SET NAMES utf8mb4;\nUSE {quoted(schema.name)};\n".encode(
+                    f"{_CODE_HEADER}SET NAMES utf8mb4;\nUSE {quoted(schema.name)};\n".encode(
                         "utf-8", "surrogateescape"
                     )
                 )
@@ -251,20 +262,20 @@ def _code(server: MySQL, into: Path, result: Result) -> None:
                     )
                 words = ["--force", "--no-data", "--no-create-info", "--triggers", "--routines", "--events"]
                 server.dump(out.write, *words, "--", schema.name)
-            what = ", ".join(f"{len(found)} {kind}" for kind, found in counts if found)
+            what = ", ".join(f"{len(rows)} {kind}" for kind, rows in counts if rows)
             result.look_at.append((str(file.relative_to(into)), what))
-        except NotRead as error:
+        except ReadError as error:
             result.left.append((f"views, triggers, routines and events of {schema.name}", str(error)))
 
 
-def _accounts(server: MySQL, into: Path, result: Result) -> None:
-    """With their rights on schemas and tables: locked, and without their exposed passwords."""
+def _dump_accounts(server: MySQL, into: Path, result: DumpResult) -> None:
+    """Dumps accounts with their schema and table privileges: locked, and without their exposed passwords."""
 
     def rows(table: str) -> list[dict[str, str]]:
         query = "SELECT column_name FROM information_schema.columns WHERE table_schema = 'mysql' AND table_name = %s"
         names = [name.lower() for (name,) in server.rows(f"{query} ORDER BY ordinal_position", table)]
-        found = server.rows(f"SELECT * FROM mysql.{table}") if names else []  # noqa: S608
-        return [dict(zip(names, row, strict=True)) for row in found]
+        values = server.rows(f"SELECT * FROM mysql.{table}") if names else []  # noqa: S608
+        return [dict(zip(names, row, strict=True)) for row in values]
 
     def grant(rights: list[str], where: str, row: dict[str, str]) -> None:
         names = [right.replace("_tmp_", "_temporary_").replace("_", " ").upper() for right in rights]
@@ -281,28 +292,30 @@ def _accounts(server: MySQL, into: Path, result: Result) -> None:
         return name if not row["host"] and name in roles else f"{name}@{quoted(row['host'])}"
 
     try:
-        known = [row for row in rows("user") if row["user"] not in _OWN]
+        known = [row for row in rows("user") if row["user"] not in _BUILTIN_USERS]
         roles = {quoted(row["user"]) for row in known if row.get("is_role") == "Y"}
         users = [account(row) for row in known]
         statements = [
-            f"CREATE ROLE IF NOT EXISTS {one};\n"
-            if one in roles
-            else f"CREATE USER IF NOT EXISTS {one} ACCOUNT LOCK;\n"
-            for one in users
-            if one != "`PUBLIC`"  # MariaDB's own, for all users
+            f"CREATE ROLE IF NOT EXISTS {user};\n"
+            if user in roles
+            else f"CREATE USER IF NOT EXISTS {user} ACCOUNT LOCK;\n"
+            for user in users
+            if user != "`PUBLIC`"  # MariaDB's built-in role for all users
         ]
         for row in rows("db"):
             rights = [name.removesuffix("_priv") for name, value in row.items() if value == "Y"]
             grant(rights, f"{quoted(row['db'])}.*", row)
         for row in rows("tables_priv"):
             grant(row["table_priv"].lower().split(","), quoted(row["db"], row["table_name"]), row)
-        given = [(quoted(r["role"]), account(r), r["admin_option"]) for r in rows("roles_mapping")]  # MariaDB
+        role_grants = [
+            (quoted(r["role"]), account(r), r["admin_option"]) for r in rows("roles_mapping")
+        ]  # MariaDB
         for row in rows("role_edges"):  # MySQL 8
             role, to = (
                 f"{quoted(row[f'{end}_user'])}@{quoted(row[f'{end}_host'])}" for end in ("from", "to")
             )
-            given.append((role, to, row["with_admin_option"]))
-        for role, to, admin in given:
+            role_grants.append((role, to, row["with_admin_option"]))
+        for role, to, admin in role_grants:
             if to in users:
                 option = " WITH ADMIN OPTION" if admin == "Y" else ""
                 statements.append(f"GRANT {role} TO {to}{option};\n")
@@ -312,10 +325,10 @@ def _accounts(server: MySQL, into: Path, result: Result) -> None:
         for row in rows("default_roles"):
             role = f"{quoted(row['default_role_user'])}@{quoted(row['default_role_host'])}"
             statements.append(f"SET DEFAULT ROLE {role} TO {account(row)};\n")
-    except NotRead as error:
+    except ReadError as error:
         result.left.append(("accounts", str(error)))
         return
     if users:
-        with private(into / "accounts.sql", "a+b") as out:
-            out.write((_ACCOUNTS + "".join(statements)).encode("utf-8", "surrogateescape"))
+        with open_private(into / "accounts.sql", "a+b") as out:
+            out.write((_ACCOUNTS_HEADER + "".join(statements)).encode("utf-8", "surrogateescape"))
         result.look_at.append(("accounts.sql", f"{len(users)} accounts, locked and without passwords"))

@@ -1,5 +1,6 @@
-"""A clean PostgreSQL server of the same major version over a copy of a victim's data, without its settings; and its dumps, a
-file a database, which say of each table whether all of it is there."""
+"""Runs a clean PostgreSQL server of the same major version on a copy of a victim's data, without its settings. Writes
+one dump per database, and reports for each table whether it is complete.
+"""
 
 from __future__ import annotations
 
@@ -10,24 +11,24 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.model.events import Emit, Progress
-from redkeep.rescue.databases.result import Result, Schema, Table, shown
+from redkeep.rescue.databases.result import DumpResult, Schema, Table, display_name
 from redkeep.rescue.databases.server import (
     TORN,
+    DatabaseServer,
     DataCopy,
-    NotRead,
-    NotStarted,
-    Server,
+    ReadError,
+    StartError,
     first_error,
     folders,
     program,
 )
 from redkeep.rescue.disk.tree import Tree
-from redkeep.rescue.inspection.databases import cluster
-from redkeep.rescue.inspection.looking import Look
+from redkeep.rescue.inspection.databases import postgres_directory
+from redkeep.rescue.inspection.looking import DiskScan
 from redkeep.rescue.sandbox import user
-from redkeep.rescue.workplace import private
+from redkeep.rescue.workplace import open_private
 
-_SAFE = {
+_SAFE_SETTINGS = {
     "listen_addresses": "",
     "unix_socket_directories": "/work",
     "hba_file": "/work/trust",
@@ -43,72 +44,72 @@ _SAFE = {
     "log_timezone": "GMT",
     "logging_collector": "off",
 }
-#: Databases and roles may have other settings (ALTER DATABASE ... SET), which load programs or stand in the way.
+#: Overrides settings of databases and roles (ALTER DATABASE ... SET) that could load libraries or block the dump.
 _SESSION = (
     "-c session_preload_libraries= -c local_preload_libraries= -c default_transaction_read_only=off "
     "-c statement_timeout=0 -c search_path=pg_catalog"
 )
 _PAGE = 8192  # bytes
 #: Debian's and PostgreSQL's own packages, by major version.
-_PLACES = ("/usr/lib/postgresql/{}/bin", "/usr/pgsql-{}/bin", "/usr/local/pgsql-{}/bin")
-#: Its sorting is another one than the old server's, which matters to indexes on text only, and a dump reads none.
+_BIN_DIRS = ("/usr/lib/postgresql/{}/bin", "/usr/pgsql-{}/bin", "/usr/local/pgsql-{}/bin")
+#: Substitute for missing locales. Its different collation affects only text indexes, which a dump does not read.
 _LOCALE = Path("/usr/lib/locale/C.utf8")
-#: Settings, logs, and what only a running server needs. ``N_init``: with these, a server that recovers from a crash empties
-#: its unlogged tables (``reinit.c``). The log has those of tables that were created or truncated after the checkpoint.
-_LEFT = re.compile(
+#: Not copied: settings, logs and runtime files. Also ``N_init`` files, which make crash recovery empty the unlogged
+#: tables (``reinit.c``). The WAL still has them for tables created or truncated after the checkpoint.
+_EXCLUDED = re.compile(
     rb"(?:postmaster\.(?:pid|opts)|[^/]+\.(?:conf|signal|crt|key|pem)|log/.*|pg_log/.*|pg_stat_tmp/.*|.*/pgsql_tmp/.*)|"
     rb"(?:.*/)?\d+_init(?:\.\d+)?",
     re.DOTALL,
 )
 
 
-class Postgres(Server):
-    """``user``: the name of its first superuser, which no two installations share."""
+class Postgres(DatabaseServer):
+    """``user``: the name of the first superuser, which varies between installations."""
 
-    WAYS = ("", "without its write-ahead log")
+    MODES = ("", "without its write-ahead log")
     LOAD = "psql -f data/NAME.sql postgres"
     VERIFY = "psql -X -A -t -q -f verify.sql postgres | diff verify.expected - && echo the same"
     user = ""
     _locales: frozenset[str] = frozenset()
 
     @staticmethod
-    def places(look: Look) -> list[bytes]:
-        return [path.rpartition(b"/")[0] for path, _ in look.index.databases if path.endswith(b"/PG_VERSION")]
+    def places(scan: DiskScan) -> list[bytes]:
+        return [path.rpartition(b"/")[0] for path, _ in scan.index.databases if path.endswith(b"/PG_VERSION")]
 
     @staticmethod
-    def about(look: Look, path: bytes) -> dict[str, Any] | None:
-        return cluster(look, path)
+    def about(scan: DiskScan, path: bytes) -> dict[str, Any] | None:
+        return postgres_directory(scan, path)
 
     @staticmethod
-    def gather(tree: Tree, found: DataCopy) -> None:
-        found.gather(tree, lambda name: not _LEFT.fullmatch(name))
+    def gather(tree: Tree, datadir: DataCopy) -> None:
+        datadir.gather(tree, lambda name: not _EXCLUDED.fullmatch(name))
 
     @staticmethod
     def programs(about: Mapping[str, Any], server: str) -> list[Path]:
-        mine = folders(server, [Path(place.format(about["version"])) for place in _PLACES])
-        mine = [folder for folder in mine if program([folder], "postgres")]
-        return mine if about["version"] and program(mine, "pg_dumpall") else []
+        paths = folders(server, [Path(place.format(about["version"])) for place in _BIN_DIRS])
+        paths = [folder for folder in paths if program([folder], "postgres")]
+        return paths if about["version"] and program(paths, "pg_dumpall") else []
 
     @staticmethod
-    def obtain(about: Mapping[str, Any]) -> tuple[str, str]:
+    def install_hint(about: Mapping[str, Any]) -> tuple[str, str]:
         version = about["version"] or "VERSION"
         name = f"postgresql-{version}"
         return name, f"micromamba create -y -p {name} -c conda-forge postgresql={version} && "
 
     @staticmethod
-    def newest_page(name: bytes, data: bytes, at: int) -> int:
-        """A page begins with its place in two halves, and has its size and version at 18 (``bufpage.h``)."""
+    def max_page_lsn(name: bytes, data: bytes, at: int) -> int:
+        """A page begins with its LSN in two halves, and has its size and version at offset 18 (``bufpage.h``)."""
         if not name.startswith((b"base/", b"global/", b"pg_tblspc/")):
             return 0
-        heads = [data[page : page + 20] for page in range(-at % _PAGE, len(data) - _PAGE + 1, _PAGE)]
-        places = [struct.unpack("<II", head[:8]) for head in heads if head[18:] == b"\x04\x20"]
-        return max((high << 32 | low for high, low in places), default=0)
+        headers = [data[page : page + 20] for page in range(-at % _PAGE, len(data) - _PAGE + 1, _PAGE)]
+        lsns = [struct.unpack("<II", head[:8]) for head in headers if head[18:] == b"\x04\x20"]
+        return max((high << 32 | low for high, low in lsns), default=0)
 
     @property
     def major(self) -> int:
-        return int(self.found.about["version"].partition(".")[0])
+        return int(self.datadir.about["version"].partition(".")[0])
 
-    def furnish(self) -> None:
+    def prepare_sandbox(self) -> None:
         (self.box / "passwd").write_text(f"postgres:x:{user()}:{user()}::/work:/bin/sh\n")
         (self.box / "trust").write_text("local all all trust\n")
         (self.box / "empty").touch()
@@ -121,40 +122,42 @@ class Postgres(Server):
         return ["env", "LOCPATH=/work/locale", *given, self.tool(name), *arguments]
 
     def start(self) -> None:
-        """Recovers the data, and asks for its superuser, as a single process first. Raises ``NotStarted``."""
-        if self.way:  # the data as the files have it
+        """Recovers the data and finds the superuser in single-user mode, then starts the server. Raises
+        ``StartError``.
+        """
+        if self.mode:  # discard the WAL and use the data files as they are
             name = "pg_resetwal" if program(self.folders, "pg_resetwal") else "pg_resetxlog"
             self.client(
                 ["/bin/rm", "-f", "/work/data/postmaster.pid"], len
             )  # a server that panicked leaves it
             self.client(self._program(name, "-f", "/work/data"), len)
-        options = [word for key, value in _SAFE.items() for word in ("-c", f"{key}={value}")]
+        options = [word for key, value in _SAFE_SETTINGS.items() for word in ("-c", f"{key}={value}")]
         if self.major >= 17:
             options += ["-c", "event_triggers=off"]  # they run at every login
-        in_the_way: set[str] = set()
-        question = b"SELECT 'superuser=' || rolname FROM pg_authid WHERE oid = 10\n"
+        conflicts: set[str] = set()
+        query = b"SELECT 'superuser=' || rolname FROM pg_authid WHERE oid = 10\n"
         while not self.user:
             out, error = bytearray(), ""
             try:
                 self.client(
                     self._program("postgres", "--single", "-D", "/work/data", *options, "template1"),
                     out.extend,
-                    question,
+                    query,
                 )
-            except NotRead as failed:
+            except ReadError as failed:
                 error = str(failed)
-            said = self.errors
+            stderr = self.errors
             names = (
-                set(re.findall(r'LC_\w+ "([A-Za-z][\w.@-]*)", +which is not recognized', said))
+                set(re.findall(r'LC_\w+ "([A-Za-z][\w.@-]*)", +which is not recognized', stderr))
                 - self._locales
             )
-            files = set(re.findall(r'could not create file "([^"]+)": File exists', said)) - in_the_way
-            if found := re.search(rb'= "superuser=(.*)"\t\(typeid', out):
-                self.user = found[1].decode("utf-8", "surrogateescape")
-            # The recovery has written ``N_init`` from the log by now, so the next one removes these files first.
+            files = set(re.findall(r'could not create file "([^"]+)": File exists', stderr)) - conflicts
+            if match := re.search(rb'= "superuser=(.*)"\t\(typeid', out):
+                self.user = match[1].decode("utf-8", "surrogateescape")
+            # This recovery has written ``N_init`` from the WAL, so the next attempt removes the conflicting files.
             elif not files and (not names or not _LOCALE.exists()):
-                raise NotStarted(error or first_error(said, 0))
-            in_the_way |= files
+                raise StartError(error or first_error(stderr, 0))
+            conflicts |= files
             self._locales |= names
             self.renew()
         self.launch(
@@ -165,11 +168,11 @@ class Postgres(Server):
     def ask(
         self, database: str, queries: str, columns: int, *, partly: bool = False, lenient: bool = False
     ) -> list[tuple[str, ...]]:
-        """Rows of text; ``partly``: without those of queries that fail, of which ``errors`` tell. Raises ``NotRead``."""
+        """Returns rows as text. ``partly``: skip failing queries (see ``errors``). Raises ``ReadError``."""
         out = bytearray()
         words = ["-X", "-A", "-t", "-q", "-z", "-0", "-v", f"ON_ERROR_STOP={'off' if partly else 'on'}"]
         with self.reading():
-            argv = self._program("psql", *words, **self._to(database, lenient))
+            argv = self._program("psql", *words, **self._client_env(database, lenient))
             self.client(argv, out.extend, queries.encode("utf-8", "surrogateescape"))
         values = out.decode("utf-8", "surrogateescape").split("\0")[:-1]
         return list(zip(*[iter(values)] * columns, strict=True))
@@ -177,30 +180,30 @@ class Postgres(Server):
     def dump(
         self, write: Callable[[bytes], Any], database: str, options: Sequence[str], *, lenient: bool
     ) -> None:
-        """Raises ``NotRead``; what came until then was written."""
+        """Dumps one database. Raises ``ReadError``, possibly after partial output."""
         if database != "postgres":  # every server has this one, and ``LOAD`` is connected to it
             options = ["--create", *options]
-        argv = self._program("pg_dump", "--no-tablespaces", *options, **self._to(database, lenient))
+        argv = self._program("pg_dump", "--no-tablespaces", *options, **self._client_env(database, lenient))
         with self.reading():
             self.client(argv, write)
 
     def roles(self, write: Callable[[bytes], Any]) -> None:
-        """Without the role ``postgres``, which a new server has."""
-        argv = self._program("pg_dumpall", "--roles-only", **self._to("template1", False))
-        found = bytearray()
+        """Dumps the roles, without creating ``postgres``, which a new server already has."""
+        argv = self._program("pg_dumpall", "--roles-only", **self._client_env("template1", False))
+        output = bytearray()
         with self.reading():
-            self.client(argv, found.extend)
-        write(bytes(found).replace(b"\nCREATE ROLE postgres;\n", b"\n"))
+            self.client(argv, output.extend)
+        write(bytes(output).replace(b"\nCREATE ROLE postgres;\n", b"\n"))
 
-    def _to(self, database: str, lenient: bool) -> dict[str, str]:
-        """Variables, because a name in an argument may be taken for an option."""
+    def _client_env(self, database: str, lenient: bool) -> dict[str, str]:
+        """Returns connection settings as environment variables, since a name in an argument could pass for an option."""
         options = "-c zero_damaged_pages=on -c ignore_checksum_failure=on" if lenient else ""
         to = {"PGHOST": "/work", "PGUSER": self.user, "PGDATABASE": database, "PGCLIENTENCODING": "UTF8"}
         return to | {"PGOPTIONS": f"{options} {_SESSION}"}
 
 
-#: So that a value has one text, whatever the version and the settings. GMT needs no files of time zones.
-SAME_TEXT = """\
+#: Makes values print the same on any version and with any settings. GMT needs no time zone files.
+STABLE_OUTPUT = """\
 SET client_min_messages = error;
 SET search_path = pg_catalog;
 SET extra_float_digits = 3;
@@ -214,19 +217,19 @@ FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind = 'r' AND n.nspname !~ '^pg_' AND n.nspname <> 'information_schema'
 ORDER BY n.nspname::text COLLATE "C", c.relname::text COLLATE "C"
 """
-#: A line for each table: how its name is written in SQL, and whether its changes are logged.
+#: One row per table: its quoted name, and whether it is logged.
 TABLES = f"""\
 SELECT format('%I.%I', n.nspname, c.relname), c.relpersistence = 'p'
 {_TABLES};
 """
-#: A line for each table: its name, rows, and a sum over all values that does not depend on their order.
+#: One row per table: its name, row count, and an order-independent checksum.
 CONTENTS = f"""\
 SELECT format('SELECT %L, count(*), coalesce(sum((''x'' || left(md5(t::text), 15))::bit(60)::bigint), 0) FROM ONLY %s t',
   format('%I.%I', n.nspname, c.relname), format('%I.%I', n.nspname, c.relname))
 {_TABLES}\\gexec
 """  # noqa: S608
-#: What an intruder may have left to be loaded: programs in untrusted languages, commands for the system, notes.
-LOOK_AT = """\
+#: Finds code an intruder may have left: untrusted functions, file or command access, event triggers.
+SUSPICIOUS_CODE = """\
 SELECT format('function %I.%I (%s)', n.nspname, p.proname, l.lanname),
   CASE WHEN l.lanpltrusted THEN 'it reads or writes files, or runs commands that it puts together'
     ELSE 'it may do anything on the server' END
@@ -239,30 +242,30 @@ WHERE NOT EXISTS (SELECT FROM pg_depend d WHERE d.objid = t.oid AND d.deptype = 
 """
 DATABASES = "SELECT datname FROM pg_database WHERE datname <> 'template0' ORDER BY datname;"
 SUPERUSERS = "SELECT rolname, 'a superuser' FROM pg_roles WHERE rolsuper AND oid <> 10 ORDER BY rolname;"
-#: On the copy: exposed passwords go, and no database is closed.
-OPEN = """\
+#: Run on the copy: removes exposed passwords and allows connections to every database.
+UNLOCK = """\
 UPDATE pg_authid SET rolpassword = NULL;
 UPDATE pg_database SET datallowconn = true WHERE datname <> 'template0';
 """
 
 
-#: The main file of a table. Those that users created have numbers from 16384 on (``transam.h``).
+#: The main file of a table. User tables are numbered from 16384 (``transam.h``).
 _DATA = re.compile(rb"base/\d+/(\d+)")
 
 
-def dump(server: Postgres, into: Path, result: Result, emit: Emit) -> str:
-    """Returns the server's version. Raises ``NotRead`` where nothing can be read."""
-    place = "pg_current_wal_lsn()" if server.major >= 10 else "pg_current_xlog_location()"
-    ((end,),) = server.ask("template1", f"SELECT {place} - '0/0'", 1)
-    databases = [name for (name,) in server.ask("template1", OPEN + DATABASES, 1)]
+def dump(server: Postgres, into: Path, result: DumpResult, emit: Emit) -> str:
+    """Dumps all databases and returns the server's version. Raises ``ReadError`` if nothing can be read."""
+    lsn = "pg_current_wal_lsn()" if server.major >= 10 else "pg_current_xlog_location()"
+    ((end,),) = server.ask("template1", f"SELECT {lsn} - '0/0'", 1)
+    databases = [name for (name,) in server.ask("template1", UNLOCK + DATABASES, 1)]
     result.look_at += [("accounts.sql", "roles without their passwords; load it first")]
     result.look_at += server.ask("template1", SUPERUSERS, 2)
     for number, name in enumerate(databases):
-        emit(Progress(f"dumping {shown(name)}", number, len(databases), "databases"))
+        emit(Progress(f"dumping {display_name(name)}", number, len(databases), "databases"))
         try:
-            schema = _database(server, name, into, result, torn=server.newest > int(end))
-            result.look_at += [(f"{name}: {what}", why) for what, why in server.ask(name, LOOK_AT, 2)]
-        except NotRead as error:
+            schema = _dump_database(server, name, into, result, torn=server.max_lsn > int(end))
+            result.look_at += [(f"{name}: {what}", why) for what, why in server.ask(name, SUSPICIOUS_CODE, 2)]
+        except ReadError as error:
             result.left.append((f"database {name}", str(error)))
             continue
         if schema.tables or name not in ("postgres", "template1"):
@@ -270,46 +273,48 @@ def dump(server: Postgres, into: Path, result: Result, emit: Emit) -> str:
         else:
             for state in ("exact", "uncertain"):
                 schema.file(into, state).unlink(missing_ok=True)
-    if server.way:
+    if server.mode:
         result.left.append(("the write-ahead log", "it could not be replayed: recent changes are missing"))
-    files = [found[1] for p in server.found.pieces if p.data and (found := _DATA.fullmatch(p.name))]
+    files = [match[1] for p in server.datadir.pieces if p.data and (match := _DATA.fullmatch(p.name))]
     if not any(schema.tables for schema in result.schemas) and any(int(number) >= 16384 for number in files):
         result.left.append(("files of tables below base/", "the server names no table that they belong to"))
-    with private(into / "accounts.sql", "a+b") as out:
+    with open_private(into / "accounts.sql", "a+b") as out:
         server.roles(out.write)
-    return f"PostgreSQL {server.found.about['version']}"
+    return f"PostgreSQL {server.datadir.about['version']}"
 
 
-def _database(server: Postgres, name: str, into: Path, result: Result, *, torn: bool) -> Schema:
-    doubt = TORN if torn else "part of its files cannot be read" if server.found.unread else ""
-    if server.way:
+def _dump_database(server: Postgres, name: str, into: Path, result: DumpResult, *, torn: bool) -> Schema:
+    doubt = TORN if torn else "part of its files cannot be read" if server.datadir.unread else ""
+    if server.mode:
         doubt = "read without the write-ahead log: recent changes may be missing or partial"
-    known = server.ask(name, TABLES, 2)
-    whole = server.ask(name, SAME_TEXT + CONTENTS, 3, partly=True)
-    said = first_error(server.errors, 0)
-    sums = {table: (int(rows), contents) for table, rows, contents in whole}
+    tables = server.ask(name, TABLES, 2)
+    intact = server.ask(name, STABLE_OUTPUT + CONTENTS, 3, partly=True)
+    error = first_error(server.errors, 0)
+    sums = {table: (int(rows), contents) for table, rows, contents in intact}
     readable = set(sums)
-    if len(sums) < len(known):
-        readable = {row[0] for row in server.ask(name, SAME_TEXT + CONTENTS, 3, partly=True, lenient=True)}
+    if len(sums) < len(tables):
+        readable = {
+            row[0] for row in server.ask(name, STABLE_OUTPUT + CONTENTS, 3, partly=True, lenient=True)
+        }
     schema = Schema(name)
-    for table, logged in known:
+    for table, logged in tables:
         rows, contents = sums.get(table, (None, ""))
-        found = Table(table, rows=rows, contents=contents)
-        schema.tables.append(found)
+        entry = Table(table, rows=rows, contents=contents)
+        schema.tables.append(entry)
         if doubt:
-            found.doubt(doubt)
+            entry.add_problem(doubt)
         if table not in sums:
-            found.doubt(
-                f"damaged: {said}; the damaged pages are left out",
+            entry.add_problem(
+                f"damaged: {error}; the damaged pages are left out",
                 "uncertain" if table in readable else "lost",
             )
-        elif logged == "f" and server.found.about["state"] == "crashed":
-            found.doubt("an unlogged table: recent changes, or all of its rows, may be missing")
-    certain = not doubt and len(sums) == len(known)
-    options = [f"--exclude-table-data={table}" for table, _ in known if table not in readable]
-    with private(schema.file(into, "exact" if certain else "uncertain"), "a+b") as out:
+        elif logged == "f" and server.datadir.about["state"] == "crashed":
+            entry.add_problem("an unlogged table: recent changes, or all of its rows, may be missing")
+    certain = not doubt and len(sums) == len(tables)
+    options = [f"--exclude-table-data={table}" for table, _ in tables if table not in readable]
+    with open_private(schema.file(into, "exact" if certain else "uncertain"), "a+b") as out:
         server.dump(out.write, name, options, lenient=not certain)
     if all(table.state == "exact" for table in schema.tables) and re.fullmatch(r"[\w -]+", name):
-        result.verify += f'\\connect "{name}"\n{SAME_TEXT}{CONTENTS}'
-        result.expected += "".join("|".join(row) + "\n" for row in whole)
+        result.verify += f'\\connect "{name}"\n{STABLE_OUTPUT}{CONTENTS}'
+        result.expected += "".join("|".join(row) + "\n" for row in intact)
     return schema

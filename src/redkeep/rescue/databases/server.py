@@ -1,7 +1,7 @@
-"""A database server over a copy of a victim's data, in a sandbox (``sandbox.py``), and clients that read from it.
+"""Runs a database server and its clients on a copy of a victim's data, in a sandbox (``sandbox.py``).
 
-It is ended when it neither reads, writes nor tells anything for ``patience`` seconds, and when all of its work takes much
-longer than so much data explains. It always ends with this process.
+The server is killed after ``patience`` seconds without I/O or output, or when it runs far too long for the amount of
+data. It always exits with this process.
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ from typing import IO, Any, ClassVar
 from redkeep.errors import EngineError, EvidenceError
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.tree import Skipped, Stat, Tree, data_of, reason, text_of, walk
-from redkeep.rescue.inspection.looking import Look
-from redkeep.rescue.sandbox import hand_over, start
-from redkeep.run.progress import Pace
+from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.sandbox import chown_to_user, start
+from redkeep.run.progress import ProgressMeter
 
-MOST_FILES = 200_000
-#: A larger file with less data than one part in so many is made to fill disks, or to keep a reader busy.
-_HOLES = 1000
+MAX_FILES = 200_000
+#: Limit on file size divided by actual data. A large file above it was made to fill disks or stall readers.
+_MAX_SPARSE_RATIO = 1000
 
 
 @dataclass(frozen=True)
-class Piece:
+class DataFile:
     """A file to be copied: ``path`` in the evidence, ``name`` below the data directory. ``data`` in bytes, without holes."""
 
     path: bytes
@@ -44,15 +44,15 @@ class Piece:
 
 @dataclass
 class DataCopy:
-    """What belongs to a data directory. ``about`` as ``rescue inspect`` tells it; ``left``: what was not taken, and why."""
+    """The files of a data directory. ``about``: its ``rescue inspect`` entry. ``left``: the skipped files."""
 
     path: bytes
     about: dict[str, Any]
-    pieces: list[Piece] = field(default_factory=list)
-    #: those that must exist although no file is in them
+    pieces: list[DataFile] = field(default_factory=list)
+    #: directories to create even if empty
     directories: list[bytes] = field(default_factory=list)
     left: list[Skipped] = field(default_factory=list)
-    #: bytes of a file that could not be read, and are zeros in the copy
+    #: path -> number of unreadable bytes, which are zeros in the copy
     unread: dict[bytes, int] = field(default_factory=dict)
 
     @property
@@ -60,12 +60,14 @@ class DataCopy:
         return sum(p.data for p in self.pieces)
 
     def gather(self, tree: Tree, wanted: Callable[[bytes], bool | str]) -> None:
-        """``wanted`` gets a name below the data directory; it may return the reason why a file is not taken."""
+        """Collects files. ``wanted`` gets a relative name and returns whether to copy it, or a reason for skipping
+        it.
+        """
         for path, name, entry in self._below(tree, self.path, b""):
-            if not (said := wanted(name)):
+            if not (verdict := wanted(name)):
                 continue
-            if isinstance(said, str):
-                self.left.append(Skipped(path, said))
+            if isinstance(verdict, str):
+                self.left.append(Skipped(path, verdict))
             elif entry.kind == "directory":
                 self.directories.append(name)
             elif entry.kind == "file":
@@ -74,7 +76,7 @@ class DataCopy:
                 self.left.append(Skipped(path, f"not a file but a {entry.kind}"))
 
     def _below(self, tree: Tree, top: bytes, name: bytes) -> Iterator[tuple[bytes, bytes, Stat]]:
-        """Path, name in the copy, and entry. Logs and tablespaces may be elsewhere, behind a link."""
+        """Yields path, name in the copy, and entry. Follows links, since logs and tablespaces may be elsewhere."""
         for path, entry in walk(tree, top, skipped=self.left.append):
             here = name + path[len(top) + 1 :]
             if entry.kind != "symlink":
@@ -97,87 +99,87 @@ class DataCopy:
         except OSError as error:
             self.left.append(Skipped(path, reason(error)))
             return
-        if entry.size > max(1 << 30, data * _HOLES):
+        if entry.size > max(1 << 30, data * _MAX_SPARSE_RATIO):
             self.left.append(Skipped(path, f"{entry.size:,} bytes, of which only {data:,} are written"))
             return
-        self.pieces.append(Piece(path, name, entry.size, data, entry.mtime))
-        if len(self.pieces) > MOST_FILES:
-            what = f"more than {MOST_FILES:,} files"
+        self.pieces.append(DataFile(path, name, entry.size, data, entry.mtime))
+        if len(self.pieces) > MAX_FILES:
+            what = f"more than {MAX_FILES:,} files"
             raise EvidenceError(what, where=text_of(self.path), next="name another with --datadir")
 
     def copy(self, tree: Tree, into: Path, seen: Callable[[bytes, bytes, int], None], emit: Emit) -> None:
-        """Into a directory that is made by this. ``seen`` gets the name of a file, its data, and their place in it."""
+        """Creates ``into`` and copies the files. Calls ``seen`` with the file name, data and offset of each chunk."""
         into.mkdir(mode=0o700)
         for name in self.directories:
             (into / os.fsdecode(name)).mkdir(mode=0o700, parents=True, exist_ok=True)
-        pace = Pace("copying", self.size, emit)
+        progress = ProgressMeter("copying", self.size, emit)
         for piece in self.pieces:
             file = into / os.fsdecode(piece.name)
             file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             with tree.open(piece.path) as content, file.open("xb") as out:
                 out.truncate(content.size)
-                for at, data, lost in data_of(content):
+                for offset, data, lost in data_of(content):
                     if lost:
                         self.unread[piece.path] = self.unread.get(piece.path, 0) + lost
-                    seen(piece.name, data, at)
-                    out.seek(at)
+                    seen(piece.name, data, offset)
+                    out.seek(offset)
                     out.write(data)
-                    pace.add(len(data))
-        pace.end()
+                    progress.add(len(data))
+        progress.end()
 
 
 CHUNK = 1 << 20
-#: A dump is not larger than this many times its files: what goes on then is a circle of pages, or made to fill disks.
-_MOST_TIMES, _MOST_MORE = 60, 256 << 20
-TORN = "copied while the server wrote, so tables are of different moments; a snapshot of the disk is exact"
+#: Dump size limit: a multiple of the file size, plus a margin. More means a page loop or an attempt to fill disks.
+_MAX_DUMP_RATIO, _DUMP_MARGIN = 60, 256 << 20
+TORN = "copied while the server wrote, so tables are from different points in time; a snapshot of the disk is exact"
 
 
-class NotStarted(Exception):
-    """The server ended, or hung, before it answered. The message is its own last word."""
+class StartError(Exception):
+    """The server exited or hung during startup. The message gives the reason."""
 
 
-class NotRead(Exception):
-    """One thing could not be read. The message says why."""
+class ReadError(Exception):
+    """A query or dump failed. The message gives the reason."""
 
 
 def program(folders: Sequence[Path], *names: str) -> Path | None:
-    """The first of these programs that one of the folders has."""
-    there = (folder / name for name in names for folder in folders)
-    return next((file for file in there if file.is_file() and os.access(file, os.X_OK)), None)
+    """Returns the first of these programs that exists in one of the folders."""
+    candidates = (folder / name for name in names for folder in folders)
+    return next((file for file in candidates if file.is_file() and os.access(file, os.X_OK)), None)
 
 
 def folders(server: str, places: Sequence[Path]) -> list[Path]:
-    """Where to look for programs: in the folder that ``--server`` names, or else in the usual places."""
+    """Returns the folders to search for programs: those below ``--server``, or else ``places``."""
     top = Path(server).resolve()
     top = top.parent if top.name in ("bin", "sbin") else top
     return [top / "bin", top / "sbin", top / "libexec"] if server else list(places)
 
 
-class Server:
-    """``folders`` have the programs; ``self.box`` is the sandbox's own directory, and the copy is in ``data`` there."""
+class DatabaseServer:
+    """``folders`` contain the programs. ``box`` is the sandbox directory, with the copy in ``box/data``."""
 
-    #: How to start it: as it is, then in one way after the other that ignores more damage.
-    WAYS: ClassVar[tuple[str, ...]]
-    #: What people run to load a dump, and to compare afterwards.
+    #: Recovery modes to try in order: a normal start, then modes that ignore more and more damage.
+    MODES: ClassVar[tuple[str, ...]]
+    #: Commands for the user to load a dump and to verify it.
     LOAD: ClassVar[str]
     VERIFY: ClassVar[str]
 
     def __init__(
-        self, into: Path, found: DataCopy, folders: Sequence[Path], patience: float, emit: Emit
+        self, into: Path, datadir: DataCopy, folders: Sequence[Path], patience: float, emit: Emit
     ) -> None:
         if not shutil.which("bwrap"):
             raise EngineError("bubblewrap is not installed", where="bwrap", next="apt-get install bubblewrap")
-        self.found, self.folders, self.way = found, folders, self.WAYS[0]
+        self.datadir, self.folders, self.mode = datadir, folders, self.MODES[0]
         self._work, self._boxes, self._patience, self._emit = into / "work", 0, patience, emit
         self._process: subprocess.Popen[bytes] | None = None
-        self._told = 0  # bytes that clients took
-        self._ends = 0.0  # when its time is over
-        self._ended = ""  # why it was ended from here
-        self.said = ""  # what it said when it recovered the copy
-        #: The newest change in a page, as a place in the log. Behind the log's end: the page was copied later than the log.
-        self.newest = 0
-        self._dead = ""  # why there is no server any more
-        # without names: in the box a database could put a link in their place, and this process writes as the operator
+        self._output_bytes = 0  # total output of clients
+        self._deadline = 0.0  # in monotonic time
+        self._kill_reason = ""  # why the watchdog killed the server
+        self.recovery_log = ""
+        #: The highest LSN of any page. If it is past the end of the log, that page was copied later than the log.
+        self.max_lsn = 0
+        self._restart_error = ""  # why the server could not be restarted
+        # Unnamed files: the server could replace a file in the sandbox with a link, and we write as the operator.
         self._log: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115
         self._errors: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115
 
@@ -186,113 +188,115 @@ class Server:
         return self._work / str(self._boxes)
 
     @staticmethod
-    def places(look: Look) -> list[bytes]:
-        """Where data directories may be."""
+    def places(scan: DiskScan) -> list[bytes]:
+        """Returns the possible data directories."""
         raise NotImplementedError
 
     @staticmethod
-    def about(look: Look, path: bytes) -> dict[str, Any] | None:
-        """What ``rescue inspect`` tells of one; None where there is none."""
+    def about(scan: DiskScan, path: bytes) -> dict[str, Any] | None:
+        """Returns the ``rescue inspect`` entry for the path, or None if it is not a data directory."""
         raise NotImplementedError
 
     @staticmethod
-    def gather(tree: Tree, found: DataCopy) -> None:
-        """Chooses the files."""
+    def gather(tree: Tree, datadir: DataCopy) -> None:
+        """Selects the files to copy."""
         raise NotImplementedError
 
     @staticmethod
     def programs(about: Mapping[str, Any], server: str) -> list[Path]:
-        """Folders with programs that read this data; none where one is missing. ``server``: where the user has them."""
+        """Returns the folders with programs for this data, or [] if a program is missing. ``server`` is ``--server``."""
         raise NotImplementedError
 
     @staticmethod
-    def obtain(about: Mapping[str, Any]) -> tuple[str, str]:
-        """The right server: the name of its folder, and how to get it there, before the command that uses it."""
+    def install_hint(about: Mapping[str, Any]) -> tuple[str, str]:
+        """Returns the folder name for a matching server, and a command prefix that installs it there."""
         raise NotImplementedError
 
     @staticmethod
-    def newest_page(name: bytes, data: bytes, at: int) -> int:
-        """``self.newest`` of a part of a file, which begins at ``at``."""
+    def max_page_lsn(name: bytes, data: bytes, at: int) -> int:
+        """Returns the highest LSN in a chunk of a file that begins at offset ``at``."""
         raise NotImplementedError
 
-    def furnish(self) -> None:
-        """Puts into a new box what the server needs beside its data."""
+    def prepare_sandbox(self) -> None:
+        """Creates the files, other than data, that the server needs in a new sandbox."""
         raise NotImplementedError
 
     def start(self) -> None:
-        """Starts it in the way ``self.way``. Raises ``NotStarted`` or ``NotRead``."""
+        """Starts the server in ``self.mode``. Raises ``StartError`` or ``ReadError``."""
         raise NotImplementedError
 
     def tool(self, *names: str) -> str:
-        """The path of the first of these programs that there is."""
-        found = program(self.folders, *names)
-        if found is None:
-            raise NotRead(f"there is no program {names[-1]}")
-        return str(found)
+        """Returns the path of the first of these programs that exists."""
+        path = program(self.folders, *names)
+        if path is None:
+            raise ReadError(f"there is no program {names[-1]}")
+        return str(path)
 
     def recover(self, tree: Tree) -> list[dict[str, str]]:
-        """Starts it on a copy. Returns the ways that failed, and why; raises ``NotRead`` if all did."""
+        """Starts the server on a copy. Returns the modes that failed, and why. Raises ``ReadError`` if all fail."""
         self.box.mkdir(mode=0o700, parents=True)
-        self.found.copy(tree, self.box / "data", self._seen, self._emit)
-        hand_over(self.box.rglob("*"))
-        self._ends = time.monotonic() + self._patience * (12 + self.found.size / 2**30)
+        self.datadir.copy(tree, self.box / "data", self._track_lsn, self._emit)
+        chown_to_user(self.box.rglob("*"))
+        self._deadline = time.monotonic() + self._patience * (12 + self.datadir.size / 2**30)
         refused: list[dict[str, str]] = []
-        for way in self.WAYS:
-            self.way = way
-            self._emit(Note(f"the server recovers the copy {self.way}".rstrip()))
+        for mode in self.MODES:
+            self.mode = mode
+            self._emit(Note(f"the server recovers the copy {self.mode}".rstrip()))
             try:
                 self.renew()
                 self.start()
                 return refused
-            except (NotStarted, NotRead) as error:
-                refused.append({"how": self.way or "as it is", "why": str(error)})
+            except (StartError, ReadError) as error:
+                refused.append({"how": self.mode or "as it is", "why": str(error)})
                 self._emit(Note(f"it does not start: {error}"))
-        raise NotRead(f"the server does not start on the copy: {refused[0]['why']}")
+        raise ReadError(f"the server does not start on the copy: {refused[0]['why']}")
 
-    def _seen(self, name: bytes, data: bytes, at: int) -> None:
-        self.newest = max(self.newest, self.newest_page(name, data, at))
+    def _track_lsn(self, name: bytes, data: bytes, at: int) -> None:
+        self.max_lsn = max(self.max_lsn, self.max_page_lsn(name, data, at))
 
     def renew(self) -> None:
-        """Ends the server, and makes a new sandbox for the next one, which gets nothing but the data."""
+        """Stops the server, and moves only its data into a new sandbox."""
         self.stop()
         before, self._boxes = self.box, self._boxes + 1
         self.box.mkdir(mode=0o700)
-        self.furnish()
+        self.prepare_sandbox()
         (before / "data").rename(self.box / "data")
         shutil.rmtree(before, ignore_errors=True)
-        hand_over([self.box, *self.box.iterdir()])
+        chown_to_user([self.box, *self.box.iterdir()])
 
     @contextmanager
     def reading(self) -> Iterator[None]:
-        """Around every question: a server that died of it is there again for the next one."""
-        if self._dead:
-            raise NotRead(self._dead)
+        """Wraps a query, and restarts the server if the query crashed it."""
+        if self._restart_error:
+            raise ReadError(self._restart_error)
         try:
             yield
-        except NotRead:
-            if self.gone():
+        except ReadError:
+            if self.has_exited():
                 try:
                     self.renew()
                     self.start()
-                except (NotStarted, NotRead) as error:
-                    self._dead = f"the server, once it had died, did not start again: {error}"
+                except (StartError, ReadError) as error:
+                    self._restart_error = f"the server crashed and did not restart: {error}"
             raise
 
     def launch(self, argv: Sequence[str], answers: Callable[[], bool]) -> None:
-        """Until ``answers``. Raises ``NotStarted``, and ``EngineError`` where it never could."""
+        """Starts the server and waits for ``answers``. Raises ``StartError``, or ``EngineError`` if the sandbox
+        fails.
+        """
         self._log = tempfile.TemporaryFile()  # noqa: SIM115
         self._process = process = self._run(argv, subprocess.DEVNULL, self._log, subprocess.STDOUT)
-        said = time.monotonic()
+        last_note = time.monotonic()
         with self.watched(process):
             while process.poll() is None:
                 if answers():
                     return
                 time.sleep(0.05)
-                if time.monotonic() - said > 5:
-                    said = time.monotonic()
-                    self._emit(Note(f"the server starts: {last(self.log, 'it says nothing yet')}"))
-        self._refuse_sandbox(self.log, argv[0])
-        raise NotStarted(self._ended or first_error(self.log, process.returncode))
+                if time.monotonic() - last_note > 5:
+                    last_note = time.monotonic()
+                    self._emit(Note(f"the server starts: {last_line(self.log, 'it says nothing yet')}"))
+        self._check_sandbox(self.log, argv[0])
+        raise StartError(self._kill_reason or first_error(self.log, process.returncode))
 
     def _run(self, argv: Sequence[str], stdin: int, stdout: Any, stderr: Any) -> subprocess.Popen[bytes]:
         top = self.folders[
@@ -301,60 +305,58 @@ class Server:
         also = [] if top.is_relative_to("/usr") else [top]
         return start(self.box, argv, also, stdin=stdin, stdout=stdout, stderr=stderr)
 
-    def _refuse_sandbox(self, text: str, program: str) -> None:
+    def _check_sandbox(self, text: str, program: str) -> None:
         if text.startswith(("bwrap: ", "setpriv: ")):
             hint = "as root: sudo redkeep rescue ..., on a host that allows namespaces"
             if "exec" in text:
                 hint = "a program for this machine, in a directory open to everybody (chmod -R a+rX)"
-            raise EngineError(last(text), where=program, next=hint)
+            raise EngineError(last_line(text), where=program, next=hint)
 
     def client(
         self, argv: Sequence[str], write: Callable[[bytes], Any], text: bytes = b"", size: int | None = None
     ) -> str:
-        """Runs a client, gives it ``text``, and hands on what it prints. Returns its errors.
+        """Runs a client with ``text`` as input, and passes its output to ``write``. Returns its standard error.
 
-        ``size``: bytes of what it reads. Raises ``NotRead``; what came until then was written.
+        ``size``: bytes of data that it reads. Raises ``ReadError``, possibly after partial output.
         """
-        most = _MOST_MORE + _MOST_TIMES * (self.found.size if size is None else size)
+        remaining = _DUMP_MARGIN + _MAX_DUMP_RATIO * (self.datadir.size if size is None else size)
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115
-        with tempfile.TemporaryFile() as given:
-            given.write(text)
-            given.seek(0)
-            process = self._run(argv, given.fileno(), subprocess.PIPE, self._errors)
+        with tempfile.TemporaryFile() as stdin:
+            stdin.write(text)
+            stdin.seek(0)
+            process = self._run(argv, stdin.fileno(), subprocess.PIPE, self._errors)
         assert process.stdout is not None
         try:
             with self.watched(self._process or process), process.stdout as pipe:
                 while data := os.read(pipe.fileno(), CHUNK):
-                    self._told += len(data)
-                    most -= len(data)
-                    if most < 0:
-                        raise NotRead(
-                            "it goes on without an end: many times more rows than its file can hold"
-                        )
+                    self._output_bytes += len(data)
+                    remaining -= len(data)
+                    if remaining < 0:
+                        raise ReadError("the dump does not end: many times more rows than its file can hold")
                     write(data)
                 process.wait()
         finally:
             process.kill()
             status = process.wait()
         if status != 0:
-            self._refuse_sandbox(self.errors, argv[0])
-            raise NotRead(self.why(first_error(self.errors, status)))
+            self._check_sandbox(self.errors, argv[0])
+            raise ReadError(self.why(first_error(self.errors, status)))
         return self.errors
 
     @property
     def log(self) -> str:
-        """The end of what the server said."""
+        """The tail of the server's log."""
         return _tail(self._log)
 
     @property
     def errors(self) -> str:
-        """The end of what the last client said."""
+        """The tail of the last client's standard error."""
         return _tail(self._errors)
 
     def why(self, otherwise: str) -> str:
-        return self._ended or ("the server died of it" if self.gone() else otherwise)
+        return self._kill_reason or ("it crashed the server" if self.has_exited() else otherwise)
 
-    def gone(self) -> bool:
+    def has_exited(self) -> bool:
         """Whether the server is dead."""
         if self._process is None:
             return False
@@ -366,8 +368,8 @@ class Server:
 
     @contextmanager
     def watched(self, process: subprocess.Popen[bytes] | None = None) -> Iterator[None]:
-        """Ends a server that does nothing meanwhile, or goes on for too long."""
-        self._ended = ""
+        """Kills the server if it stays idle or passes its deadline during the block."""
+        self._kill_reason = ""
         over = threading.Event()
         process = process or self._process
         watcher = threading.Thread(target=self._watch, args=(process, over), daemon=True)
@@ -379,34 +381,34 @@ class Server:
             watcher.join()
 
     def _watch(self, process: subprocess.Popen[bytes], over: threading.Event) -> None:
-        before, since = self._signs(process.pid), time.monotonic()
+        before, since = self._activity(process.pid), time.monotonic()
         while not over.wait(min(1.0, self._patience / 4)):
-            now = self._signs(process.pid)
+            now = self._activity(process.pid)
             if now != before:
                 before, since = now, time.monotonic()
             if time.monotonic() - since > self._patience:
-                self._ended = f"it did nothing for {self._patience:.0f} s and was ended"
-            elif time.monotonic() > self._ends:
-                self._ended = "it worked for much longer than so much data explains, and was ended"
-            if self._ended:
+                self._kill_reason = f"it did nothing for {self._patience:.0f} s and was ended"
+            elif time.monotonic() > self._deadline:
+                self._kill_reason = "it ran far too long for this amount of data, and was killed"
+            if self._kill_reason:
                 process.kill()
                 return
 
-    def _signs(self, pid: int) -> tuple[Any, ...]:
-        """What changes while a server works: its reading and writing, and what clients got. Computing alone is no sign."""
+    def _activity(self, pid: int) -> tuple[Any, ...]:
+        """Returns activity counters: the server's I/O and the clients' output. CPU use alone does not count."""
         counters = []
         waiting = [pid]
         try:
-            while waiting:  # below bubblewrap's own
+            while waiting:  # all descendants of bubblewrap
                 pid = waiting.pop()
                 waiting += map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())
                 counters.append(Path(f"/proc/{pid}/io").read_bytes())
         except OSError:
             pass
-        return tuple(counters), self._told
+        return tuple(counters), self._output_bytes
 
     def stop(self) -> None:
-        """At once: the copy is not needed any more."""
+        """Kills the server without a clean shutdown, since it runs on a disposable copy."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()
@@ -418,17 +420,17 @@ def _tail(file: IO[bytes]) -> str:
     return os.pread(file.fileno(), 65536, max(0, size - 65536)).decode(errors="replace")
 
 
-def last(text: str, nothing: str = "no word of why") -> str:
+def last_line(text: str, nothing: str = "no reason given") -> str:
     lines = [line for line in text.splitlines() if line.strip()]
     return " ".join(lines[-1].split())[:300] if lines else nothing
 
 
 def first_error(log: str, status: int) -> str:
-    """The first line of an error log that says what went wrong, without its date."""
+    """Returns the first error in a log, without its timestamp."""
     for line in log.splitlines():
         for mark in ("[ERROR]", "PANIC:", "FATAL:", "ERROR:"):
             if mark in line:
                 return " ".join(line.partition(mark)[2].split())[:300]
     if status > 128:  # bubblewrap's way to report a signal
         return f"it died of {signal.Signals(status - 128).name}"
-    return last(log)
+    return last_line(log)

@@ -1,1 +1,1 @@
-"""What a victim's disk is made of: blocks, partitions, file systems, and one read-only tree of files over them."""
+"""Access to a victim's disk: partitions, file systems, and a read-only file tree over them."""

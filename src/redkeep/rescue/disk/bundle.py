@@ -1,10 +1,10 @@
-"""A bundle: what was taken from a victim's disk, as plain files that nothing can run, and a manifest.
+"""A bundle: the files extracted from a victim's disk, stored as plain non-executable files with a manifest.
 
-BUNDLE/bundle.json      what it was taken from
-BUNDLE/files/...        the files, below their paths there; mode 0600, no links, no devices
-BUNDLE/manifest.jsonl   a line for each path, in order: size, mode, owner, time, hash
-BUNDLE/not-taken.json   what was left on the disk
-BUNDLE/progress.jsonl   while it is made: what is complete already
+BUNDLE/bundle.json      identifies the source
+BUNDLE/files/...        the files under their original paths; mode 0600, no links, no devices
+BUNDLE/manifest.jsonl   one line per path, sorted: size, mode, owner, time, hash
+BUNDLE/not-taken.json   what was not extracted
+BUNDLE/progress.jsonl   the finished files, during extraction
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from typing import Any, TextIO
 
 from redkeep.errors import EvidenceError, RefusedError
 from redkeep.rescue.disk.files import Files
-from redkeep.rescue.disk.mounted import here, unreplayed
+from redkeep.rescue.disk.mounted import call_local, journal_warning
 from redkeep.rescue.disk.tree import Tree, text_of
-from redkeep.rescue.workplace import write_whole
+from redkeep.rescue.workplace import write_atomic
 
 FORMAT = "redkeep rescue bundle"
 VERSION = 1
@@ -31,7 +31,7 @@ NOT_TAKEN = "not-taken.json"
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """One path of a manifest. ``hash`` as ``digest`` makes it, ``target`` of a link, ``problem``: what of it is not here."""
+    """A manifest entry. ``hash``: from ``digest_of``. ``target``: for links. ``problem``: why the copy is incomplete."""
 
     path: bytes
     kind: str
@@ -55,14 +55,14 @@ class Item:
 
 
 def item_from(document: dict[str, Any]) -> Item:
-    """Raises ``KeyError``, ``TypeError`` and ``ValueError`` for what is none."""
+    """Parses a manifest entry. Raises ``KeyError``, ``TypeError`` or ``ValueError`` if it is invalid."""
     path, raw = document.pop("path"), document.pop("path_base64", None)
     mode = int(document.pop("mode"), 8)
     return Item(base64.b64decode(raw) if raw else path.encode(), mode=mode, **document)
 
 
 class Bundle:
-    """``identity`` says of which evidence it is one; a bundle of another is never added to."""
+    """``identity`` identifies the source. A bundle from another source is never extended."""
 
     def __init__(self, directory: Path, identity: Mapping[str, Any]) -> None:
         self.directory = directory
@@ -70,18 +70,18 @@ class Bundle:
         self._identity = {"format": FORMAT, "version": VERSION, **identity}
 
     def begin(self) -> dict[bytes, Item]:
-        """Makes it where it is not there; returns what is complete in it already. Raises ``RefusedError``."""
+        """Creates the bundle if needed, and returns the items already in it. Raises ``RefusedError``."""
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         mark = self.directory / "bundle.json"
         if not mark.exists():
             if any(p.name != "bundle.json.new" for p in self.directory.iterdir()):
                 raise RefusedError(
-                    "the bundle's directory is not empty, and no bundle",
+                    "the bundle's directory is not empty, and is not a bundle",
                     where=str(self.directory),
                     next="name a new directory, or an empty one",
                 )
-            write_whole(mark, json.dumps(self._identity, indent=1) + "\n")
-        if _document(mark) != self._identity:
+            write_atomic(mark, json.dumps(self._identity, indent=1) + "\n")
+        if _read_json(mark) != self._identity:
             raise RefusedError(
                 "a bundle of another disk, or of another version of this one",
                 where=str(self.directory),
@@ -92,31 +92,31 @@ class Bundle:
         return done | {item.path: item for item in _items(self.directory / "progress.jsonl")}
 
     def progress(self) -> TextIO:
-        """For lines of what is complete. A kill loses the last few, whose files are then made again."""
+        """Opens the progress log. A kill loses its last few lines, and those files are then copied again."""
         file = (self.directory / "progress.jsonl").open("a", encoding="ascii", buffering=1 << 16)
-        file.write("\n")  # ends a line that a kill cut
+        file.write("\n")  # ends a partial line from a killed run
         return file
 
     def finish(self, items: Mapping[bytes, Item]) -> Path:
-        """Writes the manifest; what was progress is not needed any more."""
+        """Writes the manifest and removes the progress log."""
         manifest = self.directory / "manifest.jsonl"
         lines = [json.dumps(items[path].as_json()) for path in sorted(items)]
-        write_whole(manifest, "".join(line + "\n" for line in lines))
+        write_atomic(manifest, "".join(line + "\n" for line in lines))
         (self.directory / "progress.jsonl").unlink(missing_ok=True)
         return manifest
 
-    def leave(self, document: Mapping[str, Any]) -> None:
-        """What was left on the disk."""
-        write_whole(self.directory / NOT_TAKEN, json.dumps(document, indent=1) + "\n")
+    def write_not_taken(self, document: Mapping[str, Any]) -> None:
+        """Records what was not extracted."""
+        write_atomic(self.directory / NOT_TAKEN, json.dumps(document, indent=1) + "\n")
 
 
-def left_by(bundle: Path) -> Any:
-    """What was left on the disk that the bundle is of; ``None`` where an older version made the bundle."""
-    return _document(bundle / NOT_TAKEN)
+def read_not_taken(bundle: Path) -> Any:
+    """Returns what was not extracted, or ``None`` if an older version made the bundle."""
+    return _read_json(bundle / NOT_TAKEN)
 
 
 def _items(path: Path) -> Iterator[Item]:
-    """The lines that are whole."""
+    """Yields the items of a file, skipping incomplete lines."""
     try:
         file = path.open(encoding="ascii", errors="replace")
     except FileNotFoundError:
@@ -129,17 +129,17 @@ def _items(path: Path) -> Iterator[Item]:
                 continue
 
 
-def _document(path: Path) -> Any:
+def _read_json(path: Path) -> Any:
     try:
         return json.loads(path.read_text(encoding="utf-8"))
     except (OSError, ValueError):
         return None
 
 
-#: What a bundle's directory may hold. A victim's root that pretends to be one has other things beside.
+#: Names allowed in a bundle's directory. A victim's root that poses as a bundle has other entries too.
 _NAMES = {"progress.jsonl", "files"}
 _NAMES |= {name + new for name in ("bundle.json", "manifest.jsonl", NOT_TAKEN) for new in ("", ".new")}
-_LONGEST_MARK = 1 << 20
+_MAX_MARKER_BYTES = 1 << 20
 
 
 def is_bundle(where: Path) -> bool:
@@ -151,7 +151,7 @@ def is_bundle(where: Path) -> bool:
         if not stat.S_ISDIR((where / "files").lstat().st_mode):
             return False
         mark = (where / "bundle.json").lstat()
-        if not stat.S_ISREG(mark.st_mode) or mark.st_size > _LONGEST_MARK:
+        if not stat.S_ISREG(mark.st_mode) or mark.st_size > _MAX_MARKER_BYTES:
             return False
         document = json.loads((where / "bundle.json").read_bytes())
     except (OSError, ValueError, RecursionError):
@@ -160,17 +160,17 @@ def is_bundle(where: Path) -> bool:
 
 
 def journal_of(where: Path) -> dict[str, Any] | None:
-    """What ``extract`` noted of the disk: the bundle lacks the changes that were in its journal only."""
+    """Returns the warning about an unreplayed journal, if ``extract`` recorded one."""
     names = json.loads((where / "bundle.json").read_bytes()).get("unreplayed_journal")
     if not isinstance(names, list):
         return None
-    return unreplayed([str(name)[:200] for name in names[:100]])
+    return journal_warning([str(name)[:200] for name in names[:100]])
 
 
 def bundle_tree(where: Path) -> Tree:
-    """The bundle as the disk that it was taken from: links, modes, owners and times are those of its manifest.
+    """Returns the bundle as a tree like the original disk, with links, modes, owners and times from the manifest.
 
-    Raises ``EvidenceError`` where the bundle was never finished.
+    Raises ``EvidenceError`` if the bundle is unfinished.
     """
     hint = "run redkeep rescue extract once more"
     try:
@@ -192,31 +192,31 @@ def bundle_tree(where: Path) -> Tree:
     root = os.fsencode((where / "files").resolve())
 
     def ask(name: str, *arguments: Any) -> tuple[Any, bytes]:
-        """What lies in the bundle, as the manifest describes it."""
-        answer, data = here(name, *arguments)
+        """Reads the bundle, and applies the manifest to directory listings."""
+        answer, data = call_local(name, *arguments)
         if name == "listed":
             for number, (text, entries) in enumerate(answer):
                 directory = text.encode("latin-1")[len(root) :]
                 if not entries or isinstance(entries[0], list):
-                    answer[number][1] = _described(directory, entries, items, links.get(directory, []))
+                    answer[number][1] = _apply_manifest(directory, entries, items, links.get(directory, []))
         return answer, data
 
     return Tree(str(where), Files(ask, root), root)
 
 
-def _described(
+def _apply_manifest(
     directory: bytes, entries: list[Any], items: dict[bytes, Item], links: list[Item]
 ) -> list[Any]:
-    """Entries as ``listed`` of ``helper.py`` gives them. It may leave out directories above others."""
-    found = []
+    """Applies the manifest to entries from ``helper.list_directories``. Parent directories may be missing from it."""
+    merged = []
     for name, mode, uid, gid, size, mtime, *more in entries:
         item = items.get(directory + b"/" + name.encode("latin-1"))
         if item:
             mode, uid, gid, mtime = stat.S_IFMT(mode) | item.mode & 0o7777, item.uid, item.gid, item.mtime
         if item or stat.S_ISDIR(mode):
-            found.append([name, mode, uid, gid, size, mtime, *more])
+            merged.append([name, mode, uid, gid, size, mtime, *more])
     for item in links:
         name = item.path.rpartition(b"/")[2].decode("latin-1")
         target = os.fsencode(item.target).decode("latin-1")
-        found.append([name, stat.S_IFLNK | 0o777, item.uid, item.gid, 0, item.mtime, 1, 0, 0, target])
-    return found
+        merged.append([name, stat.S_IFLNK | 0o777, item.uid, item.gid, 0, item.mtime, 1, 0, 0, target])
+    return merged

@@ -1,6 +1,6 @@
-"""A victim's files by their paths where they are mounted, with what is known of them. ``tree.py`` finds the way there.
+"""Cached access to a victim's files by their mounted paths. ``tree.py`` resolves the victim's paths to these.
 
-Round trips over SSH take long, so lists come for many directories at once, and small files with those that follow them.
+SSH round trips are slow, so many directories are listed at once, and small files are read ahead.
 """
 
 from __future__ import annotations
@@ -13,17 +13,17 @@ from typing import Any, Literal, Self
 
 Kind = Literal["file", "directory", "symlink", "device", "fifo", "socket", "unknown"]
 
-#: A function of ``helper.py`` with its arguments: what it returns.
-Ask = Callable[..., tuple[Any, bytes]]
+#: Calls a function of ``helper.py`` by name and returns its result.
+HelperCall = Callable[..., tuple[Any, bytes]]
 CHUNK = 1 << 20
 #: Files up to this size are read as a whole.
 SMALL = 256 << 10
-#: Bytes that are read ahead: at first, and at most for small files that are read one after the other.
-AHEAD, MOST_AHEAD = 32 << 10, 8 << 20
-#: Of a large file, bytes at once.
+#: Initial and maximum read-ahead in bytes, for small files that are read in sequence.
+READ_AHEAD, MAX_READ_AHEAD = 32 << 10, 8 << 20
+#: Bytes per read of a large file.
 PIECE = 4 << 20
-#: What is remembered: bytes of small files, and entries of directories.
-_MOST_BYTES, _MOST_ENTRIES = 64 << 20, 2_000_000
+#: Cache limits: bytes of small files, and directory entries.
+_MAX_BYTES, _MAX_ENTRIES = 64 << 20, 2_000_000
 _FLAGS = {"immutable": 0x10, "append-only": 0x20}  # ioctl_iflags(2)
 _KINDS: dict[int, Kind] = {
     stat.S_IFREG: "file",
@@ -38,7 +38,7 @@ _KINDS: dict[int, Kind] = {
 
 @dataclass(frozen=True, slots=True)
 class Stat:
-    """One inode. ``size`` in bytes, ``mtime`` in seconds since 1970, ``identity`` the same for the same inode only."""
+    """One inode. ``size`` is in bytes, ``mtime`` in seconds since 1970. ``identity`` is unique to the inode."""
 
     kind: Kind
     mode: int
@@ -50,7 +50,7 @@ class Stat:
     identity: tuple[int, int]
 
 
-#: What a directory holds, by name, in order.
+#: A directory's entries, sorted by name.
 Children = dict[bytes, Stat]
 
 
@@ -59,7 +59,7 @@ def kind_of(mode: int) -> Kind:
 
 
 class Content:
-    """An open regular file. ``size`` is what it was when opened; a file that changes under way ends early."""
+    """An open regular file. ``size`` is its size when opened; reads may end early if the file changes."""
 
     def __init__(self, files: Files, path: bytes, size: int, head: bytes) -> None:
         """``head``: the first bytes, which are known already."""
@@ -75,7 +75,7 @@ class Content:
         return self._data[offset - self._at : offset - self._at + length]
 
     def segments(self) -> Iterator[tuple[int, int]]:
-        """Offset and length of what holds data, in order; the rest are holes."""
+        """Yields the offset and length of each data segment, in order. The rest are holes."""
         if self.size > CHUNK:
             yield from self._files.segments(self._path)
         elif self.size:
@@ -88,27 +88,27 @@ class Content:
         self._data = b""
 
 
-def sane(name: bytes) -> bool:
-    """Whether a damaged or forged directory may have this as a name."""
+def is_valid_name(name: bytes) -> bool:
+    """Whether the name is a valid directory entry. Damaged or forged directories may contain invalid ones."""
     return bool(name) and name not in (b".", b"..") and b"/" not in name and b"\0" not in name
 
 
 class Files:
-    """By their paths there. ``roots``: of file systems."""
+    """Files by their mounted paths. ``roots``: the root directories of the file systems."""
 
-    def __init__(self, ask: Ask, *roots: bytes) -> None:
+    def __init__(self, ask: HelperCall, *roots: bytes) -> None:
         self._ask = ask
         self.roots = {root: Stat("directory", 0o755, 0, 0, 0, 0, 1, (hash(root), 0)) for root in roots}
         self._listed: dict[bytes, Children | OSError] = {}
         self._entries = 0
         #: targets of links and first bytes of files
         self._more: dict[bytes, bytes] = {}
-        #: small files in the order of a walk, and where each is
+        #: small files in walk order, and the index of each
         self._files: list[bytes] = []
         self._order: dict[bytes, int] = {}
         self._small: dict[bytes, bytes | OSError] = {}
         self._held = 0
-        self._ahead, self._next = AHEAD, 0
+        self._ahead, self._next = READ_AHEAD, 0
 
     def stat(self, path: bytes) -> Stat:
         if path in self.roots:
@@ -117,20 +117,20 @@ class Files:
         return self.children(above)[name]
 
     def children(self, path: bytes) -> Children:
-        """What a directory holds, by name, in order."""
-        found = self._listed.get(path)
-        if found is None:
-            if self._entries > _MOST_ENTRIES:
-                for one in (self._listed, self._more, self._files, self._order):
-                    one.clear()
+        """Returns a directory's entries, sorted by name."""
+        listing = self._listed.get(path)
+        if listing is None:
+            if self._entries > _MAX_ENTRIES:
+                for cache in (self._listed, self._more, self._files, self._order):
+                    cache.clear()
                 self._entries = 0
             root = max((root for root in self.roots if path.startswith(root)), key=len)
             for inner, entries in self._ask("listed", path.decode("latin-1"), len(root))[0]:
                 self._add(inner.encode("latin-1"), entries)
-            found = self._listed[path]
-        if isinstance(found, OSError):
-            raise found
-        return found
+            listing = self._listed[path]
+        if isinstance(listing, OSError):
+            raise listing
+        return listing
 
     def _add(self, directory: bytes, entries: Any) -> None:
         if entries and not isinstance(entries[0], list):
@@ -139,7 +139,7 @@ class Files:
         children: Children = {}
         for text, mode, uid, gid, size, mtime, links, device, number, more in sorted(entries):
             name = text.encode("latin-1")
-            if not sane(name):
+            if not is_valid_name(name):
                 continue
             path = directory + b"/" + name
             size = size if stat.S_ISREG(mode) else 0
@@ -166,44 +166,44 @@ class Files:
         return Content(self, path, self.stat(path).size, self._more.get(path, b""))
 
     def piece(self, path: bytes, offset: int, length: int, following: bool) -> tuple[int, bytes]:
-        """At least these bytes, and where they begin. ``following``: they are behind those that were read before."""
+        """Returns offset and data of a range that covers the request. ``following``: the read is sequential."""
         if self.stat(path).size <= SMALL:
-            with suppress(OSError):  # then perhaps a part of it
+            with suppress(OSError):  # on failure, try just the requested range
                 return 0, self._whole(path)
-        [got] = self._read([(path, offset, max(length, PIECE if following else 0))])
-        if isinstance(got, OSError) and following:  # what is further on may be what cannot be read
-            [got] = self._read([(path, offset, length)])
-        if isinstance(got, OSError):
-            raise got
-        return offset, got
+        [data] = self._read([(path, offset, max(length, PIECE if following else 0))])
+        if isinstance(data, OSError) and following:  # the error may be in the read-ahead only
+            [data] = self._read([(path, offset, length)])
+        if isinstance(data, OSError):
+            raise data
+        return offset, data
 
     def _whole(self, path: bytes) -> bytes:
-        """A small file. What follows it on the disk is read as well, ever more while that is what is asked for."""
+        """Reads a small file and the next ones. The read-ahead doubles while access stays sequential."""
         if path not in self._small:
             begin = self._order.get(path, 0)
             following = self._next <= begin <= self._next + 100
-            self._ahead = min(2 * self._ahead, MOST_AHEAD) if following else AHEAD
+            self._ahead = min(2 * self._ahead, MAX_READ_AHEAD) if following else READ_AHEAD
             wanted, size = [path], self.stat(path).size
             self._next = begin + 1
             while self._next < len(self._files) and size < self._ahead:
-                one = self._files[self._next]
-                if one not in self._small:
-                    wanted.append(one)
-                    size += self.stat(one).size
+                file = self._files[self._next]
+                if file not in self._small:
+                    wanted.append(file)
+                    size += self.stat(file).size
                 self._next += 1
-            if self._held > _MOST_BYTES:
+            if self._held > _MAX_BYTES:
                 self._small.clear()
                 self._held = 0
-            read = self._read([(one, 0, self.stat(one).size) for one in wanted])
+            read = self._read([(file, 0, self.stat(file).size) for file in wanted])
             self._small.update(zip(wanted, read, strict=True))
             self._held += size
-        found = self._small[path]
-        if isinstance(found, OSError):
-            raise found
-        return found
+        data = self._small[path]
+        if isinstance(data, OSError):
+            raise data
+        return data
 
     def _read(self, wanted: list[tuple[bytes, int, int]]) -> Iterator[bytes | OSError]:
-        """Path, offset and length of each."""
+        """Reads ranges given as (path, offset, length)."""
         lengths, data = self._ask(
             "read", [(path.decode("latin-1"), at, length) for path, at, length in wanted]
         )

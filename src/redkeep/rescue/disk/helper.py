@@ -1,11 +1,12 @@
-"""The program that mounts and reads a dead server's disks. ``helperhost.py`` sends it to a helper host as text.
+"""Mounts and reads a dead server's disks. ``helperhost.py`` sends this program to a helper host as text.
 
-It needs root, Python 3.7 and the usual tools. Its mounts are in a mount namespace of its own, and loop devices end with
-their mounts: nothing is left when it ends, however it ends. Its root directory becomes the one of the mounts, so that no
-link on a disk leads to a file of the host. It runs no file of a disk.
+It needs root, Python 3.7 and standard tools. It mounts in a private mount namespace, and loop devices disappear with
+their mounts, so it leaves nothing behind even if killed. It chroots into the directory of the mounts, so links on a
+disk cannot reach the host's files. It never executes a file from a disk.
 
-It prints a line of JSON with the partitions, then answers requests: ``[function, arguments]`` in a line of JSON. An answer
-is its length in a line, then compressed: a line of JSON, and bytes. Paths are Latin-1 there, which has every byte.
+It prints the partitions as a JSON line, then serves requests, each a JSON line ``[function, arguments]``. A reply is
+a line with its length, then a compressed JSON line and raw bytes. Paths are sent as Latin-1, which preserves every
+byte.
 """
 
 from __future__ import annotations
@@ -22,11 +23,11 @@ import tempfile
 import zlib
 from typing import Any, Callable
 
-#: Seconds without a request after which it ends: a lost connection may go unnoticed.
-PATIENCE = 3600
-#: Entries in one answer to ``listed``.
-MANY = 20_000
-#: By their beginning, formats that qemu-img reads.
+#: Exit after this many seconds without a request, because a lost connection may go unnoticed.
+IDLE_TIMEOUT = 3600
+#: Directory entries per reply.
+MAX_ENTRIES = 20_000
+#: Magic bytes -> qemu-img format.
 FORMATS = {b"QFI\xfb": "qcow2", b"KDMV": "vmdk", b"vhdxfile": "vhdx", b"conectix": "vpc"}
 #: For files outside of these folders, the list includes the first bytes, which show the kind of file.
 PROGRAMS = (
@@ -39,7 +40,7 @@ PROGRAMS = (
     b"/sys/",
 )
 HEAD = 32
-#: To go through a directory; these are missing on macOS, where Redkeep reads bundles.
+#: Flags for traversing a directory. O_PATH and O_NOATIME are missing on macOS, where Redkeep reads bundles.
 DIRECTORY = os.O_DIRECTORY | os.O_NOFOLLOW | getattr(os, "O_PATH", os.O_RDONLY)
 NOATIME = getattr(os, "O_NOATIME", 0)
 
@@ -58,8 +59,8 @@ def run(*command: str, text: str = "") -> str:
             command[0] + " is missing on that host: install " + PACKAGES.get(command[0], "it")
         ) from None
     if done.returncode:
-        said = done.stderr.decode(errors="replace").strip().splitlines() or ["it failed"]
-        raise Failed(command[0] + ": " + said[0])
+        lines = done.stderr.decode(errors="replace").strip().splitlines() or ["it failed"]
+        raise Failed(command[0] + ": " + lines[0])
     return done.stdout.decode(errors="replace")
 
 
@@ -67,7 +68,7 @@ PACKAGES = {"qemu-img": "qemu-utils (or qemu-img)", "pvs": "lvm2", "dmsetup": "l
 
 
 class Disks:
-    """``partitions``: what was found on the disks; those with a ``system`` are mounted in the directory of that number."""
+    """The partitions of the disks. A partition with a ``system`` number is mounted in the directory of that name."""
 
     def __init__(self, top: str) -> None:
         self.top = top
@@ -77,14 +78,14 @@ class Disks:
 
     def add(self, number: int, path: str) -> None:
         if os.path.isdir(path):
-            self._mounted({"name": str(number), "kind": "directory"}, "--rbind", path)
+            self._mount({"name": str(number), "kind": "directory"}, "--rbind", path)
             return
         device = path
         if not stat.S_ISBLK(os.stat(path).st_mode):
             device = self._image(path)
-        elif places := run("lsblk", "--noheadings", "--output", "MOUNTPOINT", path).split():
-            raise Failed(path + " is in use on that host: name the directory instead, " + places[0])
-        own = "" if number == 0 else os.path.basename(path) + "-"
+        elif mount_points := run("lsblk", "--noheadings", "--output", "MOUNTPOINT", path).split():
+            raise Failed(path + " is in use on that host: name the directory instead, " + mount_points[0])
+        prefix = "" if number == 0 else os.path.basename(path) + "-"
         try:
             table = run("partx", "--raw", "--noheadings", "--output", "NR,START,SECTORS", device)
         except Failed:
@@ -93,11 +94,14 @@ class Disks:
             name, begin, size = map(int, line.split())
             if size > 2:  # smaller: an extended partition, which has no file system
                 part = self._loop(device, begin * 512, size * 512)
-                self._found(
-                    {"name": own + str(name), "begin": begin * 512, "disk": number, "number": str(name)}, part
+                self._probe(
+                    {"name": prefix + str(name), "begin": begin * 512, "disk": number, "number": str(name)},
+                    part,
                 )
         if not table:
-            self._found({"name": own.rstrip("-") or "disk", "begin": 0, "disk": number, "number": ""}, device)
+            self._probe(
+                {"name": prefix.rstrip("-") or "disk", "begin": 0, "disk": number, "number": ""}, device
+            )
 
     def _image(self, path: str) -> str:
         with open(path, "rb") as file:
@@ -105,17 +109,19 @@ class Disks:
         for magic, form in FORMATS.items():
             if not head.startswith(magic):
                 continue
-            about = json.loads(run("qemu-img", "info", "-f", form, "--output=json", path))
-            data = about.get("format-specific", {}).get("data", {})
-            others = [one.get("filename") for one in data.get("extents", ()) if one.get("filename") != path]
-            # a guest can write such a header on its raw disk, to be given a file of the host
-            if about.get("backing-filename") or data.get("data-file") or others:
+            info = json.loads(run("qemu-img", "info", "-f", form, "--output=json", path))
+            data = info.get("format-specific", {}).get("data", {})
+            others = [
+                extent.get("filename") for extent in data.get("extents", ()) if extent.get("filename") != path
+            ]
+            # A guest can write such a header to its raw disk to gain access to a file of the host.
+            if info.get("backing-filename") or data.get("data-file") or others:
                 raise Failed(path + " has a backing file: merge both first, with qemu-img convert")
             return self._copy("qemu-img", "convert", "-f", form, "-O", "raw", path)
         return self._loop(path, 0, 0, "--read-only")
 
     def _copy(self, *command: str) -> str:
-        """A device over a file that ``command`` makes. The file has no name any more, and ends with the device."""
+        """Returns a loop device for the file that ``command`` writes. The unlinked file disappears with the device."""
         descriptor, copy = tempfile.mkstemp(prefix="redkeep-rescue-", dir="/var/tmp")
         os.close(descriptor)
         try:
@@ -131,26 +137,26 @@ class Disks:
         self.loops.append(run("losetup", "--find", "--show", *options, *where, path).strip())
         return self.loops[-1]
 
-    def _found(self, part: dict[str, Any], device: str) -> None:
+    def _probe(self, part: dict[str, Any], device: str) -> None:
         part["size"] = int(run("blockdev", "--getsize64", device))
         try:
             lines = run("blkid", "--probe", "--output", "export", device).splitlines()
         except Failed:
             lines = []
-        about = dict(line.replace("\\", "").split("=", 1) for line in lines if "=" in line)
+        info = dict(line.replace("\\", "").split("=", 1) for line in lines if "=" in line)
         part.update(
-            kind=about.get("TYPE", ""),
-            uuid=about.get("UUID", ""),
-            label=about.get("LABEL", ""),
+            kind=info.get("TYPE", ""),
+            uuid=info.get("UUID", ""),
+            label=info.get("LABEL", ""),
             device=device,
         )
         if part["kind"] in ("", "swap", "crypto_LUKS", "LVM2_member", "linux_raid_member"):
             self.partitions.append(part)
         else:
-            self._mounted(part, "--types", part["kind"], device)
+            self._mount(part, "--types", part["kind"], device)
 
-    def _mounted(self, part: dict[str, Any], *what: str) -> None:
-        """The kernel replays the journal: on a copy of the file system, where the disk is an image."""
+    def _mount(self, part: dict[str, Any], *what: str) -> None:
+        """Mounts a partition read-only. The kernel replays the journal, on a copy if the disk is an image."""
         self.partitions.append(part)
         where = os.path.join(self.top, str(len(self.partitions)))
         os.mkdir(where)
@@ -168,7 +174,7 @@ class Disks:
             part["note"] = str(error)
 
     def volumes(self) -> None:
-        """Logical volumes by their places on the physical ones: a group of the helper host may have the same name."""
+        """Maps logical volumes by physical extents, since the helper host may have a volume group of the same name."""
         devices = [part["device"] for part in self.partitions if part["kind"] == "LVM2_member"]
         if not devices:
             return
@@ -185,7 +191,7 @@ class Disks:
             volume = pieces[0]["vg_uuid"] + pieces[0]["lv_uuid"]
             part = {"name": group + "/" + name, "begin": 0, "volume": volume.replace("-", "")}
             try:
-                self._found(part, self._volume(pieces))
+                self._probe(part, self._volume(pieces))
             except Failed as error:
                 self.partitions.append(dict(part, kind="", size=int(pieces[0]["lv_size"]), note=str(error)))
 
@@ -216,16 +222,16 @@ class Disks:
         run("dmsetup", "create", self.maps[-1], text="\n".join(lines) + "\n")
         return "/dev/mapper/" + self.maps[-1]
 
-    def leave(self) -> None:
-        """The kernel removes each device when nothing uses it any more."""
+    def release(self) -> None:
+        """Marks the devices for removal. The kernel removes each one when it is no longer in use."""
         for name in self.maps:
             subprocess.call(["dmsetup", "remove", "--deferred", name], stderr=subprocess.DEVNULL)
         for loop in self.loops:
             subprocess.call(["losetup", "--detach", loop], stderr=subprocess.DEVNULL)
 
 
-def opened(path: bytes) -> int:
-    """No part of the path may be a link. A forged directory can list one name as a folder and as a link."""
+def open_nofollow(path: bytes) -> int:
+    """Opens a path without following any link. A forged directory can list one name as both folder and link."""
     *above, last = path.strip(b"/").split(b"/")
     flags = os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW | os.O_NOCTTY
     at = os.open("/", DIRECTORY)
@@ -236,80 +242,80 @@ def opened(path: bytes) -> int:
             at = below
         try:
             return os.open(last or b".", flags | NOATIME, dir_fd=at)
-        except PermissionError:  # only the owner may leave the time of access as it is
+        except PermissionError:  # only the owner may use O_NOATIME
             return os.open(last or b".", flags, dir_fd=at)
     finally:
         os.close(at)
 
 
-def regular(path: str) -> int:
-    found = opened(path.encode("latin-1"))
-    if not stat.S_ISREG(os.fstat(found).st_mode):
-        os.close(found)
+def open_regular(path: str) -> int:
+    descriptor = open_nofollow(path.encode("latin-1"))
+    if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+        os.close(descriptor)
         raise OSError(22, "not a regular file")
-    return found
+    return descriptor
 
 
-def listed(path: str, inside: int) -> tuple[Any, bytes]:
-    """Directories with what they hold: this one, and those that a walk comes to next.
+def list_directories(path: str, inside: int) -> tuple[Any, bytes]:
+    """Lists this directory and the next ones in walk order.
 
-    ``inside``: length of the path of the mount.
+    ``inside``: length of the mount point's path.
     """
-    found: list[Any] = []
+    listings: list[Any] = []
     count, waiting = 0, [path.encode("latin-1")]
-    while waiting and count < MANY:
+    while waiting and count < MAX_ENTRIES:
         directory = waiting.pop()
         entries, below = [], []
         try:
-            held = opened(directory)
+            descriptor = open_nofollow(directory)
             try:
-                for text in os.listdir(held):
+                for text in os.listdir(descriptor):
                     name = os.fsencode(text)
                     inner = directory + b"/" + name
-                    mode, *numbers, more = entry(held, name, not inner[inside:].startswith(PROGRAMS))
+                    mode, *numbers, more = entry(descriptor, name, not inner[inside:].startswith(PROGRAMS))
                     entries.append([name.decode("latin-1"), mode, *numbers, more.decode("latin-1")])
                     if stat.S_ISDIR(mode) and inner[inside:] not in (b"/proc", b"/sys"):
                         below.append(inner)
             finally:
-                os.close(held)
-            found.append([directory.decode("latin-1"), entries])
+                os.close(descriptor)
+            listings.append([directory.decode("latin-1"), entries])
         except OSError as error:
-            found.append([directory.decode("latin-1"), [error.errno, error.strerror]])
+            listings.append([directory.decode("latin-1"), [error.errno, error.strerror]])
         count += len(entries) + 1
         waiting += sorted(below, reverse=True)
-    return found, b""
+    return listings, b""
 
 
 def entry(directory: int, name: bytes, head: bool) -> tuple[Any, ...]:
-    """Ends with the target of a link, or the first bytes of a file. Its mode is 0 where its inode cannot be read."""
+    """Returns stat fields, then the link target or the file's first bytes. The mode is 0 if the inode is unreadable."""
     more = b""
     try:
-        about = os.stat(name, dir_fd=directory, follow_symlinks=False)
+        info = os.stat(name, dir_fd=directory, follow_symlinks=False)
     except OSError:
         return 0, 0, 0, 0, 0, 1, 0, 0, more
     try:
-        if stat.S_ISLNK(about.st_mode):
+        if stat.S_ISLNK(info.st_mode):
             more = os.readlink(name, dir_fd=directory)
-        elif head and stat.S_ISREG(about.st_mode) and about.st_size:
+        elif head and stat.S_ISREG(info.st_mode) and info.st_size:
             flags = os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW
             file = os.open(
-                name, flags | (NOATIME if os.geteuid() in (0, about.st_uid) else 0), dir_fd=directory
+                name, flags | (NOATIME if os.geteuid() in (0, info.st_uid) else 0), dir_fd=directory
             )
             more = os.pread(file, HEAD, 0)
             os.close(file)
     except OSError:  # reading the file later reports the error
         pass
-    numbers = (about.st_mode, about.st_uid, about.st_gid, about.st_size, int(about.st_mtime), about.st_nlink)
-    return (*numbers, about.st_dev, about.st_ino, more)
+    numbers = (info.st_mode, info.st_uid, info.st_gid, info.st_size, int(info.st_mtime), info.st_nlink)
+    return (*numbers, info.st_dev, info.st_ino, more)
 
 
 def read(wanted: list[tuple[str, int, int]]) -> tuple[Any, bytes]:
     """``wanted``: path, offset and length of each piece."""
-    found: list[Any] = []
+    lengths: list[Any] = []
     data = []
     for path, offset, length in wanted:
         try:
-            file = regular(path)
+            file = open_regular(path)
             try:
                 data.append(os.pread(file, length, offset))
                 while data[-1] and len(data[-1]) < length:
@@ -319,15 +325,15 @@ def read(wanted: list[tuple[str, int, int]]) -> tuple[Any, bytes]:
                     data[-1] += more
             finally:
                 os.close(file)
-            found.append(len(data[-1]))
+            lengths.append(len(data[-1]))
         except OSError as error:
-            found.append([error.errno, error.strerror])
-    return found, b"".join(data)
+            lengths.append([error.errno, error.strerror])
+    return lengths, b"".join(data)
 
 
 def segments(path: str) -> tuple[Any, bytes]:
-    """Where a file has data."""
-    file, found, at = regular(path), [], 0
+    """Returns the offset and length of each data segment of a file."""
+    file, ranges, at = open_regular(path), [], 0
     try:
         size = os.fstat(file).st_size
         while at < size:
@@ -338,15 +344,15 @@ def segments(path: str) -> tuple[Any, bytes]:
             at = min(size, os.lseek(file, begin, os.SEEK_HOLE))
             if at <= begin:
                 break
-            found.append([begin, at - begin])
+            ranges.append([begin, at - begin])
     finally:
         os.close(file)
-    return found, b""
+    return ranges, b""
 
 
 def flags(path: str) -> tuple[Any, bytes]:
-    """Of ioctl_iflags(2)."""
-    file = opened(path.encode("latin-1"))
+    """Returns the inode flags, see ioctl_iflags(2)."""
+    file = open_nofollow(path.encode("latin-1"))
     try:
         return struct.unpack("I", fcntl.ioctl(file, 0x80086601, b"\0" * 8)[:4])[0], b""
     finally:
@@ -354,12 +360,12 @@ def flags(path: str) -> tuple[Any, bytes]:
 
 
 FUNCTIONS: dict[str, Callable[..., tuple[Any, bytes]]]
-FUNCTIONS = {"listed": listed, "read": read, "segments": segments, "flags": flags}
+FUNCTIONS = {"listed": list_directories, "read": read, "segments": segments, "flags": flags}
 
 
 def serve() -> None:
     while True:
-        signal.alarm(PATIENCE)
+        signal.alarm(IDLE_TIMEOUT)
         line = sys.stdin.buffer.readline()
         if not line:
             return
@@ -384,7 +390,7 @@ def main(top: str, *paths: str) -> None:
     except (Failed, OSError) as error:
         answer = {"error": str(error)}
     finally:
-        disks.leave()
+        disks.release()
     os.chroot(top)
     os.chdir("/")
     print(json.dumps(answer), flush=True)

@@ -20,30 +20,30 @@ from redkeep.hosts.local import LocalHost
 if TYPE_CHECKING:
     from redkeep.hosts.base import Host
 
-#: As scp names a file: host, and devices, images or directories there.
+#: scp syntax: a host, then devices, images or directories on it.
 _REMOTE = re.compile(r"(?P<login>[^/]+):(?P<paths>/.*)")
-#: The temporary directory is only a place for mounts that the program alone sees.
+#: The temporary directory only holds mounts, which other processes cannot see.
 _START = """python=$(command -v python3 || command -v /usr/libexec/platform-python) || {
   echo '{"error": "no Python on that host", "next": "apt-get install python3"}'; exit; }
 top=$(mktemp -d) && unshare --mount --propagation private "$python" -I -c %s "$top" %s; rmdir "$top"
 """
 
 
-def remote(source: str) -> tuple[str, list[str]] | None:
-    """Login and paths, where the source is on another host: ``root@203.0.113.9:/dev/vdb,/dev/vdc``."""
-    found = _REMOTE.fullmatch(source)
-    if not found or Path(source).exists():
+def parse_remote(source: str) -> tuple[str, list[str]] | None:
+    """Returns login and paths of a remote source such as ``root@203.0.113.9:/dev/vdb,/dev/vdc``, else None."""
+    match = _REMOTE.fullmatch(source)
+    if not match or Path(source).exists():
         return None
-    return found["login"], found["paths"].split(",")
+    return match["login"], match["paths"].split(",")
 
 
 def absolute(source: Path) -> str:
-    """The same from any directory."""
-    return str(source if remote(str(source)) else source.resolve())
+    """Returns the source in a form that does not depend on the working directory."""
+    return str(source if parse_remote(str(source)) else source.resolve())
 
 
 def _host(source: str, accept: Accept) -> tuple[Host, list[str]]:
-    place = remote(source)
+    place = parse_remote(source)
     if place is None:
         if os.geteuid() != 0:
             raise RefusedError("only root may mount", where=source, next="sudo redkeep rescue ... --mount")
@@ -58,8 +58,8 @@ def _host(source: str, accept: Accept) -> tuple[Host, list[str]]:
 
 
 @asynccontextmanager
-async def connected(source: str, accept: Accept) -> AsyncIterator[socket.socket]:
-    """A socket to the program, which ends with it. Raises ``HostError`` and ``RefusedError``."""
+async def connect_helper(source: str, accept: Accept) -> AsyncIterator[socket.socket]:
+    """Yields a socket to the helper program, which exits when it closes. Raises ``HostError`` and ``RefusedError``."""
     host, paths = _host(source, accept)
     program = (files("redkeep.rescue.disk") / "helper.py").read_text()
     pumps = []
@@ -83,7 +83,7 @@ async def _pump(source: Any, sink: Any) -> None:
         while data := await source.read(1 << 18):
             sink.write(data)
             await sink.drain()
-    except Exception:  # the connection is lost: the other end sees the end of it  # noqa: S110
+    except Exception:  # connection lost: the other side gets EOF  # noqa: S110
         pass
     finally:
         sink.close()

@@ -1,4 +1,6 @@
-"""A file system that ``helper.py`` reads: through its connection where it mounted it, or a directory of this computer."""
+"""Reads file systems through ``helper.py``: over a connection for disks it mounted, or directly for local
+directories.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +18,8 @@ from redkeep.rescue.disk.files import Files
 from redkeep.rescue.disk.tree import Tree
 
 
-def unreplayed(partitions: Sequence[str]) -> dict[str, Any]:
-    """``unreplayed_journal`` of every document that is made of such a disk."""
+def journal_warning(partitions: Sequence[str]) -> dict[str, Any]:
+    """Returns the ``unreplayed_journal`` warning for JSON documents."""
     return {
         "partitions": list(partitions),
         "what": f"The journal of {', '.join(partitions)} was not replayed: this is a snapshot of a running server, or a "
@@ -27,11 +29,11 @@ def unreplayed(partitions: Sequence[str]) -> dict[str, Any]:
     }
 
 
-def of_directory(directory: Path) -> dict[str, Any] | None:
-    """Of a mounted disk that is or lies below this directory: ``noload`` and ``norecovery`` leave the journal as it is."""
+def directory_journal(directory: Path) -> dict[str, Any] | None:
+    """Returns the journal warning if a dirty disk is mounted here or below with ``noload`` or ``norecovery``."""
     top = directory.resolve()
     number = top.stat().st_dev
-    found = []
+    dirty = []
     for line in Path("/proc/self/mountinfo").read_text("utf-8", "surrogateescape").splitlines():
         before, _, after = line.partition(" - ")
         device, _, at = before.split()[2:5]
@@ -39,12 +41,12 @@ def of_directory(directory: Path) -> dict[str, Any] | None:
         place = Path(at.replace("\\040", " "))  # proc(5)
         holds_it = device == f"{os.major(number)}:{os.minor(number)}" and place in (top, *top.parents)
         if (holds_it or top in place.parents) and "norecovery" in options.split(",") and _dirty(source, kind):
-            found.append(str(place))
-    return unreplayed(found) if found else None
+            dirty.append(str(place))
+    return journal_warning(dirty) if dirty else None
 
 
 def _dirty(device: str, kind: str) -> bool:
-    """ext4 says it in its superblock (EXT4_FEATURE_INCOMPAT_RECOVER). Where it is not known, changes may be missing."""
+    """Whether the journal needs a replay (EXT4_FEATURE_INCOMPAT_RECOVER in the superblock). True if unknown."""
     if not kind.startswith("ext"):
         return True
     try:
@@ -55,36 +57,38 @@ def _dirty(device: str, kind: str) -> bool:
         return True
 
 
-#: Names the descriptor of the connection, which the reader's process inherits.
+#: Environment variable with the connection's file descriptor, which the isolated process inherits.
 CONNECTION = "REDKEEP_HELPER"
-#: Seconds for one answer. To mount may take longer: it can copy a disk.
-_PATIENCE, _MOUNTING = 600.0, 4 * 3600.0
+#: Timeouts in seconds for a reply and for mounting, which may copy a disk.
+_TIMEOUT, _MOUNT_TIMEOUT = 600.0, 4 * 3600.0
 
 
-class Connection:
-    """``partitions`` as ``helper.py`` describes them. Raises ``EvidenceError``."""
+class HelperConnection:
+    """A connection to ``helper.py``, with the ``partitions`` it reports. Raises ``EvidenceError``."""
 
     def __init__(self, where: str) -> None:
         self._where = where
         self._socket = socket.socket(fileno=os.dup(int(os.environ[CONNECTION])))
-        self._socket.settimeout(_MOUNTING)
+        self._socket.settimeout(_MOUNT_TIMEOUT)
         self._answers = self._socket.makefile("rb")
-        told = json.loads(self._line())
-        if "error" in told:
+        greeting = json.loads(self._line())
+        if "error" in greeting:
             self.close()
             raise EvidenceError(
-                told["error"], where=where, next=told.get("next", "correct it there, and run it again")
+                greeting["error"],
+                where=where,
+                next=greeting.get("next", "correct it there, and run it again"),
             )
-        self.partitions: list[dict[str, Any]] = told["partitions"]
-        self._socket.settimeout(_PATIENCE)
+        self.partitions: list[dict[str, Any]] = greeting["partitions"]
+        self._socket.settimeout(_TIMEOUT)
 
     def close(self) -> None:
-        """The program ends with its connection, and the mounts with it."""
+        """Closes the connection, which ends the helper and its mounts."""
         self._answers.close()
         self._socket.close()
 
     def ask(self, name: str, *arguments: object) -> tuple[Any, bytes]:
-        """Raises ``OSError`` for what cannot be read there."""
+        """Calls a helper function. Raises ``OSError`` if the helper cannot read the path."""
         try:
             self._socket.sendall(json.dumps([name, arguments]).encode() + b"\n")
         except OSError:
@@ -116,14 +120,14 @@ class Connection:
         )
 
 
-def here(name: str, *arguments: Any) -> tuple[Any, bytes]:
-    """For directories of this computer, which need no connection."""
+def call_local(name: str, *arguments: Any) -> tuple[Any, bytes]:
+    """Calls a helper function in this process, for local directories."""
     return helper.FUNCTIONS[name](*arguments)
 
 
-def directory(where: Path) -> Tree:
-    """A directory of this computer as a victim's root. Raises ``OSError`` where it cannot be read."""
+def directory_tree(where: Path) -> Tree:
+    """Returns a local directory as a victim's root. Raises ``OSError`` if it is unreadable."""
     root = os.fsencode(where.resolve()).rstrip(b"/")
-    files = Files(here, root)
+    files = Files(call_local, root)
     files.children(root)
     return Tree(str(where), files, root)

@@ -1,5 +1,6 @@
-"""Opens what the user names as a victim's root: a directory, a bundle, or disks that ``helper.py`` has mounted. These are
-put together as the root's own fstab(5) says."""
+"""Opens a victim's root (the evidence): a directory, a bundle, or disks that ``helper.py`` has mounted. Partitions
+are combined according to the root's fstab(5).
+"""
 
 from __future__ import annotations
 
@@ -16,19 +17,19 @@ from typing import Any
 from redkeep.errors import EngineError, EvidenceError, RefusedError, UsageError
 from redkeep.rescue.disk.bundle import bundle_tree, is_bundle, journal_of
 from redkeep.rescue.disk.files import Files
-from redkeep.rescue.disk.helperhost import remote
-from redkeep.rescue.disk.mounted import CONNECTION, Connection, directory, of_directory
+from redkeep.rescue.disk.helperhost import parse_remote
+from redkeep.rescue.disk.mounted import CONNECTION, HelperConnection, directory_journal, directory_tree
 from redkeep.rescue.disk.tree import Tree, raw_of, read_text, text_of
 
 #: Disks and partitions under the names that hypervisors give them.
 _DEVICE = re.compile(r"/dev/(?:[vsxh]+d([a-z])|nvme(\d)n1p?|mmcblk(\d)p?)(\d*)$")
-#: As Ubuntu's installer writes volumes of LVM.
+#: Prefix that Ubuntu's installer uses for LVM volumes.
 _BY_VOLUME = "/dev/disk/by-id/dm-uuid-LVM-"
 
 
 @dataclass(frozen=True)
 class Partition:
-    """``name``: the number in the table, ``group/volume``, or ``disk`` where there is no table."""
+    """``name``: the partition number, ``group/volume``, or ``disk`` if there is no partition table."""
 
     name: str
     begin_bytes: int
@@ -38,9 +39,9 @@ class Partition:
     uuid: str = ""
     mounted_at: str = ""
     note: str = ""
-    #: where its files are in ``Files``; empty where it is not mounted
+    #: its root path in ``Files``; empty if not mounted
     root: bytes = b""
-    #: what fstab may call it: by LVM, the disk from 0 on with the partition's number, a subvolume of Btrfs
+    #: for matching fstab entries: LVM volume ID, disk index (from 0), partition number, Btrfs subvolume
     volume: str = ""
     disk: int = 0
     number: str = ""
@@ -50,8 +51,8 @@ class Partition:
         return {field.name: getattr(self, field.name) for field in fields(self)[:8]}
 
 
-def entries(tree: Tree) -> Iterator[tuple[str, bytes, str, str]]:
-    """Device, place, type and options of what is mounted below the root."""
+def fstab_entries(tree: Tree) -> Iterator[tuple[str, bytes, str, str]]:
+    """Yields device, mount point, type and options of each fstab entry below the root."""
     try:
         lines = read_text(tree, b"/etc/fstab").splitlines()
     except OSError:
@@ -63,18 +64,18 @@ def entries(tree: Tree) -> Iterator[tuple[str, bytes, str, str]]:
 
 
 def mounts(root: Tree, others: Sequence[Partition]) -> dict[bytes, Partition]:
-    """By mount point, those that are here."""
-    found: dict[bytes, Partition] = {}
-    for device, place, _, options in entries(root):
+    """Returns mount point -> partition, for the fstab entries whose partition is present."""
+    mounted: dict[bytes, Partition] = {}
+    for device, mount_point, _, options in fstab_entries(root):
         subvolume = re.search(r"\bsubvol=/?([^,]*)", options)
-        for one in others:
-            same = one.subvolume == (subvolume[1] if subvolume else "") and _names(device, one)
-            if same and one not in found.values():
-                found[place] = one
-    return found
+        for partition in others:
+            same = partition.subvolume == (subvolume[1] if subvolume else "") and _matches(device, partition)
+            if same and partition not in mounted.values():
+                mounted[mount_point] = partition
+    return mounted
 
 
-def _names(spec: str, place: Partition) -> bool:
+def _matches(spec: str, place: Partition) -> bool:
     kind, _, value = spec.partition("=")
     for name, folder in (("UUID", "/dev/disk/by-uuid/"), ("LABEL", "/dev/disk/by-label/")):
         if spec.startswith(folder):
@@ -97,10 +98,10 @@ def _names(spec: str, place: Partition) -> bool:
     return (disk, device[4]) == (place.disk, place.number)
 
 
-#: As blkid names them, and as we do.
+#: blkid type -> our name.
 _KINDS = {"crypto_LUKS": "luks", "LVM2_member": "lvm", "linux_raid_member": "raid"}
-#: What the kernel cannot mount as it is.
-_CLOSED = {
+#: Hints for partitions that the kernel cannot mount directly.
+_UNMOUNTABLE = {
     "luks": "it is encrypted: on that host, cryptsetup open DEVICE victim, and name /dev/mapper/victim",
     "raid": "it is part of a RAID: on that host, mdadm --assemble /dev/md9 DEVICES, and name /dev/md9",
 }
@@ -110,7 +111,7 @@ _SUBVOLUME = 256
 
 @dataclass(frozen=True)
 class Evidence:
-    """``form``: ``directory``, ``bundle`` or ``mounted``. ``journal``: of file systems without their latest changes."""
+    """``form``: ``directory``, ``bundle`` or ``mounted``. ``journal``: a warning if a journal was not replayed."""
 
     where: Path
     form: str
@@ -121,26 +122,26 @@ class Evidence:
 
     @property
     def mounted_here(self) -> bool:
-        """By ``--mount``."""
-        return self.form == "mounted" and not remote(str(self.where))
+        """Whether ``--mount`` mounted the disk on this machine."""
+        return self.form == "mounted" and not parse_remote(str(self.where))
 
 
 @contextmanager
-def opened(where: Path, *, partition: str = "") -> Iterator[Evidence]:
-    """``partition``: which one is the root, where that is not plain.
+def open_evidence(where: Path, *, partition: str = "") -> Iterator[Evidence]:
+    """Opens the source. ``partition`` selects the root partition if that is ambiguous.
 
     Raises ``UsageError``, ``RefusedError`` and ``EvidenceError``.
     """
     if CONNECTION in os.environ:
-        with closing(Connection(str(where))) as connection:
-            yield _mounted(where, connection, partition)
+        with closing(HelperConnection(str(where))) as connection:
+            yield _open_mounted(where, connection, partition)
     elif where.is_dir():
         tree: Tree
         try:
             if is_bundle(where):
                 tree, found = bundle_tree(where), ("bundle", journal_of(where))
             else:
-                tree, found = directory(where), ("directory", of_directory(where))
+                tree, found = directory_tree(where), ("directory", directory_journal(where))
         except OSError as error:
             hint = "as root: sudo redkeep rescue ..."
             raise UsageError(f"cannot be read: {error.strerror}", where=str(where), next=hint) from None
@@ -159,23 +160,23 @@ def opened(where: Path, *, partition: str = "") -> Iterator[Evidence]:
 
 @contextmanager
 def _journal_in_errors(where: Path, journal: dict[str, Any] | None) -> Iterator[None]:
-    """What was not found, or cannot be read, may be right on the disk when its journal is replayed."""
+    """Adds a note to errors: a missing or unreadable file may be intact once the journal is replayed."""
     try:
         yield
     except (UsageError, EvidenceError, EngineError) as error:
         if journal:
             error.what += ", but the disk's journal was not replayed, so files may be missing or damaged"
-            look = f"redkeep rescue inspect {quote(str(where))}"
-            error.next = f"{look} says how the kernel replays it. Otherwise: {error.next}"
+            command = f"redkeep rescue inspect {quote(str(where))}"
+            error.next = f"{command} says how the kernel replays it. Otherwise: {error.next}"
         raise
 
 
-def _mounted(where: Path, connection: Connection, wanted: str) -> Evidence:
+def _open_mounted(where: Path, connection: HelperConnection, wanted: str) -> Evidence:
     files = Files(connection.ask, *(b"/%d" % p["system"] for p in connection.partitions if "system" in p))
-    found: list[Partition] = []
+    partitions: list[Partition] = []
     for part in connection.partitions:
         kind = part.get("kind", "")
-        one = Partition(
+        each = Partition(
             part["name"],
             part.get("begin", 0),
             part.get("size", 0),
@@ -185,69 +186,74 @@ def _mounted(where: Path, connection: Connection, wanted: str) -> Evidence:
                 key: part[key] for key in ("label", "uuid", "note", "volume", "disk", "number") if key in part
             },
         )
-        inner = _subvolumes(files, one) if one.root and kind == "btrfs" else []
-        found += inner if inner and not _likeness(files, one) else [one, *inner]
-    top = _root(where, found, files, wanted)
-    others = [one for one in found if one.root and one is not top]
+        inner = _subvolumes(files, each) if each.root and kind == "btrfs" else []
+        partitions += inner if inner and not _root_score(files, each) else [each, *inner]
+    top = _root(where, partitions, files, wanted)
+    others = [each for each in partitions if each.root and each is not top]
     mounted = mounts(Tree(str(where), files, top.root), others)
-    tree = Tree(str(where), files, top.root, {path: one.root for path, one in mounted.items()})
-    at = {one.name: text_of(path) for path, one in mounted.items()} | {top.name: "/"}
-    told = tuple(replace(one, mounted_at=at.get(one.name, "")) for one in found)
-    notes = [f"partition {one.name}: {one.note}" for one in told if one.note]
+    tree = Tree(str(where), files, top.root, {path: each.root for path, each in mounted.items()})
+    mount_points = {each.name: text_of(path) for path, each in mounted.items()} | {top.name: "/"}
+    placed = tuple(replace(each, mounted_at=mount_points.get(each.name, "")) for each in partitions)
+    notes = [f"partition {each.name}: {each.note}" for each in placed if each.note]
     notes += [
-        f"partition {one.name} is not mounted by the root's fstab; --partition {one.name} looks into it"
-        for one in told
-        if one.root and not one.mounted_at
+        f"partition {each.name} is not mounted by the root's fstab; --partition {each.name} looks into it"
+        for each in placed
+        if each.root and not each.mounted_at
     ]
-    return Evidence(where, "mounted", tree, told, tuple(notes))
+    return Evidence(where, "mounted", tree, placed, tuple(notes))
 
 
-def _subvolumes(files: Files, one: Partition) -> list[Partition]:
+def _subvolumes(files: Files, partition: Partition) -> list[Partition]:
     return [
-        replace(one, name=f"{one.name}/{text_of(n)}", root=one.root + b"/" + n, subvolume=text_of(n))
-        for n, entry in files.children(one.root).items()
+        replace(
+            partition,
+            name=f"{partition.name}/{text_of(n)}",
+            root=partition.root + b"/" + n,
+            subvolume=text_of(n),
+        )
+        for n, entry in files.children(partition.root).items()
         if entry.identity[1] == _SUBVOLUME
     ]
 
 
-def _root(where: Path, found: Sequence[Partition], files: Files, wanted: str) -> Partition:
-    readable = {one.name: one for one in found if one.root}
+def _root(where: Path, partitions: Sequence[Partition], files: Files, wanted: str) -> Partition:
+    readable = {p.name: p for p in partitions if p.root}
     names = ", ".join(readable)
     if wanted:
         if wanted not in readable:
             hint = f"there are: {names or 'none'}"
             raise UsageError(f"no readable partition {wanted}", where=str(where), next=hint)
         return readable[wanted]
-    best = max(readable.values(), key=lambda one: _likeness(files, one), default=None)
-    if best and _likeness(files, best):
+    best = max(readable.values(), key=lambda p: _root_score(files, p), default=None)
+    if best and _root_score(files, best):
         return best
-    for part in found:  # what cannot be read may well be the root
-        if part.kind in _CLOSED or part.note:
+    for part in partitions:  # an unreadable partition may be the root
+        if part.kind in _UNMOUNTABLE or part.note:
             what = part.note or f"{part.kind.upper()} cannot be mounted as it is"
             hint = "is it a complete copy? On that host, try: mount -o ro, fsck on the copy"
-            hint = _CLOSED.get(part.kind, hint) + (
+            hint = _UNMOUNTABLE.get(part.kind, hint) + (
                 f". What can be read: --partition {names}" if names else ""
             )
             raise EvidenceError(what, where=f"{where}, {part.name}", next=hint)
     if not best:
-        kinds = ", ".join(f"{part.name}: {part.kind or 'unknown'}" for part in found[:8])
+        kinds = ", ".join(f"{part.name}: {part.kind or 'unknown'}" for part in partitions[:8])
         hint = "is it the right disk, and complete? lsblk --fs shows all disks of a host"
         raise EvidenceError("no file system in it", where=f"{where} ({kinds})", next=hint)
     return best
 
 
-def _likeness(files: Files, one: Partition) -> int:
-    """How much a file system looks like a root."""
+def _root_score(files: Files, partition: Partition) -> int:
+    """Scores how much a file system looks like a root."""
     try:
-        top = files.children(one.root)
+        top = files.children(partition.root)
     except OSError:
         return 0
     return sum(name in top for name in (b"etc", b"usr", b"var", b"bin", b"sbin", b"root", b"home"))
 
 
 def refuse_inside(source: Path, place: Path, what: str) -> None:
-    """Raises ``RefusedError`` if output would be written into the evidence, ``UsageError`` for what is no directory."""
-    if source.is_dir() and inside_of(place, source):
+    """Raises ``RefusedError`` if the output is inside the evidence, and ``UsageError`` if it is not a directory."""
+    if source.is_dir() and is_inside(place, source):
         hint = "name a place on another disk"
         raise RefusedError(f"the {what} would be inside the evidence", where=str(place), next=hint)
     if place.exists() and not place.is_dir():
@@ -255,27 +261,27 @@ def refuse_inside(source: Path, place: Path, what: str) -> None:
 
 
 def require_space(where: Path, needed: int, hint: str) -> None:
-    """``needed`` in bytes. Raises ``RefusedError``."""
+    """Raises ``RefusedError`` if fewer than ``needed`` bytes are free."""
     free = shutil.disk_usage(where).free
     if needed > free:
         what = f"it needs {(needed >> 20) + 1} MiB, and {free >> 20} MiB are free"
         raise RefusedError(what, where=str(where), next=hint)
 
 
-def inside_of(inner: Path, outer: Path) -> bool:
-    """Whether a path, which need not exist yet, is within a directory, whatever links lead there."""
+def is_inside(inner: Path, outer: Path) -> bool:
+    """Whether a path, which need not exist yet, is inside a directory after resolving links."""
     inner, outer = inner.resolve(), outer.resolve()
     if inner == outer or outer in inner.parents:
         return True
     try:
-        there = outer.stat()
+        outer_stat = outer.stat()
     except OSError:
         return False
-    for parent in (inner, *inner.parents):  # the same directory by another mount
+    for parent in (inner, *inner.parents):  # the same directory may be mounted twice
         try:
-            found = parent.stat()
+            info = parent.stat()
         except OSError:
             continue
-        if (found.st_dev, found.st_ino) == (there.st_dev, there.st_ino):
+        if (info.st_dev, info.st_ino) == (outer_stat.st_dev, outer_stat.st_ino):
             return True
     return False

@@ -1,1 +1,1 @@
-"""What was on a victim's disk, a family a file."""
+"""Finds out what was on a victim's disk. Each module covers one topic."""

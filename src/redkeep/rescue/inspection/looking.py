@@ -1,5 +1,4 @@
-"""What the families of an inspection share: one walk over the whole disk, which sorts out what they look at more closely;
-where they put what they find; and a limit of time."""
+"""Shared by all inspection modules: an index built in one walk of the disk, the scan state, and a time limit."""
 
 from __future__ import annotations
 
@@ -29,24 +28,24 @@ from redkeep.rescue.disk.tree import (
 from redkeep.rescue.redis.aof import is_aof
 from redkeep.rescue.redis.rdb import is_rdb
 
-#: So many of each kind are kept; the count goes on.
-MOST = 2_000
-#: Kernel interfaces, and what is only ever there while a system runs.
+#: Maximum number of paths kept per category. Counting continues beyond it.
+MAX_PATHS = 2_000
+#: Kernel interfaces and other runtime-only directories.
 _NOT_ENTERED = {b"/proc", b"/sys", b"/dev/pts", b"/dev/mqueue"}
-_OF_LIBRARIES = (b"/node_modules/", b"/vendor/", b"/site-packages/", b"/dist-packages/")
+_LIBRARY_DIRS = (b"/node_modules/", b"/vendor/", b"/site-packages/", b"/dist-packages/")
 #: Where programs keep their own test data and documentation.
-_OF_PACKAGES = (b"/usr/share/", b"/usr/lib/", b"/usr/src/", b"/snap/", b"/var/lib/docker/overlay2/")
-#: Of CentOS's nginx, where people put their sites.
+_PACKAGE_DIRS = (b"/usr/share/", b"/usr/lib/", b"/usr/src/", b"/snap/", b"/var/lib/docker/overlay2/")
+#: The default web root of nginx on CentOS.
 _WEB_ROOT = b"/usr/share/nginx/html/"
 
-#: Files by which a data directory is known.
+#: Files that mark a data directory.
 _DATABASES = frozenset(
     b"ibdata1 user.frm mysql.ibd PG_VERSION WiredTiger node.lock influxd.bolt neostore".split()
 )
-#: Of databases, as their tools and people name them.
+#: Usual file names of database dumps.
 _DUMP = re.compile(rb".+\.(?:sql|dump|bson)(?:\.(?:gz|bz2|xz|zst|zip))?$", re.DOTALL | re.IGNORECASE)
 
-#: Bytes of an RDB file or an append-only file with one key.
+#: Minimum size in bytes of an RDB or append-only file with one key.
 _SMALLEST = 16
 
 _SETTINGS = re.compile(
@@ -58,13 +57,13 @@ _SETTINGS = re.compile(
 
 @dataclass
 class Index:
-    """Paths of interest. ``count`` of files, ``size`` in bytes as files say it."""
+    """Paths of interest, and totals. ``size`` is the apparent size of all files in bytes."""
 
     files: int = 0
     directories: int = 0
     size: int = 0
     jars: list[tuple[bytes, Stat]] = field(default_factory=list)
-    #: rank and path of files of Redis; where there are too many, the largest
+    #: heap of (rank, path) of Redis files; keeps the largest if there are too many
     redis: list[tuple[int, bytes]] = field(default_factory=list)
     redis_conf: list[tuple[bytes, Stat]] = field(default_factory=list)
     nginx_conf: list[tuple[bytes, Stat]] = field(default_factory=list)
@@ -73,47 +72,51 @@ class Index:
     databases: list[tuple[bytes, Stat]] = field(default_factory=list)
     dumps: list[tuple[bytes, Stat]] = field(default_factory=list)
     suid: list[tuple[bytes, Stat]] = field(default_factory=list)
-    #: shell scripts and settings of Git, whose lines may hold passwords
+    #: shell scripts and Git configurations, which may contain passwords
     scripts: list[tuple[bytes, Stat]] = field(default_factory=list)
     hidden: list[tuple[bytes, Stat]] = field(default_factory=list)
     skipped: list[Skipped] = field(default_factory=list)
 
 
 def index(tree: Tree, tick: Callable[[int], None]) -> Index:
-    """``tick`` hears how many files were seen."""
-    found = Index()
+    """Walks the whole disk. Calls ``tick`` from time to time with the number of files so far."""
+    result = Index()
 
     def skip(what: Skipped) -> None:
-        if len(found.skipped) < MOST:
-            found.skipped.append(what)
+        if len(result.skipped) < MAX_PATHS:
+            result.skipped.append(what)
 
     for path, entry in walk(tree, b"/", skipped=skip, enter=lambda p, e: p not in _NOT_ENTERED):
         name = path[path.rindex(b"/") + 1 :]
         if entry.kind == "directory":
-            found.directories += 1
+            result.directories += 1
             continue
         if entry.kind == "symlink" and name in (b"nginx.conf", b"redis.conf"):
-            _sort(found, path, name, entry)
+            _classify(result, path, name, entry)
         if entry.kind != "file":
             continue
-        found.files += 1
-        found.size += entry.size
-        if found.files % 20_000 == 0:
-            tick(found.files)
+        result.files += 1
+        result.size += entry.size
+        if result.files % 20_000 == 0:
+            tick(result.files)
         if entry.mode & 0o6000 and entry.mode & 0o111:
-            _keep(found.suid, path, entry)
-        _sort(found, path, name, entry)
-        if name.endswith((b".rdb", b".aof", b".aof.manifest")) or _begins_as_redis(tree, path, entry):
-            manifest = name.endswith(b".manifest")  # small, and names the others
-            heapq.heappush(found.redis, (entry.size + (manifest << 62), path))
-            if len(found.redis) > MOST:
-                heapq.heappop(found.redis)
-    return found
+            _keep(result.suid, path, entry)
+        _classify(result, path, name, entry)
+        if name.endswith((b".rdb", b".aof", b".aof.manifest")) or _has_redis_header(tree, path, entry):
+            manifest = name.endswith(b".manifest")  # small, but lists the other files
+            heapq.heappush(result.redis, (entry.size + (manifest << 62), path))
+            if len(result.redis) > MAX_PATHS:
+                heapq.heappop(result.redis)
+    return result
 
 
-def _begins_as_redis(tree: Tree, path: bytes, entry: Stat) -> bool:
-    """Whatever its name is: an intruder, or the owner's backup, may have renamed it."""
-    if entry.size < _SMALLEST or path.startswith(_OF_PACKAGES) or any(part in path for part in _OF_LIBRARIES):
+def _has_redis_header(tree: Tree, path: bytes, entry: Stat) -> bool:
+    """Detects a Redis file by its content, since an intruder or a backup may have renamed it."""
+    if (
+        entry.size < _SMALLEST
+        or path.startswith(_PACKAGE_DIRS)
+        or any(part in path for part in _LIBRARY_DIRS)
+    ):
         return False
     try:
         with tree.open(path) as content:
@@ -123,43 +126,43 @@ def _begins_as_redis(tree: Tree, path: bytes, entry: Stat) -> bool:
     return is_rdb(head) or is_aof(head)
 
 
-def _sort(found: Index, path: bytes, name: bytes, entry: Stat) -> None:
-    packaged = path.startswith(_OF_PACKAGES) and not path.startswith(_WEB_ROOT)
+def _classify(result: Index, path: bytes, name: bytes, entry: Stat) -> None:
+    packaged = path.startswith(_PACKAGE_DIRS) and not path.startswith(_WEB_ROOT)
     if name.endswith((b".jar", b".war")) and not packaged:
-        _keep(found.jars, path, entry)
+        _keep(result.jars, path, entry)
     elif name == b"nginx.conf" and not packaged:
-        _keep(found.nginx_conf, path, entry)
+        _keep(result.nginx_conf, path, entry)
     elif name in _DATABASES:
-        _keep(found.databases, path, entry)
+        _keep(result.databases, path, entry)
     elif name == b"package.json" and b"/node_modules/" not in path and not packaged:
-        _keep(found.packages, path, entry)
+        _keep(result.packages, path, entry)
     elif (
         (re.search(rb"redis|valkey|sentinel", name) or name.removesuffix(b".conf").isdigit())
         and name.endswith(b".conf")
         and not packaged
     ):
-        _keep(found.redis_conf, path, entry)
-    elif not packaged and _SETTINGS.fullmatch(name) and not any(part in path for part in _OF_LIBRARIES):
-        _keep(found.settings, path, entry)
+        _keep(result.redis_conf, path, entry)
+    elif not packaged and _SETTINGS.fullmatch(name) and not any(part in path for part in _LIBRARY_DIRS):
+        _keep(result.settings, path, entry)
     if (name.endswith(b".sh") or path.endswith(b"/.git/config")) and not packaged:
-        _keep(found.scripts, path, entry)
+        _keep(result.scripts, path, entry)
     if not packaged and _DUMP.match(name) and entry.size >= 1 << 10:
-        _keep(found.dumps, path, entry)
+        _keep(result.dumps, path, entry)
     if path.startswith((b"/tmp/", b"/var/tmp/", b"/dev/shm/")) and entry.mode & 0o111 and entry.size:
-        _keep(found.hidden, path, entry)
+        _keep(result.hidden, path, entry)
 
 
 def _keep(into: list[tuple[bytes, Stat]], path: bytes, entry: Stat) -> None:
-    if len(into) < MOST:
+    if len(into) < MAX_PATHS:
         into.append((path, entry))
 
 
-#: Seconds of the processor: after which one file is given up, and after which the process ends.
-SECONDS, LAST = 60, 240
+#: CPU seconds per file: until the file is skipped, and until the process is killed.
+SECONDS, KILL_SECONDS = 60, 240
 
 
 class TooLong(BaseException):
-    """No ``Exception``: readers catch those of damaged files."""
+    """Not an ``Exception``, because readers catch those for damaged files."""
 
 
 def _raise(number: int, frame: object) -> None:
@@ -167,7 +170,7 @@ def _raise(number: int, frame: object) -> None:
 
 
 class TimeLimit:
-    """Measures in a ``with`` block. ``last`` is the file that was opened last; those in ``refused`` are not opened again."""
+    """Limits CPU time per file in a ``with`` block. ``last``: the file opened last. ``refused``: files to skip."""
 
     def __init__(self, tree: Tree) -> None:
         self.last = b""
@@ -180,7 +183,7 @@ class TimeLimit:
             raise TimeoutError(0, f"not read: it took longer than {SECONDS} seconds")
         self.last = path or self.last
         if self._measured:
-            self._set(SECONDS, LAST)
+            self._set(SECONDS, KILL_SECONDS)
 
     def _set(self, seconds: float, last: float) -> None:
         signal.setitimer(signal.ITIMER_VIRTUAL, seconds)
@@ -189,24 +192,23 @@ class TimeLimit:
     def __enter__(self) -> None:
         signal.signal(signal.SIGVTALRM, _raise)
         self._measured = True
-        self._set(SECONDS, LAST)
+        self._set(SECONDS, KILL_SECONDS)
 
     def __exit__(self, *error: object) -> None:
         self._measured = False
         self._set(0, 0)
 
 
-#: Bytes. Crontabs, authorized_keys and profiles are shorter.
-LONG = 1 << 20
-#: That one pattern of an ``include`` stands for.
-_MOST_FILES = 2_000
+#: In bytes. Normal crontabs, authorized_keys and profiles are shorter.
+LONG_FILE = 1 << 20
+#: Limit for one ``include`` pattern.
+_MAX_FILES = 2_000
 
 
 @dataclass
-class Look:
-    """``wanted``: what ``extract`` takes. ``unseen``: what was not looked at, and why.
-
-    ``unfinished``: files whose reading took too long.
+class DiskScan:
+    """The state of an inspection. ``wanted``: paths for ``extract``. ``unseen``: what was skipped, and why.
+    ``unfinished``: files that took too long to read.
     """
 
     tree: Tree
@@ -222,7 +224,7 @@ class Look:
         self.wanted += paths
 
     def text(self, path: bytes, limit: int = MAX_TEXT) -> str:
-        """Empty where there is none; what cannot be read is named."""
+        """Returns a file's text, or "" if it is missing or unreadable. Unreadable files are added to ``unseen``."""
         try:
             return read_text(self.tree, path, limit)
         except FileNotFoundError:
@@ -233,20 +235,21 @@ class Look:
             return ""
 
     def lines(self, path: bytes) -> list[str]:
-        """Of a file whose lines count one by one. An intruder may have padded it to hide them: then its first data and its
-        end are read."""
+        """Returns a file's lines. An intruder may pad a file to hide lines, so both the first data and the end of a
+        long file are read.
+        """
         try:
             with self.tree.open(path) as content:
-                if content.size <= LONG:
-                    return text_of(content.read(0, LONG)).splitlines()
-                found = [content.read(content.size - LONG, LONG)]
+                if content.size <= LONG_FILE:
+                    return text_of(content.read(0, LONG_FILE)).splitlines()
+                chunks = [content.read(content.size - LONG_FILE, LONG_FILE)]
                 for _, data, _ in data_of(content):
-                    found.insert(-1, data)
-                    if sum(map(len, found)) >= 2 * LONG:
-                        what = f"{text_of(path)}: read only the begin and the end of {human(content.size)}"
+                    chunks.insert(-1, data)
+                    if sum(map(len, chunks)) >= 2 * LONG_FILE:
+                        what = f"{text_of(path)}: read only the start and the end of {human(content.size)}"
                         self.unseen.append(what)
                         break
-                return list(dict.fromkeys(text_of(b"\n".join(found)).splitlines()))
+                return list(dict.fromkeys(text_of(b"\n".join(chunks)).splitlines()))
         except OSError as error:
             if is_file(self.tree, path):
                 self.unseen.append(f"{text_of(path)}: {reason(error)}")
@@ -260,24 +263,24 @@ class Look:
                 yield path
 
     def matching(self, pattern: str, directory: bytes) -> list[bytes]:
-        """The files of an ``include``: glob(7) inside the root, relative to a directory."""
-        at = [b"" if pattern.startswith("/") else directory.rstrip(b"/")]
+        """Returns the files that match an ``include`` pattern (glob(7)), relative to ``directory``."""
+        paths = [b"" if pattern.startswith("/") else directory.rstrip(b"/")]
         for part in filter(None, raw_of(pattern).split(b"/")):
             if re.search(rb"[*?\[]", part):
-                at = [
+                paths = [
                     above + b"/" + name
-                    for above in at
+                    for above in paths
                     for name in names(self.tree, above or b"/")
                     if fnmatchcase(name.decode("latin-1"), part.decode("latin-1"))
                     and (part.startswith(b".") or not name.startswith(b"."))
-                ][:_MOST_FILES]
+                ][:_MAX_FILES]
             else:
-                at = [above + b"/" + part for above in at]
-        return [path for path in at if is_file(self.tree, path)]
+                paths = [above + b"/" + part for above in paths]
+        return [path for path in paths if is_file(self.tree, path)]
 
-    def configurations(self, found: list[tuple[bytes, Stat]]) -> dict[bytes, bytes]:
-        """By their real paths, where servers read them: what is relative is so to a link's place."""
-        links_first = sorted(found, key=lambda one: one[1].kind == "file")
+    def configurations(self, entries: list[tuple[bytes, Stat]]) -> dict[bytes, bytes]:
+        """Maps real paths to the paths that servers read. Prefers links, since relative paths resolve from the link."""
+        links_first = sorted(entries, key=lambda entry: entry[1].kind == "file")
         paths = [path for path, _ in links_first if is_file(self.tree, path)]
         return {self.tree.real(path): path for path in reversed(paths)}
 

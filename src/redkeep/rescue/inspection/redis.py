@@ -1,4 +1,4 @@
-"""Redis and Valkey: how they were configured, and their data wherever it lies."""
+"""Finds the configurations and data files of Redis and Valkey anywhere on the disk."""
 
 from __future__ import annotations
 
@@ -9,26 +9,26 @@ from typing import Any
 
 from redkeep.rescue.disk.tree import Content, is_file, names, raw_of, reason, text_of
 from redkeep.rescue.inspection import docker
-from redkeep.rescue.inspection.looking import Look
-from redkeep.rescue.inspection.settings import shown
-from redkeep.rescue.redis.aof import CUT, AofReader, Keys
-from redkeep.rescue.redis.datasets import DataSet, grouped, is_log
+from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.settings import masked_setting
+from redkeep.rescue.redis.aof import TRUNCATED, AofReader, KeyCounter
+from redkeep.rescue.redis.datasets import DataSet, group_files, is_aof_file
 from redkeep.rescue.redis.payloads import Suspect
 from redkeep.rescue.redis.rdb import DamagedRdb, is_rdb, read_rdb
 
-#: Where files of Redis are an intruder's doing: crontab, SSH keys, start scripts, web roots.
-_STRANGE = re.compile(
+#: Only an intruder makes Redis save here: cron directories, SSH keys, startup scripts.
+_SUSPICIOUS_DIRS = re.compile(
     rb"^/(?:var/spool/cron|etc/cron|etc/init\.d|etc/profile\.d|root/\.ssh|home/[^/]+/\.ssh)"
 )
 
 
-def in_strange_place(path: bytes) -> bool:
-    return bool(_STRANGE.match(path))
+def in_suspicious_dir(path: bytes) -> bool:
+    return bool(_SUSPICIOUS_DIRS.match(path))
 
 
 def saved_for_intruder(configurations: list[dict[str, Any]], files: Iterable[bytes]) -> bool:
-    """Whether Redis saved its data where cron or sshd reads them, or was set to do so."""
-    return any(map(in_strange_place, (*files, *(raw_of(one["dir"]) for one in configurations))))
+    """Whether Redis saved its data where cron or sshd reads it, or was configured to."""
+    return any(map(in_suspicious_dir, (*files, *(raw_of(config["dir"]) for config in configurations))))
 
 
 _SHOWN = tuple(
@@ -37,71 +37,71 @@ _SHOWN = tuple(
     "daemonize enable-protected-configs enable-module-command loadmodule unixsocket appendfsync cluster-node-timeout "
     "databases hz maxclients notify-keyspace-events tcp-keepalive timeout".split()
 )
-_MOST_FILES = 500
-#: Of a configuration with what it includes; a real one has 2,000 lines.
-_DEEPEST, _MOST_INCLUDES, _MOST_LINES, _LONGEST = 16, 100, 20_000, 1 << 20
-_MOST_CONFIGURATIONS = 200
+_MAX_FILES = 500
+#: Limits for a configuration with its includes. A real one has about 2,000 lines.
+_MAX_DEPTH, _MAX_INCLUDES, _MAX_LINES, _MAX_BYTES = 16, 100, 20_000, 1 << 20
+_MAX_CONFIGURATIONS = 200
 
 
-def redis(look: Look) -> dict[str, Any]:
-    configs, files, data = redis_data(look)
+def redis(scan: DiskScan) -> dict[str, Any]:
+    configs, files, data = redis_data(scan)
     for config in configs:
-        look.want(*(raw_of(path) for path in (config["path"], *config["includes"])))
-    ranked = sorted(data, key=lambda one: one.most, reverse=True)
-    document = {"configurations": configs, "files": files, "data": [one.as_json() for one in ranked]}
-    return document | {"sentinels": list(_sentinels(look))}
+        scan.want(*(raw_of(path) for path in (config["path"], *config["includes"])))
+    ranked = sorted(data, key=lambda d: d.recoverable, reverse=True)
+    document = {"configurations": configs, "files": files, "data": [d.as_json() for d in ranked]}
+    return document | {"sentinels": list(_sentinels(scan))}
 
 
-def sentinel_files(look: Look) -> list[bytes]:
-    return [path for path, _ in look.index.redis_conf if b"sentinel" in path]
+def sentinel_files(scan: DiskScan) -> list[bytes]:
+    return [path for path, _ in scan.index.redis_conf if b"sentinel" in path]
 
 
-def _sentinels(look: Look) -> Iterator[dict[str, str]]:
+def _sentinels(scan: DiskScan) -> Iterator[dict[str, str]]:
     """Each primary that a Sentinel of this disk watched."""
-    for path in sentinel_files(look):
-        for line in look.text(path).splitlines():
+    for path in sentinel_files(scan):
+        for line in scan.text(path).splitlines():
             if watched := re.match(r"\s*sentinel monitor ([\w.-]{1,60}) \S+ (\d{1,5}) \d", line, re.ASCII):
                 yield {"path": text_of(path), "name": watched[1], "port": watched[2]}
 
 
-def redis_data(look: Look) -> tuple[list[dict[str, Any]], list[dict[str, Any]], list[DataSet]]:
-    """Configurations, files, and the data sets that the files make; wherever they lie, and whatever they are called."""
-    configs = _configurations(look)
+def redis_data(scan: DiskScan) -> tuple[list[dict[str, Any]], list[dict[str, Any]], list[DataSet]]:
+    """Returns configurations, data files and data sets, regardless of their location and names."""
+    configs = _configurations(scan)
     named: dict[bytes, str] = {}
     for config in configs:
-        for path in _data_of(look, config):
-            named.setdefault(look.tree.real(path), config["path"])
-    paths = list(dict.fromkeys([*named, *(path for _, path in sorted(look.index.redis, reverse=True))]))
-    if len(paths) > _MOST_FILES:
-        look.unseen.append(
-            f"{len(paths) - _MOST_FILES} smaller files of Redis: there are more than {_MOST_FILES}"
+        for path in _data_files(scan, config):
+            named.setdefault(scan.tree.real(path), config["path"])
+    paths = list(dict.fromkeys([*named, *(path for _, path in sorted(scan.index.redis, reverse=True))]))
+    if len(paths) > _MAX_FILES:
+        scan.unseen.append(
+            f"{len(paths) - _MAX_FILES} smaller files of Redis: there are more than {_MAX_FILES}"
         )
 
     traces = saved_for_intruder(configs, paths)
     files, data = [], []
-    for one in grouped(look.tree, paths[:_MOST_FILES]):
-        keys = Keys()
+    for dataset in group_files(scan.tree, paths[:_MAX_FILES]):
+        keys = KeyCounter()
         documents = []
-        for path in one.files:
-            if document := _file(look, path, keys, several=len(one.files) > 1):
-                place = {"configuration": named.get(path, ""), "strange_place": in_strange_place(path)}
+        for path in dataset.files:
+            if document := _describe_file(scan, path, keys, several=len(dataset.files) > 1):
+                place = {"configuration": named.get(path, ""), "strange_place": in_suspicious_dir(path)}
                 documents.append(document | place)
         files += documents
-        first = one.files[0]
+        first = dataset.files[0]
         if any(document["keys"] is not None for document in documents):
-            data.append(_data_set(one, documents, keys, traces))
-        elif not keys.whole:  # it cannot be read, so nothing says that it is not the best
-            configuration, strange = named.get(first, ""), in_strange_place(first)
+            data.append(_data_set(dataset, documents, keys, traces))
+        elif not keys.whole:  # unreadable, but it could still be the best data set
+            configuration, strange = named.get(first, ""), in_suspicious_dir(first)
             data.append(
-                replace(one, kind="rdb", whole=False, configuration=configuration, strange_place=strange)
+                replace(dataset, kind="rdb", whole=False, configuration=configuration, strange_place=strange)
             )
         if documents or not keys.whole:
-            look.want(*one.files, raw_of(one.path))
+            scan.want(*dataset.files, raw_of(dataset.path))
     return configs, files, data
 
 
-def _data_set(one: DataSet, documents: list[dict[str, Any]], keys: Keys, traces: bool) -> DataSet:
-    """``traces``: what looks like a file to plant is one."""
+def _data_set(dataset: DataSet, documents: list[dict[str, Any]], keys: KeyCounter, traces: bool) -> DataSet:
+    """``traces``: the disk shows an attack through Redis, so "file to plant" values count as the intruder's."""
     suspects = {
         suspect["key"]
         for document in documents
@@ -109,7 +109,7 @@ def _data_set(one: DataSet, documents: list[dict[str, Any]], keys: Keys, traces:
         if traces and suspect["kind"] == "file to plant"
     }
     return replace(
-        one,
+        dataset,
         kind="rdb" if [document["kind"] for document in documents] == ["rdb"] else "aof",
         keys=max(0, keys.count - len(suspects)),
         whole=keys.whole,
@@ -121,24 +121,28 @@ def _data_set(one: DataSet, documents: list[dict[str, Any]], keys: Keys, traces:
     )
 
 
-def _configurations(look: Look) -> list[dict[str, Any]]:
-    found = []
+def _configurations(scan: DiskScan) -> list[dict[str, Any]]:
+    configs = []
     included: set[str] = set()
-    once = sorted(path for path in look.configurations(look.index.redis_conf) if b"sentinel" not in path)
-    if len(once) > _MOST_CONFIGURATIONS:
-        look.unseen.append(f"{len(once) - _MOST_CONFIGURATIONS} more configurations of Redis")
-    for path in once[:_MOST_CONFIGURATIONS]:
-        settings, files = settings_of(look, path)
+    paths = sorted(path for path in scan.configurations(scan.index.redis_conf) if b"sentinel" not in path)
+    if len(paths) > _MAX_CONFIGURATIONS:
+        scan.unseen.append(f"{len(paths) - _MAX_CONFIGURATIONS} more configurations of Redis")
+    for path in paths[:_MAX_CONFIGURATIONS]:
+        settings, files = settings_of(scan, path)
         if settings.keys() & {"port", "dir", "bind", "save", "appendonly", "dbfilename"}:
-            found.append(_configuration(text_of(path), settings) | {"includes": [text_of(f) for f in files]})
-            included.update(found[-1]["includes"])
-    of_containers = [one for each in docker.described(look) if (one := _of_container(look, each))]
-    included.update(file for one in of_containers for file in one["includes"])
-    return [config for config in found if config["path"] not in included] + of_containers
+            configs.append(
+                _configuration(text_of(path), settings) | {"includes": [text_of(f) for f in files]}
+            )
+            included.update(configs[-1]["includes"])
+    of_containers = [
+        c for container in docker.all_containers(scan) if (c := _container_config(scan, container))
+    ]
+    included.update(file for c in of_containers for file in c["includes"])
+    return [config for config in configs if config["path"] not in included] + of_containers
 
 
-def _of_container(look: Look, container: docker.Container) -> dict[str, Any] | None:
-    """A server in a container: its configuration, if there is one, and the options of its command."""
+def _container_config(scan: DiskScan, container: docker.Container) -> dict[str, Any] | None:
+    """Returns the configuration of a server in a container, from its file (if any) and its command line."""
     image = container.image.rpartition("/")[2].partition(":")[0]
     server, _, words = f" {container.command}".rpartition("-server ")
     if not re.search("(?:redis|valkey)(?:-stack(?:-server)?)?$", server or image) or "--sentinel" in words:
@@ -149,12 +153,12 @@ def _of_container(look: Look, container: docker.Container) -> dict[str, Any] | N
     path = next(
         (place + inside.removeprefix(at) for at, place in places.items() if inside.startswith(at)), ""
     )
-    settings, files = settings_of(look, raw_of(path.rstrip("/"))) if path else ({}, [])
+    settings, files = settings_of(scan, raw_of(path.rstrip("/"))) if path else ({}, [])
     for option in options:
         name, _, value = option.partition(" ")
         settings.setdefault(name, []).append(value.strip(" \"'"))
     port = settings.get("port", ["6379"])[-1]
-    # The images switch protected-mode off; from outside, only published ports are within reach.
+    # The images turn protected-mode off. Only published ports are reachable from outside.
     address, _, outside = container.published.get(port, f"127.0.0.1:{port}").rpartition(":")
     settings |= {"protected-mode": ["no"], "bind": [address or "0.0.0.0"], "port": [outside]}
     directory = settings.get("dir", ["/data"])[-1]
@@ -167,7 +171,7 @@ def _of_container(look: Look, container: docker.Container) -> dict[str, Any] | N
 
 
 def _lines(text: str) -> Iterator[tuple[str, str]]:
-    """redis.conf: a name and its words."""
+    """Yields the name and value of each redis.conf directive."""
     for line in text.splitlines():
         name, value, *_ = [*line.split(maxsplit=1), "", ""]
         if name and not name.startswith("#"):
@@ -177,48 +181,48 @@ def _lines(text: str) -> Iterator[tuple[str, str]]:
             yield name.lower(), value
 
 
-def settings_of(look: Look, path: bytes) -> tuple[dict[str, list[str]], list[bytes]]:
-    """A configuration with what it includes in its place, and with the users of its ACL file; and which files these are.
+def settings_of(scan: DiskScan, path: bytes) -> tuple[dict[str, list[str]], list[bytes]]:
+    """Returns the settings, with includes and ACL file users, and the extra files that were read.
 
-    A name that comes again keeps all its lines.
+    A repeated directive keeps all its values.
     """
-    found: dict[str, list[str]] = {}
+    settings: dict[str, list[str]] = {}
     files: list[bytes] = []
-    _include(look, path, found, files, (path,), [_MOST_LINES])
-    for name in found.get("aclfile", [])[-1:]:
-        for one in _matching(look, path, name):
-            files.append(one)
-            users = [value for key, value in _lines(look.text(one, _LONGEST)) if key == "user"]
-            found.setdefault("user", []).extend(users)
-    return found, files
+    _include(scan, path, settings, files, (path,), [_MAX_LINES])
+    for name in settings.get("aclfile", [])[-1:]:
+        for file in _matching(scan, path, name):
+            files.append(file)
+            users = [value for key, value in _lines(scan.text(file, _MAX_BYTES)) if key == "user"]
+            settings.setdefault("user", []).extend(users)
+    return settings, files
 
 
 def _include(
-    look: Look,
+    scan: DiskScan,
     path: bytes,
-    found: dict[str, list[str]],
+    settings: dict[str, list[str]],
     files: list[bytes],
     within: tuple[bytes, ...],
     left: list[int],
 ) -> None:
-    for name, value in _lines(look.text(path, _LONGEST)):
+    for name, value in _lines(scan.text(path, _MAX_BYTES)):
         left[0] -= 1
         if left[0] < 0:
             return
-        found.setdefault(name, []).append(value)
+        settings.setdefault(name, []).append(value)
         if name != "include":
             continue
-        for one in _matching(look, within[0], value):
-            if one in within or len(within) > _DEEPEST or len(files) >= _MOST_INCLUDES or left[0] < 0:
+        for file in _matching(scan, within[0], value):
+            if file in within or len(within) > _MAX_DEPTH or len(files) >= _MAX_INCLUDES or left[0] < 0:
                 continue
-            files.append(one)
-            _include(look, one, found, files, (*within, one), left)
+            files.append(file)
+            _include(scan, file, settings, files, (*within, file), left)
 
 
-def _matching(look: Look, main: bytes, pattern: str) -> list[bytes]:
-    """Relative to where the server was started. Nobody knows that: beside the configuration, and then the root."""
-    found = look.matching(pattern, main.rpartition(b"/")[0]) or look.matching(pattern, b"")
-    return [look.tree.real(one) for one in found]
+def _matching(scan: DiskScan, main: bytes, pattern: str) -> list[bytes]:
+    """Resolves a pattern. The server's start directory is unknown, so tries the configuration's, then the root."""
+    paths = scan.matching(pattern, main.rpartition(b"/")[0]) or scan.matching(pattern, b"")
+    return [scan.tree.real(path) for path in paths]
 
 
 def _configuration(path: str, settings: dict[str, list[str]]) -> dict[str, Any]:
@@ -228,7 +232,7 @@ def _configuration(path: str, settings: dict[str, list[str]]) -> dict[str, Any]:
         for value in settings.get(key, []):
             if key == "user":
                 value = re.sub(r"(?<!\S)([><#!])(\S+)", lambda m: f"{m[1]}({len(m[2])} characters)", value)
-            documents.append(shown(key, value))
+            documents.append(masked_setting(key, value))
     return {
         "path": path,
         "port": last.get("port", "6379"),
@@ -237,13 +241,13 @@ def _configuration(path: str, settings: dict[str, list[str]]) -> dict[str, Any]:
         "appendonly": last.get("appendonly", "no"),
         "appendfilename": last.get("appendfilename", "appendonly.aof"),
         "appenddirname": last.get("appenddirname", "appendonlydir"),
-        "open": is_open(settings),
+        "open": open_reason(settings),
         "settings": documents,
     }
 
 
-def is_open(settings: dict[str, list[str]]) -> str:
-    """Why anybody could get in; empty where not. Without ``bind`` a server listens everywhere."""
+def open_reason(settings: dict[str, list[str]]) -> str:
+    """Returns why the server was open to anyone, or "". Without ``bind`` a server listens on all addresses."""
     last = {key: values[-1] for key, values in settings.items()}
     addresses = [a.lstrip("-") for a in last.get("bind", "*").split()]
     reachable = [a for a in addresses if not a.startswith("127.") and a not in ("::1", "localhost")]
@@ -261,27 +265,30 @@ def is_open(settings: dict[str, list[str]]) -> str:
     return ""
 
 
-def _data_of(look: Look, config: dict[str, Any]) -> list[bytes]:
+def _data_files(scan: DiskScan, config: dict[str, Any]) -> list[bytes]:
     directory = raw_of(config["dir"])
     if not directory.startswith(b"/"):
         directory = b"/" + raw_of(config["path"]).rpartition(b"/")[0].lstrip(b"/")
     wanted = [config["dbfilename"], config["appendfilename"]]
-    found = [directory + b"/" + raw_of(n) for n in wanted]
+    paths = [directory + b"/" + raw_of(n) for n in wanted]
     parts = directory + b"/" + raw_of(config["appenddirname"])
-    found += [parts + b"/" + n for n in names(look.tree, parts)]
-    return [path for path in found if is_file(look.tree, path)]
+    paths += [parts + b"/" + n for n in names(scan.tree, parts)]
+    return [path for path in paths if is_file(scan.tree, path)]
 
 
-def _file(look: Look, path: bytes, keys: Keys, *, several: bool = False) -> dict[str, Any] | None:
-    """None for what is no file of Redis or cannot be read. ``keys`` counts on from the files before this one, where the data
-    set has ``several``."""
+def _describe_file(
+    scan: DiskScan, path: bytes, keys: KeyCounter, *, several: bool = False
+) -> dict[str, Any] | None:
+    """Describes a Redis file, or returns None if it is unreadable or not one. ``keys`` accumulates over the files of
+    a data set; ``several``: the data set has more than one file.
+    """
     try:
-        with look.tree.open(path) as content:
-            entry = look.tree.stat(path)
+        with scan.tree.open(path) as content:
+            entry = scan.tree.stat(path)
             document = {"path": text_of(path), "bytes": content.size, "modified": entry.mtime}
             head = content.read(0, 32)
-            if is_log(content, path):
-                return document | {"kind": "aof"} | _log(content, keys)
+            if is_aof_file(content, path):
+                return document | {"kind": "aof"} | _describe_aof(content, keys)
             if is_rdb(head):
                 rdb = read_rdb(content, each=keys.part if several else None)
                 keys.unread += rdb.unread if several else rdb.unread + sum(rdb.keys.values())
@@ -290,36 +297,36 @@ def _file(look: Look, path: bytes, keys: Keys, *, several: bool = False) -> dict
             return document | {"kind": "unknown", "keys": None} if path.endswith(b".rdb") else None
     except (OSError, DamagedRdb, OverflowError) as error:
         why = reason(error) if isinstance(error, OSError) else str(error)
-        look.unseen.append(f"{text_of(path)}: {why}")
+        scan.unseen.append(f"{text_of(path)}: {why}")
         keys.whole = False
         return None
 
 
-def _log(content: Content, keys: Keys) -> dict[str, Any]:
-    """An append-only file: an RDB file may be its first part."""
+def _describe_aof(content: Content, keys: KeyCounter) -> dict[str, Any]:
+    """Describes an append-only file, which may begin with an RDB preamble."""
     base = read_rdb(content, each=keys.part) if is_rdb(content.read(0, 9)) else None
-    reader = AofReader(keys, seconds=20, look=True)
+    reader = AofReader(keys, seconds=20, find_suspects=True)
     if base is None or base.whole:
         reader.read(content, base.end if base else 0, "")
     else:
         keys.unread = base.unread
-    found = reader.found
-    problem = found.problem or (base.problem if base else "")
-    # behind a damaged piece there may be more
-    keys.whole = keys.whole and (not problem or problem.startswith(CUT))
+    summary = reader.summary
+    problem = summary.problem or (base.problem if base else "")
+    # There may be more keys after a damaged part.
+    keys.whole = keys.whole and (not problem or problem.startswith(TRUNCATED))
     return {
         "preamble": base.as_json() if base else None,
-        "commands": found.commands,
+        "commands": summary.commands,
         "keys": keys.count,
         "keys_exact": False,
         "flushes": [
-            {"offset": f.offset, "command": f.commands + 1, "name": f.name} for f in found.flushes[:50]
+            {"offset": f.offset, "command": f.commands + 1, "name": f.name} for f in summary.flushes[:50]
         ],
         "problem": problem,
-        "suspects": _suspects([*(base.suspects if base else ()), *found.suspects]),
+        "suspects": _suspects([*(base.suspects if base else ()), *summary.suspects]),
     }
 
 
-def _suspects(found: list[Suspect]) -> list[dict[str, str]]:
-    ranked = sorted(found, key=lambda one: one.kind != "file to plant")
-    return [{"key": text_of(one.key), "value": one.line, "kind": one.kind} for one in ranked[:20]]
+def _suspects(suspects: list[Suspect]) -> list[dict[str, str]]:
+    ranked = sorted(suspects, key=lambda s: s.kind != "file to plant")
+    return [{"key": text_of(s.key), "value": s.line, "kind": s.kind} for s in ranked[:20]]

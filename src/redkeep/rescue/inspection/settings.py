@@ -1,6 +1,6 @@
-"""Settings of applications as flat text: YAML, properties, .env, PHP and JSON. No value is ever given another type.
+"""Parses application settings (YAML, properties, .env, PHP, JSON) into flat strings, without type conversion.
 
-A password written ``0123`` stays ``0123``, and ``@placeholder@`` or ``${NAME}`` stays what it is.
+A password ``0123`` stays ``0123``, and placeholders such as ``@name@`` or ``${NAME}`` are not expanded.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from typing import Any
 
 import yaml
 
-#: More than this is no settings file but a bomb, or data.
-MOST_KEYS = 5_000
-MOST_BYTES = 1 << 20
-MOST_DEPTH = 60
+#: Anything above these limits is data or an attack, not a settings file.
+MAX_KEYS = 5_000
+MAX_BYTES = 1 << 20
+MAX_DEPTH = 60
 
 _SECRET = re.compile(
     r"(?:pass(?:wd|word|phrase)?|pwd|secret|token|credential|access[-_.]?key(?:[-_.]?id)?|api[-_.]?key|private[-_.]?key|"
@@ -23,9 +23,9 @@ _SECRET = re.compile(
     r"(?<![a-z])(?:db|user|root)?_?pw$|requirepass|masterauth|primaryauth|(?<!primary)(?<!foreign)(?<!public)[-_.]key$|_(?:SALT|SK|AK)$",
     re.IGNORECASE,
 )
-#: What stands behind a key's own name: its place in a list, or the profile that it is of.
-_BEHIND = re.compile(r"(?:\[\d*\]|\s+\([^)]*\))+$")
-#: Keys that open a whole cloud account, by how their names begin; as the clouds' own documentation of them shows.
+#: Suffix of a key: its list index or its profile.
+_KEY_SUFFIX = re.compile(r"(?:\[\d*\]|\s+\([^)]*\))+$")
+#: Cloud account access keys, recognized by the prefixes in each cloud's documentation.
 CLOUD_KEYS = {
     "Alibaba Cloud": re.compile(r"\bLTAI[A-Za-z0-9]{12,30}\b"),
     "Tencent Cloud": re.compile(r"\bAKID[A-Za-z0-9]{13,40}\b"),
@@ -38,53 +38,55 @@ _PARAMETER = re.compile(
     r"(?P<before>(?:^|[?&;])(?:password|pwd|token|secret)=)(?P<secret>[^&;\s]+)", re.IGNORECASE
 )
 #: Lettuce's older form: a password alone.
-_ALONE = re.compile(r"(?P<before>rediss?(?:-[a-z]+)?://)(?P<secret>[^\s:/@]++)(?=@)", re.IGNORECASE)
-#: A placeholder that says what it is without a setting: that is the value, then.
+_PASSWORD_ONLY_URL = re.compile(
+    r"(?P<before>rediss?(?:-[a-z]+)?://)(?P<secret>[^\s:/@]++)(?=@)", re.IGNORECASE
+)
+#: A placeholder with a default. The default is treated as the value.
 _WITH_DEFAULT = re.compile(r"\$\{[^}:]*:-?(?P<default>[^}]+)\}")
 _PLACEHOLDER = re.compile(r"null|\$\{[^}]*\}|@[\w.-]+@|%\w+%|<[^>]+>")
 
 
-def shown(key: str, value: str) -> dict[str, Any]:
-    """A setting for a report: secrets only as how long they are. A placeholder is no secret."""
+def masked_setting(key: str, value: str) -> dict[str, Any]:
+    """Returns a setting for a report, with secrets replaced by their length. Placeholders are not secrets."""
     cloud = cloud_of(value)
     default = _WITH_DEFAULT.fullmatch(value)
-    itself = default["default"] if default else value
-    if value and (cloud or is_secret(key)) and not _PLACEHOLDER.fullmatch(itself):
-        document: dict[str, Any] = {"key": key, "secret": True, "characters": len(itself)}
+    effective = default["default"] if default else value
+    if value and (cloud or is_secret(key)) and not _PLACEHOLDER.fullmatch(effective):
+        document: dict[str, Any] = {"key": key, "secret": True, "characters": len(effective)}
         return document | ({"cloud": cloud} if cloud else {})
-    without = masked(value)
-    return {"key": key, "value": without if without != value else masked_command(value)}
+    redacted = masked(value)
+    return {"key": key, "value": redacted if redacted != value else masked_command(value)}
 
 
 def is_secret(key: str) -> bool:
-    """Whether a setting of that name is nobody else's business."""
-    return bool(_SECRET.search(_BEHIND.sub("", key)))
+    """Whether the name of a setting suggests a secret."""
+    return bool(_SECRET.search(_KEY_SUFFIX.sub("", key)))
 
 
 def cloud_of(text: str) -> str:
-    """Whose access key is in a text; empty where none is."""
+    """Returns the cloud whose access key appears in the text, or ""."""
     return next((cloud for cloud, pattern in CLOUD_KEYS.items() if pattern.search(text)), "")
 
 
 def masked(text: str) -> str:
-    """Text with the secrets inside of it replaced by how long they are: in URLs, and in their parameters."""
-    for pattern in (_WITHIN_URL, _PARAMETER, _ALONE):
+    """Replaces secrets in URLs and URL parameters with their length."""
+    for pattern in (_WITHIN_URL, _PARAMETER, _PASSWORD_ONLY_URL):
         text = pattern.sub(lambda m: f"{m['before']}({len(m['secret'])} characters)", text)
     return text
 
 
 _WORD = r"""(?P<secret>"[^"\n]*"|'[^'\n]*'|[^\s"'|;&)]+)"""
-_NAMED = (
+_SECRET_NAME = (
     r"[\w.-]*(?:pass(?:wd|word|phrase)?|pwd|secret|token|credentials?|requirepass|masterauth|"
     r"(?:api|access|secret)[-_.]?key)"
 )
-#: Where commands have secrets: as a setting, as an option of that name, and as the options of programs that have their own.
+#: Secrets in commands: NAME=value, --NAME value, and the password options of specific programs.
 _IN_COMMANDS = tuple(
     re.compile(pattern, re.IGNORECASE if i < 2 else 0)
     for i, pattern in enumerate(
         (
-            rf"(?P<before>(?<![\w.-]){_NAMED}=)(?![$(]){_WORD}",
-            rf"(?P<before>(?<!\S)--?{_NAMED}\s+)(?![$(-]){_WORD}",
+            rf"(?P<before>(?<![\w.-]){_SECRET_NAME}=)(?![$(]){_WORD}",
+            rf"(?P<before>(?<!\S)--?{_SECRET_NAME}\s+)(?![$(-]){_WORD}",
             rf"(?P<before>\b(?:mysql\w*|mariadb[\w-]*|mongo\w*)\b[^|;&\n]*?\s-p)(?![$(]){_WORD}",
             rf"(?P<before>\b(?:redis-cli|valkey-cli)\b[^|;&\n]*?\s-a\s+)(?![$(]){_WORD}",
             rf"(?P<before>\bsshpass\s+-p\s*)(?![$(]){_WORD}",
@@ -95,7 +97,7 @@ _IN_COMMANDS = tuple(
 
 
 def masked_command(text: str) -> str:
-    """A command line, such as cron's and services', with the secrets in it replaced by how long they are."""
+    """Replaces the secrets in a command line with their length."""
     for pattern in _IN_COMMANDS:
         text = pattern.sub(lambda m: f"{m['before']}({len(m['secret'].strip(_QUOTES))} characters)", text)
     return masked(text)
@@ -105,8 +107,8 @@ _QUOTES = "\"'"
 
 
 def read_settings(name: str, text: str) -> dict[str, str]:
-    """By the file's name. What cannot be parsed gives what its lines say. Never raises."""
-    text = text[:MOST_BYTES]
+    """Parses by file extension, falling back to ``key=value`` lines. Never raises."""
+    text = text[:MAX_BYTES]
     name = name.lower()
     try:
         if name.endswith((".yml", ".yaml")):
@@ -122,7 +124,7 @@ def read_settings(name: str, text: str) -> dict[str, str]:
     return from_lines(text)
 
 
-#: As java.util.Properties has them: a line that goes on in the next one, and characters that are written otherwise.
+#: Line continuations and escapes of java.util.Properties.
 _CONTINUED = re.compile(r"(?<!\\)((?:\\\\)*+)\\\r?\n[ \t\f]*+")
 _ESCAPED = re.compile(r"\\(?:u([0-9A-Fa-f]{4})|(.))")
 
@@ -135,28 +137,28 @@ def _unescaped(match: re.Match[str]) -> str:
     )
 
 
-#: A value that begins with ``@`` or a backquote is not YAML; Maven's placeholders do.
+#: YAML forbids a value that starts with ``@`` or a backquote, but Maven placeholders start with ``@``.
 _RESERVED = re.compile(
     r"^( *+(?:- ++)?(?:[^\s:#\"'][^:#\n]*+: ++)?)([@`](?:[^ \n]++| ++(?!#))*+)( ++#[^\n]*+)?$", re.MULTILINE
 )
 
 
 def from_yaml(text: str) -> dict[str, str]:
-    """All documents in one; a key of a later one with a profile is ``key (profile)``. Raises ``YAMLError``."""
+    """Merges all documents. A key repeated in a profile becomes ``key (profile)``. Raises ``YAMLError``."""
     quoted = _RESERVED.sub(lambda m: m[1] + "'" + m[2].replace("'", "''") + "'", text.replace("\t", "  "))
-    found: dict[str, str] = {}
-    for document in yaml.load_all(quoted, Loader=_Bounded):
+    settings: dict[str, str] = {}
+    for document in yaml.load_all(quoted, Loader=_BoundedLoader):
         flat = _flat(document)
         profile = next(
             (flat[k] for k in flat if k in ("spring.profiles", "spring.config.activate.on-profile")), ""
         )
         for key, value in flat.items():
-            found[f"{key} ({profile})" if profile and key in found else key] = value
-    return found
+            settings[f"{key} ({profile})" if profile and key in settings else key] = value
+    return settings
 
 
-class _Bounded(yaml.BaseLoader):
-    """Everything is text; nesting and aliases are bounded, so that a few lines cannot become a billion."""
+class _BoundedLoader(yaml.BaseLoader):
+    """Loads all values as text, and limits nesting and aliases against "billion laughs" attacks."""
 
     _depth = 0
     _aliases = 0
@@ -167,7 +169,7 @@ class _Bounded(yaml.BaseLoader):
             self._aliases += 1
         self._depth += 1
         self._nodes += 1
-        if self._depth > MOST_DEPTH or self._aliases > 1000 or self._nodes > 4 * MOST_KEYS:
+        if self._depth > MAX_DEPTH or self._aliases > 1000 or self._nodes > 4 * MAX_KEYS:
             raise yaml.YAMLError("nested too deeply, or too much for settings")
         try:
             return super().compose_node(parent, index)
@@ -176,16 +178,13 @@ class _Bounded(yaml.BaseLoader):
 
 
 def _flat(document: Any) -> dict[str, str]:
-    found: dict[str, str] = {}
-    for key, value in _leaves(document, "", [0]):
-        found[key] = value
-    return found
+    return dict(_leaves(document, "", [0]))
 
 
 def _leaves(value: Any, key: str, count: list[int], depth: int = 0) -> Iterator[tuple[str, str]]:
-    """``a.b[0].c`` and its text. Ends quietly when there is too much."""
+    """Yields keys such as ``a.b[0].c`` with their text. Stops silently at the limits."""
     count[0] += 1
-    if count[0] > MOST_KEYS or depth > MOST_DEPTH:
+    if count[0] > MAX_KEYS or depth > MAX_DEPTH:
         return
     if isinstance(value, Mapping):
         for name, below in value.items():
@@ -197,20 +196,20 @@ def _leaves(value: Any, key: str, count: list[int], depth: int = 0) -> Iterator[
         yield key, "" if value is None else value if isinstance(value, str) else json.dumps(value)
 
 
-#: With a comment behind it.
+#: A quoted value followed by a comment.
 _QUOTED = re.compile(r"""("[^"]*+"|'[^']*+')\s++#""")
 _LINE = re.compile(r"\s*+(?:export\s++)?([A-Za-z_][\w.\[\]-]*+)\s*+[=:](.*)")
 
 
 def from_lines(text: str) -> dict[str, str]:
     """properties, .env, ini: ``key=value`` or ``key: value``; quotes around a value are left out."""
-    found: dict[str, str] = {}
+    settings: dict[str, str] = {}
     section = ""
     for line in text.splitlines():
         stripped = line.strip()
         if stripped.startswith("[") and stripped.endswith("]"):
             section = stripped[1:-1] + "."
-        if not stripped or stripped[0] in "#!;[" or len(found) >= MOST_KEYS:
+        if not stripped or stripped[0] in "#!;[" or len(settings) >= MAX_KEYS:
             continue
         match = _LINE.match(line)
         if match:
@@ -219,33 +218,33 @@ def from_lines(text: str) -> dict[str, str]:
                 value = quoted[1]
             if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
                 value = value[1:-1]
-            found[section + match[1]] = value
-    return found
+            settings[section + match[1]] = value
+    return settings
 
 
-#: A name, and a literal that it is given: in a constant, a variable, a dictionary or an array.
-_GIVEN = re.compile(
+#: A name and the literal assigned to it: in a constant, variable, dictionary or array.
+_ASSIGNMENT = re.compile(
     r"""(?<![\w.-])([A-Za-z_][\w.-]*+)['"]?\]?\s*+(?:=>|[:=,])\s*+(?:[rb]?['"]([^'"\n]{0,2000})['"]|(\d+))"""
 )
 
 
 def from_code(text: str) -> dict[str, str]:
-    """Of PHP, Python and JavaScript. Code is not run, and what it would make is not known."""
-    found: dict[str, str] = {}
-    for name, value, number in _GIVEN.findall(text):
-        if len(found) < MOST_KEYS:
-            found.setdefault(name, value or number)
-    return found
+    """Extracts literals from PHP, Python and JavaScript. The code is not run, so computed values are missed."""
+    settings: dict[str, str] = {}
+    for name, value, number in _ASSIGNMENT.findall(text):
+        if len(settings) < MAX_KEYS:
+            settings.setdefault(name, value or number)
+    return settings
 
 
-#: What a report shows of an application's settings: where it listens, what it connects to, where it keeps files.
-_TELLING = re.compile(
+#: Settings to report: where an application listens, what it connects to, and where it keeps files.
+_RELEVANT = re.compile(
     r"redis|valkey|datasource|jdbc|database|mysql|mongo|rabbit|kafka|elastic|nacos|consul|server\.port|(^|[._])port$|"
     r"(^|[._-])(host|url|uri|addr|endpoint|name|profiles?)\b|upload|path|dir|bucket|oss|cos|profile|user|db_",
     re.IGNORECASE,
 )
 
 
-def telling(settings: Mapping[str, str]) -> list[dict[str, Any]]:
-    chosen = [(k, v) for k, v in settings.items() if _TELLING.search(k) or is_secret(k) or cloud_of(v)]
-    return [shown(k, v) for k, v in chosen[:200]]
+def relevant_settings(settings: Mapping[str, str]) -> list[dict[str, Any]]:
+    chosen = [(k, v) for k, v in settings.items() if _RELEVANT.search(k) or is_secret(k) or cloud_of(v)]
+    return [masked_setting(k, v) for k, v in chosen[:200]]

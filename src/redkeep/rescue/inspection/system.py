@@ -1,4 +1,4 @@
-"""What system it was: version, packages, accounts and keys, services and timers, cron, network."""
+"""Describes the operating system: version, packages, accounts and keys, services, timers and cron jobs."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from typing import Any
 
 from redkeep.rescue import sandbox
 from redkeep.rescue.disk.tree import Tree, is_file, names, raw_of, read_all, text_of, walk
-from redkeep.rescue.inspection.looking import Look
+from redkeep.rescue.inspection.looking import DiskScan
 from redkeep.rescue.inspection.settings import from_lines, masked_command
 
-#: Where packages put programs, and owners put their own ones. Links may lead from /bin to /usr/bin.
-_PLACES = (b"/bin", b"/sbin", b"/usr/bin", b"/usr/sbin", b"/usr/src")
+#: Program directories, used by packages and administrators. /bin may be a link to /usr/bin.
+_PROGRAM_DIRS = (b"/bin", b"/sbin", b"/usr/bin", b"/usr/sbin", b"/usr/src")
 _PROGRAMS = re.compile(rb"(?:/usr)?(/s?bin/.+|/src/.+)", re.DOTALL)
 _RPM = ("/var/lib/rpm", "/usr/lib/sysimage/rpm")
 _QUERY = r"%{NAME} %{VERSION}-%{RELEASE}\n[ %{FILENAMES}\n]"
-_SECONDS, _MOST_BYTES = 300, 256 << 20
+_SECONDS, _MAX_BYTES = 300, 256 << 20
 
 
 @dataclass(frozen=True)
@@ -41,32 +41,32 @@ class Packages:
 @lru_cache(maxsize=1)
 def packages(tree: Tree) -> Packages:
     if names(tree, b"/var/lib/dpkg"):
-        return Packages("dpkg", tuple(sorted(_of_dpkg(tree))), _programs(_files_of_dpkg(tree)))
+        return Packages("dpkg", tuple(sorted(_dpkg_packages(tree))), _programs(_dpkg_files(tree)))
     for place in map(os.fsencode, _RPM):
         if any(is_file(tree, place + b"/" + name) for name in names(tree, place)):
-            return _of_rpm(tree, place)
+            return _rpm_packages(tree, place)
     return Packages()
 
 
-def own_programs(tree: Tree) -> list[bytes]:
-    """Those that no package installed: the owner's, or an intruder's. None where the lists could not be read."""
+def unpackaged_programs(tree: Tree) -> list[bytes]:
+    """Returns the programs that no package installed. Empty if the package lists are unreadable."""
     known = packages(tree).programs
-    found = []
-    for place in _PLACES if known else ():
+    paths = []
+    for place in _PROGRAM_DIRS if known else ():
         with suppress(OSError):
             if tree.real(place) == place:
                 below = [
                     path for path, entry in walk(tree, place, skipped=lambda s: None) if entry.kind == "file"
                 ]
-                found += [path for path in below if path.removeprefix(b"/usr") not in known]
-    return found
+                paths += [path for path in below if path.removeprefix(b"/usr") not in known]
+    return paths
 
 
 def _programs(files: Iterable[bytes]) -> frozenset[bytes]:
-    return frozenset(found[1] for path in files if (found := _PROGRAMS.fullmatch(path)))
+    return frozenset(match[1] for path in files if (match := _PROGRAMS.fullmatch(path)))
 
 
-def _of_dpkg(tree: Tree) -> Iterator[str]:
+def _dpkg_packages(tree: Tree) -> Iterator[str]:
     with suppress(OSError):
         for paragraph in text_of(read_all(tree, b"/var/lib/dpkg/status", 64 << 20)).split("\n\n"):
             fields = dict(line.split(": ", 1) for line in paragraph.splitlines() if re.match(r"\w+: ", line))
@@ -74,33 +74,37 @@ def _of_dpkg(tree: Tree) -> Iterator[str]:
                 yield f"{fields.get('Package', '?')} {fields.get('Version', '')}".strip()
 
 
-def _files_of_dpkg(tree: Tree) -> Iterator[bytes]:
+def _dpkg_files(tree: Tree) -> Iterator[bytes]:
     for name in names(tree, b"/var/lib/dpkg/info"):
         if name.endswith(b".list"):
             with suppress(OSError):
                 yield from read_all(tree, b"/var/lib/dpkg/info/" + name).splitlines()
 
 
-def _of_rpm(tree: Tree, place: bytes) -> Packages:
-    """By this computer's rpm, which reads a copy of the database."""
+def _rpm_packages(tree: Tree, place: bytes) -> Packages:
+    """Lists packages by running the local rpm on a copy of the database."""
     rpm = shutil.which("rpm")
     if not rpm or not shutil.which("bwrap"):
-        note = "programs of no package are not told apart: install rpm and bubblewrap on this computer"
+        note = "unpackaged programs cannot be identified: install rpm and bubblewrap on this computer"
         return Packages("rpm", note=note)
     with tempfile.TemporaryDirectory(prefix="redkeep-rescue-") as folder:
         box = Path(folder)
         for name in names(tree, place):
             with suppress(OSError):
-                (box / os.fsdecode(name)).write_bytes(read_all(tree, place + b"/" + name, _MOST_BYTES))
-        sandbox.hand_over([box, *box.iterdir()])
+                (box / os.fsdecode(name)).write_bytes(read_all(tree, place + b"/" + name, _MAX_BYTES))
+        sandbox.chown_to_user([box, *box.iterdir()])
         argv = ["timeout", "-s", "KILL", str(_SECONDS), rpm, "--dbpath", "/work", "-qa", "--qf", _QUERY]
         with sandbox.start(box, argv, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
             assert process.stdout is not None
-            lines = process.stdout.read(_MOST_BYTES).splitlines()
+            lines = process.stdout.read(_MAX_BYTES).splitlines()
             process.kill()
-    found = sorted(text_of(line) for line in lines if not line.startswith(b" "))
-    note = "" if found else "rpm cannot read the list of packages: programs of no package are not told apart"
-    return Packages("rpm", tuple(found), _programs(line[1:] for line in lines if line.startswith(b" ")), note)
+    installed = sorted(text_of(line) for line in lines if not line.startswith(b" "))
+    note = (
+        "" if installed else "rpm cannot read the list of packages: unpackaged programs cannot be identified"
+    )
+    return Packages(
+        "rpm", tuple(installed), _programs(line[1:] for line in lines if line.startswith(b" ")), note
+    )
 
 
 _UNITS = (b"/etc/systemd/system", b"/usr/lib/systemd/system", b"/lib/systemd/system", b"/run/systemd/system")
@@ -114,94 +118,100 @@ _CRON_DIRECTORIES = (
     b"/var/spool/cron",
     b"/var/spool/cron/crontabs",
 )
-_TAKEN = (b"/etc", b"/var/spool/cron", b"/var/lib/dpkg/status", b"/var/lib/rpm", b"/usr/lib/sysimage/rpm")
+_ALWAYS_EXTRACTED = (
+    b"/etc",
+    b"/var/spool/cron",
+    b"/var/lib/dpkg/status",
+    b"/var/lib/rpm",
+    b"/usr/lib/sysimage/rpm",
+)
 
 
-def system(look: Look) -> dict[str, Any]:
-    release = os_release(look)
-    users, shadow = accounts(look), passwords(look)
+def system(scan: DiskScan) -> dict[str, Any]:
+    release = os_release(scan)
+    users, shadow = accounts(scan), passwords(scan)
     for user in users:
         user["password"] = shadow.get(user["name"], "none" if shadow else "unknown")
-        unseen = len(look.unseen)
-        user["keys"] = [key["comment"] or key["kind"] for key in keys_of(look, user["home"])]
-        if len(look.unseen) > unseen:
+        unseen = len(scan.unseen)
+        user["keys"] = [key["comment"] or key["kind"] for key in keys_of(scan, user["home"])]
+        if len(scan.unseen) > unseen:
             user["keys"].append("perhaps more, in a file that was not read in full")
         for name in (b"authorized_keys", b"authorized_keys2"):
             path = raw_of(user["home"]) + b"/.ssh/" + name
-            if names(look.tree, path.rpartition(b"/")[0]) and look.text(path):
-                look.want(path)
-    found = packages(look.tree)
-    own = own_programs(look.tree)
-    look.want(*own, *(path for path in look.files(b"/var/lib/dpkg/info") if path.endswith(b".list")))
-    look.unseen += filter(None, [found.note])
-    look.want(*(path for path in _TAKEN if look.is_directory(path) or look.text(path)))
+            if names(scan.tree, path.rpartition(b"/")[0]) and scan.text(path):
+                scan.want(path)
+    package_info = packages(scan.tree)
+    unpackaged = unpackaged_programs(scan.tree)
+    scan.want(*unpackaged, *(path for path in scan.files(b"/var/lib/dpkg/info") if path.endswith(b".list")))
+    scan.unseen += filter(None, [package_info.note])
+    scan.want(*(path for path in _ALWAYS_EXTRACTED if scan.is_directory(path) or scan.text(path)))
     return {
         "name": release.get("PRETTY_NAME", ""),
         "id": release.get("ID", ""),
         "version": release.get("VERSION_ID", ""),
-        "hostname": look.text(b"/etc/hostname").strip(),
-        "timezone": _timezone(look),
-        "kernels": [text_of(n) for n in names(look.tree, b"/boot") if n.startswith(b"vmlinuz-")],
-        "files": look.index.files,
-        "directories": look.index.directories,
-        "bytes": look.index.size,
+        "hostname": scan.text(b"/etc/hostname").strip(),
+        "timezone": _timezone(scan),
+        "kernels": [text_of(n) for n in names(scan.tree, b"/boot") if n.startswith(b"vmlinuz-")],
+        "files": scan.index.files,
+        "directories": scan.index.directories,
+        "bytes": scan.index.size,
         "users": users,
         "packages": {
-            "manager": found.manager,
-            "count": len(found.installed),
-            "installed": found.installed,
-            "note": found.note,
-            "own": [text_of(path) for path in own],
+            "manager": package_info.manager,
+            "count": len(package_info.installed),
+            "installed": package_info.installed,
+            "note": package_info.note,
+            "own": [text_of(path) for path in unpackaged],
         },
     }
 
 
-def os_release(look: Look) -> dict[str, str]:
+def os_release(scan: DiskScan) -> dict[str, str]:
     """os-release(5), or what CentOS 6 and older have instead."""
-    text = look.text(b"/etc/os-release") or look.text(b"/usr/lib/os-release")
-    found = dict(re.findall(r'^(\w+)="?([^"\n]*)"?$', text, re.MULTILINE))
+    text = scan.text(b"/etc/os-release") or scan.text(b"/usr/lib/os-release")
+    release = dict(re.findall(r'^(\w+)="?([^"\n]*)"?$', text, re.MULTILINE))
     for old in (b"/etc/centos-release", b"/etc/redhat-release", b"/etc/debian_version"):
-        exact = look.text(old).strip()
+        exact = scan.text(old).strip()
         if exact and "release" in exact:
-            found.setdefault("PRETTY_NAME", exact)
-            found["EXACT"] = exact
-    return found
+            release.setdefault("PRETTY_NAME", exact)
+            release["EXACT"] = exact
+    return release
 
 
-def _timezone(look: Look) -> str:
+def _timezone(scan: DiskScan) -> str:
     try:
-        return text_of(look.tree.target(b"/etc/localtime")).partition("zoneinfo/")[2]
+        return text_of(scan.tree.target(b"/etc/localtime")).partition("zoneinfo/")[2]
     except OSError:
-        return look.text(b"/etc/timezone").strip()
+        return scan.text(b"/etc/timezone").strip()
 
 
-def accounts(look: Look) -> list[dict[str, Any]]:
-    """passwd(5): root's, people's, and whoever else may log in."""
-    found: list[dict[str, Any]] = []
-    for line in look.text(b"/etc/passwd").splitlines():
+def accounts(scan: DiskScan) -> list[dict[str, Any]]:
+    """Returns the accounts in passwd(5). ``logs_in``: the account has a login shell."""
+    users: list[dict[str, Any]] = []
+    for line in scan.text(b"/etc/passwd").splitlines():
         name, _, uid, gid, _, home, shell, *_ = [*line.split(":"), *[""] * 6]
         if uid.isdigit() and gid.isdigit() and line.count(":") >= 6:
-            about = {"name": name, "uid": int(uid), "gid": int(gid), "home": home, "shell": shell.strip()}
+            user = {"name": name, "uid": int(uid), "gid": int(gid), "home": home, "shell": shell.strip()}
             logs_in = not shell.strip().endswith(("nologin", "false", "sync", "shutdown", "halt"))
-            found.append(about | {"logs_in": logs_in})
-    return found
+            users.append(user | {"logs_in": logs_in})
+    return users
 
 
-def passwords(look: Look) -> dict[str, str]:
-    """``set``, ``locked`` or ``empty`` by user: shadow(5); nothing where that cannot be read. Hashes are not shown."""
-    found = {}
-    for line in look.text(b"/etc/shadow").splitlines():
+def passwords(scan: DiskScan) -> dict[str, str]:
+    """Returns user -> ``set``, ``locked`` or ``empty`` from shadow(5), never hashes. Empty if it is unreadable."""
+    states = {}
+    for line in scan.text(b"/etc/shadow").splitlines():
         name, _, rest = line.partition(":")
         value = rest.split(":")[0]
-        found[name] = "empty" if not value else "locked" if value[0] in "!*" else "set"
-    return found
+        states[name] = "empty" if not value else "locked" if value[0] in "!*" else "set"
+    return states
 
 
-def keys_of(look: Look, home: str) -> Iterator[dict[str, str]]:
+def keys_of(scan: DiskScan, home: str) -> Iterator[dict[str, str]]:
     """authorized_keys of a user, as sshd(8) reads it."""
     for name in ("authorized_keys", "authorized_keys2"):
         path = f"{home.rstrip('/')}/.ssh/{name}"
-        for line in look.lines(raw_of(path)):
+        for line in scan.lines(raw_of(path)):
             match = re.search(
                 r"\b(ssh-\w+|(?:ecdsa|sk)-[\w@.-]{1,60})\s++([A-Za-z0-9+/=]{40,})\s*(.*)$", line
             )
@@ -209,15 +219,15 @@ def keys_of(look: Look, home: str) -> Iterator[dict[str, str]]:
                 yield {"file": path, "kind": match[1], "key": match[2], "comment": match[3].strip()}
 
 
-def services(look: Look) -> list[dict[str, Any]]:
-    """Units that are enabled or were made on this host, timers with them; scripts of SysV; cron's lines."""
-    found = [*_units(look), *_pm2(look), *_supervisor(look)]
-    found += [_service(text_of(path), "cron", line, True, path) for path, line in cron_lines(look)]
-    for name in names(look.tree, b"/etc/init.d"):
+def services(scan: DiskScan) -> list[dict[str, Any]]:
+    """Returns enabled or locally created systemd units, pm2 and Supervisor programs, cron jobs and SysV scripts."""
+    result = [*_units(scan), *_pm2(scan), *_supervisor(scan)]
+    result += [_service(text_of(path), "cron", line, True, path) for path, line in cron_lines(scan)]
+    for name in names(scan.tree, b"/etc/init.d"):
         if name not in (b"functions", b"netconsole", b"network", b"README", b"skeleton"):
             path = b"/etc/init.d/" + name
-            found.append(_service(text_of(name), "sysv", text_of(path), None, path))
-    return found
+            result.append(_service(text_of(name), "sysv", text_of(path), None, path))
+    return result
 
 
 def _service(name: str, kind: str, runs: str, enabled: bool | None, file: bytes) -> dict[str, Any]:
@@ -225,38 +235,38 @@ def _service(name: str, kind: str, runs: str, enabled: bool | None, file: bytes)
     return about | {"enabled": enabled, "file": text_of(file)}
 
 
-def _pm2(look: Look) -> Iterator[dict[str, Any]]:
-    """What ``pm2 save`` wrote down, for each user."""
-    for user in accounts(look):
+def _pm2(scan: DiskScan) -> Iterator[dict[str, Any]]:
+    """Yields each user's processes saved by ``pm2 save``."""
+    for user in accounts(scan):
         file = raw_of(f"{user['home'].rstrip('/')}/.pm2/dump.pm2")
         try:
-            for one in json.loads(look.text(file) or "[]"):
-                words = [str(one["pm_exec_path"]), *map(str, one.get("args") or [])]
-                yield _service(str(one["name"]), "pm2", " ".join(words)[:500], True, file)
+            for process in json.loads(scan.text(file) or "[]"):
+                words = [str(process["pm_exec_path"]), *map(str, process.get("args") or [])]
+                yield _service(str(process["name"]), "pm2", " ".join(words)[:500], True, file)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
             continue
 
 
-def _supervisor(look: Look) -> Iterator[dict[str, Any]]:
+def _supervisor(scan: DiskScan) -> Iterator[dict[str, Any]]:
     """Programs of Supervisor, as Debian, CentOS and the BT panel configure them."""
     for place in (
         b"/etc/supervisor/conf.d",
         b"/etc/supervisord.d",
         b"/www/server/panel/plugin/supervisor/profile",
     ):
-        for path in look.files(place):
-            for key, value in from_lines(look.text(path)).items():
+        for path in scan.files(place):
+            for key, value in from_lines(scan.text(path)).items():
                 if program := re.fullmatch(r"program:(.+)\.command", key):
                     yield _service(program[1], "supervisor", value, True, path)
 
 
-def _units(look: Look) -> Iterator[dict[str, Any]]:
+def _units(scan: DiskScan) -> Iterator[dict[str, Any]]:
     top = b"/etc/systemd/system"
-    wanting = [name for name in names(look.tree, top) if name.endswith((b".wants", b".requires"))]
-    enabled = {unit for name in wanting for unit in names(look.tree, top + b"/" + name)}
+    wants_dirs = [name for name in names(scan.tree, top) if name.endswith((b".wants", b".requires"))]
+    enabled = {unit for name in wants_dirs for unit in names(scan.tree, top + b"/" + name)}
     seen: set[bytes] = set()
     for directory in _UNITS:
-        for name in names(look.tree, directory):
+        for name in names(scan.tree, directory):
             wanted = directory == b"/etc/systemd/system" or name in enabled
             if (
                 name in seen
@@ -266,12 +276,17 @@ def _units(look: Look) -> Iterator[dict[str, Any]]:
                 continue
             seen.add(name)
             path = directory + b"/" + name
-            if text := look.text(path):
+            if text := scan.text(path):
                 runs = next(
                     filter(None, (_setting(text, k) for k in ("ExecStart", "OnCalendar", "OnBootSec"))), ""
                 )
-                one = _service(text_of(name), text_of(name.rpartition(b".")[2]), runs, name in enabled, path)
-                yield one | {"user": _setting(text, "User"), "directory": _setting(text, "WorkingDirectory")}
+                service = _service(
+                    text_of(name), text_of(name.rpartition(b".")[2]), runs, name in enabled, path
+                )
+                yield service | {
+                    "user": _setting(text, "User"),
+                    "directory": _setting(text, "WorkingDirectory"),
+                }
 
 
 def _setting(text: str, key: str) -> str:
@@ -279,26 +294,26 @@ def _setting(text: str, key: str) -> str:
     return re.sub(r"\\\n\s*", "", match[1]).strip()[:500] if match else ""
 
 
-def cron_lines(look: Look) -> Iterator[tuple[bytes, str]]:
-    """Each line that cron runs, with its file. Scripts of cron.daily and the like are a line each, their name."""
+def cron_lines(scan: DiskScan) -> Iterator[tuple[bytes, str]]:
+    """Yields each cron line with its file. For scripts in cron.daily and the like, the line is the script's path."""
     for path in _CRON_FILES:
-        yield from _of_file(look, path)
+        yield from _crontab_lines(scan, path)
     for directory in _CRON_DIRECTORIES:
-        for path in look.files(directory):
+        for path in scan.files(directory):
             if b".placeholder" in path:
                 continue
             if directory.endswith((b"ly",)):
                 yield path, text_of(path)
             else:
-                yield from _of_file(look, path)
+                yield from _crontab_lines(scan, path)
 
 
-#: What begins a line of crontab(5) or anacrontab(5).
-_WHEN = re.compile(r"(?:@\w+|(?:[\w*/,~?-]+\s+){4}[\w*/,~?-]+|\d+\s+\d+\s+[\w.-]+)\s+\S")
+#: The schedule at the start of a crontab(5) or anacrontab(5) line.
+_SCHEDULE = re.compile(r"(?:@\w+|(?:[\w*/,~?-]+\s+){4}[\w*/,~?-]+|\d+\s+\d+\s+[\w.-]+)\s+\S")
 
 
-def _of_file(look: Look, path: bytes) -> Iterator[tuple[bytes, str]]:
-    """Without what cron skips as well, such as the rest of an RDB file that a worm had Redis save there."""
-    for line in look.lines(path):
-        if _WHEN.match(stripped := line.strip()):
+def _crontab_lines(scan: DiskScan, path: bytes) -> Iterator[tuple[bytes, str]]:
+    """Yields valid lines only, as cron does. This skips the rest of an RDB file that a worm made Redis save here."""
+    for line in scan.lines(path):
+        if _SCHEDULE.match(stripped := line.strip()):
             yield path, stripped[:500]

@@ -1,1 +1,1 @@
-"""Signs of a break-in on a victim's disk, as findings with how sure they are and who says so."""
+"""Finds signs of intrusion on a victim's disk, and reports each with a confidence level and a source."""

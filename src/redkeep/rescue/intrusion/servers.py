@@ -1,4 +1,4 @@
-"""What an intruder does through an open Redis or Docker API, and whether that was the way in."""
+"""Finds signs of an attack through an open Redis or Docker API, and whether that was the entry point."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from typing import Any
 
 from redkeep.planning.evidence.trust import is_public
 from redkeep.rescue.disk.tree import raw_of
-from redkeep.rescue.inspection.looking import Look
-from redkeep.rescue.inspection.redis import in_strange_place, saved_for_intruder
+from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.redis import in_suspicious_dir, saved_for_intruder
 from redkeep.rescue.intrusion.persistence import fetches_and_runs
 from redkeep.rescue.intrusion.sign import RULES, Sign
 
@@ -19,40 +19,40 @@ _ON_HOST = re.compile(r"\b(?:chroot|nsenter)\b")
 _REMOTE = re.compile(r"tcp://(?!127\.|localhost\b|\[::1\])[^\s\"',]*")
 
 
-def containers(found: list[dict[str, Any]]) -> Iterator[Sign]:
-    for one in found:
-        disk = next((mount["at"] for mount in one["mounts"] if mount["from"] == "/"), "")
-        if disk and (_ON_HOST.search(one["command"]) or fetches_and_runs(one["command"])):
-            what = f"{one['name']} has the host's disk in {disk} and runs {one['command'][:200]}"
-            yield Sign("container", raw_of(one["configuration"]), what)
+def containers(entries: list[dict[str, Any]]) -> Iterator[Sign]:
+    for container in entries:
+        disk = next((mount["at"] for mount in container["mounts"] if mount["from"] == "/"), "")
+        if disk and (_ON_HOST.search(container["command"]) or fetches_and_runs(container["command"])):
+            what = f"{container['name']} has the host's disk in {disk} and runs {container['command'][:200]}"
+            yield Sign("container", raw_of(container["configuration"]), what)
 
 
-def through_docker(look: Look, services: list[dict[str, Any]], broken_into: bool) -> Iterator[Sign]:
-    """An API without TLS: ``hosts`` of daemon.json, or ``-H`` of a service."""
-    found = []
+def open_docker(scan: DiskScan, services: list[dict[str, Any]], broken_into: bool) -> Iterator[Sign]:
+    """Reports a Docker API without TLS, set by ``hosts`` in daemon.json or ``-H`` in a service."""
+    sources = []
     try:
-        daemon = json.loads(look.text(_DAEMON) or "{}")
+        daemon = json.loads(scan.text(_DAEMON) or "{}")
         if not daemon.get("tlsverify"):
-            found = [(_DAEMON, str(host)) for host in daemon.get("hosts", [])]
+            sources = [(_DAEMON, str(host)) for host in daemon.get("hosts", [])]
     except (ValueError, TypeError, AttributeError, RecursionError):
-        look.unseen.append("/etc/docker/daemon.json: not JSON")
-    for one in services:
-        if "dockerd" in one["runs"] and "--tlsverify" not in one["runs"]:
-            found.append((raw_of(one["file"]), one["runs"]))
-    for path, text in found:
+        scan.unseen.append("/etc/docker/daemon.json: not JSON")
+    for service in services:
+        if "dockerd" in service["runs"] and "--tlsverify" not in service["runs"]:
+            sources.append((raw_of(service["file"]), service["runs"]))
+    for path, text in sources:
         if host := _REMOTE.search(text):
             what = f"the Docker API listens on {host[0]} without TLS"
             why = f"This is a likely way in. {RULES['docker-api'][1]}"
             yield Sign("docker-api", path, what, *(("error", why) if broken_into else ()))
 
 
-#: Where packages and panels install modules of Redis.
+#: Directories where packages and panels install Redis modules.
 _INSTALLED = ("/usr/", "/opt/", "/snap/", "/www/server/")
 
 
-def redis_files(found: list[dict[str, Any]], redis_configurations: list[dict[str, Any]]) -> Iterator[Sign]:
-    traces = saved_for_intruder(redis_configurations, [raw_of(file["path"]) for file in found])
-    for file in found:
+def redis_files(files: list[dict[str, Any]], redis_configurations: list[dict[str, Any]]) -> Iterator[Sign]:
+    traces = saved_for_intruder(redis_configurations, [raw_of(file["path"]) for file in files])
+    for file in files:
         path = raw_of(file["path"])
         if file["strange_place"]:
             what = f"a file of Redis in a directory of cron, SSH or start scripts ({file['bytes']} bytes)"
@@ -73,12 +73,12 @@ def redis_files(found: list[dict[str, Any]], redis_configurations: list[dict[str
             yield Sign("redis-flush", path, what)
 
 
-def redis_configurations(found: list[dict[str, Any]]) -> Iterator[Sign]:
-    for one in found:
-        path = raw_of(one["path"])
-        if in_strange_place(raw_of(one["dir"])):
-            yield Sign("redis-dir", path, f"dir {one['dir']}")
-        for setting in one["settings"]:
+def redis_configurations(configs: list[dict[str, Any]]) -> Iterator[Sign]:
+    for config in configs:
+        path = raw_of(config["path"])
+        if in_suspicious_dir(raw_of(config["dir"])):
+            yield Sign("redis-dir", path, f"dir {config['dir']}")
+        for setting in config["settings"]:
             key, value = setting["key"], str(setting.get("value", ""))
             word = value.partition(" ")[0]
             if key == "loadmodule" and not word.startswith(_INSTALLED):
@@ -87,12 +87,12 @@ def redis_configurations(found: list[dict[str, Any]]) -> Iterator[Sign]:
                 yield Sign("redis-primary", path, f"{key} {value}")
 
 
-def through_redis(found: list[dict[str, Any]], broken_into: bool) -> Iterator[Sign]:
-    for one in found:
-        if one["open"]:
-            path = raw_of(one["path"])
+def open_redis(configs: list[dict[str, Any]], broken_into: bool) -> Iterator[Sign]:
+    for config in configs:
+        if config["open"]:
+            path = raw_of(config["path"])
             if broken_into:
                 why = f"This is the likely way in. {RULES['open-redis'][1]}"
-                yield Sign("open-redis", path, one["open"], "error", why)
+                yield Sign("open-redis", path, config["open"], "error", why)
             else:
-                yield Sign("open-redis", path, one["open"])
+                yield Sign("open-redis", path, config["open"])

@@ -13,7 +13,7 @@ _DROPPERS = "published droppers through Redis"
 _RANSOM = "Somebody deleted or copied the data and wants money. Paying rarely brings it back; look for dumps and snapshots."
 _ANTIREZ = "antirez, A few things about Redis security (2015)"
 
-#: How bad it is, why it matters, and who says so.
+#: Rule -> severity, explanation, source.
 RULES: dict[str, tuple[Severity, str, str]] = {
     "cron": (
         "error",
@@ -30,7 +30,7 @@ RULES: dict[str, tuple[Severity, str, str]] = {
         "Anybody who reaches the port can start a container that is root on this host.",
         "Docker documentation, Protect the Docker daemon socket",
     ),
-    "empty-password": ("warning", "Anybody who reaches a login gets in.", "shadow(5)"),
+    "empty-password": ("warning", "Anyone can log in to this account without a password.", "shadow(5)"),
     "immutable": (
         "warning",
         "Intruders set this so that what they wrote cannot be removed; some hardening guides do it as well.",
@@ -100,10 +100,10 @@ RULES: dict[str, tuple[Severity, str, str]] = {
         "It copies its data from a server on the internet, and loads what that server sends. Is it yours?",
         _DROPPERS,
     ),
-    "root-user": ("error", "A second user with root's number is root under another name.", "passwd(5)"),
+    "root-user": ("error", "A second user with UID 0 is root under another name.", "passwd(5)"),
     "own-service": (
         "info",
-        "Check that this service is yours: it was set up on this host, and starts a program among the system's.",
+        "Check that this service is yours: it was set up on this host, and starts a program in a system directory.",
         "systemd.unit(5)",
     ),
     "service": (
@@ -123,7 +123,7 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     ),
     "suid": (
         "error",
-        "Whoever is on the machine becomes root by it.",
+        "Any local user can use it to become root.",
         "GTFOBins; no distribution ships it so",
     ),
     "wiped-log": (
@@ -137,7 +137,7 @@ _CONFIDENCE = {"error": "high", "warning": "medium", "info": "low"}
 
 @dataclass(frozen=True)
 class Sign:
-    """``rule``: one of ``RULES``, whose severity and reason hold where none is given. ``path``: the file that shows it."""
+    """``rule``: a key of ``RULES``, which supplies the default severity and explanation. ``path``: the affected file."""
 
     rule: str
     path: bytes

@@ -1,7 +1,6 @@
-"""What intruders leave on a system: programs, accounts and settings that let them in again, ransom notes, wiped logs, and
-files that are locked against removal.
+"""Finds traces of intruders: back door programs, accounts and settings, ransom notes, wiped logs, immutable files.
 
-An owner may have made some of the accounts and settings. Those are ``info``, with the date of the file, to compare.
+Accounts and settings that the owner may have created are reported as ``info``, with the file's date.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from redkeep.rescue.disk.tree import head, is_file, names, raw_of, reason, text_of, walk
-from redkeep.rescue.inspection.looking import Look
+from redkeep.rescue.inspection.looking import DiskScan
 from redkeep.rescue.inspection.system import keys_of
 from redkeep.rescue.intrusion.sign import Sign
 from redkeep.rescue.redis.payloads import payload_in
@@ -23,7 +22,7 @@ _SHELLS = re.compile(
     rb"awk|gawk|mawk|sed|env|cp|mv|dd|tee|nmap|gdb|tar|zip|curl|wget|socat|nc|busybox|xxd|base64|cat)$"
 )
 _ODD_PLACES = (b"/tmp/", b"/var/tmp/", b"/dev/shm/", b"/home/", b"/root/", b"/var/www/", b"/srv/")
-#: What libraries of Java, ``go build``, ``go run`` and programs of PyInstaller unpack there, and leave behind.
+#: Harmless files left in /tmp by Java libraries, ``go build``, ``go run`` and PyInstaller programs.
 _UNPACKED = re.compile(
     rb"/(?:var/)?tmp/(?:go-build\d+/b\d+/.+|_MEI\w+/.+)|"
     rb"/(?:var/)?tmp/(?:[^/]+/)?(?:snappy-|sqlite-|jna|jffi|lib(?:netty|rocksdbjni|conscrypt|lz4-java|zstd-jni|jansi|leveldbjni|"
@@ -31,28 +30,28 @@ _UNPACKED = re.compile(
 )
 
 
-#: Of published attacks on Redis and Docker.
+#: Miner names from published attacks on Redis and Docker.
 _MINERS = re.compile(rb"/\.?(?:kinsing\d*|kdevtmpfsi\d*|xmrig|xmr-stak|minerd|kworkerds|kthreaddk)$")
 
 
-def suid(look: Look) -> Iterator[Sign]:
-    for path, entry in look.index.suid:
+def suid(scan: DiskScan) -> Iterator[Sign]:
+    for path, entry in scan.index.suid:
         shell = _SHELLS.search(path) and not path.startswith((b"/usr/lib/", b"/usr/share/"))
         if entry.mode & 0o4000 and entry.uid == 0 and (shell or path.startswith(_ODD_PLACES)):
             what = "an interpreter or tool" if shell else "a program"
             yield Sign("suid", path, f"{what} that runs as root for everybody (mode {entry.mode:04o})")
 
 
-def in_tmp(look: Look, containers: list[dict[str, Any]]) -> Iterator[Sign]:
-    """Of the system, and of each container."""
-    found = [(path, path, entry) for path, entry in look.index.hidden]
-    for top in filter(None, (raw_of(one["files"]) for one in containers)):
+def in_tmp(scan: DiskScan, containers: list[dict[str, Any]]) -> Iterator[Sign]:
+    """Reports programs in the temporary directories of the system and of each container."""
+    files = [(path, path, entry) for path, entry in scan.index.hidden]
+    for top in filter(None, (raw_of(c["files"]) for c in containers)):
         for place in (b"/tmp", b"/var/tmp"):
-            for path, entry in walk(look.tree, top + place, skipped=lambda s: None):
+            for path, entry in walk(scan.tree, top + place, skipped=lambda s: None):
                 if entry.kind == "file" and entry.mode & 0o111:
-                    found.append((path, path.removeprefix(top), entry))
-    for path, inside, entry in found:
-        if not _UNPACKED.fullmatch(inside) and head(look.tree, path)[:4] == b"\x7fELF":
+                    files.append((path, path.removeprefix(top), entry))
+    for path, inside, entry in files:
+        if not _UNPACKED.fullmatch(inside) and head(scan.tree, path)[:4] == b"\x7fELF":
             what = f"a program of {entry.size} bytes where anybody may write"
             known = _MINERS.search(path)
             yield Sign(
@@ -73,47 +72,47 @@ _LINES = {
 }
 
 
-def accounts(look: Look, users: list[dict[str, Any]]) -> Iterator[Sign]:
+def accounts(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
     for user in users:
         if user["uid"] == 0 and user["name"] != "root":
             yield Sign("root-user", b"/etc/passwd", f"{user['name']} has uid 0")
         if user["password"] == "empty" and user["logs_in"]:
             yield Sign("empty-password", b"/etc/shadow", f"{user['name']} logs in without a password")
         directory = raw_of(f"{user['home']}/.ssh")
-        for name in names(look.tree, directory):
+        for name in names(scan.tree, directory):
             path = directory + b"/" + name
-            if name.startswith(b"authorized_keys") and is_rdb(head(look.tree, path)):
+            if name.startswith(b"authorized_keys") and is_rdb(head(scan.tree, path)):
                 yield Sign("key-by-redis", path, "it begins as an RDB file does")
 
 
-def keys(look: Look, users: list[dict[str, Any]]) -> Iterator[Sign]:
-    """For a system with other signs: every SSH key that logs in."""
+def keys(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
+    """Reports every authorized SSH key. Used only if there are other signs."""
     for user in users:
-        for key in keys_of(look, str(user["home"])):
+        for key in keys_of(scan, str(user["home"])):
             path = raw_of(key["file"])
             what = f"{user['name']} logs in with the key {key['comment'][:80] or key['kind']}"
-            yield Sign("key", path, _dated(look, path, what))
+            yield Sign("key", path, _with_date(scan, path, what))
 
 
-def lines(look: Look) -> Iterator[Sign]:
+def lines(scan: DiskScan) -> Iterator[Sign]:
     for rule, (pattern, *places) in _LINES.items():
         for place in places:
-            for path in look.files(place) if look.is_directory(place) else [place]:
-                for line in look.lines(path):
+            for path in scan.files(place) if scan.is_directory(place) else [place]:
+                for line in scan.lines(path):
                     if re.match(pattern, line, re.IGNORECASE):
-                        yield Sign(rule, path, _dated(look, path, line.strip()[:200]))
+                        yield Sign(rule, path, _with_date(scan, path, line.strip()[:200]))
 
 
-def _dated(look: Look, path: bytes, what: str) -> str:
+def _with_date(scan: DiskScan, path: bytes, what: str) -> str:
     try:
-        return f"{what} (file of {time.strftime('%Y-%m-%d', time.gmtime(look.tree.stat(path).mtime))})"
-    except (OSError, ValueError, OverflowError):  # a date that no calendar has
+        return f"{what} (file of {time.strftime('%Y-%m-%d', time.gmtime(scan.tree.stat(path).mtime))})"
+    except (OSError, ValueError, OverflowError):  # invalid date
         return what
 
 
 _NOTE = re.compile(rb"read_?me|recover|restore|warning|ransom|hacked|btc|bitcoin", re.IGNORECASE)
 _NOTE_BYTES = 1 << 20
-#: Tables, schemas and collections, as those who empty open databases name them; not ``unread_messages``.
+#: Typical ransom note names for tables, schemas and collections. Does not match ``unread_messages``.
 NOTE_NAME = re.compile(
     rb"[\w.-]*(?:(?<![a-z])read_+me(?![a-z])|readme_to|recover_your|how_to_recover|ransom)[\w.-]*",
     re.IGNORECASE,
@@ -135,20 +134,20 @@ _GUARDED = (
 )
 
 
-def immutable(look: Look, users: list[dict[str, Any]], suspects: list[bytes]) -> Iterator[Sign]:
-    """``suspects``: files that other signs name."""
-    paths = [*_GUARDED, *look.files(b"/etc/cron.d"), *look.files(b"/var/spool/cron")]
-    paths += list(look.files(b"/var/spool/cron/crontabs"))
+def immutable(scan: DiskScan, users: list[dict[str, Any]], suspects: list[bytes]) -> Iterator[Sign]:
+    """Reports immutable and append-only files. ``suspects``: files from other signs, which are also checked."""
+    paths = [*_GUARDED, *scan.files(b"/etc/cron.d"), *scan.files(b"/var/spool/cron")]
+    paths += list(scan.files(b"/var/spool/cron/crontabs"))
     for user in users:
         if user["logs_in"]:
             directory = raw_of(f"{str(user['home']).rstrip('/')}/.ssh")
-            paths += [directory, *look.files(directory)]
+            paths += [directory, *scan.files(directory)]
     for path in dict.fromkeys([*paths, *filter(None, suspects)]):
-        if flags := look.tree.flags(path):
+        if flags := scan.tree.flags(path):
             yield Sign("immutable", path, f"it is {' and '.join(sorted(flags))}")
 
 
-def logs(look: Look, users: list[dict[str, Any]]) -> Iterator[Sign]:
+def logs(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
     paths = [
         b"/var/log/" + n
         for n in (b"wtmp", b"btmp", b"lastlog", b"secure", b"auth.log", b"messages", b"syslog")
@@ -156,43 +155,43 @@ def logs(look: Look, users: list[dict[str, Any]]) -> Iterator[Sign]:
     paths += [raw_of(f"{u['home']}/.bash_history") for u in users if u["logs_in"]]
     for path in paths:
         try:
-            target = look.tree.target(path)
+            target = scan.tree.target(path)
         except OSError:
             continue
         if target == b"/dev/null":
             yield Sign("wiped-log", path, "it leads to /dev/null")
-    empty = [p for p in paths[:7] if is_file(look.tree, p) and not look.tree.stat(p).size]
-    kept = look.text(b"/etc/rsyslog.conf") and not names(look.tree, b"/var/log/journal")
+    empty = [p for p in paths[:7] if is_file(scan.tree, p) and not scan.tree.stat(p).size]
+    uses_rsyslog = scan.text(b"/etc/rsyslog.conf") and not names(scan.tree, b"/var/log/journal")
     logins = {b"/var/log/secure", b"/var/log/auth.log"} & set(empty)
-    if kept and len(empty) >= 3 and b"/var/log/wtmp" in empty and logins:
-        told = ", ".join(text_of(p) for p in empty)
-        yield Sign("wiped-log", b"/var/log", f"empty: {told}", "warning")
+    if uses_rsyslog and len(empty) >= 3 and b"/var/log/wtmp" in empty and logins:
+        listing = ", ".join(text_of(p) for p in empty)
+        yield Sign("wiped-log", b"/var/log", f"empty: {listing}", "warning")
 
 
-def ransom_notes(look: Look, databases: list[dict[str, Any]]) -> Iterator[Sign]:
-    """Small tables whose name asks to be read, and that hold a demand for money; of MongoDB, the name of one."""
+def ransom_notes(scan: DiskScan, databases: list[dict[str, Any]]) -> Iterator[Sign]:
+    """Reports tables named like a ransom note or containing a demand for money. For MongoDB, checks only names."""
     for database in databases:
         top = raw_of(database["path"])
         if database["flavor"] == "MongoDB":
-            if note := NOTE_NAME.search(_begin(look, top + b"/_mdb_catalog.wt")):
+            if note := NOTE_NAME.search(_read_start(scan, top + b"/_mdb_catalog.wt")):
                 yield Sign("ransom", top + b"/_mdb_catalog.wt", f"a collection {text_of(note[0][:80])}")
             continue
-        for schema in names(look.tree, top):
-            for name in names(look.tree, top + b"/" + schema):
+        for schema in names(scan.tree, top):
+            for name in names(scan.tree, top + b"/" + schema):
                 path = top + b"/" + schema + b"/" + name
                 if not name.endswith((b".ibd", b".MYD", b".MAD")) or not _NOTE.search(schema + b"/" + name):
                     continue
                 # After a crash, the text may be in the redo log alone.
-                if line := payload_in(_begin(look, path)):
+                if line := payload_in(_read_start(scan, path)):
                     yield Sign("ransom", path, line)
                 elif NOTE_NAME.search(schema + b"/" + name):
                     yield Sign("ransom", path, "by its name a ransom note; redkeep rescue mysql reads it")
 
 
-def _begin(look: Look, path: bytes) -> bytes:
+def _read_start(scan: DiskScan, path: bytes) -> bytes:
     try:
-        with look.tree.open(path) as content:
+        with scan.tree.open(path) as content:
             return content.read(0, _NOTE_BYTES)
     except OSError as error:
-        look.unseen.append(f"{text_of(path)}: {reason(error)}")
+        scan.unseen.append(f"{text_of(path)}: {reason(error)}")
         return b""

@@ -1,1 +1,1 @@
-"""What to rebuild of what a victim's disk had: read here, in the cage, and handed on as values and text."""
+"""Builds the rebuild plan. The disk is read in the isolated process, which passes on only values and text."""

@@ -1,4 +1,4 @@
-"""A deployment file for each Redis that was on the disk: its shape and limits as they were, its access closed."""
+"""Generates a deployment file for each Redis on the disk, with the same topology and limits but secured access."""
 
 from __future__ import annotations
 
@@ -17,18 +17,19 @@ from redkeep.usecases.init import host_lines, one_line, scalar
 Configuration = Mapping[str, Any]
 
 _NAME = re.compile(r"[a-z][a-z0-9-]{0,24}", re.ASCII)
-_MOST = 20
-#: What a deployment file takes as memory: less or more was no limit that anybody meant.
-_FEWEST_BYTES, _MOST_BYTES = 1 << 20, 1 << 50
-#: Settings that applications notice, and that a new server may have as they were.
+_MAX_DEPLOYMENTS = 20
+#: Accepted range for maxmemory. A value outside it was not meant as a real limit.
+_MIN_BYTES, _MAX_BYTES = 1 << 20, 1 << 50
+#: Settings that affect applications and are safe to carry over.
 _CARRIED = ("databases", "hz", "maxclients", "notify-keyspace-events", "tcp-keepalive", "timeout")
 _NO_CONFIGURATION: Configuration = {"path": "", "open": "", "settings": []}
 
 
 @dataclass
-class Deployment:
-    """``configurations`` as ``inspect`` describes them. ``changes`` and ``notes`` are for people; ``data`` are the data sets
-    with the most keys, one for each server that had its own. ``undecided``: data sets of which people must choose."""
+class RescuedDeployment:
+    """``configurations``: from ``inspect``. ``changes`` and ``notes``: text for the user. ``data``: each server's
+    data set with the most keys. ``undecided``: data sets that the user must choose from.
+    """
 
     mode: str
     configurations: Sequence[Configuration]
@@ -40,7 +41,7 @@ class Deployment:
     undecided: list[DataSet] = field(default_factory=list)
     file: str = ""
     text: str = ""
-    #: where another deployment has the port that it had
+    #: set if another deployment already uses the original port
     new_port: int = 0
 
     @property
@@ -56,186 +57,207 @@ class Deployment:
             "file": self.file,
             "mode": self.mode,
             "port": self.port,
-            "sources": [one["path"] for one in self.configurations],
-            "data": [one.path for one in self.data],
-            "undecided": [one.path for one in self.undecided],
+            "sources": [item["path"] for item in self.configurations],
+            "data": [item.path for item in self.data],
+            "undecided": [item.path for item in self.undecided],
             "changes": self.changes,
             "notes": self.notes,
         }
 
 
-def deployments(found: dict[str, Any], hosts: Sequence[dict[str, str]]) -> list[Deployment]:
-    """``hosts`` as ``init.parse_host`` gives them; without any, names to fill in. ``UsageError`` where they do not do."""
-    redis = found["inspect"]["redis"]
-    data = [DataSet(**one) for one in redis["data"]]
-    size = {one["path"]: 0 for one in redis["configurations"]} | {"": 0}
+def deployments(facts: dict[str, Any], hosts: Sequence[dict[str, str]]) -> list[RescuedDeployment]:
+    """``hosts`` come from ``init.parse_host``; placeholders are used if empty. Raises ``UsageError`` if unsuitable."""
+    redis = facts["inspect"]["redis"]
+    data = [DataSet(**item) for item in redis["data"]]
+    size = {item["path"]: 0 for item in redis["configurations"]} | {"": 0}
     for file in redis["files"]:
         size[file["configuration"]] += file["bytes"]
 
-    def bytes_of(one: Deployment) -> int:
-        return sum(size[configuration["path"]] for configuration in one.configurations)
+    def bytes_of(item: RescuedDeployment) -> int:
+        return sum(size[configuration["path"]] for configuration in item.configurations)
 
-    made = sorted(_shapes(redis), key=lambda one: -bytes_of(one) - (one.mode != "standalone"))
-    made = _with_own_ports(made, bytes_of)[:_MOST]
-    if not made and data:  # as containers have them: started without a configuration
-        made = [Deployment("standalone", [])]
-    hostname = str(found["inspect"]["system"].get("hostname", "")).lower()
-    for number, one in enumerate(made, start=1):
-        more = "" if number == 1 else f"-{number}"
-        base = one.name or hostname
-        one.name = (base if _NAME.fullmatch(base) else "rescued") + more
-        one.file = f"redkeep{more}.yaml"
-        paths = [configuration["path"] for configuration in one.configurations] or [
+    planned = sorted(_group_configs(redis), key=lambda item: -bytes_of(item) - (item.mode != "standalone"))
+    planned = _assign_ports(planned, bytes_of)[:_MAX_DEPLOYMENTS]
+    if not planned and data:  # started without a configuration file, as is usual in containers
+        planned = [RescuedDeployment("standalone", [])]
+    hostname = str(facts["inspect"]["system"].get("hostname", "")).lower()
+    for number, item in enumerate(planned, start=1):
+        suffix = "" if number == 1 else f"-{number}"
+        base = item.name or hostname
+        item.name = (base if _NAME.fullmatch(base) else "rescued") + suffix
+        item.file = f"redkeep{suffix}.yaml"
+        paths = [configuration["path"] for configuration in item.configurations] or [
             d.configuration for d in data
         ]
         logged = any(d.kind == "aof" and d.configuration in paths for d in data)
-        one.text = "\n".join([*_lines(one, hosts, logged=logged), ""])
+        item.text = "\n".join([*_lines(item, hosts, logged=logged), ""])
         _describe(
-            one, [f for f in redis["files"] if f["configuration"] in {c["path"] for c in one.configurations}]
+            item,
+            [f for f in redis["files"] if f["configuration"] in {c["path"] for c in item.configurations}],
         )
         try:
-            load(one.text, one.file)
-        except SpecError as error:  # only what --host says can do that
-            what = f"{one.file}, mode {one.mode}: {error.what}"
+            load(item.text, item.file)
+        except SpecError as error:  # only --host can cause this
+            what = f"{item.file}, mode {item.mode}: {error.what}"
             raise UsageError(what, where="--host", next=error.next.split("\n")[0]) from None
-    _assign(data, made)
-    return made
+    _assign_data(data, planned)
+    return planned
 
 
-def _with_own_ports(made: Sequence[Deployment], bytes_of: Callable[[Deployment], int]) -> list[Deployment]:
-    """Only one server of a host has a port. What else names it, and has no data, is a configuration that was not in use; but
-    containers have ports of their own."""
-    ports: dict[int, Deployment] = {}
-    for one in sorted(made, key=lambda one: not one.port):
-        path, other = one_line(one.first["path"]), ports.get(one.port)
-        if one.port and not other:
-            ports[one.port] = one
+def _assign_ports(
+    planned: Sequence[RescuedDeployment], bytes_of: Callable[[RescuedDeployment], int]
+) -> list[RescuedDeployment]:
+    """Gives each deployment a unique port. A configuration with a duplicate port and no data was not in use and is
+    dropped, unless it is a container's, since containers have their own ports.
+    """
+    ports: dict[int, RescuedDeployment] = {}
+    for deployment in sorted(planned, key=lambda deployment: not deployment.port):
+        path, other = one_line(deployment.first["path"]), ports.get(deployment.port)
+        if deployment.port and not other:
+            ports[deployment.port] = deployment
             continue
-        if other and not bytes_of(one) and not one.first.get("container"):
-            other.notes.append(f"{path} names port {one.port}, too, and has no data: it is left out")
+        if other and not bytes_of(deployment) and not deployment.first.get("container"):
+            other.notes.append(f"{path} names port {deployment.port}, too, and has no data: it is left out")
             continue
         if other:
-            there = one_line(other.first["path"])
-            one.notes.append(f"{path} had port {one.port}, which {there} has: change it in applications")
-        one.new_port = next(port for port in range(one.port or 6379, 1 << 16) if port not in ports)
-        ports[one.new_port] = one
+            other_path = one_line(other.first["path"])
+            deployment.notes.append(
+                f"{path} had port {deployment.port}, which {other_path} has: change it in applications"
+            )
+        deployment.new_port = next(
+            port for port in range(deployment.port or 6379, 1 << 16) if port not in ports
+        )
+        ports[deployment.new_port] = deployment
     return list(ports.values())
 
 
-def _assign(data: Sequence[DataSet], made: Sequence[Deployment]) -> None:
-    """Each server's data set with the most keys. An intruder may have changed where the configuration looks for it, so with
-    one server all data on the disk is its own."""
+def _assign_data(data: Sequence[DataSet], planned: Sequence[RescuedDeployment]) -> None:
+    """Assigns each server its data set with the most keys. If there is only one server, all data sets are candidates,
+    because an intruder may have changed the configured path.
+    """
     servers = [
-        (one, [configuration["path"] for configuration in group])
-        for one in made
-        for group in ([[c] for c in one.configurations] if one.mode == "cluster" else [one.configurations])
+        (deployment, [configuration["path"] for configuration in group])
+        for deployment in planned
+        for group in (
+            [[c] for c in deployment.configurations]
+            if deployment.mode == "cluster"
+            else [deployment.configurations]
+        )
     ]
-    own = [[d for d in data if len(servers) == 1 or d.configuration in paths] for _, paths in servers]
-    free = [d for d in data if not any(d in mine for mine in own)]
-    most = max((d.most for mine in own for d in mine), default=0)
-    misled = [mine for mine in own if mine and not any(d.most and not d.strange_place for d in mine)]
-    if len(misled) == 1:
-        misled[0] += free
-        free = []
-    for (one, _), mine in zip(servers, own, strict=True):
-        chosen = choose(mine) if mine else []
+    per_server = [[d for d in data if len(servers) == 1 or d.configuration in paths] for _, paths in servers]
+    unassigned = [d for d in data if not any(d in sets for sets in per_server)]
+    most = max((d.recoverable for sets in per_server for d in sets), default=0)
+    redirected = [
+        sets for sets in per_server if sets and not any(d.recoverable and not d.strange_place for d in sets)
+    ]
+    if len(redirected) == 1:
+        redirected[0] += unassigned
+        unassigned = []
+    for (deployment, _), sets in zip(servers, per_server, strict=True):
+        chosen = choose(sets) if sets else []
         if len(chosen) > 1:
-            one.undecided += chosen
+            deployment.undecided += chosen
         else:
-            one.data += chosen
-    if free and choose(free)[0].most > most:  # the best of the disk, and it is not plain whose it is
-        made[0].undecided += [*made[0].data, *(d for d in free if d.most > most)]
-        made[0].data = []
+            deployment.data += chosen
+    if unassigned and choose(unassigned)[0].recoverable > most:  # the largest data set has no clear owner
+        planned[0].undecided += [*planned[0].data, *(d for d in unassigned if d.recoverable > most)]
+        planned[0].data = []
 
 
-def _shapes(redis: Mapping[str, Any]) -> Iterator[Deployment]:
-    """Which configurations were one deployment."""
+def _group_configs(redis: Mapping[str, Any]) -> Iterator[RescuedDeployment]:
+    """Groups the configurations into deployments."""
     rest = list(redis["configurations"])
-    if members := [one for one in rest if _last(one, "cluster-enabled") == "yes"]:
+    if members := [config for config in rest if _last(config, "cluster-enabled") == "yes"]:
         notes = [
             "3 shards with a replica each are a guess: its nodes.conf names its members",
             "one disk of a Cluster holds a part of the keys: rescue the disks of all its primaries",
         ]
-        yield Deployment("cluster", members, replicas=1, notes=notes)
-    rest = [one for one in rest if one not in members]
+        yield RescuedDeployment("cluster", members, replicas=1, notes=notes)
+    rest = [config for config in rest if config not in members]
     for sentinel in redis["sentinels"]:
-        mine = [one for one in rest if sentinel["port"] in (str(_port(one)), _primary(one)[1])]
-        rest = [one for one in rest if one not in mine]
+        monitored = [
+            config for config in rest if sentinel["port"] in (str(_port(config)), _primary(config)[1])
+        ]
+        rest = [config for config in rest if config not in monitored]
         notes = [f"{one_line(sentinel['path'])} watched it: a replica and 3 Sentinels are planned"]
-        yield Deployment("sentinel", mine, replicas=1, name=sentinel["name"], notes=notes)
-    for one in rest:
-        host, port = _primary(one)
-        told = f"this server was a replica of {host} {port}: if that primary lives, its data is newer, and it was as exposed"
-        yield Deployment("standalone", [one], replicas=int(bool(host)), notes=[told] if host else [])
+        yield RescuedDeployment("sentinel", monitored, replicas=1, name=sentinel["name"], notes=notes)
+    for config in rest:
+        host, port = _primary(config)
+        note = f"this server was a replica of {host} {port}: if it still runs, it has newer data and was exposed too"
+        yield RescuedDeployment(
+            "standalone", [config], replicas=int(bool(host)), notes=[note] if host else []
+        )
 
 
-def _values(one: Configuration, key: str) -> list[str]:
-    """Those that are plain words."""
-    found = [str(setting.get("value", "\n")) for setting in one["settings"] if setting["key"] == key]
-    return [value for value in found if re.fullmatch(r"[\w .:/%+-]{0,200}", value, re.ASCII)]
+def _values(config: Configuration, key: str) -> list[str]:
+    """Returns the values of a setting, except those with unsafe characters."""
+    values = [str(setting.get("value", "\n")) for setting in config["settings"] if setting["key"] == key]
+    return [value for value in values if re.fullmatch(r"[\w .:/%+-]{0,200}", value, re.ASCII)]
 
 
-def _last(one: Configuration, key: str) -> str:
-    return (_values(one, key) or [""])[-1]
+def _last(config: Configuration, key: str) -> str:
+    return (_values(config, key) or [""])[-1]
 
 
-def _number(one: Configuration, key: str) -> str:
-    """``0`` where it is none."""
-    return _last(one, key) if re.fullmatch(r"\d{1,9}", _last(one, key)) else "0"
+def _number(config: Configuration, key: str) -> str:
+    """Returns the setting, or "0" if it is not a number."""
+    return _last(config, key) if re.fullmatch(r"\d{1,9}", _last(config, key)) else "0"
 
 
-def _port(one: Configuration) -> int:
-    """0 where it listened on a Unix socket only."""
-    only_socket = _last(one, "port") == "0" and any(s["key"] == "unixsocket" for s in one["settings"])
-    return int(_number(one, "port")) or int(_number(one, "tls-port")) or (0 if only_socket else 6379)
+def _port(config: Configuration) -> int:
+    """Returns the port, or 0 if the server listened only on a Unix socket."""
+    only_socket = _last(config, "port") == "0" and any(s["key"] == "unixsocket" for s in config["settings"])
+    return int(_number(config, "port")) or int(_number(config, "tls-port")) or (0 if only_socket else 6379)
 
 
-def _primary(one: Configuration) -> tuple[str, str]:
-    """Whom it followed: address and port; empty for a primary."""
-    words = (_last(one, "replicaof") or _last(one, "slaveof")).split()
+def _primary(config: Configuration) -> tuple[str, str]:
+    """Returns the host and port that the server replicated from; empty for a primary."""
+    words = (_last(config, "replicaof") or _last(config, "slaveof")).split()
     return (words[0], words[1]) if len(words) == 2 and words != ["no", "one"] else ("", "")
 
 
-def _memory(one: Configuration) -> int:
+def _memory(config: Configuration) -> int:
     try:
-        size = parse_size(_last(one, "maxmemory"))
+        size = parse_size(_last(config, "maxmemory"))
     except ValueError:
         return 0
-    return size if _FEWEST_BYTES <= size <= _MOST_BYTES else 0
+    return size if _MIN_BYTES <= size <= _MAX_BYTES else 0
 
 
-def _persistence(one: Configuration, *, logged: bool = False) -> str:
-    """Without a ``save`` line a server saves at its defaults (redis.conf of every version). ``logged``: it left an
-    append-only file, so where its configuration says nothing of that, its command line did."""
-    saves = _values(one, "save")
+def _persistence(config: Configuration, *, logged: bool = False) -> str:
+    """Returns the persistence mode. Without a ``save`` line, every version saves at its defaults (redis.conf).
+
+    ``logged``: an append-only file exists, so AOF was enabled on the command line if the configuration omits it.
+    """
+    saves = _values(config, "save")
     rdb = not saves or any(value.strip() for value in saves)
     return (
         "+".join(
-            ["rdb"] * rdb + ["aof"] * ((_last(one, "appendonly") or ("yes" if logged else "no")) == "yes")
+            ["rdb"] * rdb + ["aof"] * ((_last(config, "appendonly") or ("yes" if logged else "no")) == "yes")
         )
         or "none"
     )
 
 
-def _lines(one: Deployment, hosts: Sequence[dict[str, str]], *, logged: bool) -> Iterator[str]:
-    """The deployment file."""
-    first, port = one.first, one.port
-    nothing = (
+def _lines(deployment: RescuedDeployment, hosts: Sequence[dict[str, str]], *, logged: bool) -> Iterator[str]:
+    """Yields the lines of the deployment file."""
+    first, port = deployment.first, deployment.port
+    fallback = (
         "a Sentinel's configuration"
-        if one.mode == "sentinel"
+        if deployment.mode == "sentinel"
         else "its data alone; it had no configuration file"
     )
-    sources = ", ".join(c["path"] for c in one.configurations) or nothing
-    yield f"# The Redis that was on the rescued disk, with its doors closed. From: {one_line(sources)}"
+    sources = ", ".join(c["path"] for c in deployment.configurations) or fallback
+    yield f"# The Redis that was on the rescued disk, with access secured. From: {one_line(sources)}"
     yield "# What changed, and what applications must change: REBUILD.md. redkeep plan says what apply will do."
-    yield f"\nname: {scalar(one.name)}"
-    yield f"mode: {one.mode}"
+    yield f"\nname: {scalar(deployment.name)}"
+    yield f"mode: {deployment.mode}"
     if [host.get("ssh") for host in hosts] != ["local"]:
         yield f"engine: {{flavor: {'valkey' if 'valkey' in first['path'] else 'redis'}, source: package}}"
-    if one.mode == "cluster":
+    if deployment.mode == "cluster":
         yield "shards: 3"
-    if one.replicas or one.mode != "standalone":
-        yield f"replicas: {one.replicas}"
+    if deployment.replicas or deployment.mode != "standalone":
+        yield f"replicas: {deployment.replicas}"
     memory, eviction = _memory(first), _last(first, "maxmemory-policy")
     yield (
         f"maxmemory: {format_size(memory)}"
@@ -250,10 +272,10 @@ def _lines(one: Deployment, hosts: Sequence[dict[str, str]], *, logged: bool) ->
     if 1024 <= port <= 55535:
         yield f"port: {port}"
     else:
-        yield f"# port: {port} cannot be had here; applications find it on 6379"
-    yield _SAFE
+        yield f"# port: {port} is not allowed here; applications must use 6379"
+    yield _SECURE_SETTINGS
     settings = {key: _last(first, key) for key in _CARRIED if _last(first, key)}
-    if one.mode == "cluster":
+    if deployment.mode == "cluster":
         settings.pop("databases", None)
     saves = " ".join(_values(first, "save")).split()
     if saves and len(saves) % 2 == 0 and all(re.fullmatch(r"\d{1,9}", word) for word in saves):
@@ -265,12 +287,12 @@ def _lines(one: Deployment, hosts: Sequence[dict[str, str]], *, logged: bool) ->
         yield ""
     if not hosts:
         yield "# Fill in the NEW hosts: user@address. private: and public: addresses where they are not found by themselves."
-        wanted = one.replicas + 1 if one.mode == "standalone" else 3
+        wanted = deployment.replicas + 1 if deployment.mode == "standalone" else 3
         hosts = [{"name": f"h{n}", "ssh": f"root@fill-in-{n}.invalid"} for n in range(1, wanted + 1)]
     yield host_lines(tuple(hosts))
 
 
-_SAFE = """
+_SECURE_SETTINGS = """
 # Every connection needs a password, which redkeep makes; nothing listens further than clients: says.
 auth: password
 clients: private              # public: where applications come over the internet; then with TLS and allow_from
@@ -278,34 +300,36 @@ clients: private              # public: where applications come over the interne
 tls: auto
 """
 
-#: Settings that the new deployment does not have, and what that means to applications.
+#: Settings that are not carried over, and the effect on applications.
 _CHANGES = {
     "requirepass": "its password was exposed: applications get a new one",
-    "aclfile user": "its users are not carried over: applications are the user default, which sends the password alone",
-    "rename-command": "renamed commands have their own names again; applications may use them as far as their rights go",
+    "aclfile user": "its users are not carried over: applications authenticate as the user default, with only a password",
+    "rename-command": "renamed commands have their own names again; applications may use them if their ACL allows it",
     "loadmodule": "modules are not loaded: a module is a program, and an intruder's way in. Keys of their types need them",
     "unixsocket": "it had a Unix socket; applications that used it need the address and port",
 }
 
 
-def _describe(one: Deployment, files: Sequence[Mapping[str, Any]]) -> None:
-    for configuration in one.configurations:
+def _describe(deployment: RescuedDeployment, files: Sequence[Mapping[str, Any]]) -> None:
+    for configuration in deployment.configurations:
         where, reason = one_line(configuration["path"]), one_line(configuration["open"])
         if reason:
-            one.changes.append(f"{where} was open ({reason}): every connection now needs a password")
-        there = {setting["key"] for setting in configuration["settings"]}
-        one.changes += [
-            f"{where}: {text}" for keys, text in _CHANGES.items() if there.intersection(keys.split())
+            deployment.changes.append(f"{where} was open ({reason}): every connection now needs a password")
+        present = {setting["key"] for setting in configuration["settings"]}
+        deployment.changes += [
+            f"{where}: {text}" for keys, text in _CHANGES.items() if present.intersection(keys.split())
         ]
         if _persistence(configuration) == "none":
-            one.notes.append(
-                "nothing of it was written to disk: persistence: rdb, where it is more than a cache"
+            deployment.notes.append(
+                "nothing of it was written to disk: set persistence: rdb unless it is only a cache"
             )
         if not _memory(configuration):
-            one.notes.append("it had no maxmemory, so the kernel decided who died: set one")
+            deployment.notes.append("it had no maxmemory, so it could exhaust the host's memory: set one")
     if any(file.get("flushes") for file in files):
-        one.notes.append("its append-only file holds a FLUSHALL or FLUSHDB, of a worm or of the application")
+        deployment.notes.append(
+            "its append-only file holds a FLUSHALL or FLUSHDB, of a worm or of the application"
+        )
     if versions := [int(file["rdb_version"]) for file in files if file.get("rdb_version")]:
-        one.notes.append(
+        deployment.notes.append(
             f"its data is RDB version {max(versions)}, so engine: must be one that reads it; redkeep rescue redis names them"
         )

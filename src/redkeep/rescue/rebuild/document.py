@@ -1,7 +1,7 @@
-"""REBUILD.md: what its template, the file of that name beside this one, is filled in with. Names from the disk stay names.
+"""Renders REBUILD.md from the template of the same name in this folder.
 
-Each is an inline code of its own, whose fence is longer than any backtick in it; command lines are indented, and what
-cannot be on one line is not in one.
+Names from the disk are untrusted. Each becomes inline code with a fence longer than any run of backticks in it.
+Commands are indented, and omit names that cannot be printed on one line.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from typing import Any
 
 from redkeep.clients.template import render
 from redkeep.model.sizes import human
-from redkeep.rescue.disk.tree import beginning
-from redkeep.rescue.inspection.databases import list_changes
-from redkeep.rescue.nottaken import NAME_ALL_DISKS, installed, missing, shortened, taking
-from redkeep.rescue.rebuild.deployments import Deployment
+from redkeep.rescue.disk.tree import shorten
+from redkeep.rescue.inspection.databases import binlog_command
+from redkeep.rescue.nottaken import NAME_ALL_DISKS, extract_command, largest_entries, missing, skipped_summary
+from redkeep.rescue.rebuild.deployments import RescuedDeployment
 from redkeep.rescue.rebuild.nginx import module_file
 from redkeep.usecases.init import one_line
 
-#: How each kind of secret is replaced, in the order in which that is urgent.
+#: How to replace each kind of secret, most urgent first.
 ROTATION: dict[str, str] = {
     "cloud key": "It opens the whole account: disable it in the console now (CAM, RAM, IAM), and look in its audit log for\n"
     "what it was used for. The new one belongs to a user with few rights.",
@@ -39,12 +39,12 @@ ROTATION: dict[str, str] = {
     "password of another service": "Change it there; look whether that service is open to the internet, too.",
     "application secret": "Change it. What it signed (sessions, tokens, links) can be forged until then.",
 }
-#: They open more than the old server.
+#: Secrets that give access beyond the old server.
 _URGENT = ("cloud key", "account elsewhere", "SSH key", "VPN key")
-#: Lines of one list; the rest is counted.
-_MOST = 40
-#: Of Debian's, Ubuntu's and CentOS's packages: a new system has them.
-_OF_PACKAGES = re.compile(
+#: Lines per list. The rest are only counted.
+_MAX_LINES = 40
+#: Cron jobs of Debian, Ubuntu and CentOS packages, which a new system already has.
+_PACKAGE_JOBS = re.compile(
     r"/etc/cron\.(?:d|hourly|daily|weekly|monthly)/(?:0hourly|0anacron|anacron|apport|apt-compat|apt-show-versions|aptitude|bsdmainutils|"
     r"certbot|dpkg|e2scrub_all|logrotate|man-db(?:\.cron)?|mdadm|mlocate|passwd|php|popularity-contest|raid-check|"
     r"sysstat|update-notifier-common)"
@@ -52,7 +52,7 @@ _OF_PACKAGES = re.compile(
 
 
 @dataclass(frozen=True)
-class Places:
+class RebuildPaths:
     """``evidence`` and ``out`` are absolute."""
 
     evidence: str
@@ -64,18 +64,18 @@ class Places:
         return self.evidence if self.is_bundle else f"{self.out.rpartition('/')[0]}/bundle"
 
     @property
-    def word(self) -> str:
-        """The bundle as a word of a command."""
+    def quoted_bundle(self) -> str:
+        """The bundle's path, quoted for a shell."""
         return quote(one_line(self.bundle))
 
     def file(self, path: str) -> str:
-        """Of the old disk, in the bundle."""
+        """Returns the path of an old file inside the bundle, as inline code."""
         return _code(f"{self.bundle}/files{path}")
 
 
-def rebuild(found: dict[str, Any], made: Sequence[Deployment], at: Places) -> str:
-    """The whole document."""
-    inspected, exposed, published = found["inspect"], found["exposed"], found["published"]
+def rebuild(facts: dict[str, Any], planned: Sequence[RescuedDeployment], paths: RebuildPaths) -> str:
+    """Returns the text of REBUILD.md."""
+    inspected, exposed, published = facts["inspect"], facts["exposed"], facts["published"]
     system = inspected["system"]
     signs = [sign for sign in inspected["intrusion"] if sign["severity"] == "error"]
     journal = inspected["unreplayed_journal"] or {"what": "", "next": ""}
@@ -83,46 +83,48 @@ def rebuild(found: dict[str, Any], made: Sequence[Deployment], at: Places) -> st
     programs = "-type f -iregex '.*\\.\\(php[0-9]*\\|phtml\\|phar\\|jsp\\|sh\\|py\\|pl\\)'"
     values = {
         "hostname": _code(str(system.get("hostname") or "the server")),
-        "evidence": _code(at.evidence),
+        "evidence": _code(paths.evidence),
         "system": _code(str(system.get("name") or "no known system")),
-        "signs": [f"{_code(one['subject'])}: {_text(one['evidence'][:200])}" for one in signs[:_MOST]],
-        "more_signs": max(0, len(signs) - _MOST),
+        "signs": [
+            f"{_code(item['subject'])}: {_text(item['evidence'][:200])}" for item in signs[:_MAX_LINES]
+        ],
+        "more_signs": max(0, len(signs) - _MAX_LINES),
         "journal": _text(journal["what"]),
         "journal_next": _text(journal["next"]),
         "missing": list(map(_text, missing(inspected["not_taken"]))),
         "name_all_disks": _text(NAME_ALL_DISKS),
-        "bundle": at.word,
-        "bundle_name": _code(at.bundle),
-        "extract": "" if at.is_bundle else quote(one_line(at.evidence)),
-        "urgent": [f"{one['kind']}: {_where(one)}" for one in exposed if one["kind"] in _URGENT][:50],
-        "deployments": [_deployment(one, len(made), at) for one in made],
-        "users": list(map(_there, _users(found["owners"]))),
+        "bundle": paths.quoted_bundle,
+        "bundle_name": _code(paths.bundle),
+        "extract": "" if paths.is_bundle else quote(one_line(paths.evidence)),
+        "urgent": [f"{item['kind']}: {_where(item)}" for item in exposed if item["kind"] in _URGENT][:50],
+        "deployments": [_deployment(item, len(planned), paths) for item in planned],
+        "users": list(map(_on_new_host, _users(facts["owners"]))),
         "not_copied": list(map(_code, published["not_copied"])),
-        "published": _brought(published["linked"], at) if linked else "",
-        "find_programs": _there(f"find {linked} {programs}"),
+        "published": _copy_command(published["linked"], paths) if linked else "",
+        "find_programs": _on_new_host(f"find {linked} {programs}"),
         "other": "other " if published["not_copied"] else "",
-        "programs": list(map(_code, system["packages"]["own"][:_MOST])),
+        "programs": list(map(_code, system["packages"]["own"][:_MAX_LINES])),
         "applications": [
-            f"{_code(one['path'])}: {', '.join(map(_code, one['settings'][:12]))}"
-            for one in redis_settings(found)
+            f"{_code(item['path'])}: {', '.join(map(_code, item['settings'][:12]))}"
+            for item in redis_settings(facts)
         ],
         "jobs": list(_jobs(inspected["services"])),
         "exposed": [
             {"kind": kind, "count": len(places), "how": how, "places": places}
             for kind, how in ROTATION.items()
-            if (places := [_where(one) for one in exposed if one["kind"] == kind])
+            if (places := [_where(item) for item in exposed if item["kind"] == kind])
         ],
-        "not_looked_at": list(map(_text, found["not_looked_at"][:100])),
-        **_databases(inspected, at),
-        **_sites(found["nginx"], inspected["sites"], at),
-        **_left(inspected["not_taken"], at),
+        "not_looked_at": list(map(_text, facts["not_looked_at"][:100])),
+        **_databases(inspected, paths),
+        **_sites(facts["nginx"], inspected["sites"], paths),
+        **_not_extracted(inspected["not_taken"], paths),
     }
     template = files("redkeep.rescue.rebuild").joinpath("REBUILD.md").read_text(encoding="utf-8")
     return render(template, values).rstrip("\n") + "\n"
 
 
 def _code(text: str) -> str:
-    """Inline code of Markdown (CommonMark, code spans): nothing in it means anything."""
+    """Returns the text as literal inline code (CommonMark, code spans)."""
     shown = one_line(text) or " "
     fence = "`" * (max((len(run) for run in re.findall("`+", shown)), default=0) + 1)
     pad = " " if shown.startswith("`") or shown.endswith("`") or not shown.strip() else ""
@@ -130,140 +132,147 @@ def _code(text: str) -> str:
 
 
 def _text(text: str) -> str:
-    """Our own sentence with words of the disk in it: what Markdown or HTML would take for its own is escaped."""
+    """Escapes Markdown and HTML in a sentence that contains text from the disk."""
     return re.sub(r"([\\`*_{}\[\]<>#|~&!])", r"\\\1", one_line(text))
 
 
-def _where(one: dict[str, str]) -> str:
-    return _code(one["where"]) + (f": {_code(one['what'])}" if one["what"] else "")
+def _where(secret: dict[str, str]) -> str:
+    return _code(secret["where"]) + (f": {_code(secret['what'])}" if secret["what"] else "")
 
 
-def _deployment(one: Deployment, count: int, at: Places) -> dict[str, Any]:
+def _deployment(deployment: RescuedDeployment, count: int, paths: RebuildPaths) -> dict[str, Any]:
     imports = []
-    for number, data in enumerate(one.data, start=1):
-        # a path that cannot be written here is left out: rescue redis finds the same data by itself
+    for number, data in enumerate(deployment.data, start=1):
+        # Omit an unprintable path: rescue redis finds the same data by itself.
         plain = data.path.isprintable() and "\\x" not in data.path
-        words = ["redkeep rescue redis", at.word, *([quote(data.path)] if plain else [])]
+        words = ["redkeep rescue redis", paths.quoted_bundle, *([quote(data.path)] if plain else [])]
         words += ["--before-flush"] if data.flushed else []
         words += ["--without-intruders"] if data.suspects else []
-        words += [f"--work rescued-redis-{number}"] if len(one.data) > 1 else []
-        imports.append(" ".join([*words, f"--into {one.file}"]))
+        words += [f"--work rescued-redis-{number}"] if len(deployment.data) > 1 else []
+        imports.append(" ".join([*words, f"--into {deployment.file}"]))
     return {
-        "heading": f"{one.file}: {one.mode}, port {one.port}" if count > 1 else "",
-        "file": one.file,
-        "option": "" if one.file == "redkeep.yaml" else f" -f {one.file}",
+        "heading": f"{deployment.file}: {deployment.mode}, port {deployment.port}" if count > 1 else "",
+        "file": deployment.file,
+        "option": "" if deployment.file == "redkeep.yaml" else f" -f {deployment.file}",
         "imports": imports,
-        "undecided": [_code(data.title) for data in one.undecided],
-        "data": [_code(data.title) for data in one.data],
-        "notes": list(map(_text, one.changes + one.notes)),
+        "undecided": [_code(data.title) for data in deployment.undecided],
+        "data": [_code(data.title) for data in deployment.data],
+        "notes": list(map(_text, deployment.changes + deployment.notes)),
     }
 
 
-def _databases(inspected: dict[str, Any], at: Places) -> dict[str, Any]:
+def _databases(inspected: dict[str, Any], paths: RebuildPaths) -> dict[str, Any]:
     databases, containers = [], []
-    for number, one in enumerate(inspected["databases"], start=1):
-        about = " ".join(map(_text, filter(None, [one["flavor"], one["version"]])))
-        kind = {"MySQL": "mysql", "MariaDB": "mysql", "PostgreSQL": "postgres"}.get(one["flavor"])
-        words = f"{kind} {at.word} --datadir {quote(one['path'])} --out dumps-{number}"
-        changes = list_changes(one["binary_logs"], f"{one_line(at.bundle)}/files") if kind else ""
+    for number, item in enumerate(inspected["databases"], start=1):
+        about = " ".join(map(_text, filter(None, [item["flavor"], item["version"]])))
+        kind = {"MySQL": "mysql", "MariaDB": "mysql", "PostgreSQL": "postgres"}.get(item["flavor"])
+        words = f"{kind} {paths.quoted_bundle} --datadir {quote(item['path'])} --out dumps-{number}"
+        changes = binlog_command(item["binary_logs"], f"{one_line(paths.bundle)}/files") if kind else ""
         repeat = changes.replace("--verbose", "--stop-datetime='DATE TIME'").replace("| less", "| mariadb")
         databases.append(
             {
-                "path": _code(one["path"]),
-                "about": about + (", which had crashed" if kind and one["state"] == "crashed" else ""),
-                "files": "" if kind else at.file(one["path"]),
-                "why": _text(one["why"]),
-                "dump": words if kind and one["path"].isprintable() else "",
+                "path": _code(item["path"]),
+                "about": about + (", which had crashed" if kind and item["state"] == "crashed" else ""),
+                "files": "" if kind else paths.file(item["path"]),
+                "why": _text(item["why"]),
+                "dump": words if kind and item["path"].isprintable() else "",
                 "changes": changes,
                 "repeat": repeat,
             }
         )
-    for one in inspected["containers"][:50]:
-        parts = [f"{_code(one['name'])}: {_code(one['image'])}"]
-        parts += [f", {_code(m['at'])} is {_code(m['from'])}" for m in one["mounts"][:20]]
-        if one["files"]:
-            parts.append(f"; files that it wrote elsewhere are in {at.file(one['files'])}")
+    for item in inspected["containers"][:50]:
+        parts = [f"{_code(item['name'])}: {_code(item['image'])}"]
+        parts += [f", {_code(m['at'])} is {_code(m['from'])}" for m in item["mounts"][:20]]
+        if item["files"]:
+            parts.append(f"; files that it wrote elsewhere are in {paths.file(item['files'])}")
         containers.append("".join(parts))
-    compose = dict.fromkeys(one["compose"] for one in inspected["containers"] if one["compose"])
+    compose = dict.fromkeys(item["compose"] for item in inspected["containers"] if item["compose"])
     return {
         "databases": databases,
         "dumps": [
-            f"{_code(one['path'])}: {human(one['bytes'])}, {one['date']}" for one in inspected["dumps"][:20]
+            f"{_code(item['path'])}: {human(item['bytes'])}, {item['date']}"
+            for item in inspected["dumps"][:20]
         ],
         "containers": containers,
-        "compose": list(map(at.file, list(compose)[:20])),
+        "compose": list(map(paths.file, list(compose)[:20])),
     }
 
 
 def _users(owners: dict[str, Any]) -> Iterator[str]:
-    """Commands that make what a new host lacks. Users cannot log in."""
+    """Yields commands that create missing groups and users on the new host. The users cannot log in."""
     for name, number in owners["groups"].items():
         yield f"getent group {name} || groupadd -g {number} {name} || groupadd {name}"
-    for name, one in owners["users"].items():
-        make = "useradd -M -s /usr/sbin/nologin" + (f" -g {one['group']}" if one["group"] else "")
-        numbered = f" || {make} -u {one['uid']} {name}" if one["uid"] else ""
+    for name, user in owners["users"].items():
+        make = "useradd -M -s /usr/sbin/nologin" + (f" -g {user['group']}" if user["group"] else "")
+        numbered = f" || {make} -u {user['uid']} {name}" if user["uid"] else ""
         yield f"getent passwd {name}{numbered} || {make} {name}"
 
 
-def _brought(paths: Iterable[str], at: Places) -> str:
-    """Brings files of the bundle to the new host."""
+def _copy_command(paths: Iterable[str], at: RebuildPaths) -> str:
+    """Returns a command that copies files from the bundle to the new host."""
     words = " ".join(quote(path) for path in paths if path.isprintable())
-    return f"redkeep rescue tar {at.word} {words} | {_there('tar -x -C /')}"
+    return f"redkeep rescue tar {at.quoted_bundle} {words} | {_on_new_host('tar -x -C /')}"
 
 
-def _there(command: str) -> str:
-    """A command of the new host's shell, for the shell here."""
+def _on_new_host(command: str) -> str:
+    """Wraps a command in ssh, to run it on the new host."""
     plain = "'" in command and not re.search(r'[$`"!]|\\\\', command)  # easier to read than quotes in quotes
     return f'ssh "$NEW" "{command}"' if plain else f'ssh "$NEW" {quote(command)}'
 
 
-def redis_settings(found: dict[str, Any]) -> list[dict[str, Any]]:
-    """By application, the names of its settings of Redis."""
-    told = []
-    for one in found["inspect"]["applications"]:
-        names = {value["key"] for part in one["settings"] for value in part["values"]}
-        mine = [
+def redis_settings(facts: dict[str, Any]) -> list[dict[str, Any]]:
+    """Returns the names of each application's Redis settings."""
+    result = []
+    for app in facts["inspect"]["applications"]:
+        names = {value["key"] for part in app["settings"] for value in part["values"]}
+        redis_names = [
             name for name in sorted(names) if re.search("redis|valkey|jedis|lettuce", name, re.IGNORECASE)
         ]
-        if mine:
-            told.append({"path": one["path"], "settings": mine[:100]})
-    return told
+        if redis_names:
+            result.append({"path": app["path"], "settings": redis_names[:100]})
+    return result
 
 
 def _jobs(services: Iterable[dict[str, Any]]) -> Iterator[str]:
-    """Cron's lines and the services that were made on this host, by file."""
+    """Yields cron jobs and locally created services, grouped by file."""
     jobs: dict[str, list[str]] = {}
-    for one in services:
-        own = one["kind"] in ("cron", "pm2", "supervisor") or one["file"].startswith("/etc/systemd/system/")
-        if own and not re.search(r"\brun-parts\b", one["runs"]) and not _OF_PACKAGES.fullmatch(one["file"]):
-            jobs.setdefault(one["file"], []).append(_code(beginning(one["runs"])))
+    for service in services:
+        own = service["kind"] in ("cron", "pm2", "supervisor") or service["file"].startswith(
+            "/etc/systemd/system/"
+        )
+        if (
+            own
+            and not re.search(r"\brun-parts\b", service["runs"])
+            and not _PACKAGE_JOBS.fullmatch(service["file"])
+        ):
+            jobs.setdefault(service["file"], []).append(_code(shorten(service["runs"])))
     for file, runs in jobs.items():
         yield f"{_code(file)}: {', '.join(runs[:10])}"
 
 
-def _sites(nginx: dict[str, Any], sites: Sequence[dict[str, Any]], at: Places) -> dict[str, Any]:
+def _sites(nginx: dict[str, Any], sites: Sequence[dict[str, Any]], paths: RebuildPaths) -> dict[str, Any]:
     apache = list(dict.fromkeys(site["file"] for site in sites if site["server"] == "apache"))
     names = dict.fromkeys(name for site in sites if site["certificates"] for name in site["names"])
     hosts = [quote(name) for name in names if re.fullmatch(r"[\w.-]*\w\.\w[\w.-]*", name)]
-    certbot = _there(" ".join(["certbot --nginx", *(f"-d {name}" for name in hosts[:50])]))
+    certbot = _on_new_host(" ".join(["certbot --nginx", *(f"-d {name}" for name in hosts[:50])]))
     look_at, modules, shown = [], [], []
-    for one in nginx["look_at"]:
-        line = f" line {one['line']}" if one["line"] else ""
-        directive = f": {_code(one['directive'])}" if one["directive"] else ""
-        look_at.append(f"{_code(one['file'])}{line}{directive}: {_text(one['why'])}")
+    for note in nginx["look_at"]:
+        line = f" line {note['line']}" if note["line"] else ""
+        directive = f": {_code(note['directive'])}" if note["directive"] else ""
+        look_at.append(f"{_code(note['file'])}{line}{directive}: {_text(note['why'])}")
     if nginx["modules"]:
         packages = " ".join(f"libnginx-mod-{name}" for name in nginx["modules"])
-        modules.append(_there(f"apt-get install -y nginx {packages}"))
+        modules.append(_on_new_host(f"apt-get install -y nginx {packages}"))
         main = quote(f"nginx{nginx['directory']}/nginx.conf")
         modules += [f"sed -i '1i load_module modules/{module_file(m)};' {main}" for m in nginx["modules"]]
     for site in sites:
         title, ports = (", ".join(map(_code, site[key][:10])) for key in ("names", "listens"))
-        behind = dict.fromkeys(server for proxy in site["proxies"] for server in proxy["servers"])
-        to = f", in front of {', '.join(map(_code, list(behind)[:20]))}" if behind else ""
+        backends = dict.fromkeys(server for proxy in site["proxies"] for server in proxy["servers"])
+        to = f", in front of {', '.join(map(_code, list(backends)[:20]))}" if backends else ""
         shown.append(f"{title or 'no name'} on {ports or '80'}{to}; defined in {_code(site['file'])}")
     return {
-        "apache": _brought(apache, at) if apache else "",
-        "nginx": list(_install(nginx, at)) if nginx["files"] else [],
+        "apache": _copy_command(apache, paths) if apache else "",
+        "nginx": list(_install(nginx, paths)) if nginx["files"] else [],
         "look_at": look_at,
         "modules": modules,
         "certbot": certbot.replace("ssh", "ssh -t", 1) if nginx["files"] and hosts else "",
@@ -271,34 +280,34 @@ def _sites(nginx: dict[str, Any], sites: Sequence[dict[str, Any]], at: Places) -
     }
 
 
-def _install(nginx: dict[str, Any], at: Places) -> Iterator[str]:
+def _install(nginx: dict[str, Any], paths: RebuildPaths) -> Iterator[str]:
     if nginx["directories"]:
-        yield _there(f"mkdir -p {' '.join(map(quote, nginx['directories']))}")
+        yield _on_new_host(f"mkdir -p {' '.join(map(quote, nginx['directories']))}")
     install = "cd old-nginx/nginx && find . -type f -exec install -D -m 644 {} /{} \\;"
-    yield f"tar -c nginx | {_there(f'mkdir -p old-nginx && tar -x -C old-nginx && {install}')}"
+    yield f"tar -c nginx | {_on_new_host(f'mkdir -p old-nginx && tar -x -C old-nginx && {install}')}"
     if nginx["directory"] != "/etc/nginx":
-        yield _there(f"mv /etc/nginx /etc/nginx.new && ln -s {quote(nginx['directory'])} /etc/nginx")
+        yield _on_new_host(f"mv /etc/nginx /etc/nginx.new && ln -s {quote(nginx['directory'])} /etc/nginx")
     if nginx["certificates"]:
-        yield _brought(nginx["certificates"], at)
-    yield _there("nginx -t && systemctl reload nginx")
+        yield _copy_command(nginx["certificates"], paths)
+    yield _on_new_host("nginx -t && systemctl reload nginx")
 
 
-def _left(left: dict[str, Any] | None, at: Places) -> dict[str, list[str]]:
-    """What is lost with the disk, largest first, and the command that takes it."""
+def _not_extracted(left: dict[str, Any] | None, paths: RebuildPaths) -> dict[str, list[str]]:
+    """Returns what would be lost with the disk, largest first, and the command that extracts it."""
     if left is None:
         what = (
             "Everything that is not in the bundle. An older version made it: run `extract` again for a list."
         )
         return {"left": [what], "take": []}
-    shown, count, rest = shortened(left, _MOST)
+    shown, count, rest = largest_entries(left, _MAX_LINES)
     boxes = []
-    for one in shown:
-        about = filter(None, [human(one["bytes"]) if one["bytes"] else "", _text(one["what"])])
-        boxes.append(f"{_code(one['path'])}: {', '.join(about)}")
+    for entry in shown:
+        about = filter(None, [human(entry["bytes"]) if entry["bytes"] else "", _text(entry["what"])])
+        boxes.append(f"{_code(entry['path'])}: {', '.join(about)}")
     if count:
-        where = "`not-taken.json` of the bundle" if at.is_bundle else "`redkeep rescue inspect --json`"
+        where = "`not-taken.json` of the bundle" if paths.is_bundle else "`redkeep rescue inspect --json`"
         boxes.append(f"{count:,} more, {human(rest)} in all: listed in {where}")
     if left["installed"]:
         what = "Programs, logs, caches, temporary files and container images"
-        boxes.append(f"{what}: {_text(installed(left))}")
-    return {"left": boxes, "take": taking(left)}
+        boxes.append(f"{what}: {_text(skipped_summary(left))}")
+    return {"left": boxes, "take": extract_command(left)}

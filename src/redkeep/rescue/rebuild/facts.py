@@ -1,5 +1,6 @@
-"""What a plan of the rebuilding needs to know of a victim's disk: also every secret that whoever was on the host has now,
-where it stands, and of what kind it is; never itself. Runs in the cage; what it returns is JSON."""
+"""Collects the facts for a rebuild plan, including the location and kind (never the value) of every exposed secret.
+Runs in the isolated process and returns JSON.
+"""
 
 from __future__ import annotations
 
@@ -10,20 +11,20 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.model.events import Emit
-from redkeep.rescue.disk.source import opened
+from redkeep.rescue.disk.source import open_evidence
 from redkeep.rescue.disk.tree import is_directory, is_file, names, raw_of, text_of, walk
 from redkeep.rescue.inspection.databases import configurations
-from redkeep.rescue.inspection.looking import Look
+from redkeep.rescue.inspection.looking import DiskScan
 from redkeep.rescue.inspection.redis import sentinel_files
 from redkeep.rescue.inspection.settings import cloud_of, from_lines, masked_command
 from redkeep.rescue.inspection.system import accounts
-from redkeep.rescue.rebuild.nginx import NONE, NOTHING, nginx, published
-from redkeep.rescue.survey import careful, survey
+from redkeep.rescue.rebuild.nginx import NO_NGINX, NO_SITES, nginx, site_directories
+from redkeep.rescue.survey import survey, try_section
 
-_MOST = 2_000
+_MAX_SECRETS = 2_000
 
-#: Files of a home that hold credentials, and of what.
-_IN_HOMES = {
+#: Credential files in a home directory -> kind of secret.
+_HOME_SECRETS = {
     ".aws/credentials": "cloud key",
     ".aliyun/config.json": "cloud key",
     ".ossutilconfig": "cloud key",
@@ -43,7 +44,7 @@ _IN_HOMES = {
     ".pgpass": "database password",
     ".rediscli_auth": "Redis password",
 }
-_OF_THE_SYSTEM = {
+_SYSTEM_SECRETS = {
     "/etc/mysql/debian.cnf": "database password",
     "/root/.acme.sh/account.conf": "TLS account",
     "/etc/gitlab/gitlab-secrets.json": "application secret",
@@ -54,27 +55,27 @@ _OF_THE_SYSTEM = {
 }
 
 
-#: Where it stands, what it is, and of which kind.
+#: Location, description, kind.
 Secret = tuple[str, str, str]
 
 
-def exposed(look: Look, document: dict[str, Any]) -> list[dict[str, str]]:
-    """``document`` is that of ``inspect``. Each once: ``where``, ``what``, ``kind``."""
-    found = dict.fromkeys(
+def exposed_secrets(scan: DiskScan, document: dict[str, Any]) -> list[dict[str, str]]:
+    """Returns each exposed secret once, as ``where``, ``what`` and ``kind``. ``document`` comes from ``inspect``."""
+    secrets = dict.fromkeys(
         (
-            *_of_applications(document),
-            *_of_environments(look),
-            *_of_redis(look, document),
-            *_of_databases(look, document),
-            *_of_certificates(look, document),
-            *_of_accounts(look, document),
-            *_of_commands(look, document),
+            *_app_secrets(document),
+            *_env_secrets(scan),
+            *_redis_secrets(scan, document),
+            *_database_secrets(scan, document),
+            *_web_secrets(scan, document),
+            *_account_secrets(scan, document),
+            *_command_secrets(scan, document),
         )
     )
-    return [{"where": where, "what": what, "kind": kind} for where, what, kind in found][:_MOST]
+    return [{"where": where, "what": what, "kind": kind} for where, what, kind in secrets][:_MAX_SECRETS]
 
 
-def _of_applications(document: dict[str, Any]) -> Iterator[Secret]:
+def _app_secrets(document: dict[str, Any]) -> Iterator[Secret]:
     for application in document["applications"]:
         for part in application["settings"]:
             inside = part["file"]
@@ -84,11 +85,11 @@ def _of_applications(document: dict[str, Any]) -> Iterator[Secret]:
                     yield where, value["key"], _kind(value)
 
 
-def _of_environments(look: Look) -> Iterator[Secret]:
-    """Every value of a .env file: their names say nothing reliable. Numbers, switches and addresses are none."""
-    for path, _ in look.index.settings:
+def _env_secrets(scan: DiskScan) -> Iterator[Secret]:
+    """Treats every .env value as a secret, since names are unreliable. Skips numbers, booleans and addresses."""
+    for path, _ in scan.index.settings:
         if b"/.env" in path and not path.endswith((b".example", b".sample", b".php")):
-            for key, value in from_lines(look.text(path, 1 << 20)).items():
+            for key, value in from_lines(scan.text(path, 1 << 20)).items():
                 plain = re.fullmatch(r"\d{1,5}|true|false|null|on|off|yes|no", value, re.IGNORECASE)
                 if (
                     value
@@ -118,137 +119,138 @@ def _kind(value: dict[str, Any]) -> str:
     return "application secret"
 
 
-def _of_redis(look: Look, document: dict[str, Any]) -> Iterator[Secret]:
+def _redis_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secret]:
     for config in document["redis"]["configurations"]:
         for setting in config["settings"]:
             if setting["key"] in ("requirepass", "masterauth", "user"):
                 yield config["path"], setting["key"], "Redis password"
-    for path in sentinel_files(look):
+    for path in sentinel_files(scan):
         for match in re.finditer(
             r"^[ \t]*+(?:sentinel[ \t]++(auth-pass|sentinel-pass)|(requirepass))\s",
-            look.text(path),
+            scan.text(path),
             re.MULTILINE,
         ):
             yield text_of(path), match[1] or match[2], "Redis password"
 
 
-def _of_databases(look: Look, document: dict[str, Any]) -> Iterator[Secret]:
+def _database_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secret]:
     for database in document["databases"]:
         yield database["path"], "its accounts", "database password"
-    for path in configurations(look.tree):
-        if re.search(r"^[ \t]*+password[ \t]*+=[ \t]*+\S", look.text(path), re.MULTILINE | re.IGNORECASE):
+    for path in configurations(scan.tree):
+        if re.search(r"^[ \t]*+password[ \t]*+=[ \t]*+\S", scan.text(path), re.MULTILINE | re.IGNORECASE):
             yield text_of(path), "password", "database password"
 
 
-def _of_certificates(look: Look, document: dict[str, Any]) -> Iterator[Secret]:
+def _web_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secret]:
     for site in document["sites"]:
         for key in site["keys"]:
-            if "PRIVATE KEY-----" in look.text(raw_of(key), 1 << 20):
+            if "PRIVATE KEY-----" in scan.text(raw_of(key), 1 << 20):
                 yield key, ", ".join(site["names"]) or "a certificate's key", "TLS key"
     for directory in (b"/etc/nginx", b"/etc/httpd", b"/etc/apache2"):
-        for path in look.files(directory):
+        for path in scan.files(directory):
             if b"htpasswd" in path:
                 yield text_of(path), "passwords of visitors", "account password"
 
 
-def _of_accounts(look: Look, document: dict[str, Any]) -> Iterator[Secret]:
+def _account_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secret]:
     system = document["system"]
     for user in system["users"]:
         if user.get("password") == "set":
             yield "/etc/shadow", f"the account {user['name']}", "account password"
-    for path in look.files(b"/etc/ssh"):
+    for path in scan.files(b"/etc/ssh"):
         if re.search(rb"/ssh_host_\w+_key$", path):
             yield text_of(path), "this host's own key", "SSH host key"
-    homes = {b"/root", *(b"/home/" + name for name in names(look.tree, b"/home"))}
+    homes = {b"/root", *(b"/home/" + name for name in names(scan.tree, b"/home"))}
     homes |= {raw_of(u["home"].rstrip("/")) for u in system["users"] if u.get("logs_in")}
     for home in sorted(home for home in homes if home.count(b"/") > 0):
-        yield from _of_home(look, home)
-    for place, kind in _OF_THE_SYSTEM.items():
+        yield from _home_secrets(scan, home)
+    for place, kind in _SYSTEM_SECRETS.items():
         raw = place.encode()
-        if is_file(look.tree, raw) or (is_directory(look.tree, raw) and names(look.tree, raw)):
+        if is_file(scan.tree, raw) or (is_directory(scan.tree, raw) and names(scan.tree, raw)):
             yield place, "", kind
 
 
-def _of_commands(look: Look, document: dict[str, Any]) -> Iterator[Secret]:
-    """Files of cron and of services, and scripts, that give passwords to what they run, as options or in the environment."""
+def _command_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secret]:
+    """Yields cron files, services and scripts that pass passwords in options or environment variables."""
     files = [str(service["file"]) for service in document["services"]]
     for service in document["services"]:  # the scripts that they run, whatever their names
         files += re.findall(r"(?<!\S)/[\w./-]+", service["runs"])
-    files += [text_of(path) for path, _ in look.index.scripts]
+    files += [text_of(path) for path, _ in scan.index.scripts]
     for file in dict.fromkeys(files):
-        text = _script(look, raw_of(file))
+        text = _script(scan, raw_of(file))
         if file.endswith("/.git/config"):
             if re.search(r"://(?:[^\s:/@]*:[^\s/@]+|[^\s:/@]{20,})@", text):
                 yield file, "a password or token in a URL", "account elsewhere"
         elif any(masked_command(line[:2000]) != line[:2000] for line in text.splitlines()):
-            yield file, "a password that a command is given", "application secret"
+            yield file, "a password passed to a command", "application secret"
 
 
-def _script(look: Look, path: bytes) -> str:
-    """Empty for a program."""
+def _script(scan: DiskScan, path: bytes) -> str:
+    """Returns a script's text, or "" for a binary."""
     with suppress(OSError):
-        if look.tree.stat(path).size <= 256 << 10:
-            text = look.text(path, 256 << 10)
+        if scan.tree.stat(path).size <= 256 << 10:
+            text = scan.text(path, 256 << 10)
             return "" if "\0" in text else text
     return ""
 
 
-def _of_home(look: Look, home: bytes) -> Iterator[Secret]:
-    for path in look.files(home + b"/.ssh"):
-        head = look.text(path, 64 << 10)[:200]
+def _home_secrets(scan: DiskScan, home: bytes) -> Iterator[Secret]:
+    for path in scan.files(home + b"/.ssh"):
+        head = scan.text(path, 64 << 10)[:200]
         if head.startswith(("-----BEGIN", "PuTTY-User-Key-File")) and "PUBLIC" not in head:
             yield text_of(path), "a private key of its user", "SSH key"
-    for name, kind in _IN_HOMES.items():
+    for name, kind in _HOME_SECRETS.items():
         path = home + b"/" + name.encode()
-        if is_file(look.tree, path):
+        if is_file(scan.tree, path):
             yield text_of(path), "", kind
     for history in (b".bash_history", b".zsh_history", b".mysql_history", b".rediscli_history"):
         path = home + b"/" + history
-        if re.search(r"pass|token|secret|-p\S", look.text(path, 4 << 20), re.IGNORECASE):
-            yield text_of(path), "what was typed there as a password", "account password"
+        if re.search(r"pass|token|secret|-p\S", scan.text(path, 4 << 20), re.IGNORECASE):
+            yield text_of(path), "passwords in the command history", "account password"
 
 
-#: Of useradd(8), as Debian and CentOS allow them.
+#: User names that useradd(8) accepts on Debian and CentOS.
 _NAME = re.compile(r"[a-z_][a-z0-9_.-]{0,31}", re.ASCII | re.IGNORECASE)
 
 
-def owners(look: Look, paths: Iterable[str], named: Iterable[str]) -> dict[str, Any]:
-    """Those of all files below ``paths``, and the users ``named``; without root. ``groups``: number by name; ``users``:
-    number and group by name."""
+def owners(scan: DiskScan, paths: Iterable[str], named: Iterable[str]) -> dict[str, Any]:
+    """Returns the owners of all files below ``paths``, plus the ``named`` users, except root. ``groups``: name ->
+    GID. ``users``: name -> UID and group.
+    """
     uids, gids = set(), set()
     for path in map(raw_of, paths):
         with suppress(OSError):
-            itself = look.tree.stat(path, follow=False)
-            for _, entry in [(path, itself), *walk(look.tree, path, skipped=lambda s: None)]:
+            itself = scan.tree.stat(path, follow=False)
+            for _, entry in [(path, itself), *walk(scan.tree, path, skipped=lambda s: None)]:
                 uids.add(entry.uid)
                 gids.add(entry.gid)
     groups = {}
-    for line in look.text(b"/etc/group").splitlines():
+    for line in scan.text(b"/etc/group").splitlines():
         name, _, number, *_ = [*line.split(":"), "", ""]
         if number.isdecimal() and int(number) and _NAME.fullmatch(name):
             groups[int(number)] = name
     users = {name: {"uid": None, "group": ""} for name in named if _NAME.fullmatch(name)}
-    for one in accounts(look):
-        if one["uid"] and (one["uid"] in uids or one["name"] in users) and _NAME.fullmatch(one["name"]):
-            users[one["name"]] = {"uid": one["uid"], "group": groups.get(one["gid"], "")}
-            gids.add(one["gid"])
+    for user in accounts(scan):
+        if user["uid"] and (user["uid"] in uids or user["name"] in users) and _NAME.fullmatch(user["name"]):
+            users[user["name"]] = {"uid": user["uid"], "group": groups.get(user["gid"], "")}
+            gids.add(user["gid"])
     return {"groups": {groups[gid]: gid for gid in sorted(gids & groups.keys())}, "users": users}
 
 
 def job(source: str, partition: str, emit: Emit) -> dict[str, Any]:
-    """For the cage."""
-    with opened(Path(source), partition=partition) as evidence:
-        document, look = survey(evidence, emit)
-        look.unseen.clear()
-        public = careful(look, "sites", lambda look: published(look, document["sites"]), NOTHING)
-        web = careful(look, "nginx", nginx, NONE)
+    """Entry point for the isolated process."""
+    with open_evidence(Path(source), partition=partition) as evidence:
+        document, scan = survey(evidence, emit)
+        scan.unseen.clear()
+        public = try_section(scan, "sites", lambda scan: site_directories(scan, document["sites"]), NO_SITES)
+        web = try_section(scan, "nginx", nginx, NO_NGINX)
         return {
             "form": evidence.form,
             "inspect": document,
-            "exposed": careful(look, "secrets", lambda look: exposed(look, document), []),
+            "exposed": try_section(scan, "secrets", lambda scan: exposed_secrets(scan, document), []),
             "published": public,
             "nginx": web,
-            "owners": owners(look, public["linked"], web["users"]),
-            "not_finished": look.unfinished,
-            "not_looked_at": list(dict.fromkeys([*document["not_looked_at"], *look.unseen])),
+            "owners": owners(scan, public["linked"], web["users"]),
+            "not_finished": scan.unfinished,
+            "not_looked_at": list(dict.fromkeys([*document["not_looked_at"], *scan.unseen])),
         }

@@ -1,1 +1,1 @@
-"""A victim's RDB and append-only files: read, copied clean, and told apart by server."""
+"""Reads a victim's RDB and append-only files, groups them by server, and makes clean copies."""

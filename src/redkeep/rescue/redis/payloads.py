@@ -9,7 +9,7 @@ from redkeep.rescue.disk.tree import text_of
 
 Kind = Literal["file to plant", "ransom note", "text"]
 
-#: How a cron line, a script from the net, a shell to somewhere or an SSH key begins.
+#: Matches a cron line, a download piped to a shell, a reverse shell, or an SSH key.
 _PAYLOAD = re.compile(
     rb"^[ \t]*+(?:\*/\d++|\*)(?:[ \t]++\S++){4}[ \t]++[^\n]{0,200}(?:curl|wget|bash|/bin/sh|python|base64|lwp-download|cd1)"
     rb"|(?:curl|wget)\b[^\n]{0,200}\|\s*+(?:ba)?sh\b"
@@ -28,12 +28,12 @@ _CRON_LINE = re.compile(
 )
 _KEY_LINE = re.compile(rb"(?:\S.*[ \t])?(?:ssh-\w+|ecdsa-sha2-\S+)[ \t]+AAAA[A-Za-z0-9+/=]{20,}(?:[ \t].*)?")
 #: An SSH key of 16,384 bits has 2,800 characters.
-_LONGEST_PLANTED = 4096
-_MOST, _MOST_PLANTED = 50, 1000
+_MAX_PLANTED_BYTES = 4096
+_MAX_SUSPECTS, _MAX_PLANTED = 50, 1000
 
 
 class Suspect(NamedTuple):
-    """``kind``: a ``file to plant`` has nothing but complete lines for cron or sshd, in line breaks."""
+    """A suspicious value. A ``file to plant`` consists only of cron or sshd lines, surrounded by line breaks."""
 
     database: int
     key: bytes
@@ -42,7 +42,7 @@ class Suspect(NamedTuple):
 
 
 def payload_in(data: bytes) -> str:
-    """The line that may be an intruder's, or nothing."""
+    """Returns the suspicious line in the data, or ""."""
     match = _PAYLOAD.search(data) or _NOTE.search(data)
     return _line(data[match.start() :]) if match else ""
 
@@ -51,20 +51,20 @@ def _line(data: bytes) -> str:
     return text_of(re.split(rb"[\n\0]", data[:160].lstrip())[0])
 
 
-def kind_of(value: bytes, *, string: bool = True) -> tuple[str, Kind] | None:
-    """The line that shows it, and what it is. ``string``: it is a key's whole value. Only that can be a file to plant."""
+def classify_value(value: bytes, *, string: bool = True) -> tuple[str, Kind] | None:
+    """Returns the suspicious line and its kind. Only a key's whole value (``string``) can be a file to plant."""
     if len(value) <= 12:
         return None
-    if string and _to_plant(value):
+    if string and _is_file_to_plant(value):
         return _line(value.lstrip()), "file to plant"
     if line := payload_in(value):
         return line, "ransom note" if _NOTE.search(value) else "text"
     return None
 
 
-def _to_plant(value: bytes) -> bool:
-    """The line breaks part the lines from the rest of the RDB file, which cron and sshd skip."""
-    if len(value) > _LONGEST_PLANTED:
+def _is_file_to_plant(value: bytes) -> bool:
+    """Surrounding line breaks separate the payload from the rest of the RDB file, which cron and sshd skip."""
+    if len(value) > _MAX_PLANTED_BYTES:
         return False
     lines = value.strip()
     before, _, after = value.partition(lines)
@@ -74,8 +74,8 @@ def _to_plant(value: bytes) -> bool:
     return any(all(pattern.fullmatch(line) for line in each) for pattern in (_CRON_LINE, _KEY_LINE))
 
 
-def collect(found: list[Suspect], database: int, key: bytes, value: bytes, *, string: bool = True) -> None:
-    """Many harmless texts leave room for the files to plant."""
-    one = kind_of(value, string=string) if len(found) < _MOST_PLANTED else None
-    if one and (one[1] == "file to plant" or len(found) < _MOST):
-        found.append(Suspect(database, key, *one))
+def collect(suspects: list[Suspect], database: int, key: bytes, value: bytes, *, string: bool = True) -> None:
+    """Records a suspicious value. Other kinds have a lower limit, so that they cannot crowd out files to plant."""
+    match = classify_value(value, string=string) if len(suspects) < _MAX_PLANTED else None
+    if match and (match[1] == "file to plant" or len(suspects) < _MAX_SUSPECTS):
+        suspects.append(Suspect(database, key, *match))

@@ -1,7 +1,7 @@
-"""Makes the copy of a dead server's data that a clean engine may load, and says what is not in it.
+"""Copies a dead server's data into a form that a clean engine can load, and reports what was left out.
 
-WORK/engine/dump.rdb or WORK/engine/appendonly.aof (an RDB file as preamble, and commands behind it)
-WORK/engine/scripts.jsonl  functions and Lua scripts, each as a JSON document with its code; for reading, never for running
+WORK/engine/dump.rdb or WORK/engine/appendonly.aof (an RDB preamble, then commands)
+WORK/engine/scripts.jsonl  the code of functions and Lua scripts, one JSON document each; for review, never run
 """
 
 from __future__ import annotations
@@ -21,20 +21,20 @@ from typing import IO, Any
 
 from redkeep.errors import EvidenceError, RedkeepError, UsageError
 from redkeep.model.events import Emit, Note
-from redkeep.rescue.disk.source import Evidence, opened, refuse_inside, require_space
+from redkeep.rescue.disk.source import Evidence, open_evidence, refuse_inside, require_space
 from redkeep.rescue.disk.tree import Content, pieces, raw_of, reason, text_of
-from redkeep.rescue.inspection.looking import Look, index
+from redkeep.rescue.inspection.looking import DiskScan, index
 from redkeep.rescue.inspection.redis import redis_data, saved_for_intruder
-from redkeep.rescue.redis.aof import AofReader, Flush, Keys, Log
-from redkeep.rescue.redis.datasets import DataSet, loose_file, meant, named
-from redkeep.rescue.redis.rdb import DamagedRdb, Part, Rdb, chosen, is_rdb, write
-from redkeep.rescue.workplace import private
-from redkeep.run.progress import Pace
+from redkeep.rescue.redis.aof import AofReader, AofSummary, Flush, KeyCounter
+from redkeep.rescue.redis.datasets import DataSet, dataset_at, default_dataset, is_redis_file
+from redkeep.rescue.redis.rdb import DamagedRdb, Rdb, RdbRecord, is_rdb, select_ranges, write_ranges
+from redkeep.rescue.workplace import open_private
+from redkeep.run.progress import ProgressMeter
 
 RDB, AOF, SCRIPTS = "engine/dump.rdb", "engine/appendonly.aof", "engine/scripts.jsonl"
 _BLOCK = 4096
-#: More databases than anybody has; the engine makes room for each.
-_MOST_DATABASES = 1 << 14
+#: Far above real use. The engine allocates memory for each database.
+_MAX_DATABASES = 1 << 14
 
 
 def job(
@@ -48,31 +48,44 @@ def job(
     traces: bool,
     emit: Emit,
 ) -> dict[str, Any]:
-    """For the cage. ``flush``: before which flush an append-only file is cut; 0: none, -1: the one that took the most.
-    ``traces``: search the disk for what an intruder let Redis save, even where ``path`` names the data.
+    """Runs in the isolated process. Writes the copy to ``work`` and returns a description of it.
 
-    Returns what is in the copy; the files are in ``work``. Raises ``UsageError`` where it is not plain which data is
-    meant, ``EvidenceError`` where nothing of it can be read, ``RefusedError`` for a working directory in the evidence.
+    ``flush``: cut an append-only file before this flush (0: do not cut, -1: the flush that removed the most keys).
+    ``traces``: search the disk for files that an intruder made Redis save, even if ``path`` is given.
+
+    Raises ``UsageError`` if the choice of data is ambiguous, ``EvidenceError`` if it is unreadable, and
+    ``RefusedError`` if ``work`` is inside the evidence.
     """
     where, inner = Path(source), path
-    if where.is_file() and loose_file(where):
+    if where.is_file() and is_redis_file(where):
         if path:
             raise UsageError("a file, and a path in it", where=source, next="leave the path out")
         where, inner = where.parent, where.name
-    with opened(where, partition=partition) as evidence:
-        if not loose_file(Path(source)):
+    with open_evidence(where, partition=partition) as evidence:
+        if not is_redis_file(Path(source)):
             refuse_inside(evidence.where, Path(work), "working directory")
         configurations: list[dict[str, Any]] = []
         files: list[dict[str, Any]] = []
-        found: list[DataSet] = []
+        datasets: list[DataSet] = []
         if not inner or (traces and path):
             emit(Note("looking for data of Redis"))
-            whole = index(evidence.tree, lambda n: emit(Note(f"looked at {n:,} files")))
-            configurations, files, found = redis_data(Look(evidence.tree, whole))
-        data = named(evidence.tree, os.fsencode(inner)) if inner else meant(found, evidence.tree.where)
-        others = [] if inner else sorted((one for one in found if one is not data), key=lambda one: -one.most)
-        notes = [*data.notes, *(f"there is also {one.title}; name it to take that" for one in others[:5])]
-        if data.kind == "rdb" and not inner and any(one["appendonly"] == "yes" for one in configurations):
+            disk_index = index(evidence.tree, lambda n: emit(Note(f"looked at {n:,} files")))
+            configurations, files, datasets = redis_data(DiskScan(evidence.tree, disk_index))
+        data = (
+            dataset_at(evidence.tree, os.fsencode(inner))
+            if inner
+            else default_dataset(datasets, evidence.tree.where)
+        )
+        others = (
+            []
+            if inner
+            else sorted((item for item in datasets if item is not data), key=lambda item: -item.recoverable)
+        )
+        notes = [
+            *data.notes,
+            *(f"there is also {item.title}; pass that path to use it" for item in others[:5]),
+        ]
+        if data.kind == "rdb" and not inner and any(item["appendonly"] == "yes" for item in configurations):
             notes.append(
                 "the old configuration says appendonly yes: a server with that setting and only an RDB file starts empty. "
                 "Start it with appendonly no, then CONFIG SET appendonly yes"
@@ -82,8 +95,8 @@ def job(
             prepared = _Preparation(evidence, data, Path(work), with_scripts, with_modules, emit).run(flush)
             return prepared | {
                 "unreplayed_journal": evidence.journal,
-                "other_data": [one.as_json() for one in others],
-                "traces": saved_for_intruder(configurations, [raw_of(one["path"]) for one in files]),
+                "other_data": [item.as_json() for item in others],
+                "traces": saved_for_intruder(configurations, [raw_of(item["path"]) for item in files]),
             }
         except OSError as error:
             if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
@@ -93,8 +106,8 @@ def job(
             ) from None
 
 
-class _UpToDamage(Content):
-    """A file of the evidence up to the first byte that cannot be read: as if it ended there. ``problem`` says why."""
+class _ReadablePrefix(Content):
+    """A file that appears to end at its first unreadable byte. ``problem`` gives the reason."""
 
     def __init__(self, content: Content) -> None:
         vars(self).update(vars(content))
@@ -105,12 +118,12 @@ class _UpToDamage(Content):
         try:
             return super().read(offset, length)
         except OSError as error:
-            found = b""
+            data = b""
             with contextlib.suppress(OSError):
-                while len(found) < length:
-                    found += super().read(offset + len(found), min(_BLOCK, length - len(found)))
-            self.size, self.problem = offset + len(found), reason(error)
-            return found
+                while len(data) < length:
+                    data += super().read(offset + len(data), min(_BLOCK, length - len(data)))
+            self.size, self.problem = offset + len(data), reason(error)
+            return data
 
 
 class _Preparation:
@@ -126,7 +139,7 @@ class _Preparation:
         self._tree, self._data, self._work, self._emit = evidence.tree, data, work, emit
         self._with_scripts, self._with_modules = with_scripts, with_modules
         self._notes = list(data.notes)
-        self._keys = Keys()
+        self._keys = KeyCounter()
         self._done = 0
 
     def run(self, flush: int) -> dict[str, Any]:
@@ -139,12 +152,12 @@ class _Preparation:
         with ExitStack() as stack:
             contents = [(text_of(p), stack.enter_context(self._open(p))) for p in self._data.files]
             total = sum(content.size for _, content in contents)
-            self._pace = Pace("copying", total, self._emit)
-            # the copy, and what the engine saves of it; compressed, as it was
+            self._pace = ProgressMeter("copying", total, self._emit)
+            # Space for the copy and for the engine's saved file, both compressed like the original.
             require_space(self._work, total * 2 + (16 << 20), "name a directory on a larger disk: --work DIR")
-            with private(self._work / SCRIPTS) as scripts:
+            with open_private(self._work / SCRIPTS) as scripts:
                 self._scripts = scripts
-                document = self._copied(contents, flush)
+                document = self._copy(contents, flush)
             for path, content in contents:
                 if content.problem:
                     document["damaged"] = True
@@ -158,12 +171,12 @@ class _Preparation:
                 "notes": self._notes,
             }
 
-    def _copied(self, contents: Sequence[tuple[str, Content]], flush: int) -> dict[str, Any]:
-        """An append-only file may begin with an RDB file."""
+    def _copy(self, contents: Sequence[tuple[str, Content]], flush: int) -> dict[str, Any]:
+        """Writes the copy and describes it. An append-only file may begin with an RDB preamble."""
         is_log = self._data.kind == "aof"
         base, log = None, None
         dropped = {"functions": 0, "scripts": 0, "module keys": 0, "modules": 0}
-        with private(self._work / (AOF if is_log else RDB)) as file:
+        with open_private(self._work / (AOF if is_log else RDB)) as file:
             if not is_log or is_rdb(contents[0][1].read(0, 9)):
                 base = self._copy_rdb(*contents[0], file, dropped)
             if is_log:
@@ -173,14 +186,14 @@ class _Preparation:
                     flush, copied = self._cut(log, flush)
                     file.truncate(begin + copied)
         if log:
-            self._tell(log)
+            self._add_aof_notes(log)
         lost = base is not None and bool(base.problem) and (is_log or not base.later)
         databases = max(
             16, log.databases if log else 0, *(number + 1 for number in (base.keys if base else ()))
         )
-        if databases > _MOST_DATABASES:
+        if databases > _MAX_DATABASES:
             raise EvidenceError(
-                f"it names database {databases - 1}, which is no database that anybody has",
+                f"it names database {databases - 1}, which is implausibly high",
                 where="the data",
                 next="a damaged file: an older copy may be better",
             )
@@ -188,8 +201,12 @@ class _Preparation:
             "rdb": base.as_json() if base else None,
             "aof": asdict(replace(log, suspects=[])) | {"cut_before_flush": flush or None} if log else None,
             "suspects": [
-                {"database": one.database, "key": text_of(one.key), "key_base64": b64encode(one.key).decode()}
-                for one in {
+                {
+                    "database": suspect.database,
+                    "key": text_of(suspect.key),
+                    "key_base64": b64encode(suspect.key).decode(),
+                }
+                for suspect in {
                     (s.database, s.key): s for part in (base, log) if part for s in part.suspects
                 }.values()
             ],
@@ -199,9 +216,9 @@ class _Preparation:
             "damaged": lost or bool(log and log.damaged),
         }
 
-    def _open(self, path: bytes) -> _UpToDamage:
+    def _open(self, path: bytes) -> _ReadablePrefix:
         try:
-            return _UpToDamage(self._tree.open(path))
+            return _ReadablePrefix(self._tree.open(path))
         except OSError as error:
             where = f"{self._tree.where}: {text_of(path)}"
             raise EvidenceError(
@@ -215,12 +232,11 @@ class _Preparation:
         self._scripts.write(json.dumps({"what": kind, "code": text_of(code)}).encode() + b"\n")
 
     def _copy_rdb(self, path: str, content: Content, file: IO[bytes], dropped: dict[str, int]) -> Rdb:
-        """As it is where nothing is wrong or left out; else piece by piece, with an end and without a checksum.
-
-        ``dropped`` counts what is left out.
+        """Copies an RDB file unchanged, or without checksum if parts are damaged or left out (counted in
+        ``dropped``).
         """
 
-        def keep(part: Part) -> bool:
+        def keep(part: RdbRecord) -> bool:
             if self._data.kind == "aof":
                 self._keys.part(part)
             if part.kind in ("function", "script"):
@@ -233,41 +249,41 @@ class _Preparation:
             return not (code or module)
 
         try:
-            found, kept = chosen(content, keep)
+            rdb, kept = select_ranges(content, keep)
         except DamagedRdb as error:
             where = f"{self._tree.where}: {path}"
             raise EvidenceError(f"not an RDB file: {error}", where=where, next="name another file") from None
-        if found.later and not found.whole:
+        if rdb.later and not rdb.whole:
             file.writelines(pieces(content, 0, content.size))
-        elif not found.whole or any(dropped.values()):
-            write(file, content, found, kept)
+        elif not rdb.whole or any(dropped.values()):
+            write_ranges(file, content, rdb, kept)
         else:
-            file.writelines(pieces(content, 0, found.end))
-        if found.problem and not found.later:
-            stated = sum(found.stated.values())
+            file.writelines(pieces(content, 0, rdb.end))
+        if rdb.problem and not rdb.later:
+            stated = sum(rdb.stated.values())
             of = f" of the {stated:,} that it says it had" if stated else ""
             self._notes.append(
-                f"{path} is damaged ({found.problem}): {sum(found.keys.values()):,} keys before that were read{of}; "
+                f"{path} is damaged ({rdb.problem}): {sum(rdb.keys.values()):,} keys before that were read{of}; "
                 "the rest is lost"
             )
         if dropped["module keys"]:
             self._notes.append(
-                f"{dropped['module keys']:,} keys of modules ({', '.join(sorted(found.modules))}) are not in the copy: "
+                f"{dropped['module keys']:,} keys of modules ({', '.join(sorted(rdb.modules))}) are not in the copy: "
                 "only a server with that module reads them (--server)"
             )
-        return found
+        return rdb
 
     def _commands(
         self, contents: Sequence[tuple[str, Content]], base: Rdb | None, put: Callable[[bytes], object]
-    ) -> Log:
-        """What is behind ``base``, the RDB file at the begin of the first one."""
+    ) -> AofSummary:
+        """Copies the commands that follow ``base``, the RDB preamble of the first file."""
         reader = AofReader(
             self._keys,
             put=put,
             keep_script=self._keep_script,
             with_scripts=self._with_scripts,
             tick=self._tick,
-            look=True,
+            find_suspects=True,
         )
         self._done = begin = 0
         if base:
@@ -280,12 +296,12 @@ class _Preparation:
                 raise EvidenceError(what, where=path, next=hint) from None
             begin = 0
             self._done += content.size
-        return reader.found
+        return reader.summary
 
-    def _cut(self, log: Log, number: int) -> tuple[int, int]:
-        """The number of the flush that is meant, and how many bytes of the copy were before it."""
-        worst = max(log.flushes, key=lambda one: (one.keys, -one.number), default=None)
-        flush = worst if number < 0 else next((one for one in log.flushes if one.number == number), None)
+    def _cut(self, log: AofSummary, number: int) -> tuple[int, int]:
+        """Returns the number of the chosen flush, and the number of bytes copied before it."""
+        worst = max(log.flushes, key=lambda f: (f.keys, -f.number), default=None)
+        flush = worst if number < 0 else next((f for f in log.flushes if f.number == number), None)
         if flush is None:
             what = (
                 f"there is no flush {number} in it"
@@ -298,12 +314,12 @@ class _Preparation:
         del log.damaged[flush.damaged :]
         return flush.number, flush.copied
 
-    def _tell(self, copied: Log) -> None:
+    def _add_aof_notes(self, copied: AofSummary) -> None:
         note = self._notes.append
         if copied.damaged:
-            told = ", ".join(f"{p['file']} {p['from']}-{p['to']}" for p in copied.damaged[:5])
+            listing = ", ".join(f"{p['file']} {p['from']}-{p['to']}" for p in copied.damaged[:5])
             note(
-                f"{len(copied.damaged)} damaged pieces, {copied.damaged_bytes:,} bytes, are not in the copy ({told}); "
+                f"{len(copied.damaged)} damaged pieces, {copied.damaged_bytes:,} bytes, are not in the copy ({listing}); "
                 "what was changed there is lost"
             )
             if any(p["database_unsure"] for p in copied.damaged):
@@ -315,22 +331,22 @@ class _Preparation:
         if copied.transactions_cut:
             note(f"{copied.transactions_cut} transactions without an end are not in the copy")
         if copied.flushes and not copied.commands_after_the_cut:
-            told = "; ".join(_flush_text(f) for f in copied.flushes[:5])
-            note(f"it was flushed: {told}. --before-flush cuts at the one that took the most")
+            listing = "; ".join(_flush_text(f) for f in copied.flushes[:5])
+            note(f"it was flushed: {listing}. --before-flush cuts at the one that removed the most keys")
         if copied.commands_after_the_cut:
             note(
                 f"cut before the flush: {copied.commands_after_the_cut:,} commands from there on are not in the copy"
             )
-        odd = {
+        unexpected = {
             k: v
             for k, v in copied.left_out.items()
             if k not in ("eval", "evalsha", "script", "function", "fcall")
         }
-        if odd:
-            told = ", ".join(
-                f"{re.sub(r'[^a-z0-9_.|-]', '?', k).upper()} {v:,}" for k, v in list(odd.items())[:8]
+        if unexpected:
+            listing = ", ".join(
+                f"{re.sub(r'[^a-z0-9_.|-]', '?', k).upper()} {v:,}" for k, v in list(unexpected.items())[:8]
             )
-            note(f"commands that do not belong there, or to modules, are not in the copy: {told}")
+            note(f"commands that do not belong there, or to modules, are not in the copy: {listing}")
         if copied.scripts_and_functions and not self._with_scripts:
             note(
                 f"{copied.scripts_and_functions:,} scripts and functions were not run; what they wrote is lost "

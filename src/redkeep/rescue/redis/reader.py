@@ -1,30 +1,27 @@
-"""Reads files of Redis piece by piece: lines of append-only files, and the lengths and strings of RDB files.
-
-Nothing is believed before it is bounded.
-"""
+"""Reads the lines of append-only files, and the lengths and strings of RDB files. All lengths are checked first."""
 
 from __future__ import annotations
 
 from redkeep.rescue.disk.tree import CHUNK, Content
 
-_LONGEST_LINE = 4096
+_MAX_LINE = 4096
 
 
 class DamagedRdb(ValueError):
-    """It says something that no server writes."""
+    """The file contains something that no server writes."""
 
 
-class Ended(DamagedRdb):
-    """It ends in the middle."""
+class UnexpectedEnd(DamagedRdb):
+    """The file is truncated."""
 
 
 class Reader:
-    """Reads on from a place in a file. ``DamagedRdb`` for what no server writes, ``OSError`` where it cannot be read."""
+    """Reads sequentially from an offset. Raises ``DamagedRdb`` for invalid data, ``OSError`` for unreadable data."""
 
     def __init__(self, content: Content, begin: int) -> None:
         self._content = content
         self._buffer = b""
-        self._start = begin  # of the buffer
+        self._start = begin  # file offset of the buffer
         self._position = 0
 
     @property
@@ -32,13 +29,13 @@ class Reader:
         return self._start + self._position
 
     def _fill(self, begin: int, count: int) -> None:
-        """Goes to a place, and reads from there."""
+        """Refills the buffer from offset ``begin``."""
         if begin + count > self._content.size:
-            raise Ended(f"it ends in the middle, at {self._content.size} bytes")
+            raise UnexpectedEnd(f"it ends in the middle, at {self._content.size} bytes")
         self._start, self._position = begin, 0
         self._buffer = self._content.read(begin, max(count, CHUNK)) if count else b""
         if len(self._buffer) < count:  # the rest cannot be read
-            raise Ended(f"it ends in the middle, at {begin + len(self._buffer)} bytes")
+            raise UnexpectedEnd(f"it ends in the middle, at {begin + len(self._buffer)} bytes")
 
     def take(self, count: int) -> bytes:
         if self._position + count > len(self._buffer):
@@ -53,19 +50,19 @@ class Reader:
             self._fill(self.at + count, 0)
 
     def line(self) -> bytes | None:
-        """Without its end; None at the end of the file."""
+        """Returns the next line without its line ending, or None at the end of the file."""
         end = self._buffer.find(b"\n", self._position)
         if end < 0:
-            left = min(self._content.size - self.at, _LONGEST_LINE)
+            left = min(self._content.size - self.at, _MAX_LINE)
             if left <= 0:
                 return None
             self._fill(self.at, left)
             end = self._buffer.find(b"\n")
             if end < 0:
-                raise (Ended if left < _LONGEST_LINE else DamagedRdb)("a line without an end")
-        found = self._buffer[self._position : end]
+                raise (UnexpectedEnd if left < _MAX_LINE else DamagedRdb)("a line without an end")
+        data = self._buffer[self._position : end]
         self._position = end + 1
-        return found.rstrip(b"\r")
+        return data.rstrip(b"\r")
 
     def byte(self) -> int:
         if self._position < len(self._buffer):
@@ -87,31 +84,31 @@ class Reader:
             return int.from_bytes(self.take(4), "big"), False
         if first == 0x81:
             return int.from_bytes(self.take(8), "big"), False
-        raise DamagedRdb(f"a length that is none, at {self.at}")
+        raise DamagedRdb(f"an invalid length, at {self.at}")
 
     def count(self) -> int:
-        found, special = self.length()
+        value, special = self.length()
         if special:
-            raise DamagedRdb(f"a length that is none, at {self.at}")
-        return found
+            raise DamagedRdb(f"an invalid length, at {self.at}")
+        return value
 
-    def string(self, most: int) -> bytes | None:
-        """A string; None where it is longer than ``most``, which skips it."""
+    def string(self, limit: int) -> bytes | None:
+        """Returns the next string. Skips it and returns None if it is longer than ``limit``."""
         size, special = self.length()
         if not special:
-            if size <= most:
+            if size <= limit:
                 return self.take(size)
             self.skip(size)
             return None
         if size in (0, 1, 2):
             return str(int.from_bytes(self.take(1 << size), "little", signed=True)).encode()
         if size != 3:
-            raise DamagedRdb(f"a string that is none, at {self.at}")
+            raise DamagedRdb(f"an invalid string, at {self.at}")
         packed, whole = self.count(), self.count()
-        if whole > most or packed > most:
+        if whole > limit or packed > limit:
             self.skip(packed)
             return None
-        return unpacked(self.take(packed), whole)
+        return lzf_decompress(self.take(packed), whole)
 
     def skip_string(self) -> None:
         size, special = self.length()
@@ -124,19 +121,19 @@ class Reader:
             self.count()
             self.skip(packed)
         else:
-            raise DamagedRdb(f"a string that is none, at {self.at}")
+            raise DamagedRdb(f"an invalid string, at {self.at}")
 
 
-def unpacked(data: bytes, size: int) -> bytes:
-    """LZF, as Marc Lehmann's liblzf writes it."""
-    found = bytearray()
+def lzf_decompress(data: bytes, size: int) -> bytes:
+    """Decompresses LZF (Marc Lehmann's liblzf)."""
+    out = bytearray()
     at = 0
     try:
-        while at < len(data) and len(found) <= size:
+        while at < len(data) and len(out) <= size:
             control = data[at]
             at += 1
             if control < 32:
-                found += data[at : at + control + 1]
+                out += data[at : at + control + 1]
                 at += control + 1
                 continue
             length = control >> 5
@@ -145,11 +142,11 @@ def unpacked(data: bytes, size: int) -> bytes:
                 at += 1
             back = ((control & 0x1F) << 8) + data[at] + 1
             at += 1
-            begin = len(found) - back
+            begin = len(out) - back
             if begin < 0:
                 raise DamagedRdb("a compressed string that is damaged")
             for i in range(length + 2):
-                found.append(found[begin + i])
+                out.append(out[begin + i])
     except IndexError:
         raise DamagedRdb("a compressed string that is damaged") from None
-    return bytes(found[:size])
+    return bytes(out[:size])

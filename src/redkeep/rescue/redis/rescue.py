@@ -1,4 +1,4 @@
-"""Brings the Redis data of a dead or broken-into server back: into a clean RDB file, and into a running deployment."""
+"""Recovers the Redis data of a dead or compromised server, into a clean RDB file and a running deployment."""
 
 from __future__ import annotations
 
@@ -18,47 +18,47 @@ from typing import Any
 from redkeep.errors import EvidenceError, RedkeepError, UsageError, WireError
 from redkeep.keys.comparing import Difference, compare
 from redkeep.keys.copying import copy, copy_functions
-from redkeep.keys.engine import Binary, CleanEngine, Load, ReadingFailed, binary_at, loaded
+from redkeep.keys.engine import Binary, CleanEngine, LoadOptions, ReadingFailed, binary_at, run_engine
 from redkeep.keys.primaries import Primaries
 from redkeep.model.engine import Capability, Engine, Version, oldest_that_reads
 from redkeep.model.events import Emit, Note
-from redkeep.rescue.cage import caged
-from redkeep.rescue.disk.helperhost import absolute, remote
+from redkeep.rescue.cage import run_isolated
+from redkeep.rescue.disk.helperhost import absolute, parse_remote
 from redkeep.rescue.disk.source import refuse_inside
 from redkeep.rescue.disk.tree import text_of
-from redkeep.rescue.redis.datasets import DataSet, loose_file
-from redkeep.rescue.redis.payloads import kind_of
-from redkeep.rescue.workplace import claimed, private, require_same, write_whole
+from redkeep.rescue.redis.datasets import DataSet, is_redis_file
+from redkeep.rescue.redis.payloads import classify_value
+from redkeep.rescue.workplace import lock_output, open_private, require_same, write_atomic
 
-#: Values that an engine refuses are left out one after the other; with more of them than this, the file is beyond help.
-_MOST_REFUSED = 32
+#: Values that the engine rejects are dropped one at a time. Give up on the file after this many.
+_MAX_REFUSED = 32
 
 
 @dataclass
-class Loading:
-    """What was loaded, and what it lacks. ``refused``: keys whose values the engine found damaged."""
+class LoadState:
+    """Load options and the problems so far. ``refused``: keys whose values the engine rejected as damaged."""
 
-    load: Load
+    load: LoadOptions
     refused: list[dict[str, Any]] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
 
 
-def how_to_load(prepared: dict[str, Any], engine: Engine) -> Loading:
-    """Raises ``EvidenceError`` where this engine cannot read the file, with the name of one that can."""
-    loading = Loading(Load(prepared["kind"] == "aof", prepared["databases"]))
+def plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
+    """Chooses load options. Raises ``EvidenceError``, naming a suitable version, if the engine cannot read the file."""
+    loading = LoadState(LoadOptions(prepared["kind"] == "aof", prepared["databases"]))
     rdb = prepared["rdb"]
     if rdb is None:
         return loading
     writer = Engine(rdb["flavor"], Version(0))
-    reads = engine.reads_rdb_of(writer)
-    if rdb["rdb_version"] <= reads:
+    max_version = engine.reads_rdb_of(writer)
+    if rdb["rdb_version"] <= max_version:
         return loading
-    told = f"RDB version {rdb['rdb_version']}, written by {rdb['flavor'].capitalize()} {rdb['written_by'] or '(unknown)'}"
+    origin = f"RDB version {rdb['rdb_version']}, written by {rdb['flavor'].capitalize()} {rdb['written_by'] or '(unknown)'}"
     nothing_new = not prepared["own_types"] and not prepared["damaged"] and rdb["keys_exact"]
     if nothing_new and engine.supports(Capability.RELAXED_RDB):
         loading.load = replace(loading.load, relaxed=True)
         loading.notes.append(
-            f"{told}, is later than {engine.name} knows, and holds nothing that is new in it; it was loaded"
+            f"{origin}, is newer than {engine.name} supports, but uses no new features; it was loaded"
         )
         return loading
     oldest = oldest_that_reads(rdb["flavor"], rdb["rdb_version"])
@@ -68,61 +68,62 @@ def how_to_load(prepared: dict[str, Any], engine: Engine) -> Loading:
         else "the one that wrote it"
     )
     raise EvidenceError(
-        f"{told}: {engine.name} reads {rdb['flavor'].capitalize()}'s up to version {reads}",
+        f"{origin}: {engine.name} reads {rdb['flavor'].capitalize()}'s up to version {max_version}",
         where=prepared["files"][0]["path"],
         next=f"name a server that does, {which}: --server PATH"
         + (" (leave --server out: the bundled one does)" if oldest and rdb["flavor"] == "valkey" else ""),
     )
 
 
-async def fill(
-    stack: AsyncExitStack, work: Path, binary: Binary, loading: Loading, emit: Emit
+async def load_copy(
+    stack: AsyncExitStack, work: Path, binary: Binary, loading: LoadState, emit: Emit
 ) -> CleanEngine:
-    """The engine with the copy in it. A value that it refuses is left out of the copy, and named in ``loading``."""
+    """Starts an engine on the copy. Values that it rejects are removed from the copy and recorded in ``loading``."""
     while True:
         try:
-            return await stack.enter_async_context(loaded(work / "engine", binary, loading.load, emit))
+            return await stack.enter_async_context(run_engine(work / "engine", binary, loading.load, emit))
         except ReadingFailed as failed:
-            # a server since 7.0 moves a single append-only file into a folder before it reads it
+            # Since 7.0, a server moves a single append-only file into a folder before reading it.
             folder = work / "engine"
             if (moved := folder / "appendonlydir" / "appendonly.aof").exists():
                 moved.replace(folder / "appendonly.aof")
             shutil.rmtree(folder / "appendonlydir", ignore_errors=True)
-            told = failed.told.lower()
-            if "checksum" in told and loading.load.checksum:
+            reason = failed.reason.lower()
+            if "checksum" in reason and loading.load.checksum:
                 loading.load = replace(loading.load, checksum=False)
                 loading.notes.append(
                     "the checksum of the file is wrong: something in it was changed; it was loaded all the same, and "
                     "values may be damaged"
                 )
                 continue
-            if "handle rdb format" in told:
-                what = f"of a later version than the engine reads: {failed.told}"
+            if "handle rdb format" in reason:
+                what = f"of a later version than the engine reads: {failed.reason}"
                 hint = "name the server that wrote it, or a later one: --server PATH"
                 raise EvidenceError(what, where=failed.where, next=hint) from None
-            if failed.offset is None or len(loading.refused) >= _MOST_REFUSED:
+            if failed.offset is None or len(loading.refused) >= _MAX_REFUSED:
                 raise
             file = "engine/appendonly.aof" if loading.load.aof else "engine/dump.rdb"
             arguments = {"work": str(work), "file": file, "offset": failed.offset}
-            dropped = await caged("redkeep.rescue.redis.rdb:without_part", arguments, emit)
+            dropped = await run_isolated("redkeep.rescue.redis.rdb:without_part", arguments, emit)
             if not dropped:
                 raise
-            loading.refused.append(dropped | {"why": failed.told})
+            loading.refused.append(dropped | {"why": failed.reason})
             emit(Note(f"the engine refuses the value of {dropped['key'][:60]!r}; loading without it"))
 
 
 RESULT, REPORT, DATA = "clean.rdb", "report.json", "data.json"
 SCRIPTS, INTRUDERS, CONFLICTS = "scripts.jsonl", "intruders.jsonl", "conflicts.jsonl"
-_MOST_NAMED, _MOST_DIFFERING = 100, 1000
+_MAX_LISTED, _MAX_DIFFERING = 100, 1000
 
 
 @dataclass(frozen=True)
-class Options:
-    """``data``: a path in the source; empty: what is found there. ``server``: another engine than the bundled one.
+class RescueOptions:
+    """``data``: a path in the source (default: search for it). ``server``: an engine to use instead of the bundled
+    one.
 
-    ``flush``: before which flush an append-only file is cut; 0: none, -1: the one that took the most keys.
-    ``flush_meant``: the user says that the flushes were the application's own.
-    ``databases``: only these go into the target; empty: all.
+    ``flush``: cut an append-only file before this flush (0: do not cut, -1: the flush that removed the most keys).
+    ``flush_meant``: the user confirms that the application flushed on purpose.
+    ``databases``: the databases to import (default: all).
     """
 
     source: Path
@@ -140,7 +141,7 @@ class Options:
 
     @property
     def identity(self) -> dict[str, Any]:
-        """What makes it another rescue."""
+        """The options that distinguish one rescue from another."""
         return {
             "source": absolute(self.source),
             "data": self.data,
@@ -154,32 +155,30 @@ class Options:
 
 
 async def rescue_redis(
-    options: Options, target: contextlib.AbstractAsyncContextManager[Primaries] | None, emit: Emit
+    options: RescueOptions, target: contextlib.AbstractAsyncContextManager[Primaries] | None, emit: Emit
 ) -> dict[str, Any]:
-    """The document of ``--json``. Without a target the result is the file alone. Run again after whatever ended it, it
-    copies what is missing in the target.
+    """Returns the ``--json`` document. Without a target, only writes the file. A rerun copies what the target lacks.
 
-    Raises ``UsageError`` where it is not plain which data is meant, ``EvidenceError`` where nothing can be read,
-    ``RefusedError`` (a working directory in the evidence, no room, a Cluster without such a database), and what
-    connecting and writing to the target raises.
+    Raises ``UsageError`` if the choice of data is ambiguous, ``EvidenceError`` if it is unreadable, ``RefusedError``
+    (working directory inside the evidence, no space, database missing in a Cluster), and errors from the target.
     """
     began = time.monotonic()
-    if not options.source.exists() and not remote(str(options.source)):
+    if not options.source.exists() and not parse_remote(str(options.source)):
         raise UsageError("no such file or directory", where=str(options.source), next="check the path")
-    if options.data and loose_file(options.source):
+    if options.data and is_redis_file(options.source):
         what = "a file of Redis, and a path in it"
         raise UsageError(what, where=str(options.source), next="leave the path out")
     refuse_inside(options.source, options.work, "working directory")
     binary = await binary_at(options.server, emit)
     async with contextlib.AsyncExitStack() as stack:
-        # first: a wrong password is told before an hour of loading
+        # Connect first, so that a wrong password fails before an hour of loading.
         to = await stack.enter_async_context(target) if target else None
-        stack.enter_context(claimed(options.work, options.identity, "--work"))
+        stack.enter_context(lock_output(options.work, options.identity, "--work"))
         try:
-            document = await _rescued(options, binary, to, emit)
+            document = await _rescue(options, binary, to, emit)
             document["seconds"] = round(time.monotonic() - began, 2)
-            write_whole(options.work / REPORT, json.dumps(document, indent=1) + "\n")
-        except OSError as error:  # what is read there is the cage's; this is about our own files
+            write_atomic(options.work / REPORT, json.dumps(document, indent=1) + "\n")
+        except OSError as error:  # from our own files: only the isolated process reads the evidence
             raise RedkeepError(
                 f"cannot write: {error.strerror or error}",
                 where=str(options.work),
@@ -188,8 +187,8 @@ async def rescue_redis(
         return document
 
 
-async def _rescued(options: Options, binary: Binary, to: Primaries | None, emit: Emit) -> dict[str, Any]:
-    """From the evidence to the clean file, and on into the target with the same engine."""
+async def _rescue(options: RescueOptions, binary: Binary, to: Primaries | None, emit: Emit) -> dict[str, Any]:
+    """Writes the clean file from the evidence, then copies from the same engine to the target."""
     shutil.rmtree(options.work / "engine", ignore_errors=True)
     (options.work / "engine").mkdir(mode=0o700)
     arguments = {
@@ -203,17 +202,17 @@ async def _rescued(options: Options, binary: Binary, to: Primaries | None, emit:
         "flush": options.flush,
         "traces": options.without_intruders,
     }
-    prepared = await caged("redkeep.rescue.redis.prepare:job", arguments, emit)
+    prepared = await run_isolated("redkeep.rescue.redis.prepare:job", arguments, emit)
     data = {"files": prepared["files"], "written": (prepared["rdb"] or {}).get("written_at")}
-    # another disk may have the path of an earlier one, whose data is only here now
+    # A different disk may reuse an earlier path. Do not overwrite what may be the only copy of the earlier data.
     if (options.work / RESULT).exists():
         require_same(options.work / DATA, data, "--work NEW-DIRECTORY")
-    write_whole(options.work / DATA, json.dumps(data) + "\n")
+    write_atomic(options.work / DATA, json.dumps(data) + "\n")
     (options.work / "engine" / SCRIPTS).replace(options.work / SCRIPTS)
-    loading = how_to_load(prepared, binary.engine)
+    loading = plan_load(prepared, binary.engine)
     async with contextlib.AsyncExitStack() as stack:
-        engine = await fill(stack, options.work, binary, loading, emit)
-        await stack.enter_async_context(_alive(engine))
+        engine = await load_copy(stack, options.work, binary, loading, emit)
+        await stack.enter_async_context(_report_crash(engine))
         source = await engine.primaries()
         info = source.nodes[0].info
         suspects = await _suspects(options, source, prepared)
@@ -228,8 +227,8 @@ async def _rescued(options: Options, binary: Binary, to: Primaries | None, emit:
 
 
 @contextlib.asynccontextmanager
-async def _alive(engine: CleanEngine) -> AsyncIterator[None]:
-    """An engine that dies on what it reads is told as that, and not as a connection that is lost."""
+async def _report_crash(engine: CleanEngine) -> AsyncIterator[None]:
+    """Reports an engine crash as a crash, not as a lost connection."""
     try:
         yield
     except WireError as error:
@@ -242,50 +241,56 @@ async def _alive(engine: CleanEngine) -> AsyncIterator[None]:
         raise
 
 
-async def _suspects(options: Options, source: Primaries, prepared: dict[str, Any]) -> list[dict[str, Any]]:
-    """What an intruder may have written. ``planted``: to have it saved for cron or sshd. Deletes that, where asked for."""
-    found = []
-    for one in prepared["suspects"]:
-        await source.select(one["database"])
-        client, key = source.nodes[0].client, base64.b64decode(one["key_base64"])
+async def _suspects(
+    options: RescueOptions, source: Primaries, prepared: dict[str, Any]
+) -> list[dict[str, Any]]:
+    """Returns suspicious keys. ``planted`` marks payloads for cron or sshd, which are deleted on request."""
+    suspects = []
+    for suspect in prepared["suspects"]:
+        await source.select(suspect["database"])
+        client, key = source.nodes[0].client, base64.b64decode(suspect["key_base64"])
         [value] = await client.pipeline([("GET", key)])  # later commands may have changed it
-        if not (about := kind_of(value) if isinstance(value, bytes) else None):
+        if not (match := classify_value(value) if isinstance(value, bytes) else None):
             continue
-        planted = prepared["traces"] and about[1] == "file to plant"
-        found.append(one | {"line": about[0], "planted": planted, "value": text_of(value)})
+        planted = prepared["traces"] and match[1] == "file to plant"
+        suspects.append(suspect | {"line": match[0], "planted": planted, "value": text_of(value)})
         if planted and options.without_intruders:
             await client.call("UNLINK", key)
-    with private(options.work / INTRUDERS) as file:
-        file.writelines(json.dumps(one).encode() + b"\n" for one in found)
-    return found
+    with open_private(options.work / INTRUDERS) as file:
+        file.writelines(json.dumps(suspect).encode() + b"\n" for suspect in suspects)
+    return suspects
 
 
-async def _import(options: Options, source: Primaries, to: Primaries, emit: Emit) -> dict[str, Any]:
-    """The part of the document that is about the target. Raises what stops it; run again, it goes on."""
+async def _import(options: RescueOptions, source: Primaries, to: Primaries, emit: Emit) -> dict[str, Any]:
+    """Copies and verifies the keys, and returns the document's ``into`` part. A rerun resumes after an error."""
     await source.refresh()
-    there = sorted(source.databases)
-    if missing := sorted(set(options.databases) - set(there)):
-        told = ", ".join(map(str, there)) or "none"
+    available = sorted(source.databases)
+    if missing := sorted(set(options.databases) - set(available)):
+        listing = ", ".join(map(str, available)) or "none"
         what = f"no keys in database {missing[0]}"
-        raise UsageError(what, where=str(options.source), next=f"there are keys in: {told}")
-    databases = {d: d for d in options.databases or there}
+        raise UsageError(what, where=str(options.source), next=f"there are keys in: {listing}")
+    databases = {d: d for d in options.databases or available}
     if to.cluster and len(options.databases) == 1:
         databases = {options.databases[0]: 0}
     copied = await copy(source, to, databases=databases, replace=options.replace, emit=emit)
-    #: keys that are not as they should be, and those that were left alone because they were there with another value
+    #: differing: keys that should be equal but are not. conflicts: existing keys with another value, which were kept.
     listed: dict[str, list[dict[str, Any]]] = {"differing": [], "conflicts": []}
     counts = dict.fromkeys(listed, 0)
-    with private(options.work / CONFLICTS) as every:
+    with open_private(options.work / CONFLICTS) as file:
 
-        def note(one: Difference) -> None:
-            kind = "differing" if options.replace or one.what == "missing" else "conflicts"
-            about = {"database": one.database, "key": text_of(one.key), "difference": one.what}
+        def note(difference: Difference) -> None:
+            kind = "differing" if options.replace or difference.what == "missing" else "conflicts"
+            entry = {
+                "database": difference.database,
+                "key": text_of(difference.key),
+                "difference": difference.what,
+            }
             counts[kind] += 1
-            if counts[kind] <= _MOST_DIFFERING:
-                listed[kind].append(about)
+            if counts[kind] <= _MAX_DIFFERING:
+                listed[kind].append(entry)
             if kind == "conflicts":
-                raw = {"key_base64": base64.b64encode(one.key).decode()}
-                every.write(json.dumps(about | raw).encode() + b"\n")
+                raw = {"key_base64": base64.b64encode(difference.key).decode()}
+                file.write(json.dumps(entry | raw).encode() + b"\n")
 
         compared = await compare(source, to, databases=databases, extra=False, each=note, emit=emit)
     if copied.same:
@@ -314,10 +319,10 @@ async def _import(options: Options, source: Primaries, to: Primaries, emit: Emit
 
 
 def _document(
-    options: Options,
+    options: RescueOptions,
     binary: Binary,
     prepared: dict[str, Any],
-    loading: Loading,
+    loading: LoadState,
     info: dict[str, str],
     source: Primaries,
     suspects: list[dict[str, Any]],
@@ -326,8 +331,8 @@ def _document(
     with result.open("rb") as file:
         digest = hashlib.file_digest(file, "sha256").hexdigest()
     scripts = options.work / SCRIPTS
-    planted = [one for one in suspects if one["planted"]]
-    others = [one for one in suspects if not one["planted"]]
+    planted = [s for s in suspects if s["planted"]]
+    others = [s for s in suspects if not s["planted"]]
     left_out = len(planted) if options.without_intruders else 0
     keys = sum(source.databases.values())
     notes = [*prepared["notes"], *loading.notes]
@@ -356,10 +361,10 @@ def _document(
                 for database, counts in source.nodes[0].keyspace.items()
             },
         },
-        "intruders": _named(planted),
+        "intruders": _list_keys(planted),
         "intruder_count": len(planted),
         "intruders_left_out": left_out,
-        "look_at": _named(others),
+        "look_at": _list_keys(others),
         "look_at_count": len(others),
         "scripts": sum(1 for _ in scripts.open(encoding="ascii")) if scripts.exists() else 0,
         "scripts_loaded": options.with_functions,
@@ -376,26 +381,26 @@ def _document(
     }
 
 
-def _named(keys: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    return [{name: one[name] for name in ("database", "key", "line")} for one in keys[:_MOST_NAMED]]
+def _list_keys(keys: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    return [{name: key[name] for name in ("database", "key", "line")} for key in keys[:_MAX_LISTED]]
 
 
-def _missing(options: Options, prepared: dict[str, Any], keys: int) -> Iterator[str]:
-    """Where the disk has more of the owner's keys than the result."""
+def _missing(options: RescueOptions, prepared: dict[str, Any], keys: int) -> Iterator[str]:
+    """Yields a note for each place where the disk has more of the owner's keys than the result."""
     flushes = prepared["aof"]["flushes"] if prepared["aof"] else []
     most = max((flush["keys"] for flush in flushes), default=0)
     if most > keys and not options.flush and not options.flush_meant:
         yield (
             f"a flush removed about {most:,} keys, and {keys:,} are left. --before-flush --work NEW-DIRECTORY brings "
-            "them back; --flush 0 --work NEW-DIRECTORY where the application meant it"
+            "them back; --flush 0 --work NEW-DIRECTORY if the application flushed on purpose"
         )
-    for one in (DataSet(**document) for document in prepared["other_data"]):
-        if one.kind == "rdb" and one.most > keys:
-            yield f"the result has {keys:,} keys, and there are more in {one.title}; name it to take that"
+    for data in (DataSet(**document) for document in prepared["other_data"]):
+        if data.kind == "rdb" and data.recoverable > keys:
+            yield f"the result has {keys:,} keys, and there are more in {data.title}; pass that path to use it"
 
 
 def _loads_on(engine: Engine) -> str:
-    """Whose servers read what this engine saves."""
+    """Describes the servers that can load this engine's RDB files."""
     if engine.rdb_version <= 11:
         return f"{engine.flavor.capitalize()} {engine.version.major}.{engine.version.minor} and later, Valkey 7.2 and later"
     oldest = oldest_that_reads(engine.flavor, engine.rdb_version) or engine.version
@@ -405,5 +410,5 @@ def _loads_on(engine: Engine) -> str:
 
 
 def default_work(source: Path) -> Path:
-    """Beside where one stands, named after the source."""
+    """Returns a path in the current directory, named after the source."""
     return Path(f"rescued-redis-{source.resolve().name or 'root'}")

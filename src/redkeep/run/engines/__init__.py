@@ -1,7 +1,7 @@
-"""Server software on a host: is it there as wanted, and getting it there.
+"""Finds and installs the server software on a host.
 
-One module for each ``source`` of the deployment file. All of them work through ``Host`` alone, so this machine and
-a distant one are the same code; what is installed twice is installed once.
+There is one module for each ``source`` in the deployment file. They use only ``Host``, so they work the same locally
+and over SSH. Installation is idempotent.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
-from redkeep.model.engine import Engine, EngineWant, Installed, Version
+from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.run.engines import binary, bundled, package, tarball
 from redkeep.run.engines.common import Ask, Note
@@ -23,63 +23,64 @@ __all__ = ["Ask", "Note", "expected", "find", "find_all", "install", "presumed"]
 _SOURCES: dict[str, Any] = {"bundled": bundled, "package": package, "tarball": tarball, "binary": binary}
 
 
-async def find(host: Host, facts: HostFacts, want: EngineWant) -> Installed | None:
-    """The server, where it is there already and as wanted: one command, about 10 ms.
+async def find(host: Host, facts: HostFacts, want: EngineRequest) -> Installed | None:
+    """Returns the requested server if it is installed. Takes one command, about 10 ms.
 
-    Raises ``EngineError`` where the operator's side lacks something (no bundled server, no such archive).
+    Raises ``EngineError`` if something is missing on this computer, such as the source archive.
     """
-    found: Installed | None = await _SOURCES[want.source].find(host, facts, want)
-    return found
+    installed: Installed | None = await _SOURCES[want.source].find(host, facts, want)
+    return installed
 
 
 async def find_all(
-    hosts: Mapping[str, Host], want: EngineWant, facts: Mapping[str, HostFacts | Unreachable] | None = None
+    hosts: Mapping[str, Host], want: EngineRequest, facts: Mapping[str, HostFacts | Unreachable] | None = None
 ) -> dict[str, Installed] | None:
-    """By host, where it is there as wanted. Sources that need no ``facts`` for it are asked for at the same time as these;
-    ``None`` for the others."""
+    """Returns the requested server by host, where it is installed. Returns ``None`` if the source needs ``facts`` and
+    none are given; other sources can be checked while the facts are still being read.
+    """
     if facts is None and want.source not in ("package", "binary"):
         return None
 
-    async def one(name: str) -> Installed | None:
+    async def find_on(name: str) -> Installed | None:
         known = facts[name] if facts else None
         if isinstance(known, Unreachable):
             return None
         try:
-            found: Installed | None = await _SOURCES[want.source].find(hosts[name], known, want)
-            return found
+            installed: Installed | None = await _SOURCES[want.source].find(hosts[name], known, want)
+            return installed
         except HostError:
             if facts:
                 raise
-            return None  # the facts of this host tell the same
+            return None  # reading the host's facts reports the same error
 
-    found = await asyncio.gather(*map(one, hosts))
-    return {name: its for name, its in zip(hosts, found, strict=True) if its}
+    installed = await asyncio.gather(*map(find_on, hosts))
+    return {name: server for name, server in zip(hosts, installed, strict=True) if server}
 
 
 async def install(
-    host: Host, facts: HostFacts, want: EngineWant, note: Note, ask: Ask | None = None
+    host: Host, facts: HostFacts, want: EngineRequest, note: Note, ask: Ask | None = None
 ) -> Installed:
-    """Makes sure that it is there; safe to repeat, and to interrupt anywhere.
+    """Installs the server if it is missing. Safe to repeat and to interrupt.
 
-    ``note`` tells progress and what to know; ``ask`` (kind "ordinary") is asked before a compiler is installed.
-    Raises ``EngineError`` for what cannot be had, built or run, and ``HostError``.
+    ``note`` reports progress and warnings. ``ask`` requests confirmation before a compiler is installed.
+    Raises ``HostError``, or ``EngineError`` if the server cannot be obtained, built or run.
     """
-    found: Installed = await _SOURCES[want.source].install(host, facts, want, note, ask)
-    return found
+    installed: Installed = await _SOURCES[want.source].install(host, facts, want, note, ask)
+    return installed
 
 
-async def expected(want: EngineWant) -> Engine | None:
-    """What will be there after an installation, as far as the operator's machine alone can tell.
+async def expected(want: EngineRequest) -> Engine | None:
+    """Returns the engine that an installation will provide, without contacting a host.
 
-    Known for ``bundled`` and ``tarball`` (TLS assumed for the latter), ``None`` for the others.
+    Known for ``bundled`` and ``tarball`` (assuming TLS); ``None`` for other sources.
     """
     if want.source == "tarball":
         return await tarball.expected(want)
     return bundled.expected(want) if want.source == "bundled" else None
 
 
-def presumed(want: EngineWant) -> Engine:
-    """What a plan counts on before a package is installed: what every version that we deploy has."""
+def presumed(want: EngineRequest) -> Engine:
+    """Returns the engine that a plan assumes before a package is installed: the pinned version, or a low default."""
     if want.version:
         text = want.version if "." in want.version else f"{want.version}.0"
         return Engine(want.flavor, Version.parse(text))

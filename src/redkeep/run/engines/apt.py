@@ -1,4 +1,4 @@
-"""Debian, Ubuntu and their like: the scripts by which a server package is looked up and installed."""
+"""Scripts that find and install a server package on Debian, Ubuntu and their derivatives."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import re
 import shlex
 from collections.abc import Sequence
 
-from redkeep.hosts.shell import filled
+from redkeep.hosts.shell import fill_script
 
-#: Kept on the host while an installation runs: the policy-rc.d of before, and the units to be disabled after it.
+#: Exists during an installation. Holds the original policy-rc.d and the units to disable afterwards.
 _STATE = "/var/lib/redkeep-apt"
 _POLICY = "/usr/sbin/policy-rc.d"
 
-#: Exits with ``{status}`` where an installation was interrupted, so that it is taken up again.
+#: Exits with ``{status}`` if an installation was interrupted, so that it is resumed.
 UNFINISHED = f"[ ! -e {_STATE} ] || exit {{status}}\n"
 
 _HEAD = """\
@@ -21,7 +21,7 @@ export LC_ALL=C DEBIAN_FRONTEND=noninteractive
 trap 'exit 130' HUP INT TERM
 """
 
-#: The lock of the lists is not waited for by apt itself, as the one of dpkg is; unattended-upgrades holds it for long.
+#: apt waits for dpkg's lock but not for the package lists' lock, which unattended-upgrades can hold for a long time.
 _REFRESH = """\
 log=$(mktemp)
 tries=0
@@ -33,10 +33,9 @@ done
 rm -f "$log"
 """
 
-#: policy-rc.d is Debian's way to keep a package from starting a service (invoke-rc.d, deb-systemd-invoke). Other
-#: services are decided as before. Afterwards the units that came new are disabled as an administrator would do it,
-#: which later upgrades respect; deb-systemd-helper does that
-#: also where systemd does not run. The log is a file because a lost session must not break a running dpkg.
+#: policy-rc.d keeps the package from starting its service (invoke-rc.d, deb-systemd-invoke); other services are not
+#: affected. Newly installed units are then disabled, which later upgrades respect. deb-systemd-helper does that if
+#: systemd is not running. Output goes to a file, so that a lost SSH session does not break a running dpkg.
 _INSTALL = """\
 new_policy() {
   cat >POLICY.new <<'END'
@@ -78,8 +77,6 @@ apt-get install -y -q --no-install-recommends -o DPkg::Lock::Timeout=600 -o Dpkg
 
 
 class Apt:
-    """The package manager of the family."""
-
     def packages(self, flavor: str) -> tuple[str, ...]:
         return f"{flavor}-server", f"{flavor}-tools"
 
@@ -87,20 +84,20 @@ class Apt:
         return f"{flavor}-server.service", f"{flavor}-sentinel.service"
 
     def offers(self, package: str, *, refresh: bool) -> str:
-        """Prints what is on offer; with ``refresh`` after reading the package lists anew."""
+        """Returns a script that lists the available versions. ``refresh`` updates the package lists first."""
         name = shlex.quote(package)
         return f"{_HEAD}{_REFRESH if refresh else ''}apt-cache policy {name}; apt-cache madison {name}"
 
     def parse(self, output: str) -> tuple[str, ...]:
-        """Versions on offer, the one that apt would take first."""
+        """Returns the available versions, apt's candidate first."""
         candidate = re.findall(r"^ *Candidate: (\d\S*)", output, re.MULTILINE)
         others = re.findall(r"^ *\S+ \| (\d\S*) \|", output, re.MULTILINE)
         return tuple(dict.fromkeys(candidate + others))
 
     def install(self, packages: Sequence[str], version: str | None, units: Sequence[str]) -> str:
-        """Installs; the end of the log goes to standard output where that fails."""
+        """Returns the installation script. On failure, it prints the end of its log."""
         wanted = [f"{package}={version}" if version else package for package in packages]
-        return _HEAD + filled(
+        return _HEAD + fill_script(
             _INSTALL, PACKAGES=shlex.join(wanted), UNITS=shlex.join(units), STATE=_STATE, POLICY=_POLICY
         )
 
@@ -110,5 +107,5 @@ class Apt:
         return tuple(dict.fromkeys(["libc6-dev", "pkg-config", *(known[name] for name in names)]))
 
     def command(self, packages: Sequence[str]) -> str:
-        """What a person would type."""
+        """Returns the installation command to show to the user."""
         return f"apt-get install -y {' '.join(packages)}"

@@ -1,6 +1,6 @@
-"""``source: bundled``: a server as conda-forge builds it, which this computer downloads and copies to the hosts.
+"""``source: bundled``: conda-forge's build of the server, downloaded to this computer and copied to the hosts.
 
-For a demo it is used where it was downloaded. A service's copy stays when that cache is emptied.
+The demo runs it from the download cache. Services use a copy, so they survive when the cache is cleared.
 """
 
 from __future__ import annotations
@@ -11,25 +11,25 @@ import shlex
 
 from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
-from redkeep.model.engine import Engine, EngineWant, Installed, Version
+from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.model.topology import HostFacts
 from redkeep.planning.placing.preflight import LEAST_GLIBC
 from redkeep.run import prebuilt
-from redkeep.run.engines.common import Ask, Note, alternatives, fits, judge, prefix
+from redkeep.run.engines.common import Ask, Note, alternatives, check_engine, fits, prefix
 from redkeep.run.prebuilt import Program
 
 
-async def find(host: Host, facts: HostFacts, want: EngineWant) -> Installed | None:
-    """The copy on the host, or the downloaded one where that is used in place."""
+async def find(host: Host, facts: HostFacts, want: EngineRequest) -> Installed | None:
+    """Returns the copy on the host or, with ``want.in_place``, the server in the download cache."""
     program = _newest(want, facts.architecture)
     if program is None:
         return None
-    found = _installed(program, _folder(host, facts, want, program))
-    return found if (await host.run(f"[ -x {shlex.quote(found.server)} ]", check=False)).ok else None
+    installed = _installed(program, _folder(host, facts, want, program))
+    return installed if (await host.run(f"[ -x {shlex.quote(installed.server)} ]", check=False)).ok else None
 
 
 async def install(
-    host: Host, facts: HostFacts, want: EngineWant, note: Note, _ask: Ask | None = None
+    host: Host, facts: HostFacts, want: EngineRequest, note: Note, _ask: Ask | None = None
 ) -> Installed:
     """Copies the server to the host after checking that it can run there; verifies that it does."""
     where = f"host {host.name}"
@@ -46,29 +46,29 @@ async def install(
     if not glibc or (int(glibc[1]), int(glibc[2])) < LEAST_GLIBC:
         raise EngineError(
             f"the bundled server needs glibc {LEAST_GLIBC[0]}.{LEAST_GLIBC[1]} or later, and the host has "
-            f"{facts.libc or 'none that could be told'}",
+            f"{facts.libc or 'an unknown C library'}",
             where=where,
             next=alternatives(want),
         )
-    judge(host, want, _engine(program), note)
+    check_engine(host, want, _engine(program), note)
     if want.in_place:
         folder = str(await prebuilt.fetch(program, note))
     else:
         folder = await prebuilt.copy(program, host, prefix(host, facts), note)
-    found = _installed(program, folder)
-    banner = await host.run(f"{shlex.quote(found.server)} --version", check=False)
+    installed = _installed(program, folder)
+    banner = await host.run(f"{shlex.quote(installed.server)} --version", check=False)
     if not banner.ok:
         raise EngineError(
             f"the bundled server does not run there: {(banner.stderr.strip() or 'no output').splitlines()[-1]}",
             where=where,
             next=alternatives(want),
         )
-    return found
+    return installed
 
 
 async def on_this_machine(note: Note) -> Installed:
-    """The newest Valkey, downloaded where that was not done before."""
-    program = _newest(EngineWant("valkey", "bundled"), os.uname().machine)
+    """Returns the newest Valkey, downloading it if necessary."""
+    program = _newest(EngineRequest("valkey", "bundled"), os.uname().machine)
     if program is None or os.uname().sysname != "Linux":
         raise EngineError(
             "there is no ready-made server for this computer",
@@ -78,16 +78,16 @@ async def on_this_machine(note: Note) -> Installed:
     return _installed(program, str(await prebuilt.fetch(program, note)))
 
 
-def expected(want: EngineWant) -> Engine:
-    """What an installation brings; where there is no such version, the newest."""
+def expected(want: EngineRequest) -> Engine:
+    """Returns the engine that would be installed, or the newest if the requested version is not available."""
     return _engine(_newest(want, "x86_64") or _servers(want, "x86_64")[0])
 
 
-def _newest(want: EngineWant, architecture: str) -> Program | None:
+def _newest(want: EngineRequest, architecture: str) -> Program | None:
     return next((p for p in _servers(want, architecture) if fits(want, _engine(p))), None)
 
 
-def _servers(want: EngineWant, architecture: str) -> list[Program]:
+def _servers(want: EngineRequest, architecture: str) -> list[Program]:
     return [p for p in prebuilt.pinned(architecture) if p.name == f"{want.flavor}-server"]
 
 
@@ -95,8 +95,8 @@ def _engine(program: Program) -> Engine:
     return Engine("valkey" if program.name == "valkey-server" else "redis", Version.parse(program.version))
 
 
-def _folder(host: Host, facts: HostFacts, want: EngineWant, program: Program) -> str:
-    return str(prebuilt.kept(program)) if want.in_place else f"{prefix(host, facts)}/{program.folder}"
+def _folder(host: Host, facts: HostFacts, want: EngineRequest, program: Program) -> str:
+    return str(prebuilt.cache_path(program)) if want.in_place else f"{prefix(host, facts)}/{program.folder}"
 
 
 def _installed(program: Program, folder: str) -> Installed:

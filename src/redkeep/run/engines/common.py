@@ -1,4 +1,4 @@
-"""What all sources of a server share: where engines live, and what a binary says about itself."""
+"""Shared by all sources: the installation folder, and how to identify and check a server binary."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from collections.abc import Awaitable, Callable
 
 from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
-from redkeep.model.engine import Engine, EngineWant, Installed
+from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import HostFacts
 
-#: Tells the operator something in one line.
+#: Shows the operator a one-line message.
 Note = Callable[[str], None]
 #: Asks the operator for an ordinary approval.
 Ask = Callable[[str], Awaitable[bool]]
@@ -22,10 +22,10 @@ ABSENT = 66
 
 #: Prints the banner, ``server=PATH``, ``tls=yes|no`` and ``cli=PATH`` of the first server that WORD expands to.
 #:
-#: TLS is told by the libraries that the loader would take (1 ms, and ``--version`` in case a loader knows no
-#: tracing). Where OpenSSL is not among them the server is asked to listen with TLS and a missing certificate: one
-#: that can do TLS says "Failed to configure TLS", the others "Bad directive" (Redis, Valkey 8) or "Failed finding
-#: TLS support" (Valkey 9); none of them gets as far as listening.
+#: TLS support is detected from the linked libraries (1 ms; ``--version`` is for loaders without tracing). If OpenSSL
+#: is not linked, the server is started with TLS and a missing certificate. With TLS support it prints "Failed to
+#: configure TLS"; without, "Bad directive" (Redis, Valkey 8) or "Failed finding TLS support" (Valkey 9). It always
+#: exits before it listens.
 _IDENTITY = """\
 export LC_ALL=C
 set -- WORD
@@ -49,16 +49,17 @@ exit 0
 
 
 def prefix(host: Host, facts: HostFacts) -> str:
-    """The folder that engines are installed below: the system's, or, on one's own machine without root, one's own."""
+    """Returns the installation folder: system-wide, or in the home folder for a local user without root."""
     if facts.root or not host.is_local:
         return "/opt/redkeep/engines"
     return os.path.expanduser("~/.local/share/redkeep/engines")  # noqa: PTH111 - text for a shell
 
 
 async def identify(host: Host, server: str, *, guard: str = "") -> Installed | None:
-    """Asks a server binary for its version, in one command; ``None`` where there is none, or where ``guard`` exits so.
+    """Identifies a server binary in one command. Returns ``None`` if it is missing or ``guard`` exits with
+    ``ABSENT``.
 
-    Raises ``EngineError`` for something that cannot be run or is no server.
+    Raises ``EngineError`` if the file cannot be run or is not a server.
     """
     return await _identify(host, shlex.quote(server), guard)
 
@@ -91,8 +92,8 @@ async def _identify(host: Host, word: str, guard: str) -> Installed | None:
     return Installed(server, own or (tools[0] if tools else None), engine)
 
 
-def judge(host: Host, want: EngineWant, engine: Engine, note: Note | None = None) -> None:
-    """Raises ``EngineError`` where a server is not what was asked for, or too old; tells what to know of it."""
+def check_engine(host: Host, want: EngineRequest, engine: Engine, note: Note | None = None) -> None:
+    """Raises ``EngineError`` if the server has the wrong flavor or is too old. Passes warnings to ``note``."""
     where = f"host {host.name}"
     if engine.flavor != want.flavor:
         raise EngineError(
@@ -108,8 +109,8 @@ def judge(host: Host, want: EngineWant, engine: Engine, note: Note | None = None
         note(warning)
 
 
-def fits(want: EngineWant, engine: Engine) -> bool:
-    """Whether a server is of the flavor and, as far as a pin names an upstream version, of the version asked for."""
+def fits(want: EngineRequest, engine: Engine) -> bool:
+    """Whether the server has the requested flavor and version. A pin that is not a version number is ignored."""
     if engine.flavor != want.flavor:
         return False
     pin = want.version
@@ -117,9 +118,10 @@ def fits(want: EngineWant, engine: Engine) -> bool:
 
 
 def matches(pin: str, version: str) -> bool:
-    """``7.0`` and ``7.0.15`` match 7.0.15 and ``5:7.0.15-1~deb12u1``; one with a revision (``-1~deb12u1``) that one alone.
+    """Whether a version matches a pin: ``7.0`` and ``7.0.15`` both match 7.0.15 and ``5:7.0.15-1~deb12u1``.
 
-    Where a server says its own version, which knows neither epoch nor revision, a distribution's counts without them.
+    Epochs are ignored. Revisions (``-1~deb12u1``) are compared only if both have one: a server does not report its
+    own.
     """
     offer, wanted = (text.partition(":")[2] or text for text in (version, pin))
     if "-" in offer and "-" in wanted:
@@ -129,16 +131,16 @@ def matches(pin: str, version: str) -> bool:
     return offer == wanted or offer.startswith(wanted + ".")
 
 
-def alternatives(want: EngineWant) -> str:
-    """The other ways to a server of this flavor."""
+def alternatives(want: EngineRequest) -> str:
+    """Returns a hint that lists the other sources."""
     if want.source == "tarball":
         return "take the sources of a newer release"
-    ways = {
+    hints = {
         "package": "source: package",
         "bundled": "source: bundled",
         "tarball": "source: tarball with path: to its sources",
         "binary": "source: binary with path: to a server",
     }
     return "other ways, under engine: " + ", or ".join(
-        way for kind, way in ways.items() if kind != want.source
+        hint for kind, hint in hints.items() if kind != want.source
     )

@@ -1,4 +1,4 @@
-"""Red Hat's family. Written from dnf's documentation; never run on a real host of that family so far."""
+"""Scripts for Red Hat and its derivatives. Written from dnf's documentation; not yet tested on a real host."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import re
 import shlex
 from collections.abc import Sequence
 
-from redkeep.hosts.shell import filled
+from redkeep.hosts.shell import fill_script
 
-#: Fedora's presets neither start nor enable a server; a derivative's may, so what came new is put right afterwards.
+#: Fedora's presets neither start nor enable a server, but a derivative's may. So new units are disabled afterwards.
 _INSTALL = """\
 set -eu
 export LC_ALL=C
@@ -22,7 +22,7 @@ for unit in $fresh; do systemctl disable --now "$unit" >/dev/null 2>&1 || true; 
 
 
 class Dnf:
-    """The package manager of the family: ``dnf``, or ``yum`` where that is all there is."""
+    """Uses ``dnf``, or ``yum`` on hosts without it."""
 
     def __init__(self, tool: str = "dnf") -> None:
         self.tool = tool
@@ -34,18 +34,18 @@ class Dnf:
         return f"{flavor}.service", f"{flavor}-sentinel.service"
 
     def offers(self, package: str, *, refresh: bool) -> str:
-        """Prints what is on offer; ``refresh`` reads the repositories' lists anew."""
+        """Returns a script that lists the available versions. ``refresh`` updates the package lists first."""
         return f"LC_ALL=C {self.tool} -q {'--refresh ' if refresh else ''}list --showduplicates {shlex.quote(package)}"
 
     def parse(self, output: str) -> tuple[str, ...]:
-        """Versions on offer, the newest (which dnf lists last) first."""
+        """Returns the available versions, newest first (dnf lists it last)."""
         return tuple(dict.fromkeys(re.findall(r"^\S+\.\S+ +(\d\S*) +\S+", output, re.MULTILINE)[::-1]))
 
     def install(self, packages: Sequence[str], version: str | None, units: Sequence[str]) -> str:
-        """Installs; the end of the log goes to standard output where that fails."""
+        """Returns the installation script. On failure, it prints the end of its log."""
         pin = version.rpartition(":")[2] if version else None
         wanted = [f"{package}-{pin}" if pin else package for package in packages]
-        return filled(_INSTALL, PACKAGES=shlex.join(wanted), UNITS=shlex.join(units), TOOL=self.tool)
+        return fill_script(_INSTALL, PACKAGES=shlex.join(wanted), UNITS=shlex.join(units), TOOL=self.tool)
 
     def tools(self, names: Sequence[str]) -> tuple[str, ...]:
         """The packages that hold a compiler, make and the headers for TLS."""
@@ -53,5 +53,5 @@ class Dnf:
         return tuple(dict.fromkeys(known[name] for name in names))
 
     def command(self, packages: Sequence[str]) -> str:
-        """What a person would type."""
+        """Returns the installation command to show to the user."""
         return f"{self.tool} install -y {' '.join(packages)}"

@@ -1,6 +1,6 @@
-"""An archive with the sources of Redis or Valkey on the operator's computer: what it is. Nothing of it is executed here.
+"""Inspects a Redis or Valkey source archive on this computer, without executing any of it.
 
-The tree may be anywhere inside, as in a Python sdist that carries the server's sources.
+The source tree may be anywhere in the archive, for example inside a Python sdist.
 """
 
 from __future__ import annotations
@@ -17,8 +17,9 @@ from redkeep.model.values import Value
 
 
 class Sources(Value):
-    """``inner``: the way to the tree in the archive (``a/b/`` or empty). ``jemalloc`` and ``cplusplus``: whether the tree
-    brings that allocator, and whether it needs a C++ compiler (for its fast_float)."""
+    """``inner``: path of the source tree in the archive (``a/b/`` or empty). ``jemalloc``: the tree includes
+    jemalloc. ``cplusplus``: it needs a C++ compiler (for fast_float).
+    """
 
     path: Path
     inner: str
@@ -29,12 +30,12 @@ class Sources(Value):
 
     @property
     def name(self) -> str:
-        """The name of the folder that it is installed in: different sources, different folder."""
+        """The name of the installation folder, unique for each archive."""
         return f"{self.engine.flavor}-{self.engine.version}-{self.digest[:12]}"
 
 
 def digest(path: Path) -> str:
-    """SHA-256 of the archive. Raises ``EngineError`` where there is none."""
+    """Returns the SHA-256 of the archive. Raises ``EngineError`` if it cannot be read."""
     try:
         status = path.stat()
         return _digest(path, status.st_mtime_ns, status.st_size)
@@ -54,14 +55,14 @@ def read(path: Path) -> Sources:
 
 
 @functools.lru_cache(maxsize=8)
-def _read(path: Path, found: str) -> Sources:
+def _read(path: Path, sha256: str) -> Sources:
     try:
         with tarfile.open(path) as archive:
             names = {member.name.removeprefix("./"): member for member in archive if member.isfile()}
-            ways = [
+            roots = [
                 name.removesuffix("src/version.h") for name in names if f"/{name}".endswith("/src/version.h")
             ]
-            trees = [way for way in ways if {f"{way}src/server.c", f"{way}src/redis.c"} & names.keys()]
+            trees = [root for root in roots if {f"{root}src/server.c", f"{root}src/redis.c"} & names.keys()]
             if not trees:
                 raise _unusable(path, "there is no source tree of Redis or Valkey in it")
             inner = min(trees, key=len)
@@ -70,14 +71,14 @@ def _read(path: Path, found: str) -> Sources:
             header = stream.read().decode(errors="replace")
     except (tarfile.TarError, EOFError, OSError) as error:
         raise _unusable(path, f"not a source archive: {str(error).splitlines()[0].rstrip(':')}") from None
-    # Valkey declares REDIS_VERSION too, for compatibility: its own name counts
+    # Valkey also declares REDIS_VERSION, for compatibility
     declared = dict(re.findall(r'#define\s+(VALKEY|REDIS)_VERSION\s+"([^"]+)"', header))
     flavor: Flavor = "valkey" if "VALKEY" in declared else "redis"
     return Sources(
         path,
         inner,
         Engine(flavor, Version.parse(declared.get(flavor.upper(), ""))),
-        found,
+        sha256,
         jemalloc=f"{inner}deps/jemalloc/configure" in names,
         cplusplus=flavor == "redis" and any(name.startswith(f"{inner}deps/fast_float/") for name in names),
     )

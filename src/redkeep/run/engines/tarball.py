@@ -1,9 +1,8 @@
-"""``source: tarball``: built on the host from the sources of Redis or Valkey that the operator has.
+"""``source: tarball``: builds Redis or Valkey on the host from the operator's source archive.
 
-The host needs a compiler but no internet. The build is tried out before it is installed, and appears under its final
-name by one rename, with its log beside it. It runs in a temporary folder, as a user ID that neither distributions nor
-systemd give to anything (https://systemd.io/UIDS-GIDS): other services run as ``nobody``, and could change what root then
-installs.
+The host needs a compiler but no internet. The result is tested, then installed with its log by one rename. The build
+runs in a temporary folder, as a user ID that neither distributions nor systemd assign (https://systemd.io/UIDS-GIDS).
+``nobody`` is not safe: other services run as that user and could change the files that root installs.
 """
 
 from __future__ import annotations
@@ -16,9 +15,18 @@ from pathlib import Path
 
 from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
-from redkeep.model.engine import Engine, EngineWant, Installed
+from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import HostFacts
-from redkeep.run.engines.common import Ask, Note, alternatives, fits, identify, identify_like, judge, prefix
+from redkeep.run.engines.common import (
+    Ask,
+    Note,
+    alternatives,
+    check_engine,
+    fits,
+    identify,
+    identify_like,
+    prefix,
+)
 from redkeep.run.engines.sources import Sources, digest, read
 from redkeep.run.engines.toolchain import Toolchain, prepare
 
@@ -31,8 +39,8 @@ _STAGES = {
     72: "the server was built and does not work",
 }
 
-#: A line of a build's output that tells why it failed.
-_TELLING = re.compile(
+#: Matches the lines of build output that explain a failure.
+_ERROR_LINE = re.compile(
     r"\berror\b:|fatal error|undefined reference|cannot find -l|No space left|not found|Killed|\[err\]|No such file"
 )
 
@@ -92,27 +100,29 @@ sync
 """
 
 
-async def find(host: Host, facts: HostFacts, want: EngineWant) -> Installed | None:
-    """The server that was built of exactly these sources."""
-    found = digest(_path(want))[:12]
-    pattern = f"{want.flavor}-*-{found}/bin/{want.flavor}-server"
-    there = await identify_like(host, prefix(host, facts), pattern)
-    return there if there and fits(want, there.engine) else None
+async def find(host: Host, facts: HostFacts, want: EngineRequest) -> Installed | None:
+    """Returns the server that was built from exactly this archive, if any."""
+    short_digest = digest(_path(want))[:12]
+    pattern = f"{want.flavor}-*-{short_digest}/bin/{want.flavor}-server"
+    installed = await identify_like(host, prefix(host, facts), pattern)
+    return installed if installed and fits(want, installed.engine) else None
 
 
-async def install(host: Host, facts: HostFacts, want: EngineWant, note: Note, ask: Ask | None) -> Installed:
-    """Builds and installs; a minute or more. What was built before is found and used."""
+async def install(
+    host: Host, facts: HostFacts, want: EngineRequest, note: Note, ask: Ask | None
+) -> Installed:
+    """Builds and installs the server, which takes a minute or more. Reuses an earlier build."""
     sources = await asyncio.to_thread(read, _path(want))
-    judge(host, want, sources.engine, note)
+    check_engine(host, want, sources.engine, note)
     if not fits(want, sources.engine):
         raise EngineError(
             f"the sources are {sources.engine}, and version {want.version} was asked for",
             where=str(sources.path),
             next="correct version: or path: under engine:",
         )
-    there = await find(host, facts, want)
-    if there is not None:
-        return there
+    installed = await find(host, facts, want)
+    if installed is not None:
+        return installed
     tools = await prepare(host, facts, sources, note, ask)
     note(f"building {sources.engine}")
     await _build(host, facts, sources, want, tools, note)
@@ -127,19 +137,19 @@ async def install(host: Host, facts: HostFacts, want: EngineWant, note: Note, as
     return built
 
 
-async def expected(want: EngineWant) -> Engine:
-    """What the sources declare themselves to be; with TLS, which the host's headers decide in the end."""
+async def expected(want: EngineRequest) -> Engine:
+    """Returns the engine that the sources declare. Assumes TLS, although that depends on the host's headers."""
     return (await asyncio.to_thread(read, _path(want))).engine
 
 
 async def _build(
-    host: Host, facts: HostFacts, sources: Sources, want: EngineWant, tools: Toolchain, note: Note
+    host: Host, facts: HostFacts, sources: Sources, want: EngineRequest, tools: Toolchain, note: Note
 ) -> None:
     base = prefix(host, facts)
-    # in no folder that all users can write to: they see the name in the list of processes, and could make the file first
+    # not in a world-writable folder: other users see the name in the process list and could create the file first
     archive = f"{base}/.{sources.name}.{secrets.token_hex(4)}"
     if not sources.jemalloc:
-        note(f"the sources bring no jemalloc: {sources.engine} is built with libc's allocator")
+        note(f"the sources include no jemalloc: {sources.engine} is built with libc's allocator")
     settings = {
         "prefix": base,
         "name": sources.name,
@@ -153,30 +163,28 @@ async def _build(
     await host.run(f"umask 022; mkdir -p {shlex.quote(base)}")
     await host.upload(str(sources.path), archive, mode=0o600)
     head = "".join(f"{name}={shlex.quote(value)}\n" for name, value in settings.items())
-    done = await host.run(head + _BUILD, check=False, timeout=_BUILD_LIMIT)
-    if done.ok:
-        if sources.jemalloc and "malloc=libc" in done.stdout:
+    result = await host.run(head + _BUILD, check=False, timeout=_BUILD_LIMIT)
+    if result.ok:
+        if sources.jemalloc and "malloc=libc" in result.stdout:
             note(f"jemalloc could not be built on {host.name}: libc's allocator is used")
         return
-    stage = _STAGES.get(done.status, "the build broke off")
+    stage = _STAGES.get(result.status, "the build was aborted")
     raise EngineError(
-        f"{sources.engine}: {stage}: {_telling(done.stdout or done.stderr)}",
+        f"{sources.engine}: {stage}: {_last_error(result.stdout or result.stderr)}",
         where=f"host {host.name}, whole log: {base}/{sources.name}.log",
-        next="solve this and run it again; " + alternatives(EngineWant(want.flavor, "tarball")),
+        next="solve this and run it again; " + alternatives(EngineRequest(want.flavor, "tarball")),
     )
 
 
-def _telling(output: str) -> str:
-    """The last line that says why, without the build folder's name."""
+def _last_error(output: str) -> str:
+    """Returns the last error line, without the path of the build folder."""
     lines = [line.strip() for line in output.splitlines() if line.strip() and "ing directory '" not in line]
-    telling = [line for line in lines if _TELLING.search(line) and not line.startswith("make")]
-    chosen = (telling or [line for line in lines if not line.startswith("make")] or lines or ["no output"])[
-        -1
-    ]
+    errors = [line for line in lines if _ERROR_LINE.search(line) and not line.startswith("make")]
+    chosen = (errors or [line for line in lines if not line.startswith("make")] or lines or ["no output"])[-1]
     return re.sub(r"/var/tmp/redkeep-build\.\w+/", "", chosen)
 
 
-def _path(want: EngineWant) -> Path:
+def _path(want: EngineRequest) -> Path:
     if not want.path:
         raise EngineError(
             "source: tarball needs the sources",

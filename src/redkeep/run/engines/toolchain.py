@@ -1,4 +1,4 @@
-"""Whether a host can build a server: compiler, make and headers; and getting what is missing, if one is let."""
+"""Checks that a host has a compiler, make and headers, and installs missing ones after confirmation."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from redkeep.run.engines.common import Ask, Note
 from redkeep.run.engines.package import install_packages, manager, where
 from redkeep.run.engines.sources import Sources
 
-#: C11 with <stdatomic.h>, which Redis since 6.0 (its src/Makefile compiles the same include) and Valkey are written in.
+#: Valkey and Redis 6.0 and later need C11 with <stdatomic.h> (Redis's src/Makefile tests the same include).
 _OLDEST_GCC = (4, 9)
 
 _SCRIPT = """\
@@ -36,52 +36,58 @@ exit 0
 
 
 class Toolchain(Value):
-    """What a build may use: the compiler's name, and whether OpenSSL's headers are there."""
+    """The compiler's name, and whether OpenSSL's headers are installed."""
 
     cc: str
     tls: bool
 
 
 async def prepare(host: Host, facts: HostFacts, sources: Sources, note: Note, ask: Ask | None) -> Toolchain:
-    """The toolchain, after installing what is missing where ``ask`` agrees. Raises ``EngineError`` for the rest."""
+    """Installs missing tools if ``ask`` confirms. Raises ``EngineError`` if a required tool is still missing."""
     needed = ["cc", "make", *(["c++"] if sources.cplusplus else [])]
-    found, missing = await _look(host, facts, sources, needed)
+    detected, missing = await _detect(host, facts, sources, needed)
     tool = manager(facts)
     packages = tool.tools([*missing, "openssl"]) if tool else ()
     command = tool.command(packages) if tool else "the distribution's package manager"
-    if tool and ask and facts.root and (missing or not found.get("openssl")):
+    if tool and ask and facts.root and (missing or not detected.get("openssl")):
         what = ", ".join([*missing, "openssl"])
         if await ask(f"{host.name} lacks {what} to build {sources.engine}: {command}?"):
             note(f"installing {' '.join(packages)}")
             await install_packages(host, facts, tool, packages)
-            found, missing = await _look(host, facts, sources, needed)
+            detected, missing = await _detect(host, facts, sources, needed)
     if missing:
         names = {"cc": "a C compiler", "c++": "a C++ compiler"}
         what = " and ".join(names.get(name, name) for name in missing)
-        if found.get("cc") and "cc" in missing:
-            what = f"a working C compiler ({found['cc']}: {found.get('error', 'it cannot compile C11')})"
+        if detected.get("cc") and "cc" in missing:
+            what = (
+                f"a working C compiler ({detected['cc']}: {detected.get('error', 'it cannot compile C11')})"
+            )
         raise EngineError(
             f"{sources.engine} cannot be built there: {what} is missing",
             where=where(host, facts),
             next=f"install it: {command}; or take source: package or bundled, which need no compiler",
         )
-    if not found.get("openssl"):
+    if not detected.get("openssl"):
         note(f"{host.name} has no OpenSSL headers: {sources.engine} is built without TLS")
-    return Toolchain(found["cc"], tls=bool(found.get("openssl")))
+    return Toolchain(detected["cc"], tls=bool(detected.get("openssl")))
 
 
-async def _look(
+async def _detect(
     host: Host, facts: HostFacts, sources: Sources, needed: list[str]
 ) -> tuple[dict[str, str], list[str]]:
-    """What is there, and what of ``needed`` is missing. Raises ``EngineError`` for a compiler that is too old."""
-    seen = await host.run(_SCRIPT, check=False)
-    found = dict(line.split("=", 1) for line in seen.stdout.splitlines() if "=" in line)
-    version = re.search(r"\b(?:gcc|cc)\b.*?(\d+)\.(\d+)(?:\.\d+)?", found.get("version", ""), re.IGNORECASE)
+    """Returns the detected tools and the missing ones. Raises ``EngineError`` if the compiler is too old."""
+    result = await host.run(_SCRIPT, check=False)
+    detected = dict(line.split("=", 1) for line in result.stdout.splitlines() if "=" in line)
+    version = re.search(
+        r"\b(?:gcc|cc)\b.*?(\d+)\.(\d+)(?:\.\d+)?", detected.get("version", ""), re.IGNORECASE
+    )
     if version and (int(version[1]), int(version[2])) < _OLDEST_GCC:
         raise EngineError(
-            f"the compiler is too old for {sources.engine}: {found['version']}; it needs C11 atomics, gcc 4.9 or later",
+            f"the compiler is too old for {sources.engine}: {detected['version']}; it needs C11 atomics, gcc 4.9 or later",
             where=where(host, facts),
             next="install gcc 5 or later as cc; or take source: package or bundled, which need no compiler",
         )
     # without c11: a compiler without the C library's headers
-    return found, [name for name in needed if not found.get(name) or (name == "cc" and not found.get("c11"))]
+    return detected, [
+        name for name in needed if not detected.get(name) or (name == "cc" and not detected.get("c11"))
+    ]

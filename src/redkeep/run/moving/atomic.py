@@ -1,9 +1,9 @@
-"""A move by the engine itself: CLUSTER MIGRATESLOTS, told to the source (Valkey 9.0 and later), or CLUSTER MIGRATION IMPORT,
-told to the destination (Redis 8.4 and later).
+"""Atomic slot migration: CLUSTER MIGRATESLOTS on the source (Valkey 9.0 and later), or CLUSTER MIGRATION IMPORT on
+the target (Redis 8.4 and later).
 
-The source forks, sends the slots' keys and then what changes meanwhile, and stands still only while the owner changes.
-That pause is a fixed cost of each migration, so all ranges of a move go together (valkey.io, "Atomic slot migration";
-redis.io, CLUSTER MIGRATION).
+The source forks, sends the keys and then the changes made meanwhile, and pauses only while the owner changes. Each
+migration has one such pause, so all ranges move together (valkey.io, "Atomic slot migration"; redis.io, CLUSTER
+MIGRATION).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from redkeep.errors import EngineError, ReplyError
 from redkeep.model.engine import Capability
 from redkeep.model.slots import to_ranges
 from redkeep.model.values import Value
-from redkeep.run.moving.ends import End, end, until_ok
+from redkeep.run.moving.ends import MoveNode, open_node, until_ok
 from redkeep.wire.replies import flat_map, text
 
 if TYPE_CHECKING:
@@ -24,21 +24,21 @@ if TYPE_CHECKING:
     from redkeep.run.steps.context import Context
 
 _POLL = 0.01
-#: Seconds for other migrations to the same target.
-_TURN = 600.0
+#: Seconds to wait for other migrations to the same target.
+_BUSY_LIMIT = 600.0
 #: Seconds until the source agrees, once the target owns the slots.
-_AGREE = 60.0
-#: One of them knows, of a node's migrations, those that ended among them.
-_ASKED = (("CLUSTER", "GETSLOTMIGRATIONS"), ("CLUSTER", "MIGRATION", "STATUS", "ALL"))
+_AGREE_LIMIT = 60.0
+#: Valkey's and Redis's commands that list a node's running and finished migrations.
+_STATUS_COMMANDS = (("CLUSTER", "GETSLOTMIGRATIONS"), ("CLUSTER", "MIGRATION", "STATUS", "ALL"))
 _DONE = {"success", "completed"}
 _ENDED = _DONE | {"failed", "cancelled", "canceled"}
 
 
-class Job(Value):
-    """One migration, as a node that takes part in it tells it. ``way``: as that node sees it."""
+class MigrationJob(Value):
+    """One migration as a node reports it. ``direction`` is relative to that node."""
 
     id: str
-    way: Literal["in", "out"]
+    direction: Literal["in", "out"]
     state: str
     why: str
 
@@ -47,66 +47,66 @@ class Job(Value):
         return self.state in _ENDED
 
 
-async def atomically(
+async def move_atomically(
     context: Context, source: DesiredNode, target: DesiredNode, slots: Sequence[int], stop: asyncio.Event
 ) -> None:
-    """Until the target owns the slots. ``stop`` withdraws the migration, unless it has ended by then.
+    """Moves the slots and waits until the target owns them. Setting ``stop`` cancels an unfinished migration.
 
-    Raises ``EngineError`` with the engine's reason where it fails; the slots are then where they were.
+    Raises ``EngineError`` if the migration fails; the source then still owns the slots.
     """
-    async with end(context.fleet, source) as a, end(context.fleet, target) as b:
+    async with open_node(context.fleet, source) as a, open_node(context.fleet, target) as b:
         await until_ok(b)
         keys = sum((await a.counts(slots)).values())
         ranges = [edge for r in to_ranges(slots) for edge in (r.first, r.last)]
         view = context.observed.views.get(target.name)
         if view and view.engine.supports(Capability.ATOMIC_MIGRATION_TARGET):
-            told, way = b, "in"
-            begin: tuple[str | int, ...] = ("CLUSTER", "MIGRATION", "IMPORT", *ranges)
+            initiator, direction = b, "in"
+            command: tuple[str | int, ...] = ("CLUSTER", "MIGRATION", "IMPORT", *ranges)
         else:
-            told, way = a, "out"
-            begin = ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *ranges, "NODE", b.id)
-        known = {job.id for job in await jobs(told)}
-        begun = await _begin(told, begin)
-        withdrawn = False
-        # Valkey does not say which one it began; a source has one at a time
-        while (job := await _found(told, way, begun, known)) is None or not job.ended:
-            if stop.is_set() and job is not None and not withdrawn:
-                withdrawn = True
+            initiator, direction = a, "out"
+            command = ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *ranges, "NODE", b.id)
+        known = {job.id for job in await jobs(initiator)}
+        job_id = await _begin(initiator, command)
+        cancelled = False
+        # Valkey returns no ID, but a source runs only one migration at a time
+        while (job := await _find_job(initiator, direction, job_id, known)) is None or not job.ended:
+            if stop.is_set() and job is not None and not cancelled:
+                cancelled = True
                 by_source: tuple[str, ...] = ("CLUSTER", "CANCELSLOTMIGRATIONS")
                 by_target = ("CLUSTER", "MIGRATION", "CANCEL", "ID", job.id)
-                await told.client.pipeline([by_source if job.way == "out" else by_target])
+                await initiator.client.pipeline([by_source if job.direction == "out" else by_target])
             await asyncio.sleep(_POLL)
         if job.state in _DONE:
-            await until_idle(a, seconds=_AGREE)
+            await until_idle(a, seconds=_AGREE_LIMIT)
             context.traffic.moved_keys += keys
             context.traffic.moved(len(slots), context.emit)
-        elif not withdrawn:
+        elif not cancelled:
             raise EngineError(
-                f"{source.name} could not hand its slots over: {job.why or job.state}",
-                where=f"{source.name} to {target.name}, {' '.join(_ASKED[way == 'in'])} on {told.name}",
+                f"{source.name} could not migrate its slots: {job.why or job.state}",
+                where=f"{source.name} to {target.name}, {' '.join(_STATUS_COMMANDS[direction == 'in'])} on {initiator.name}",
                 next="run it again; with --max-pause 10ms it moves key by key instead",
             )
 
 
-async def _begin(told: End, command: Sequence[str | int]) -> str:
-    """What it answers: Redis the migration's ID, Valkey OK. Raises ``ReplyError`` where the engine does not do it.
+async def _begin(initiator: MoveNode, command: Sequence[str | int]) -> str:
+    """Starts the migration. Returns its ID (Redis) or OK (Valkey). Raises ``ReplyError`` if the server refuses.
 
-    Redis takes in one migration at a time ("another ASM task is already in progress"): the next waits for its turn.
+    Redis runs one import at a time ("another ASM task is already in progress"), so that error is retried.
     """
-    deadline = asyncio.get_running_loop().time() + _TURN
+    deadline = asyncio.get_running_loop().time() + _BUSY_LIMIT
     while True:
         try:
-            return text(await told.client.call(*command))
+            return text(await initiator.client.call(*command))
         except ReplyError as error:
             if "already in progress" not in error.what or asyncio.get_running_loop().time() > deadline:
                 raise
         await asyncio.sleep(_POLL)
 
 
-async def until_idle(source: End, *, seconds: float) -> None:
+async def until_idle(source: MoveNode, *, seconds: float) -> None:
     """Waits for migrations of another operator or of a killed run: the engine continues them by itself."""
     deadline = asyncio.get_running_loop().time() + seconds
-    while any(job.way == "out" and not job.ended for job in await jobs(source)):
+    while any(job.direction == "out" and not job.ended for job in await jobs(source)):
         if asyncio.get_running_loop().time() > deadline:
             raise EngineError(
                 "another slot migration is still running there",
@@ -117,29 +117,29 @@ async def until_idle(source: End, *, seconds: float) -> None:
         await asyncio.sleep(_POLL)
 
 
-async def jobs(at: End) -> list[Job]:
-    """What the node sends away and takes in, running and ended; none where it knows no such command."""
-    found: list[Job] = []
-    for answer in await at.client.pipeline(_ASKED):
+async def jobs(at: MoveNode) -> list[MigrationJob]:
+    """Returns the node's running and finished migrations; none if it does not support atomic migration."""
+    result: list[MigrationJob] = []
+    for answer in await at.client.pipeline(_STATUS_COMMANDS):
         if not isinstance(answer, ReplyError):
             assert isinstance(answer, list)
-            found += [_job(flat_map(entry)) for entry in answer]
-    return found
+            result += [_job(flat_map(entry)) for entry in answer]
+    return result
 
 
-def _job(said: dict[str, str]) -> Job:
-    """Valkey says name, EXPORT or IMPORT, state, message; Redis id, migrate or import, state, last_error."""
-    away = said.get("operation", "").upper() in ("EXPORT", "MIGRATE")
-    return Job(
-        said.get("id") or said.get("name", ""),
-        "out" if away else "in",
-        said.get("state", ""),
-        said.get("last_error") or said.get("message", ""),
+def _job(fields: dict[str, str]) -> MigrationJob:
+    """Parses the fields of Valkey (name, EXPORT or IMPORT, message) or Redis (id, migrate or import, last_error)."""
+    outgoing = fields.get("operation", "").upper() in ("EXPORT", "MIGRATE")
+    return MigrationJob(
+        fields.get("id") or fields.get("name", ""),
+        "out" if outgoing else "in",
+        fields.get("state", ""),
+        fields.get("last_error") or fields.get("message", ""),
     )
 
 
-async def _found(told: End, way: str, begun: str, known: set[str]) -> Job | None:
-    """The migration that was begun, by its ID, or as the one that was not known before."""
-    every = [job for job in await jobs(told) if job.way == way]
-    named = [job for job in every if job.id == begun]
-    return next(iter(named or (job for job in every if job.id not in known)), None)
+async def _find_job(initiator: MoveNode, direction: str, job_id: str, known: set[str]) -> MigrationJob | None:
+    """Returns the migration with this ID, or else the one that is not in ``known``."""
+    candidates = [job for job in await jobs(initiator) if job.direction == direction]
+    named = [job for job in candidates if job.id == job_id]
+    return next(iter(named or (job for job in candidates if job.id not in known)), None)

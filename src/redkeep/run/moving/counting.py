@@ -1,4 +1,4 @@
-"""Keys of each hash slot, asked of the primaries a part at a time: CLUSTER COUNTKEYSINSLOT costs a server nothing."""
+"""Counts the keys in each hash slot, in batches of CLUSTER COUNTKEYSINSLOT, which is cheap."""
 
 from __future__ import annotations
 
@@ -12,25 +12,25 @@ from redkeep.planning.desired import Desired
 from redkeep.planning.reshard import Shard
 from redkeep.run.fleet import Fleet
 
-#: Questions in one pipeline: a fraction of a millisecond of the server's time.
-_AT_ONCE = 1024
+#: Commands per pipeline; a batch takes the server less than a millisecond.
+_BATCH = 1024
 
 
-async def counted(fleet: Fleet, desired: Desired, found: Sequence[Shard]) -> tuple[Shard, ...]:
-    """The same shards with the keys of each of their slots."""
+async def with_key_counts(fleet: Fleet, desired: Desired, shards: Sequence[Shard]) -> tuple[Shard, ...]:
+    """Returns the shards with the number of keys in each slot."""
 
-    async def one(shard: Shard) -> Shard:
+    async def count(shard: Shard) -> Shard:
         if not shard.keys:
             return shard
         return replace(shard, sizes=await _counts(fleet, desired, shard.name, in_ranges(shard.slots)))
 
-    return tuple(await asyncio.gather(*map(one, found)))
+    return tuple(await asyncio.gather(*map(count, shards)))
 
 
-async def strays(fleet: Fleet, desired: Desired, observed: Observed) -> tuple[int, ...]:
-    """Slots of which a primary has keys without being their owner."""
+async def stray_slots(fleet: Fleet, desired: Desired, observed: Observed) -> tuple[int, ...]:
+    """Returns the slots in which a primary has keys although it does not own them."""
 
-    async def one(name: str, view: NodeView) -> set[int]:
+    async def strays_on(name: str, view: NodeView) -> set[int]:
         assert view.cluster is not None
         own = set(in_ranges(view.cluster.me.slots))
         if not view.keys:
@@ -38,20 +38,20 @@ async def strays(fleet: Fleet, desired: Desired, observed: Observed) -> tuple[in
         counts = await _counts(fleet, desired, name, [s for s in range(SLOTS) if s not in own])
         return {slot for slot, count in counts.items() if count}
 
-    asked = [
-        one(n.name, view)
+    queries = [
+        strays_on(n.name, view)
         for n in desired.present
         if (view := observed.views.get(n.name)) and view.cluster and view.cluster.me.is_primary
     ]
-    found: set[int] = set()
-    return tuple(sorted(found.union(*await asyncio.gather(*asked))))
+    slots: set[int] = set()
+    return tuple(sorted(slots.union(*await asyncio.gather(*queries))))
 
 
 async def _counts(fleet: Fleet, desired: Desired, name: str, slots: Sequence[int]) -> dict[int, float]:
     client = await fleet.client(desired.node(name))
     counts: dict[int, float] = {}
-    for start in range(0, len(slots), _AT_ONCE):
-        some = slots[start : start + _AT_ONCE]
-        answers = await client.pipeline([("CLUSTER", "COUNTKEYSINSLOT", s) for s in some])
-        counts.update(zip(some, map(float, answers), strict=True))
+    for start in range(0, len(slots), _BATCH):
+        batch = slots[start : start + _BATCH]
+        answers = await client.pipeline([("CLUSTER", "COUNTKEYSINSLOT", s) for s in batch])
+        counts.update(zip(batch, map(float, answers), strict=True))
     return counts

@@ -1,7 +1,7 @@
-"""Keys that exist on both sides: the owner's value stays, and both are saved first.
+"""Keys that exist on both the source and the target. Both values are saved, then the slot owner's value is kept.
 
-They come about when a target answers too late (the source then keeps the key that the target has taken), when a server
-fails over in the middle of a move, and by other people's tools.
+Causes: the target answers MIGRATE too late (so the source keeps a key that the target has stored), a failover during
+a move, or other tools.
 """
 
 from __future__ import annotations
@@ -15,21 +15,21 @@ from typing import Any
 
 from redkeep.errors import EngineError, ReplyError
 from redkeep.model.slots import key_slot
-from redkeep.run.moving.ends import End
-from redkeep.run.moving.traffic import Traffic
+from redkeep.run.moving.ends import MoveNode
+from redkeep.run.moving.traffic import MoveState
 
 
-async def present(at: End, keys: Sequence[bytes]) -> list[bytes]:
-    """Which of the keys it has, also where it is only importing their slot."""
+async def present(at: MoveNode, keys: Sequence[bytes]) -> list[bytes]:
+    """Returns the keys that exist on the node, even if it is only importing their slot."""
     answers = await _asking(at, [("EXISTS", key) for key in keys])
     return [key for key, count in zip(keys, answers, strict=True) if count == 1]
 
 
-async def save(traffic: Traffic, keys: Sequence[bytes], *, stays: End, goes: End) -> int:
-    """Writes both values of each key to a file before one is given up; returns how many differ.
+async def save(traffic: MoveState, keys: Sequence[bytes], *, stays: MoveNode, goes: MoveNode) -> int:
+    """Saves both values of each key to a file. Returns the number of keys whose values differ.
 
-    One JSON document a line: the key, and for both sides DUMP (base64) and time to live in milliseconds (-1: none).
-    RESTORE brings a value back. Raises ``EngineError`` where there is no folder to save to.
+    Each line is a JSON document with the key and, for both nodes, the DUMP (base64, for RESTORE) and the TTL in
+    milliseconds (-1: none). Raises ``EngineError`` if there is no folder to save to.
     """
     if traffic.folder is None:
         raise EngineError(
@@ -37,8 +37,8 @@ async def save(traffic: Traffic, keys: Sequence[bytes], *, stays: End, goes: End
             where=f"{stays.name} and {goes.name}",
             next="redkeep reshard settles them",
         )
-    asked = [(word, key) for key in keys for word in ("DUMP", "PTTL")]
-    kept, given_up = await _asking(stays, asked), await _asking(goes, asked)
+    commands = [(word, key) for key in keys for word in ("DUMP", "PTTL")]
+    kept, given_up = await _asking(stays, commands), await _asking(goes, commands)
     lines, differ = [], 0
     for index, key in enumerate(keys):
         ours, theirs = kept[2 * index : 2 * index + 2], given_up[2 * index : 2 * index + 2]
@@ -50,13 +50,13 @@ async def save(traffic: Traffic, keys: Sequence[bytes], *, stays: End, goes: End
     return differ
 
 
-async def drop(at: End, keys: Sequence[bytes]) -> None:
-    """Removes values that were saved and lost."""
+async def drop(at: MoveNode, keys: Sequence[bytes]) -> None:
+    """Deletes the keys. Call ``save`` first."""
     await _asking(at, [("UNLINK", key) for key in keys])
 
 
-async def _asking(at: End, commands: Sequence[tuple[Any, ...]]) -> list[Any]:
-    """Each after ASKING, without which a server does not serve a slot that it is only importing."""
+async def _asking(at: MoveNode, commands: Sequence[tuple[Any, ...]]) -> list[Any]:
+    """Runs each command after ASKING, which a server requires for a slot that it is importing."""
     sent: list[tuple[Any, ...]] = [part for command in commands for part in (("ASKING",), command)]
     answers = (await at.client.pipeline(sent))[1::2]
     for index, answer in enumerate(answers):
@@ -64,7 +64,7 @@ async def _asking(at: End, commands: Sequence[tuple[Any, ...]]) -> list[Any]:
             if answer.code != "ASK":
                 answer.where = at.name
                 raise answer
-            answers[index] = None  # the key has left a slot that this side is giving away
+            answers[index] = None  # the slot is migrating, and the key is no longer here
     return answers
 
 
@@ -80,12 +80,12 @@ def _line(key: bytes, kept: tuple[Any, ...], given_up: tuple[Any, ...]) -> bytes
     return (json.dumps(document) + "\n").encode()
 
 
-def _side(at: End, dump: bytes, ttl: int) -> dict[str, Any]:
+def _side(at: MoveNode, dump: bytes, ttl: int) -> dict[str, Any]:
     return {"node": at.name, "dump": base64.b64encode(dump).decode(), "ttl_ms": int(ttl)}
 
 
-def _append(traffic: Traffic, lines: Sequence[bytes]) -> None:
-    """On the disk before anything is replaced."""
+def _append(traffic: MoveState, lines: Sequence[bytes]) -> None:
+    """Appends the lines and syncs them to disk, before any value is replaced."""
     if not lines or traffic.folder is None:
         return
     if traffic.saved is None:

@@ -1,9 +1,8 @@
-"""The keys of marked slots go from the source to the target: MIGRATE, a batch at a time.
+"""Moves the keys of migrating slots to the target, in batches of MIGRATE commands.
 
-One batch is in flight from a source, and the question for the next keys goes out with it: deeper pipelines would keep
-the server from its clients. How long a batch kept it from them, the server says itself, by TIME before and after. A batch
-holds keys of a few slots, one MIGRATE each, as a Cluster wants it. Where the way to the server is long, several connections
-take turns.
+A connection sends one batch at a time, together with the query for the next keys: deeper pipelines would block
+clients. TIME before and after a batch measures how long it blocked the server. A batch covers a few slots, with one
+MIGRATE per slot as Cluster requires. If the round trip is slow, several connections take turns.
 """
 
 from __future__ import annotations
@@ -18,27 +17,28 @@ from redkeep.errors import EngineError, ReplyError
 from redkeep.model.slots import key_slot
 from redkeep.run.fleet import Fleet
 from redkeep.run.moving import doubles
-from redkeep.run.moving.ends import PATIENCE, Road, until_answers, until_ok
-from redkeep.run.moving.heavy import AT_ONCE, Heavy, weigh
-from redkeep.run.moving.pace import Pace
-from redkeep.run.moving.traffic import Traffic
+from redkeep.run.moving.ends import COMMAND_TIMEOUT, Transfer, until_answers, until_ok
+from redkeep.run.moving.heavy import SCAN_LIMIT, LargeKey, filter_large_keys
+from redkeep.run.moving.pace import Throttle
+from redkeep.run.moving.traffic import MoveState
 from redkeep.wire.client import Client
 from redkeep.wire.replies import seconds, text
 
-#: MIGRATEs in one batch, and their timeout in milliseconds: a target that stopped holds the source up for the product.
-_TOGETHER = 4
-_TIMEOUT = 500
-#: Seconds that a silent target is waited for, and how often in a row it may break off.
-_SILENCE = 20.0
-_BREAKS = 5
-#: Connections where the way is long; each second one for so many seconds of round trip.
-_LANES, _LANE = 8, 0.005
+#: MIGRATE commands per batch, and the timeout of each in milliseconds. A hung target blocks the source for their
+#: product.
+_SLOTS_PER_BATCH = 4
+_TIMEOUT_MS = 500
+#: Seconds to wait for an unreachable target, and the maximum number of consecutive failures.
+_TARGET_LIMIT = 20.0
+_MAX_FAILURES = 5
+#: Maximum number of connections, and the seconds of round-trip time for which one more is added.
+_MAX_CONNECTIONS, _RTT_PER_CONNECTION = 8, 0.005
 
 _HINTS = {
     "OOM": "the target is full: raise maxmemory there, or move less",
-    "NOAUTH": "redkeep apply puts the passwords right",
-    "WRONGPASS": "redkeep apply puts the passwords right",
-    "NOPERM": "redkeep apply puts the users right",
+    "NOAUTH": "redkeep apply repairs the passwords",
+    "WRONGPASS": "redkeep apply repairs the passwords",
+    "NOPERM": "redkeep apply repairs the users",
     "MOVED": "the target does not expect these slots any more; run it again",
     "ERR DUMP payload version": "the target is an older version than the source and cannot read its values",
 }
@@ -46,75 +46,82 @@ _HINTS = {
 
 @dataclass
 class Drain:
-    """``heavy``: keys that go alone, by slot; they were told and approved before. ``owner_is_source``: whose value stays
-    where both sides have a key."""
+    """``heavy``: large keys by slot, which move one at a time. ``owner_is_source``: keep the source's value if both
+    nodes have a key.
+    """
 
     fleet: Fleet
-    road: Road
-    pace: Pace
-    traffic: Traffic
-    heavy: dict[int, dict[bytes, Heavy]] = field(default_factory=dict)
+    transfer: Transfer
+    throttle: Throttle
+    traffic: MoveState
+    heavy: dict[int, dict[bytes, LargeKey]] = field(default_factory=dict)
     owner_is_source: bool = True
-    _breaks: int = 0
+    _failures: int = 0
 
     async def slots(self, counts: Mapping[int, int]) -> None:
-        """Until the source has no key of these slots. ``counts``: how many it has of each, about."""
+        """Moves all keys of these slots. ``counts``: the approximate number of keys in each."""
         left = {slot: count for slot, count in counts.items() if count}
         before, idle = -1, 0
         while left:
-            await self._ordinary(left)
+            await self._move_batches(left)
             for slot in left:
                 for heavy in self.heavy.get(slot, {}).values():
-                    await self._alone(heavy)
-            left = {s: n for s, n in (await self.road.source.counts(list(counts))).items() if n}
+                    await self._move_large_key(heavy)
+            left = {s: n for s, n in (await self.transfer.source.counts(list(counts))).items() if n}
             idle = idle + 1 if sum(left.values()) == before else 0
             before = sum(left.values())
-            if idle > _BREAKS:
+            if idle > _MAX_FAILURES:
                 raise EngineError(
-                    f"{before} keys do not leave", where=self.road.source.name, next="redkeep check says more"
+                    f"{before} keys could not be moved",
+                    where=self.transfer.source.name,
+                    next="redkeep check says more",
                 )
 
-    async def _ordinary(self, left: Mapping[int, int]) -> None:
+    async def _move_batches(self, left: Mapping[int, int]) -> None:
         queue = deque(sorted(left.items()))
-        lanes = 1 + min(_LANES - 1, int(self.pace.round_trip / _LANE))
-        clients = [await self.fleet.another(self.road.source.node) for _ in range(min(lanes, len(queue)))]
+        workers = 1 + min(_MAX_CONNECTIONS - 1, int(self.throttle.round_trip / _RTT_PER_CONNECTION))
+        clients = [
+            await self.fleet.new_client(self.transfer.source.node) for _ in range(min(workers, len(queue)))
+        ]
         try:
             async with asyncio.TaskGroup() as group:
                 for client in clients:
-                    group.create_task(self._lane(client, queue))
+                    group.create_task(self._worker(client, queue))
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
         finally:
             for client in clients:
                 client.close()
 
-    async def _lane(self, client: Client, queue: deque[tuple[int, int]]) -> None:
+    async def _worker(self, client: Client, queue: deque[tuple[int, int]]) -> None:
         batch: list[tuple[int, list[bytes]]] = []
         while queue or batch:
             wanted = self._take(queue)
-            commands = [self.road.migrate(keys, timeout=_TIMEOUT) for _, keys in batch]
-            asked = [("CLUSTER", "GETKEYSINSLOT", s, n + len(self.heavy.get(s, ()))) for s, n, _ in wanted]
+            commands = [self.transfer.migrate(keys, timeout=_TIMEOUT_MS) for _, keys in batch]
+            queries = [("CLUSTER", "GETKEYSINSLOT", s, n + len(self.heavy.get(s, ()))) for s, n, _ in wanted]
             began, *answers = await client.pipeline(
-                [("TIME",), *commands, ("TIME",), *asked], timeout=PATIENCE
+                [("TIME",), *commands, ("TIME",), *queries], timeout=COMMAND_TIMEOUT
             )
             moved, ended, listed = answers[: len(batch)], answers[len(batch)], answers[len(batch) + 1 :]
             if batch:
-                self.pace.took(sum(len(keys) for _, keys in batch), seconds(ended) - seconds(began))
+                self.throttle.record_batch(
+                    sum(len(keys) for _, keys in batch), seconds(ended) - seconds(began)
+                )
             for (slot, keys), answer in zip(batch, moved, strict=True):
-                await self._answered(slot, keys, answer)
-            batch = await self._listed(wanted, listed)
-            if self.pace.gap:
-                await asyncio.sleep(self.pace.gap)
+                await self._handle_reply(slot, keys, answer)
+            batch = await self._next_batch(wanted, listed)
+            if self.throttle.gap:
+                await asyncio.sleep(self.throttle.gap)
 
     def _take(self, queue: deque[tuple[int, int]]) -> list[tuple[int, int, int]]:
-        """Slot, keys to ask for, keys that it has in all: as much as one batch may hold."""
+        """Takes one batch from the queue: (slot, number of keys to move, number of keys left in the slot)."""
         taken: list[tuple[int, int, int]] = []
-        room = self.pace.keys
-        while queue and room > 0 and len(taken) < _TOGETHER:
+        room = self.throttle.keys
+        while queue and room > 0 and len(taken) < _SLOTS_PER_BATCH:
             slot, count = queue.popleft()
             part = min(count, room)
             if part < count:
-                if taken and part < count // 2:  # rather whole slots
+                if taken and part < count // 2:  # prefer whole slots
                     queue.appendleft((slot, count))
                     break
                 queue.appendleft((slot, count - part))
@@ -124,67 +131,69 @@ class Drain:
                 break
         return taken
 
-    async def _listed(
+    async def _next_batch(
         self, wanted: Sequence[tuple[int, int, int]], answers: Sequence[Any]
     ) -> list[tuple[int, list[bytes]]]:
-        """The keys of the next batch; the large ones stay for later."""
-        found = []
+        """Returns the keys of the next batch, without the large keys."""
+        batch = []
         for (slot, _, count), answer in zip(wanted, answers, strict=True):
             if isinstance(answer, ReplyError):
                 raise answer
             keys = [key for key in answer if key not in self.heavy.get(slot, ())]
-            if count > AT_ONCE and keys:  # too many to have been looked at before
-                for heavy in await weigh(self.road.source, slot, keys):
+            if count > SCAN_LIMIT and keys:  # the initial scan did not cover all keys of this slot
+                for heavy in await filter_large_keys(self.transfer.source, slot, keys):
                     self.heavy.setdefault(slot, {})[heavy.key] = heavy
                 keys = [key for key in keys if key not in self.heavy.get(slot, ())]
             if keys:
-                found.append((slot, keys))
-        return found
+                batch.append((slot, keys))
+        return batch
 
-    async def _alone(self, heavy: Heavy) -> None:
-        """A large key. It may take long; the target is silent meanwhile."""
-        timeout = int(max(2 * _TIMEOUT, heavy.cost * 10_000))
-        client = await self.fleet.another(self.road.source.node, timeout=PATIENCE + timeout / 1000)
+    async def _move_large_key(self, heavy: LargeKey) -> None:
+        """Moves one large key, with a longer timeout: the target does not answer while it loads the key."""
+        timeout = int(max(2 * _TIMEOUT_MS, heavy.cost * 10_000))
+        client = await self.fleet.new_client(
+            self.transfer.source.node, timeout=COMMAND_TIMEOUT + timeout / 1000
+        )
         try:
-            (answer,) = await client.pipeline([self.road.migrate([heavy.key], timeout=timeout)])
+            (answer,) = await client.pipeline([self.transfer.migrate([heavy.key], timeout=timeout)])
         finally:
             client.close()
-        await self._answered(heavy.slot, [heavy.key], answer)
+        await self._handle_reply(heavy.slot, [heavy.key], answer)
 
-    async def _answered(self, slot: int, keys: Sequence[bytes], answer: Any) -> None:
-        """What MIGRATE said. Keys that stayed are found again by counting."""
+    async def _handle_reply(self, slot: int, keys: Sequence[bytes], answer: Any) -> None:
+        """Handles MIGRATE's reply. Keys that did not move are found by the next count."""
         if not isinstance(answer, ReplyError):
             if text(answer) == "OK":
                 self.traffic.moved_keys += len(keys)
-                self._breaks = 0
+                self._failures = 0
             return
-        said = answer.what.partition("Target instance replied with error: ")[2] or answer.what
-        if said.startswith("BUSYKEY"):
-            await self._on_both_sides(slot, keys)
-        elif said.startswith("CLUSTERDOWN"):
-            await until_ok(self.road.target)
-        elif said.startswith("IOERR"):
-            # The target may have taken the keys all the same: then they are on both sides, and the next try says so.
-            self._breaks += 1
-            if self._breaks > _BREAKS or not await until_answers(
-                self.fleet, self.road.target, seconds=_SILENCE
+        message = answer.what.partition("Target instance replied with error: ")[2] or answer.what
+        if message.startswith("BUSYKEY"):
+            await self._resolve_duplicates(slot, keys)
+        elif message.startswith("CLUSTERDOWN"):
+            await until_ok(self.transfer.target)
+        elif message.startswith("IOERR"):
+            # The target may have stored the keys anyway. The next attempt then gets BUSYKEY.
+            self._failures += 1
+            if self._failures > _MAX_FAILURES or not await until_answers(
+                self.fleet, self.transfer.target, seconds=_TARGET_LIMIT
             ):
                 raise EngineError(
-                    f"{self.road.target.name} does not take keys any more ({said})",
-                    where=f"from {self.road.source.name}",
+                    f"{self.transfer.target.name} does not take keys any more ({message})",
+                    where=f"from {self.transfer.source.name}",
                     next="repair that server, then run it again: it continues",
                 )
         else:
-            hint = next((h for words, h in _HINTS.items() if said.startswith(words)), "run it again")
+            hint = next((h for prefix, h in _HINTS.items() if message.startswith(prefix)), "run it again")
             raise EngineError(
-                f"{self.road.target.name} refuses keys: {said[:200]}",
-                where=f"hash slot {slot}, from {self.road.source.name}",
+                f"{self.transfer.target.name} refuses keys: {message[:200]}",
+                where=f"hash slot {slot}, from {self.transfer.source.name}",
                 next=hint,
             )
 
-    async def _on_both_sides(self, slot: int, keys: Sequence[bytes]) -> None:
-        """The owner's value stays. The source is asked again for the owner before anything is removed."""
-        source, target = self.road.source, self.road.target
+    async def _resolve_duplicates(self, slot: int, keys: Sequence[bytes]) -> None:
+        """Keeps the slot owner's value. Checks the owner again before removing anything."""
+        source, target = self.transfer.source, self.transfer.target
         both = await doubles.present(target, keys)
         if not both:
             return
@@ -200,16 +209,18 @@ class Drain:
             await doubles.drop(source, both)
             return
         await doubles.save(self.traffic, both, stays=source, goes=target)
-        client = await self.fleet.another(source.node, timeout=PATIENCE)
+        client = await self.fleet.new_client(source.node, timeout=COMMAND_TIMEOUT)
         try:
-            (answer,) = await client.pipeline([self.road.migrate(both, timeout=_TIMEOUT * 10, replace=True)])
+            (answer,) = await client.pipeline(
+                [self.transfer.migrate(both, timeout=_TIMEOUT_MS * 10, replace=True)]
+            )
         finally:
             client.close()
-        await self._answered(slot, both, answer)
+        await self._handle_reply(slot, both, answer)
 
 
-def by_slot(heavy: Sequence[Heavy]) -> dict[int, dict[bytes, Heavy]]:
-    found: dict[int, dict[bytes, Heavy]] = {}
-    for one in heavy:
-        found.setdefault(key_slot(one.key), {})[one.key] = one
-    return found
+def by_slot(heavy: Sequence[LargeKey]) -> dict[int, dict[bytes, LargeKey]]:
+    grouped: dict[int, dict[bytes, LargeKey]] = {}
+    for item in heavy:
+        grouped.setdefault(key_slot(item.key), {})[item.key] = item
+    return grouped

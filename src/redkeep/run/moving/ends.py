@@ -1,10 +1,9 @@
-"""The two ends of a move: connections of their own, and what CLUSTER SETSLOT says of slots that are on their way.
+"""The source and the target of a slot move: their connections, and the CLUSTER SETSLOT commands.
 
-The order is the Cluster specification's ("Live reconfiguration", CLUSTER SETSLOT): importing at the target before
-migrating at the source, and in the end the new owner at the target before the source. A target that takes a slot over
-while the source still has keys of it would make the source delete them (``clusterUpdateSlotsConfigWith``, "dirty slots",
-in cluster.c of Redis 6 and 7): the source is counted empty first, and nothing new can come about in a slot that it marks
-as migrating.
+The order follows the Cluster specification ("Live reconfiguration"): IMPORTING on the target, MIGRATING on the
+source, and finally NODE on the target, then on the source. If the target takes a slot while the source still has keys
+in it, the source deletes them (``clusterUpdateSlotsConfigWith``, "dirty slots", in cluster.c of Redis 6 and 7). So
+the slot is first checked to be empty; no new keys can be created in a migrating slot.
 """
 
 from __future__ import annotations
@@ -24,19 +23,19 @@ from redkeep.wire.client import Client, Login
 from redkeep.wire.replies import cluster_view, info, text
 
 #: Seconds for commands that may have to wait for others in the server.
-PATIENCE = 60.0
-#: Hash slots that get their new owner at once, and seconds until the next. The target tells each of them to every node
-#: (``clusterBroadcastPong`` in SETSLOT NODE), which then goes through all slots: 64 at once held every node of the
-#: Cluster up for 5 ms.
-AT_ONCE = 8
-BREATH = 0.002
-#: Seconds until a target that has just got its first slot, or has just met the others, says that the Cluster is well.
+COMMAND_TIMEOUT = 60.0
+#: Number of slots assigned per batch, and seconds between batches. The target broadcasts each assignment
+#: (``clusterBroadcastPong`` in SETSLOT NODE), and every node then scans all slots: 64 at once blocked every node for 5
+#: ms.
+ASSIGN_BATCH = 8
+ASSIGN_PAUSE = 0.002
+#: Seconds to wait for ``cluster_state:ok`` on a target that has just joined or received its first slot.
 OK_LIMIT = 30.0
 
 
 @dataclass
-class End:
-    """A node that takes part, its ID, and our own connection to it."""
+class MoveNode:
+    """A source or target node, its ID, and a separate connection to it."""
 
     node: DesiredNode
     id: str
@@ -47,9 +46,9 @@ class End:
         return self.node.name
 
     async def all(self, commands: Sequence[Sequence[Any]]) -> list[Any]:
-        """A pipeline in which an error reply is raised, naming the node."""
+        """Runs a pipeline. Raises an error reply with the node's name."""
         try:
-            return await self.client.all(commands, timeout=PATIENCE)
+            return await self.client.all(commands, timeout=COMMAND_TIMEOUT)
         except ReplyError as error:
             error.where = self.name
             raise
@@ -62,11 +61,11 @@ class End:
     async def view(self) -> ClusterView:
         return cluster_view(*await self.all([("CLUSTER", "NODES"), ("CLUSTER", "INFO")]))
 
-    async def learn(self, owner: str, slots: Sequence[int]) -> None:
-        """It takes this node as the owner of the slots, where it does not already, or owns them itself.
+    async def set_owner(self, owner: str, slots: Sequence[int]) -> None:
+        """Sets the owner of the slots on this node, unless the node already has that owner or owns them itself.
 
-        Of slots that it imports it hears no news (``clusterUpdateSlotsConfigWith``): when their owner died and a replica
-        took over, it knows no owner, and answers CLUSTERDOWN to requests for their keys.
+        A node ignores updates for slots that it imports (``clusterUpdateSlotsConfigWith``). After a failover of their
+        owner, it has no owner for them and answers CLUSTERDOWN.
         """
         view = await self.view()
         known = {s for n in view.nodes if n.id == owner for s in in_ranges(n.slots)}
@@ -75,28 +74,28 @@ class End:
 
 
 @dataclass
-class Road:
-    """From one end to the other. ``login``: the user with which the source writes to the target."""
+class Transfer:
+    """A source and a target. ``login``: how the source authenticates to the target."""
 
-    source: End
-    target: End
+    source: MoveNode
+    target: MoveNode
     login: Login
 
     def migrate(self, keys: Sequence[bytes], *, timeout: int, replace: bool = False) -> tuple[Any, ...]:
-        """One MIGRATE. ``timeout``: milliseconds that the target may be silent; the source serves no clients meanwhile."""
+        """Returns a MIGRATE command. ``timeout``: milliseconds that the source, blocked, waits for the target."""
         host, port = self.target.node.announced
         auth = ("AUTH2", self.login.user, self.login.password) if self.login.password else ()
         options = ("REPLACE",) if replace else ()
         return ("MIGRATE", host, port, "", 0, timeout, *options, *auth, "KEYS", *keys)
 
     async def mark(self, slots: Sequence[int]) -> None:
-        """From now on clients look for a missing key of these slots at the target."""
-        await self.target.learn(self.source.id, slots)
+        """Marks the slots as importing and migrating. Clients are then redirected to the target for missing keys."""
+        await self.target.set_owner(self.source.id, slots)
         await self.target.all([("CLUSTER", "SETSLOT", s, "IMPORTING", self.source.id) for s in slots])
         await self.source.all([("CLUSTER", "SETSLOT", s, "MIGRATING", self.target.id) for s in slots])
 
-    async def hand_over(self, slots: Sequence[int]) -> None:
-        """The target owns them. Raises ``EngineError`` where the source still has keys: it would lose them."""
+    async def assign(self, slots: Sequence[int]) -> None:
+        """Assigns the slots to the target. Raises ``EngineError`` if the source still has keys, which would be lost."""
         left = {slot: count for slot, count in (await self.source.counts(slots)).items() if count}
         if left:
             raise EngineError(
@@ -105,16 +104,16 @@ class Road:
                 next="run it again: it continues",
             )
         owner = [("CLUSTER", "SETSLOT", slot, "NODE", self.target.id) for slot in slots]
-        for start in range(0, len(owner), AT_ONCE):
-            await self.target.all(owner[start : start + AT_ONCE])
-            await asyncio.sleep(BREATH)
-        for answer in await self.source.client.pipeline(owner, timeout=PATIENCE):
+        for start in range(0, len(owner), ASSIGN_BATCH):
+            await self.target.all(owner[start : start + ASSIGN_BATCH])
+            await asyncio.sleep(ASSIGN_PAUSE)
+        for answer in await self.source.client.pipeline(owner, timeout=COMMAND_TIMEOUT):
             if isinstance(answer, ReplyError) and await self._source_is_primary():
                 answer.where = self.source.name
                 raise answer
 
     async def _source_is_primary(self) -> bool:
-        """Without its last slot it becomes the target's replica, as soon as it hears of it, and loads what that one has."""
+        """A source that loses its last slot becomes a replica of the target, and may be loading its data."""
         try:
             return (await self.source.view()).me.is_primary
         except ReplyError as error:
@@ -124,28 +123,28 @@ class Road:
 
 
 @contextlib.asynccontextmanager
-async def end(fleet: Fleet, node: DesiredNode) -> AsyncIterator[End]:
-    client = await fleet.another(node)
+async def open_node(fleet: Fleet, node: DesiredNode) -> AsyncIterator[MoveNode]:
+    client = await fleet.new_client(node)
     try:
-        yield End(node, text(await client.call("CLUSTER", "MYID")), client)
+        yield MoveNode(node, text(await client.call("CLUSTER", "MYID")), client)
     finally:
         client.close()
 
 
 @contextlib.asynccontextmanager
-async def road(fleet: Fleet, source: DesiredNode, target: DesiredNode) -> AsyncIterator[Road]:
-    """Ready to be used: the target says that the Cluster is well. Raises ``EngineError`` where it does not."""
-    async with end(fleet, source) as a, end(fleet, target) as b:
+async def open_transfer(fleet: Fleet, source: DesiredNode, target: DesiredNode) -> AsyncIterator[Transfer]:
+    """Connects to both nodes. Raises ``EngineError`` if the target does not report a healthy Cluster in time."""
+    async with open_node(fleet, source) as a, open_node(fleet, target) as b:
         await until_ok(b)
-        yield Road(a, b, fleet.login or Login())
+        yield Transfer(a, b, fleet.login or Login())
 
 
-async def until_ok(target: End) -> None:
-    """A target answers CLUSTERDOWN until its own state is ok."""
+async def until_ok(target: MoveNode) -> None:
+    """Waits for ``cluster_state:ok``. Until then, the target answers CLUSTERDOWN."""
     deadline = asyncio.get_running_loop().time() + OK_LIMIT
     while True:
-        found = info(await target.client.call("CLUSTER", "INFO"))
-        if found.get("cluster_state") == "ok":
+        fields = info(await target.client.call("CLUSTER", "INFO"))
+        if fields.get("cluster_state") == "ok":
             return
         if asyncio.get_running_loop().time() > deadline:
             raise EngineError(
@@ -156,14 +155,14 @@ async def until_ok(target: End) -> None:
         await asyncio.sleep(0.02)
 
 
-async def until_answers(fleet: Fleet, found: End, *, seconds: float) -> bool:
-    """Whether it answers in time, on a new connection that replaces a broken one."""
+async def until_answers(fleet: Fleet, target: MoveNode, *, seconds: float) -> bool:
+    """Returns whether the node answers within ``seconds``. Reconnects if necessary."""
     deadline = asyncio.get_running_loop().time() + seconds
     while True:
         try:
-            if found.client.closed:
-                found.client = await fleet.another(found.node)
-            await found.client.call("PING")
+            if target.client.closed:
+                target.client = await fleet.new_client(target.node)
+            await target.client.call("PING")
             return True
         except NodeUnreachable:
             if asyncio.get_running_loop().time() > deadline:

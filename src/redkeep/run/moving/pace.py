@@ -1,12 +1,11 @@
-"""How fast keys may go: as fast as clients of the source do not feel it.
+"""Throttles key moves to keep client latency within the limit.
 
-While a MIGRATE runs, the source serves no clients, so a batch may take a sixth of the target latency at most: some meet
-two in a row, some are sent on to the target, which has batches of its own to take in, and the rest is the machine's
-(measured on two cores with 5 ms: a half gave clients a 99th percentile of 8 ms, a fifth 4.8 to 5.9, a sixth 4.3 to 5.1).
+MIGRATE blocks the source, so a batch may take at most a sixth of the limit. The rest is for clients that wait for two
+batches or are redirected to the busy target, and for other load. Measured p99 on two cores with a limit of 5 ms: 8 ms
+with a half, 4.8 to 5.9 with a fifth, 4.3 to 5.1 with a sixth.
 
-Beside that, a probe on a connection of its own waits in the same queue as clients do. It is asked too seldom for a 99th
-percentile, which would be the worst of its eighty answers and often our own delay; when its 95th is above the limit,
-batches become smaller and pauses between them longer; where that does not help, the cause is another one.
+A probe on a separate connection also measures the latency. It uses p95: the p99 of 80 samples is their maximum, and
+often our own delay. Above the limit, batches get smaller and pauses longer, unless that proves to have no effect.
 """
 
 from __future__ import annotations
@@ -22,100 +21,99 @@ from redkeep.errors import RedkeepError
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.fleet import Fleet
 
-#: Seconds between two probes, and how many of them are judged together.
+#: Seconds between two probes, and the number of probes evaluated together.
 INTERVAL = 0.005
 _SAMPLES = 80
-#: A batch may take this part of the limit.
+#: A batch may take the limit divided by this number.
 SHARE = 6
-#: Keys of a first batch, when nothing is known yet, and of the largest.
-_FIRST, _MOST = 32, 2000
-#: Keys of a batch that is not made smaller for what all batches take alike.
-_FEW = 8
-#: Batches that are judged together.
-_REMEMBERED = 20
+#: Initial and maximum number of keys per batch.
+_FIRST_BATCH, _MAX_BATCH = 32, 2000
+#: Fixed overhead alone never reduces a batch below this number of keys.
+_SMALL_BATCH = 8
+#: Number of recent batches used to estimate the cost per key.
+_HISTORY = 20
 #: Seconds of a pause between two batches.
 _SHORTEST_GAP, _LONGEST_GAP = 0.0005, 0.02
-#: How often in a row it may be slowed down without effect.
-_PATIENCE = 3
+#: Maximum number of consecutive slowdowns without effect.
+_MAX_SLOWDOWNS = 3
 
 
-class Pace:
-    """``keys``: how many a batch may have now; ``gap``: seconds to wait after it."""
+class Throttle:
+    """``keys``: the current batch size. ``gap``: seconds to wait after each batch."""
 
     def __init__(self, limit: float) -> None:
         self.limit = limit
-        self.keys = _FIRST
+        self.keys = _FIRST_BATCH
         self.gap = 0.0
         self._budget = limit / SHARE
         self._samples: list[float] = []
-        self._batches: deque[tuple[int, float]] = deque(maxlen=_REMEMBERED)
+        self._batches: deque[tuple[int, float]] = deque(maxlen=_HISTORY)
         self._base = float("inf")
-        #: what is late for other reasons than ours, and how late it was when we began to go slower
-        self._usual = 0.0
+        #: the latency that the move does not cause, and the latency before the first slowdown
+        self._baseline = 0.0
         self._before = 0.0
         self._slowed = 0
 
-    def took(self, keys: int, seconds: float) -> None:
-        """A batch of ``keys`` blocked the source for this time.
+    def record_batch(self, keys: int, seconds: float) -> None:
+        """Adjusts the batch size after a batch of ``keys`` blocked the source for ``seconds``.
 
-        Part of that is the same for one key as for eight: the way to the target, and on a busy machine the target's
-        waiting for a core. Smaller batches only have more of it, so where few keys would fit it is what each key costs
-        that counts.
+        Part of that time is fixed: the round trip to the target, and the target's wait for a CPU. Smaller batches do
+        not reduce it, so small batches are sized by the cost per key only.
         """
         seconds = max(seconds, 1e-5)
         self._batches.append((keys, seconds))
         fitting = keys * self._budget / seconds
-        if fitting < _FEW and (each := self._each()) is not None:
-            fitting = max(fitting, min(_FEW, self._budget / max(each, 1e-6)))
+        if fitting < _SMALL_BATCH and (each := self._cost_per_key()) is not None:
+            fitting = max(fitting, min(_SMALL_BATCH, self._budget / max(each, 1e-6)))
         if fitting < keys:
             self.keys = max(1, int(fitting))
         elif keys * 2 >= self.keys:
-            self.keys = int(min(_MOST, max(self.keys, fitting * 0.8), self.keys * 2))
+            self.keys = int(min(_MAX_BATCH, max(self.keys, fitting * 0.8), self.keys * 2))
 
-    def _each(self) -> float | None:
-        """Seconds that one more key adds to a batch; ``None`` where all of the last ones had as many."""
+    def _cost_per_key(self) -> float | None:
+        """Returns the seconds that one more key adds to a batch, or ``None`` if all recent batches had the same size."""
         keys, seconds = zip(*self._batches, strict=True)
         return linear_regression(keys, seconds).slope if len(set(keys)) > 1 else None
 
-    def waited(self, seconds: float) -> None:
-        """A probe was answered after this time."""
+    def record_probe(self, seconds: float) -> None:
+        """Records the response time of a probe."""
         self._base = min(self._base, seconds)
         self._samples.append(seconds)
         if len(self._samples) >= _SAMPLES:
-            late, self._samples = self._late(), []
-            self._adapt(late)
+            latency, self._samples = self._p95(), []
+            self._adapt(latency)
 
-    def calm(self) -> None:
-        """Nothing was moved until now: what was measured is what clients are used to."""
-        self._usual, self._samples = self._late(), []
+    def set_baseline(self) -> None:
+        """Takes the samples so far as the normal latency. Call it before moving any key."""
+        self._baseline, self._samples = self._p95(), []
 
     @property
     def round_trip(self) -> float:
         """Seconds; the quickest answer so far."""
         return 0.0 if self._base == float("inf") else self._base
 
-    def _late(self) -> float:
-        """Seconds that one of twenty probes waited, the way there and back taken off."""
+    def _p95(self) -> float:
+        """Returns the p95 of the samples in seconds, minus the round-trip time."""
         if not self._samples:
             return 0.0
         ordered = sorted(self._samples)
         return ordered[min(len(ordered) - 1, int(len(ordered) * 0.95))] - self.round_trip
 
-    def _adapt(self, late: float) -> None:
-        limit = max(self.limit, 2 * self._usual)
-        if late <= limit:
-            if late < 0.7 * limit:
+    def _adapt(self, latency: float) -> None:
+        limit = max(self.limit, 2 * self._baseline)
+        if latency <= limit:
+            if latency < 0.7 * limit:
                 self._budget = min(self.limit / SHARE, self._budget * 1.3)
                 self.gap = 0.0 if self.gap < _SHORTEST_GAP else self.gap * 0.6
-            self._usual *= 0.95
+            self._baseline *= 0.95
             self._slowed = 0
             return
         if not self._slowed:
-            self._before = late
+            self._before = latency
         self._slowed += 1
-        if self._slowed > _PATIENCE and late > 0.8 * self._before:
+        if self._slowed > _MAX_SLOWDOWNS and latency > 0.8 * self._before:
             # Going slower does not help, so the machine is busy with something else.
-            self._usual, self._slowed = late, 0
+            self._baseline, self._slowed = latency, 0
             self._budget, self.gap = self.limit / SHARE, 0.0
             return
         self._budget = max(self.limit / 10, self._budget * 0.7)
@@ -124,10 +122,10 @@ class Pace:
 
 
 @contextlib.asynccontextmanager
-async def watched(fleet: Fleet, node: DesiredNode, limit: float) -> AsyncIterator[Pace]:
-    """A pace that a probe on the node keeps up to date."""
-    pace = Pace(limit)
-    client = await fleet.another(node)
+async def throttled(fleet: Fleet, node: DesiredNode, limit: float) -> AsyncIterator[Throttle]:
+    """Yields a throttle that a latency probe on the node keeps up to date."""
+    throttle = Throttle(limit)
+    client = await fleet.new_client(node)
 
     async def probe() -> None:
         while True:
@@ -136,12 +134,12 @@ async def watched(fleet: Fleet, node: DesiredNode, limit: float) -> AsyncIterato
                 await client.call("PING")
             except RedkeepError:
                 return  # the code that moves keys sees that too, and reports it
-            pace.waited(time.monotonic() - began)
+            throttle.record_probe(time.monotonic() - began)
             await asyncio.sleep(INTERVAL)
 
     task = asyncio.create_task(probe())
     try:
-        yield pace
+        yield throttle
     finally:
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)

@@ -1,4 +1,4 @@
-"""What all moves of one command share: the limits that clients are promised, whose turn it is, and what was done."""
+"""State shared by all slot moves of one command: latency limits, locks and progress."""
 
 from __future__ import annotations
 
@@ -11,22 +11,21 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from redkeep.model.events import Emit, Progress
-from redkeep.planning.reshard import Way
+from redkeep.planning.reshard import MoveMethod
 
-#: Seconds; what a client of a source may wait in 99 of 100 cases.
+#: Default p99 latency in seconds for clients of a source.
 MAX_LATENCY = 0.005
-#: Sources that send one target keys at a time. While it takes those of one in, another gathers its own; a third mostly
-#: holds its clients up (measured on two cores: with three a 99th percentile of 6.4 to 8.1 ms in 9 to 11 s, with two 4.0 to
-#: 5.1 ms in 9.4 to 12.3 s).
-ARRIVALS = 2
+#: Maximum number of sources that send to one target. With two, one prepares a batch while the target loads the
+#: other's; a third mostly delays clients. Measured on two cores: with three, p99 6.4 to 8.1 ms and 9 to 11 s in total;
+#: with two, 4.0 to 5.1 ms and 9.4 to 12.3 s.
+MAX_SOURCES = 2
 
 
 @dataclass
-class Traffic:
-    """``max_latency``: seconds that 99 of 100 commands of clients may take longer while keys are moved one batch after the
-    other. ``max_pause``: seconds that all clients of a shard may wait at once; ``None``: what the fastest method
-    needs (about 0.1 s for the change of owner in one atomic migration). ``folder``: where values are saved that exist on
-    both sides, before one of them is given up; without a folder such keys stop the move.
+class MoveState:
+    """``max_latency``: allowed additional p99 latency in seconds while keys move in batches.
+    ``max_pause``: allowed pause of a shard in seconds; ``None`` allows atomic migration, which needs about 0.1 s.
+    ``folder``: where to save keys that exist on both nodes. Without a folder, such keys stop the move.
     """
 
     max_latency: float = MAX_LATENCY
@@ -35,30 +34,31 @@ class Traffic:
     #: one move at a time from each source; key by key, a limited number of sources into each target
     turns: dict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
     arrivals: dict[str, asyncio.Semaphore] = field(
-        default_factory=lambda: defaultdict(lambda: asyncio.Semaphore(ARRIVALS))
+        default_factory=lambda: defaultdict(lambda: asyncio.Semaphore(MAX_SOURCES))
     )
-    #: of targets that get what their first slots need
-    doors: dict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
+    #: by target; held while functions are copied to it
+    function_locks: dict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
     planned_slots: int = 0
     moved_slots: int = 0
     moved_keys: int = 0
-    #: slots of interrupted moves that were put right
+    #: number of slots repaired after interrupted moves
     settled: int = 0
     methods: set[str] = field(default_factory=set)
     #: keys that existed on both sides, and the file with both of their values
     doubles: int = 0
     saved: Path | None = None
-    _ways: dict[Way, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
+    _ways: dict[MoveMethod, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
     _ended: asyncio.Condition = field(default_factory=asyncio.Condition)
     _begun: float = 0.0
     _shown: float = 0.0
 
     @contextlib.asynccontextmanager
-    async def by(self, way: Way, *nodes: str) -> AsyncIterator[None]:
-        """The nodes move slots in this way only, until the block ends; several moves may do so at once.
+    async def by(self, way: MoveMethod, *nodes: str) -> AsyncIterator[None]:
+        """Reserves the nodes for one migration method while the block runs. Moves with the same method run
+        concurrently.
 
-        Valkey 9 refuses to mark a slot as importing while the engine itself imports others there ("Slot import in
-        progress"), and the other way round.
+        Valkey 9 refuses to mark a slot as importing during an atomic import ("Slot import in progress"), and vice
+        versa.
         """
 
         def free() -> bool:
@@ -80,7 +80,7 @@ class Traffic:
         self._begun = self._begun or time.monotonic()
 
     def moved(self, slots: int, emit: Emit) -> None:
-        """Further slots are moved. Reports that a few times a second, with the rate and the time left."""
+        """Counts moved slots. Reports the progress, rate and remaining time a few times per second."""
         self.moved_slots += slots
         now = time.monotonic()
         done = self.moved_slots >= self.planned_slots

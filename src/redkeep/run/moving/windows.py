@@ -1,6 +1,6 @@
-"""A move by MIGRATE: a window of slots after the other is marked, emptied and handed over.
+"""Moves slots with MIGRATE in groups (windows): marks the slots, moves their keys, then assigns them to the target.
 
-While one window is emptied, the next is marked and the one before handed over. To be stopped takes as long as two small
+While one window's keys move, the next window is marked and the previous one is assigned. Stopping takes up to two
 windows, and leaves no slot open.
 """
 
@@ -13,69 +13,78 @@ from typing import TYPE_CHECKING
 from redkeep.errors import RefusedError
 from redkeep.model.events import Approval
 from redkeep.run.moving.drain import Drain, by_slot
-from redkeep.run.moving.ends import road
-from redkeep.run.moving.heavy import Heavy, survey
-from redkeep.run.moving.pace import watched
+from redkeep.run.moving.ends import open_transfer
+from redkeep.run.moving.heavy import LargeKey, find_large_keys
+from redkeep.run.moving.pace import throttled
 
 if TYPE_CHECKING:
     from redkeep.planning.desired import DesiredNode
     from redkeep.run.steps.context import Context
 
-#: Slots of a window, and keys after which no further slot is taken in.
+#: Limits for the number of slots and keys in a window.
 SLOTS, KEYS = 64, 5000
-#: Seconds for which one key may block all clients without a question to the user.
-UNASKED = 0.1
-_NAMED = 5
+#: Seconds that one key may block all clients without the user's confirmation.
+DEFAULT_MAX_PAUSE = 0.1
+_MAX_LISTED = 5
 
 
-async def by_windows(
+async def move_in_windows(
     context: Context, source: DesiredNode, target: DesiredNode, slots: Sequence[int], stop: asyncio.Event
 ) -> None:
-    """Until all slots are at the target, or ``stop`` is set and the open windows are through."""
+    """Moves the slots to the target. If ``stop`` is set, returns after finishing the open windows."""
     traffic, fleet = context.traffic, context.fleet
-    async with road(fleet, source, target) as way, watched(fleet, source, traffic.max_latency) as pace:
-        counts = await way.source.counts(slots)
-        heavy = await survey(way.source, counts)
-        await consent(context, source, heavy)
-        pace.calm()
+    async with (
+        open_transfer(fleet, source, target) as transfer,
+        throttled(fleet, source, traffic.max_latency) as throttle,
+    ):
+        counts = await transfer.source.counts(slots)
+        heavy = await find_large_keys(transfer.source, counts)
+        await confirm_large_keys(context, source, heavy)
+        throttle.set_baseline()
         drain = Drain(
-            fleet, way, pace, traffic, by_slot([h for h in heavy if h.cost > traffic.max_latency / 4])
+            fleet,
+            transfer,
+            throttle,
+            traffic,
+            by_slot([h for h in heavy if h.cost > traffic.max_latency / 4]),
         )
-        ahead: asyncio.Task[None] | None = None
-        behind: asyncio.Task[None] | None = None
+        marking: asyncio.Task[None] | None = None
+        assigning: asyncio.Task[None] | None = None
         try:
             windows = list(_windows(slots, counts))
-            ahead = asyncio.create_task(way.mark(windows[0]))
+            marking = asyncio.create_task(transfer.mark(windows[0]))
             for index, window in enumerate(windows):
-                await ahead
+                await marking
                 more = index + 1 < len(windows) and not stop.is_set()
-                ahead = asyncio.create_task(way.mark(windows[index + 1])) if more else None
+                marking = asyncio.create_task(transfer.mark(windows[index + 1])) if more else None
                 await drain.slots({slot: counts[slot] for slot in window})
-                if behind is not None:
-                    await behind
-                behind = asyncio.create_task(way.hand_over(window))
+                if assigning is not None:
+                    await assigning
+                assigning = asyncio.create_task(transfer.assign(window))
                 traffic.moved(len(window), context.emit)
-                if ahead is None:
+                if marking is None:
                     break
-            if behind is not None:
-                await behind
+            if assigning is not None:
+                await assigning
         finally:
-            await asyncio.gather(*(t for t in (ahead, behind) if t is not None), return_exceptions=True)
+            await asyncio.gather(*(t for t in (marking, assigning) if t is not None), return_exceptions=True)
 
 
-async def consent(context: Context, source: DesiredNode, heavy: Sequence[Heavy]) -> None:
-    """Asks before the first key goes, where single keys will hold the server up for long."""
-    limit = context.traffic.max_pause or UNASKED
+async def confirm_large_keys(context: Context, source: DesiredNode, heavy: Sequence[LargeKey]) -> None:
+    """Asks for confirmation if single keys will block the server for a long time. Raises ``RefusedError`` if
+    declined.
+    """
+    limit = context.traffic.max_pause or DEFAULT_MAX_PAUSE
     long = sorted((h for h in heavy if h.cost > limit), key=lambda h: -h.cost)
     if not long:
         return
     lines = [
         f"{source.name} serves no clients while one of these keys moves, because a key moves as a whole:"
     ]
-    lines += [f"  {h}" for h in long[:_NAMED]]
-    lines += [f"  and {len(long) - _NAMED} more"] if len(long) > _NAMED else []
+    lines += [f"  {h}" for h in long[:_MAX_LISTED]]
+    lines += [f"  and {len(long) - _MAX_LISTED} more"] if len(long) > _MAX_LISTED else []
     question = Approval(
-        "ordinary", f"move {len(long)} such keys from {source.name} all the same?", "\n".join(lines)
+        "ordinary", f"move {len(long)} such keys from {source.name} anyway?", "\n".join(lines)
     )
     if not await context.approve(question):
         raise RefusedError(

@@ -33,7 +33,7 @@ _MIRRORS = "export REDKEEP_MIRROR=https://mirrors.tuna.tsinghua.edu.cn/anaconda/
 
 
 class Program(Value):
-    """``packages``: path in the channel, SHA-256, size, and the files that are used of each."""
+    """``packages``: for each, its path in the channel, SHA-256, size, and the files to use."""
 
     name: str
     version: str
@@ -41,7 +41,7 @@ class Program(Value):
 
     @property
     def folder(self) -> str:
-        """``valkey-9.1.0-`` and a digest: other packages, another folder."""
+        """The folder name: ``valkey-9.1.0-`` and a digest of the packages."""
         digest = hashlib.sha256("".join(p["sha256"] for p in self.packages).encode()).hexdigest()
         return f"{self.name.removesuffix('-server')}-{self.version}-{digest[:12]}"
 
@@ -51,27 +51,26 @@ class Program(Value):
 
 @functools.cache
 def pinned(architecture: str) -> tuple[Program, ...]:
-    """For Linux on such a processor; of each name the newest first."""
+    """Returns the pinned programs for Linux on this architecture, newest version first."""
     file = files(__name__).joinpath(f"{architecture}.json")
     return tuple(Program(**p) for p in json.loads(file.read_text("utf-8"))) if file.is_file() else ()
 
 
-def kept(program: Program) -> Path:
-    """Where it is on this computer, once it was fetched. Root's servers run as other users, which must be able to read
-    it."""
+def cache_path(program: Program) -> Path:
+    """Returns the program's cache folder. Root uses /var/cache, since its servers run as other users."""
     own = os.environ.get("XDG_CACHE_HOME") or "~/.cache"
     cache = Path("/var/cache" if os.geteuid() == 0 else own).expanduser()
     return cache / "redkeep/programs" / program.folder
 
 
 async def fetch(program: Program, note: Callable[[str], None]) -> Path:
-    """Downloads it, where that was not done before; returns ``kept``."""
-    folder = kept(program)
+    """Downloads the program unless it is cached. Returns its cache folder."""
+    folder = cache_path(program)
     if folder.exists():
         return folder
-    words = (str(folder), json.dumps(program.packages), str(program))
+    args = (str(folder), json.dumps(program.packages), str(program))
     child = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-m", "redkeep.run.prebuilt.download", *words),
+        *(sys.executable, "-P", "-m", "redkeep.run.prebuilt.download", *args),
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
@@ -81,7 +80,7 @@ async def fetch(program: Program, note: Callable[[str], None]) -> Path:
     try:
         async for line in child.stdout:
             note(line.decode().strip())
-        said = (await child.stderr.read()).decode(errors="replace").strip().splitlines()
+        errors = (await child.stderr.read()).decode(errors="replace").strip().splitlines()
         if await child.wait() == 0:
             return folder
     finally:
@@ -90,14 +89,14 @@ async def fetch(program: Program, note: Callable[[str], None]) -> Path:
                 child.kill()
             await child.wait()
     raise EngineError(
-        f"{program} could not be downloaded: {(said or ['no reason given'])[-1]}",
+        f"{program} could not be downloaded: {(errors or ['no reason given'])[-1]}",
         where=os.environ.get("REDKEEP_MIRROR") or "conda-forge",
         next=f"run it again; where conda-forge is slow, use a mirror: {_MIRRORS}",
     )
 
 
 async def copy(program: Program, host: Host, base: str, note: Callable[[str], None]) -> str:
-    """Makes sure that a host has it below ``base``, and returns its folder there."""
+    """Copies the program below ``base`` on the host, unless it is already there. Returns its folder."""
     path = f"{base}/{program.folder}"
     if (await host.run(f"[ -e {shlex.quote(path)} ]", check=False)).ok:
         return path

@@ -1,7 +1,7 @@
-"""Downloads a program's packages, checks them, and keeps what is used of them: ``download FOLDER PACKAGES NAME``.
+"""Downloads and verifies a program's packages, and extracts the needed files: ``download FOLDER PACKAGES NAME``.
 
-A process of its own, because the library that reads conda-forge may crash Python at its end (py-rattler 0.28). Of several at
-the same time, one downloads and says so on standard output, and the others wait. Standard error says why it failed.
+Runs as a separate process, because py-rattler 0.28 may crash Python at exit. If several run at once, one downloads
+and the others wait. Progress goes to standard output, errors to standard error.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-#: Seconds for a package, over a slow line.
+#: Seconds to download one package over a slow connection.
 _LIMIT = 1800
-#: In its subfolder ``ssl``, libcrypto looks for a configuration file, which may name code to load. Only root can make that
-#: folder. The one that packages name instead is in the home folder of a user "conda".
+#: libcrypto reads a configuration file in ``PREFIX/ssl``, which can load code. Only root can create this prefix; the
+#: packages' original prefix is in the home folder of a user "conda".
 _PREFIX = b"/opt/redkeep"
 
 
 async def _download(package: dict[str, Any], folder: Path) -> Path:
-    """The folder that the package was unpacked into."""
+    """Downloads, verifies and unpacks a package. Returns the unpacked folder."""
     from rattler import Channel, Client
     from rattler.package_streaming import download_to_path, extract
 
@@ -37,18 +37,18 @@ async def _download(package: dict[str, Any], folder: Path) -> Path:
     await download_to_path(Client.default_client(timeout=_LIMIT), url, file)
     # download_and_extract of the same library ignores the digest that it is given
     with file.open("rb") as stream:
-        found = hashlib.file_digest(stream, "sha256").hexdigest()
-    if found != package["sha256"]:
-        raise ValueError(f"{url} is not the package that was expected: its SHA-256 is {found}")
-    unpacked = folder / found
+        digest = hashlib.file_digest(stream, "sha256").hexdigest()
+    if digest != package["sha256"]:
+        raise ValueError(f"{url} is not the package that was expected: its SHA-256 is {digest}")
+    unpacked = folder / digest
     extract(file, unpacked)
     return unpacked
 
 
-def _pick(package: dict[str, Any], source: Path, into: Path) -> None:
-    """The files that are used, with links among them as they are."""
-    about = json.loads((source / "info/paths.json").read_text(encoding="utf-8"))["paths"]
-    placeholders = {entry["_path"]: entry.get("prefix_placeholder", "") for entry in about}
+def _copy_files(package: dict[str, Any], source: Path, into: Path) -> None:
+    """Copies the needed files, preserving symlinks between them."""
+    entries = json.loads((source / "info/paths.json").read_text(encoding="utf-8"))["paths"]
+    placeholders = {entry["_path"]: entry.get("prefix_placeholder", "") for entry in entries}
     for name in package["files"]:
         file, target = source / name, into / name
         target.parent.mkdir(parents=True, exist_ok=True)
@@ -73,11 +73,11 @@ def main(folder: Path, packages: Sequence[dict[str, Any]], name: str) -> None:
         size = sum(p["size"] for p in packages) / 1e6
         print(f"downloading {name} ({size:.0f} MB, once)", flush=True)  # noqa: T201
         work = folder.parent / f".{folder.name}"
-        shutil.rmtree(work, ignore_errors=True)  # of an interrupted one
+        shutil.rmtree(work, ignore_errors=True)  # left by an interrupted download
         into = work / "program"
         into.mkdir(parents=True)
         for package in packages:
-            _pick(package, asyncio.run(_download(package, work)), into)
+            _copy_files(package, asyncio.run(_download(package, work)), into)
         with tarfile.open(into / "packed.tar.gz", "w:gz", compresslevel=4) as archive:
             for part in ("bin", "lib"):
                 if (into / part).exists():

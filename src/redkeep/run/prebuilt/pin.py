@@ -1,7 +1,7 @@
-"""Writes which packages of conda-forge the programs are made of: ``make lock``.
+"""Pins the conda-forge packages of each program: ``make lock``.
 
-Of servers the newest release of each line (7.2, 7.4 ...), of rclone the newest. The file is for the machine that this runs
-on, such as ``x86_64.json``: which libraries a program needs is what ``ldd`` says here.
+Pins the newest rclone, and the newest server of each release series (7.2, 7.4 ...). Writes the file for this
+machine's architecture, such as ``x86_64.json``, because it runs ``ldd`` to find the needed libraries.
 """
 
 from __future__ import annotations
@@ -16,23 +16,23 @@ from typing import Any
 
 import rattler
 
-#: What the programs and libraries must be able to run with.
+#: The oldest system that the programs and libraries must run on.
 _SYSTEM = {"__glibc": "2.17", "__linux": "3.10", "__unix": "0"}
 
 
 async def _newest(name: str) -> list[rattler.RepoDataRecord]:
-    """The newest line first."""
-    found = await rattler.Gateway().query(
+    """Returns the newest release of each series, newest first."""
+    results = await rattler.Gateway().query(
         ["conda-forge"], [rattler.Subdir.current()], [name], recursive=False
     )
-    lines = {}
-    for record in sorted(found[0], key=lambda r: r.version):
-        lines[name if name == "rclone" else ".".join(str(record.version).split(".")[:2])] = record
-    return list(lines.values())[::-1]
+    series = {}
+    for record in sorted(results[0], key=lambda r: r.version):
+        series[name if name == "rclone" else ".".join(str(record.version).split(".")[:2])] = record
+    return list(series.values())[::-1]
 
 
 async def _install(program: rattler.RepoDataRecord, prefix: Path) -> list[rattler.RepoDataRecord]:
-    """The packages that it needs, itself included."""
+    """Installs the program into ``prefix``. Returns its package and all dependencies."""
     system = [
         rattler.GenericVirtualPackage(
             rattler.PackageName(name), rattler.Version(version), rattler.BuildString("0")
@@ -46,7 +46,7 @@ async def _install(program: rattler.RepoDataRecord, prefix: Path) -> list[rattle
 
 
 def _pin(program: rattler.RepoDataRecord) -> dict[str, Any]:
-    """``files``: the server, its client and other names, and the libraries that the loader takes for them."""
+    """Returns a program's entry. ``files`` lists the server, its client and aliases, and their libraries."""
     name = program.name.normalized
     packages = []
     with tempfile.TemporaryDirectory() as folder:
@@ -59,12 +59,12 @@ def _pin(program: rattler.RepoDataRecord) -> dict[str, Any]:
         ]
         used = {f"bin/{path.name}" for path in programs}
         for path in programs:
-            told = subprocess.run(["ldd", path], capture_output=True, text=True, check=False).stdout
-            libraries = [line.split()[2] for line in told.splitlines() if f"=> {folder}/" in line]
+            output = subprocess.run(["ldd", path], capture_output=True, text=True, check=False).stdout
+            libraries = [line.split()[2] for line in output.splitlines() if f"=> {folder}/" in line]
             used |= {f"lib/{Path(library).name}" for library in libraries}
         for record in records:
-            about = prefix / f"conda-meta/{record.name.normalized}-{record.version}-{record.build}.json"
-            if files := sorted(used & set(json.loads(about.read_text(encoding="utf-8"))["files"])):
+            metadata = prefix / f"conda-meta/{record.name.normalized}-{record.version}-{record.build}.json"
+            if files := sorted(used & set(json.loads(metadata.read_text(encoding="utf-8"))["files"])):
                 assert record.sha256
                 packages.append(
                     {

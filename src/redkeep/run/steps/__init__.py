@@ -1,6 +1,6 @@
-"""How each step of a plan is done: one function an action, found by name.
+"""The functions that run the steps of a plan, by action name.
 
-A step ends when its effect can be observed, so that the next look sees it; doing a step again does no harm.
+A step returns when its effect can be observed. Every step is safe to repeat.
 """
 
 from __future__ import annotations

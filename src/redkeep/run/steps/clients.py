@@ -1,31 +1,31 @@
-"""Makes room in a server that accepts no new client, Redkeep's own connections included: root closes some on its host."""
+"""Closes client connections, as root on the host, when a server is too full to accept even Redkeep's connection."""
 
 from __future__ import annotations
 
 import asyncio
 
 from redkeep.errors import EngineError, WireError
-from redkeep.hosts.connections import Connection, connections
+from redkeep.hosts.connections import TcpConnection, connections
 from redkeep.model.plan import Step
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.steps.context import Context, until
 
-#: Seconds until a server has noticed that connections are gone, and lets us in.
-ROOM_LIMIT = 10.0
+#: Seconds to wait until the server notices the closed connections and accepts ours.
+ACCEPT_LIMIT = 10.0
 
 
 async def close_connections(context: Context, step: Step) -> None:
     """Closes all connections of one client address, except those of the deployment's servers and Sentinels."""
     node, address = context.desired.node(step.node), step.args["address"]
     machine = context.host(node.host)
-    every = await connections(machine, f"sport = :{node.port}")
-    kept = await _of_servers(context, node, address, every)
+    sockets = await connections(machine, f"sport = :{node.port}")
+    kept = await _node_ports(context, node, address, sockets)
     target = f"[{address}]" if ":" in address else address
     condition = " and ".join(
         [f"dst {target}", f"sport = :{node.port}", *(f"dport != :{port}" for port in sorted(kept))]
     )
     closed = await machine.run(f"ss -K -Htn '{condition}' 2>&1 >/dev/null", check=False)
-    wanted = {c.peer_port for c in every if c.address == address} - kept
+    wanted = {c.peer_port for c in sockets if c.address == address} - kept
     left = wanted & {c.peer_port for c in await connections(machine, condition)}
     if left:
         reason = closed.stdout.strip().splitlines()
@@ -37,7 +37,7 @@ async def close_connections(context: Context, step: Step) -> None:
         )
     context.note(f"{node.name}: {len(wanted)} connections of {address} are closed")
 
-    async def lets_us_in() -> bool:
+    async def answers() -> bool:
         try:
             await context.fleet.call(node, "PING")
         except WireError:
@@ -46,49 +46,52 @@ async def close_connections(context: Context, step: Step) -> None:
         return True
 
     failure = EngineError(
-        f"{node.name} is full again: new connections took the room at once",
+        f"{node.name} is full again: new connections replaced the closed ones",
         where=f"{node.host}: {node.name}",
         next=f"stop the application on {address}, then redkeep apply",
     )
-    await until(lets_us_in, seconds=ROOM_LIMIT, failure=failure, poll=0.1)
+    await until(answers, seconds=ACCEPT_LIMIT, failure=failure, poll=0.1)
 
 
-async def _of_servers(context: Context, node: DesiredNode, address: str, every: list[Connection]) -> set[int]:
-    """The ports from which replicas, other nodes and Sentinels are connected with ``node``, as their own hosts tell.
+async def _node_ports(
+    context: Context, node: DesiredNode, address: str, incoming: list[TcpConnection]
+) -> set[int]:
+    """Returns the source ports of other nodes' connections to ``node``, as their hosts report them.
 
-    Raises ``EngineError`` where they cannot be told from the clients at ``address``.
+    Raises ``EngineError`` if they cannot be distinguished from the clients at ``address``.
     """
 
-    async def on(host: str) -> set[int]:
+    async def ports_on(host: str) -> set[int]:
         facts = context.observed.facts.get(host)
-        # it is being removed and does not answer; a replica there that still runs connects again
+        # the host is unreachable and being removed; a replica that still runs there reconnects
         if facts is None:
             return set()
-        ports = {n.port for n in context.desired.everyone if n.host == host}
-        listening = [one for one in facts.listeners if one.port in ports]
-        pids = {one.pid for one in listening}
-        every_of_host = await connections(context.host(host), f"dport = :{node.port}", owners=True)
-        mine = [c for c in every_of_host if c.pids & pids]
-        # A NAT may have given them other ports; then their address has to tell them apart. Without one they have the same
-        # address here and there: what is missing there leads to another server with this port.
-        seen = {c.address for c in every}
-        hidden = {c.port for c in mine if c.own not in seen} - {c.peer_port for c in every}
+        ports = {n.port for n in context.desired.all_nodes if n.host == host}
+        listening = [sock for sock in facts.listeners if sock.port in ports]
+        pids = {sock.pid for sock in listening}
+        outgoing = await connections(context.host(host), f"dport = :{node.port}", owners=True)
+        from_nodes = [c for c in outgoing if c.pids & pids]
+        # NAT may change the source ports; then only the address identifies these connections. Without NAT, both ends
+        # show the same address, and a connection that ``node`` does not list goes to another server with the same
+        # port.
+        seen = {c.address for c in incoming}
+        hidden = {c.port for c in from_nodes if c.own not in seen} - {c.peer_port for c in incoming}
         own = _addresses(context, host)
         if 0 in pids or (hidden and (address in own or not own & seen)):
             raise EngineError(
-                f"servers of {host} may be connected from {address} too, and cannot be told from its clients",
+                f"servers of {host} may be connected from {address} too, and cannot be distinguished from its clients",
                 where=f"{node.host}: {node.name}",
                 next=f"stop the application on {address}: its connections end with it",
             )
-        return {c.port for c in mine}
+        return {c.port for c in from_nodes}
 
-    hosts = dict.fromkeys(n.host for n in context.desired.everyone)
-    return set().union(*await asyncio.gather(*map(on, hosts)))
+    hosts = dict.fromkeys(n.host for n in context.desired.all_nodes)
+    return set().union(*await asyncio.gather(*map(ports_on, hosts)))
 
 
 def _addresses(context: Context, host: str) -> set[str]:
     facts = context.observed.facts.get(host)
-    wires = [n.wire for n in context.desired.everyone if n.host == host]
+    wires = [n.wire for n in context.desired.all_nodes if n.host == host]
     return {a for w in wires for a in (w.announce, w.client_announce) if a} | set(
         facts.addresses if facts else ()
     )

@@ -1,4 +1,4 @@
-"""A Cluster's steps: slots, introductions, replicas, and the forgetting of ghosts."""
+"""Cluster steps: assign hash slots, introduce nodes, attach replicas, and remove stale node entries."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from redkeep.model.slots import in_ranges
 from redkeep.model.topology import BUS_OFFSET, ClusterView
 from redkeep.planning.cluster import FULL_MESH, in_creation, introductions
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.hostfiles.config import haste
+from redkeep.planning.hostfiles.config import creation_settings
 from redkeep.run.steps.context import Context, role_of, until
 from redkeep.wire import replies
 
-#: Seconds until all nodes must know each other, and until a replica must have its copy.
+#: Seconds to wait until all nodes know each other, and until a replica has synchronized.
 MEET_LIMIT = 120.0
 SYNC_LIMIT = 3600.0
 #: Well below the 60 s for which a forgotten node is barred.
@@ -24,10 +24,10 @@ FORGET_LIMIT = 40.0
 
 
 async def assign_slots(context: Context, step: Step) -> None:
-    """Slots and a config epoch of its own. The epoch can be set only while a node knows no other."""
+    """Assigns slots and a unique config epoch. The epoch can be set only while the node knows no other node."""
     client = await context.fleet.client(context.desired.node(step.node))
     slots = in_ranges(step.args["slots"])
-    # In this order: a node that judges its state between the two, still without slots, would wait that much longer.
+    # Slots first: a node that evaluates its state between the two commands, without slots, would become ready later.
     added, _ = await client.pipeline(
         [("CLUSTER", "ADDSLOTS", *slots), ("CLUSTER", "SET-CONFIG-EPOCH", int(step.args["epoch"]))]
     )
@@ -36,27 +36,28 @@ async def assign_slots(context: Context, step: Step) -> None:
 
 
 async def meet(context: Context, step: Step) -> None:
-    """Introduces the nodes that do not know each other yet, and waits until all know all.
+    """Introduces the nodes to each other, and waits until every node knows all others.
 
-    While nothing is served yet with short timeouts, which the step after it takes back; a running Cluster keeps its own.
+    A new Cluster gets short timeouts, which the next step restores. A running Cluster keeps its timeouts.
     """
-    # all that shall be, and those that leave and still answer: the new ones copy from them
+    # include reachable nodes that are leaving: the new nodes copy data from them
     answering = (n for n in context.desired.leaving if not n.sentinel and _view_of(context, n))
     nodes = [*context.desired.servers, *answering]
     await _share_functions(context, nodes)
-    hasty = in_creation(context.desired, context.observed)
+    creating = in_creation(context.desired, context.observed)
     clients = await asyncio.gather(*(context.fleet.client(n) for n in nodes))
     by_node: dict[int, list[tuple[Any, ...]]] = {i: [] for i in range(len(nodes))}
     for a, b in introductions(len(nodes)):
-        if not _acquainted(context, nodes[a], nodes[b]):
+        if not _has_met(context, nodes[a], nodes[b]):
             by_node[a].append(("CLUSTER", "MEET", nodes[b].wire.announce, nodes[b].port))
     known = [_view_of(context, n) for n in context.desired.present]
     highest = max((v.current_epoch for v in known if v), default=0)
 
     async def introduce(index: int) -> None:
-        # Primaries have theirs from their slots' step; nodes that know another one answer with an error, which is expected.
+        # Primaries got their epoch in assign_slots. A node that knows other nodes returns an error, which is
+        # expected.
         epoch = ("CLUSTER", "SET-CONFIG-EPOCH", max(len(nodes), highest) + index + 1)
-        short = haste(nodes[index].settings, len(nodes)) if hasty else {}
+        short = creation_settings(nodes[index].settings, len(nodes)) if creating else {}
         quick = [("CONFIG", "SET", key, value) for key, value in short.items()]
         answers = await clients[index].pipeline([epoch, *quick, *by_node[index]])
         for answer in answers[1:]:
@@ -67,11 +68,11 @@ async def meet(context: Context, step: Step) -> None:
     ids = set(await asyncio.gather(*(_id_of(context, n) for n in nodes)))
 
     async def all_known() -> bool:
-        # The number of known nodes is a short answer; their names are as many lines as there are nodes.
-        counts = await _from_all(context, nodes, "CLUSTER", "INFO")
+        # Check the count first: CLUSTER INFO is much shorter than CLUSTER NODES.
+        counts = await _call_all(context, nodes, "CLUSTER", "INFO")
         if any(int(replies.info(c).get("cluster_known_nodes", 0)) < len(ids) for c in counts):
             return False
-        return all(ids <= _known(reply) for reply in await _from_all(context, nodes, "CLUSTER", "NODES"))
+        return all(ids <= _known_ids(reply) for reply in await _call_all(context, nodes, "CLUSTER", "NODES"))
 
     buses = ", ".join(str(port + BUS_OFFSET) for port in sorted({n.port for n in context.desired.servers}))
     await until(
@@ -87,16 +88,16 @@ async def meet(context: Context, step: Step) -> None:
 
 
 async def _share_functions(context: Context, nodes: Sequence[DesiredNode]) -> None:
-    """FCALL works on a server that has the function, and no Cluster gives its functions to servers that join."""
+    """Copies functions to the primaries that have none. A Cluster does not do that for nodes that join."""
     try:
-        found = await _from_all(context, nodes, "FUNCTION", "LIST")
+        listings = await _call_all(context, nodes, "FUNCTION", "LIST")
     except ReplyError:  # Redis 6.2 has none
         return
-    having = next((node for node, functions in zip(nodes, found, strict=True) if functions), None)
-    if having is None:
+    source = next((node for node, functions in zip(nodes, listings, strict=True) if functions), None)
+    if source is None:
         return
-    dump: Any = await context.fleet.call(having, "FUNCTION", "DUMP")
-    for node, functions in zip(nodes, found, strict=True):
+    dump: Any = await context.fleet.call(source, "FUNCTION", "DUMP")
+    for node, functions in zip(nodes, listings, strict=True):
         if not functions and (await role_of(context, node))[:1] == [b"master"]:
             await context.fleet.call(node, "FUNCTION", "RESTORE", dump)
 
@@ -106,15 +107,14 @@ def _view_of(context: Context, node: DesiredNode) -> ClusterView | None:
     return view.cluster if view else None
 
 
-def _acquainted(context: Context, one: DesiredNode, other: DesiredNode) -> bool:
-    here, there = _view_of(context, one), _view_of(context, other)
-    line = here.by_id(there.my_id) if here and there else None
+def _has_met(context: Context, node: DesiredNode, other: DesiredNode) -> bool:
+    view, other_view = _view_of(context, node), _view_of(context, other)
+    line = view.by_id(other_view.my_id) if view and other_view else None
     return line is not None and "handshake" not in line.flags
 
 
-async def _from_all(context: Context, nodes: Sequence[DesiredNode], *command: str) -> list[Any]:
-    """The answers of these servers. All are awaited even when one fails: a connection serves one at a
-    time."""
+async def _call_all(context: Context, nodes: Sequence[DesiredNode], *command: str) -> list[Any]:
+    """Runs a command on all nodes. Awaits every reply even if one fails: a connection serves one call at a time."""
     calls = (context.fleet.call(n, *command) for n in nodes)
     answers = await asyncio.gather(*calls, return_exceptions=True)
     for answer in answers:
@@ -123,12 +123,12 @@ async def _from_all(context: Context, nodes: Sequence[DesiredNode], *command: st
     return answers
 
 
-def _known(reply: Any) -> set[str]:
+def _known_ids(reply: Any) -> set[str]:
     return {n.id for n in replies.cluster_nodes(reply) if "handshake" not in n.flags}
 
 
 async def replicate(context: Context, step: Step) -> None:
-    """Makes a node the replica of a primary and waits for its copy."""
+    """Makes a node the replica of a primary, and waits until it has synchronized."""
     node, primary = context.desired.node(step.node), context.desired.node(step.args["primary"])
     if context.desired.spec.mode == "cluster":
         await context.fleet.call(node, "CLUSTER", "REPLICATE", await _id_of(context, primary))
@@ -149,7 +149,7 @@ async def replicate(context: Context, step: Step) -> None:
 
 
 async def _id_of(context: Context, node: DesiredNode) -> str:
-    """Its node ID, as the last look saw it, or asked."""
+    """Returns the node ID from the last observation, or queries it."""
     view = context.observed.views.get(node.name)
     if view and view.cluster:
         return view.cluster.my_id
@@ -157,9 +157,9 @@ async def _id_of(context: Context, node: DesiredNode) -> str:
 
 
 async def forget(context: Context, step: Step) -> None:
-    """All nodes forget at once: the engine bars a node for 60 s only, and gossip would bring it back after that.
+    """Runs CLUSTER FORGET on all nodes at once: the ban lasts only 60 s, and gossip would then restore the entry.
 
-    A replica does not forget its own primary ("Can't forget my master!"): it may be a moment behind the others.
+    Retries on a replica that still has the node as its primary ("Can't forget my master!").
     """
     pending = list(context.desired.servers)
 
@@ -169,10 +169,10 @@ async def forget(context: Context, step: Step) -> None:
             return_exceptions=True,
         )
         for node, answer in zip(tuple(pending), answers, strict=True):
-            words = answer.what if isinstance(answer, ReplyError) else ""
-            if not isinstance(answer, BaseException) or "Unknown node" in words:
+            message = answer.what if isinstance(answer, ReplyError) else ""
+            if not isinstance(answer, BaseException) or "Unknown node" in message:
                 pending.remove(node)
-            elif "forget my " not in words:
+            elif "forget my " not in message:
                 raise answer
         return not pending
 

@@ -1,4 +1,4 @@
-"""What every step has at hand."""
+"""The context and helpers that all steps share."""
 
 from __future__ import annotations
 
@@ -14,26 +14,26 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.run.fleet import Fleet
-from redkeep.run.moving.traffic import Traffic
+from redkeep.run.moving.traffic import MoveState
 from redkeep.wire import replies
 
-#: Seconds between two looks while waiting for an effect.
+#: Seconds between two checks while waiting.
 POLL = 0.02
 
 
 @dataclass
 class Context:
-    """A fleet, what it shall be, what it was at the last look, and the voices of the use case."""
+    """The connections, the desired state, the last observation, and callbacks for confirmation and progress."""
 
     fleet: Fleet
     desired: Desired
     observed: Observed
     approve: Approve
     emit: Emit
-    #: what steps need that is no one's to see: passwords by user
+    #: passwords by user name; never logged
     passwords: dict[str, str] = field(default_factory=dict, repr=False)
-    #: what moves of hash slots share; one for all looks of a command
-    traffic: Traffic = field(default_factory=Traffic)
+    #: shared by all slot moves of a command
+    traffic: MoveState = field(default_factory=MoveState)
 
     def host(self, name: str) -> Host:
         return self.fleet.hosts[name]
@@ -69,18 +69,18 @@ async def until(
 
 
 async def role_of(context: Context, node: DesiredNode) -> list[object]:
-    """ROLE: what a server is, straight from it."""
+    """Returns the server's reply to ROLE."""
     reply = await context.fleet.call(node, "ROLE")
     return list(reply) if isinstance(reply, list) else []
 
 
 def running_engine(context: Context, node: DesiredNode) -> Engine:
-    """What runs there by the last look; in an upgrade it is not what the node shall be."""
+    """Returns the engine from the last observation. During an upgrade, it differs from the desired engine."""
     view = context.observed.views.get(node.name)
     return view.engine if view else node.engine
 
 
 async def in_failover(context: Context, node: DesiredNode) -> bool:
-    """Whether it is still at FAILOVER TO."""
-    said = replies.info(await context.fleet.call(node, "INFO", "replication"))
-    return said.get("master_failover_state", "no-failover") != "no-failover"
+    """Whether a FAILOVER command is still in progress on the node."""
+    fields = replies.info(await context.fleet.call(node, "INFO", "replication"))
+    return fields.get("master_failover_state", "no-failover") != "no-failover"

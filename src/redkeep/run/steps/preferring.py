@@ -12,23 +12,23 @@ from redkeep.run.steps.context import Context
 
 
 @contextlib.asynccontextmanager
-async def preferred(context: Context, new: DesiredNode) -> AsyncIterator[None]:
-    """Where there is a choice, ours is put first until the block ends."""
+async def prefer_replica(context: Context, new: DesiredNode) -> AsyncIterator[None]:
+    """Gives ``new`` the best replica priority while the block runs, if there are several replicas."""
     if len(context.desired.present) < 3:
         yield
         return
-    await _prefer(context, new)
+    await _set_priorities(context, new)
     try:
         yield
     finally:
-        await _prefer(context, None)
+        await _set_priorities(context, None)
 
 
-async def _prefer(context: Context, first: DesiredNode | None) -> None:
-    """All others get what the deployment file says, also one that an earlier run, cut off, had put first."""
+async def _set_priorities(context: Context, first: DesiredNode | None) -> None:
+    """Sets priority 1 on ``first``, and the configured priority on all others. This also undoes an interrupted run."""
     name = "replica-priority"
 
-    async def one(node: DesiredNode) -> None:
+    async def set_priority(node: DesiredNode) -> None:
         wanted = "1" if node == first else node.settings.get(name, "100")
         for last in (False, True):  # Sentinels close all connections of a server whose role they change
             try:
@@ -42,4 +42,4 @@ async def _prefer(context: Context, first: DesiredNode | None) -> None:
                     context.note(f"{node.name}: {name} was not set to {wanted}: {error.what}")
                     return
 
-    await asyncio.gather(*map(one, context.desired.servers))
+    await asyncio.gather(*map(set_priority, context.desired.servers))

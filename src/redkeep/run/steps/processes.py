@@ -1,4 +1,4 @@
-"""Processes: starts of servers and Sentinels, and what their logs say when one fails."""
+"""Starts and stops servers and Sentinels, and reads their logs when a start fails."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.steps.context import Context, until
-from redkeep.run.steps.tryout import verdict
+from redkeep.run.steps.tryout import rejected_setting
 
 #: Seconds for a server to answer after its start (it may have data to load), and for a stop to end.
 START_LIMIT = 120.0
 STOP_LIMIT = 150.0
-#: Seconds that a start waits for a replica's copy; a large one goes on by itself.
-FIRST_COPY_LIMIT = 20.0
-#: What servers say when they give up at once.
+#: Seconds that a start waits for a replica's first sync. A longer sync continues in the background.
+FIRST_SYNC_LIMIT = 20.0
+#: Log messages of a server that exits at startup.
 _FATAL = (
     *("FATAL", "Can't open", "Bad directive", "# Fatal", "Failed listening on port", "because of ACL errors"),
     *("aborting now", "Aborting now", "server aborting"),
@@ -29,19 +29,19 @@ _FATAL = (
 async def start(context: Context, step: Step) -> None:
     node = context.desired.node(step.node)
     await launch(context, node)
-    await ready(context, node)
+    await wait_until_ready(context, node)
     if node.initial_role == "replica" and context.desired.spec.mode != "cluster":
-        await _first_copy(context, node)
+        await _wait_for_first_sync(context, node)
 
 
-async def start_anew(context: Context, step: Step) -> None:
-    """For a server that refuses our password: root on its host stops it, and it reads its files at the next start."""
+async def force_restart(context: Context, step: Step) -> None:
+    """Restarts a server that rejects our password, through its host, so that it reads its files again."""
     await stop(context, context.desired.node(step.node))
     await start(context, step)
 
 
 async def stop(context: Context, node: DesiredNode) -> None:
-    """Until its next start, also one by its host."""
+    """Stops the node without disabling its service."""
     if context.desired.hosts[node.host].systemd:
         command = f"systemctl stop {node.paths.unit}"
     else:
@@ -50,14 +50,14 @@ async def stop(context: Context, node: DesiredNode) -> None:
     context.fleet.drop(node)
 
 
-async def _first_copy(context: Context, node: DesiredNode) -> None:
-    """Waits a while for the link: Sentinels that start now see the replica at once, and not ten seconds later."""
+async def _wait_for_first_sync(context: Context, node: DesiredNode) -> None:
+    """Waits briefly for the replication link, so that Sentinels started next see the replica without a 10 s delay."""
     no_copy = EngineError(f"{node.name} has no copy of its primary yet", where=node.host, next="apply again")
     try:
-        async with asyncio.timeout(FIRST_COPY_LIMIT):
-            await until(partial(linked, context, node), seconds=FIRST_COPY_LIMIT, failure=no_copy)
+        async with asyncio.timeout(FIRST_SYNC_LIMIT):
+            await until(partial(is_linked, context, node), seconds=FIRST_SYNC_LIMIT, failure=no_copy)
     except (TimeoutError, EngineError):
-        pass  # a large copy goes on by itself
+        pass  # the sync continues in the background
 
 
 async def launch(context: Context, node: DesiredNode) -> None:
@@ -69,8 +69,8 @@ async def launch(context: Context, node: DesiredNode) -> None:
     await machine.run(f"setsid {command} </dev/null >/dev/null 2>&1 &", root=False)
 
 
-async def gate_beside(context: Context, node: DesiredNode, option: str) -> None:
-    """Runs the start script with ``option`` beside a running server. It goes on without us."""
+async def spawn_gate(context: Context, node: DesiredNode, option: str) -> None:
+    """Runs the start gate script with ``option`` for a running server. It continues if Redkeep exits."""
     host = context.desired.hosts[node.host]
     command = shlex.join([host.layout.gate, option, node.paths.folder])
     background = (
@@ -80,8 +80,9 @@ async def gate_beside(context: Context, node: DesiredNode, option: str) -> None:
 
 
 def _start_script(unit: str) -> str:
-    """Enabled and started. To read all units anew is the most that a small host does in a whole deployment, and it is
-    not needed for a unit that systemd has not seen yet; only where it did not notice that is it told."""
+    """Returns a script that enables and starts the unit. It runs daemon-reload only as a fallback: a new unit does
+    not need it, and on a small host it is the most expensive part of a deployment.
+    """
     return (
         f"systemctl enable -q --no-reload {unit} || exit; systemctl reset-failed {unit} 2>/dev/null; "
         f"systemctl start --no-block {unit} && "
@@ -90,14 +91,14 @@ def _start_script(unit: str) -> str:
     )
 
 
-async def ready(context: Context, node: DesiredNode, *, limit: float = START_LIMIT) -> None:
-    """Waits until the server answers, with its data loaded. Raises ``EngineError`` with what its log says."""
+async def wait_until_ready(context: Context, node: DesiredNode, *, limit: float = START_LIMIT) -> None:
+    """Waits until the server has loaded its data and answers. Raises ``EngineError`` with the reason from its log."""
     last = "no reason known"
     held = ""
-    looked = 0.0
+    log_read_at = 0.0
 
     async def answers() -> bool:
-        nonlocal last, held, looked
+        nonlocal last, held, log_read_at
         try:
             await context.fleet.call(node, "PING")
             return True
@@ -105,9 +106,9 @@ async def ready(context: Context, node: DesiredNode, *, limit: float = START_LIM
             last = error.what
             context.fleet.drop(node)
         now = asyncio.get_running_loop().time()
-        if now - looked > 1.0:
-            looked = now
-            held = await _why_not(context, node)
+        if now - log_read_at > 1.0:
+            log_read_at = now
+            held = await _start_blocker(context, node)
         return False
 
     def failure() -> RedkeepError:
@@ -123,13 +124,13 @@ async def ready(context: Context, node: DesiredNode, *, limit: float = START_LIM
     await until(answers, seconds=limit, failure=failure)
 
 
-async def _why_not(context: Context, node: DesiredNode) -> str:
-    """What its gate waits for, or an empty text. A server that dies at every start need not be waited for at all."""
+async def _start_blocker(context: Context, node: DesiredNode) -> str:
+    """Returns what the start gate waits for, if anything. Raises ``EngineError`` if the log shows a fatal error."""
     lines = (await log_tail(context, node)).splitlines()
     fatal = [line for line in lines if any(word in line for word in _FATAL)]
     if fatal:
-        named = verdict("\n".join(lines))
-        reason = f"{named[0]}: {named[1]}" if named else fatal[-1].strip()
+        rejected = rejected_setting("\n".join(lines))
+        reason = f"{rejected[0]}: {rejected[1]}" if rejected else fatal[-1].strip()
         raise EngineError(
             f"{node.name} does not start: {reason[:300]}",
             where=f"{node.host}: {node.paths.folder}",
@@ -149,7 +150,7 @@ async def log_tail(context: Context, node: DesiredNode) -> str:
     """The last lines of a server's log since its last start."""
     host = context.desired.hosts[node.host]
     if host.systemd:
-        # of this start only: an earlier one may have failed for a reason that is mended by now
+        # only this start: the cause of an earlier failure may be fixed by now
         start = f"_SYSTEMD_INVOCATION_ID=$(systemctl show -p InvocationID --value {node.paths.unit})"
         tail = f"{as_user(host.layout.user)}timeout 5 tail -n 20 {node.paths.data}/server.log"
         command = f"journalctl {start} -n 20 --no-pager -o cat; {tail}"
@@ -159,13 +160,13 @@ async def log_tail(context: Context, node: DesiredNode) -> str:
     return result.stdout.rpartition("is starting")[2]
 
 
-async def linked(context: Context, node: DesiredNode) -> bool:
+async def is_linked(context: Context, node: DesiredNode) -> bool:
     view = await context.fleet.view(node)
     return isinstance(view, NodeView) and view.link_up and (view.cluster is None or view.cluster.state_ok)
 
 
 def stop_supervised(data: str) -> str:
-    """Ends a supervised server and waits for it."""
+    """Returns a script that stops a supervised server and waits for it to exit."""
     pid = shlex.quote(f"{data}/supervisor.pid")
     return (
         f"p=$(cat {pid} 2>/dev/null) || exit 0; kill -TERM $p 2>/dev/null || exit 0; "
@@ -174,4 +175,4 @@ def stop_supervised(data: str) -> str:
     )
 
 
-ACTIONS = {"start": start, "start-anew": start_anew}
+ACTIONS = {"start": start, "start-anew": force_restart}

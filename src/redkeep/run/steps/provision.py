@@ -1,4 +1,4 @@
-"""Hosts: the engine, users, folders, kernel settings, and files."""
+"""Steps that set up a host: the engine, users, folders, kernel settings, and files."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from redkeep.planning.desired import DesiredHost, DesiredNode
 from redkeep.planning.provision import changed_files
 from redkeep.run import engines
 from redkeep.run.steps.context import Context
-from redkeep.run.steps.tryout import try_settings
+from redkeep.run.steps.tryout import validate_settings
 
-#: As the shell has it for a program that is there and cannot be run.
+#: The shell's exit status for a program that exists but cannot be executed.
 _NOT_RUNNABLE = 126
 
 
@@ -33,24 +33,24 @@ async def prepare_host(context: Context, step: Step) -> None:
 
 
 async def tidy(context: Context, step: Step) -> None:
-    """The host's files and its nodes', as they are when a change is over."""
+    """Writes the final files of a host and its nodes at the end of a change."""
     settled = context.desired.settled
     assert settled is not None
     host, nodes = settled.hosts[step.host], settled.on(step.host)
     known = context.observed.facts.get(step.host)
     for node in nodes:
         await context.host(step.host).write(changed_files(node.files, known))
-    # its identity comes last: it says that nothing is left to do
+    # the identity file comes last: it marks the change as complete
     await _prepare(context, host, nodes)
 
 
 async def _prepare(context: Context, host: DesiredHost, nodes: tuple[DesiredNode, ...]) -> None:
-    """The user, the folders, what the kernel is told, and the files that all nodes of the host share."""
+    """Sets up the user, folders, kernel settings, and the files that all nodes of the host share."""
     machine = context.host(host.name)
     await machine.run(_prepare_script(host, nodes))
     await machine.write(host.files)
     try:
-        await machine.run(_after_files(host))
+        await machine.run(_activate_script(host))
     except CommandFailed as error:
         if error.status != _NOT_RUNNABLE:
             raise
@@ -86,8 +86,8 @@ def _prepare_script(host: DesiredHost, nodes: tuple[DesiredNode, ...]) -> str:
     return "\n".join(lines)
 
 
-def _after_files(host: DesiredHost) -> str:
-    """Kernel settings now and at every boot; where the kernel is not ours to set (a container) that is no failure."""
+def _activate_script(host: DesiredHost) -> str:
+    """Returns a script that applies kernel settings and the firewall. Kernel settings may fail, as in a container."""
     paths = {f.path for f in host.files}
     layout = host.layout
     lines = [f"[ -x {shlex.quote(layout.gate)} ] || exit {_NOT_RUNNABLE}"]
@@ -112,12 +112,12 @@ def _after_files(host: DesiredHost) -> str:
 
 
 async def write_files(context: Context, step: Step) -> None:
-    """Our files of one node, and once its own."""
+    """Writes a node's managed files, and the server's own configuration file if it does not exist yet."""
     node, host = context.desired.node(step.node), context.desired.hosts[step.host]
     known = context.observed.facts.get(step.host)
     files = changed_files(node.files, known)
     if any(f.path == node.paths.managed for f in files):
-        await try_settings(context, node)
+        await validate_settings(context, node)
     machine = context.host(step.host)
     new = known is None or node.seed.path not in known.present
     await asyncio.gather(
@@ -125,7 +125,7 @@ async def write_files(context: Context, step: Step) -> None:
         machine.write([node.seed] if new else [], user=host.layout.user),  # into the server's own folder
     )
     if host.systemd and known is not None and node.paths.unit_file in known.digests:
-        await machine.run("systemctl daemon-reload")  # a new one is read when it is started
+        await machine.run("systemctl daemon-reload")  # not needed for a new unit
 
 
 ACTIONS = {

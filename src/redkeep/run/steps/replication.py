@@ -1,4 +1,4 @@
-"""Sentinels are told what to watch, which they keep in their own file; and a primary is made where there is none."""
+"""Steps that configure Sentinels, and that promote a server when there is no primary."""
 
 from __future__ import annotations
 
@@ -16,23 +16,24 @@ from redkeep.planning.hostfiles.config import sentinel_settings
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.votes import HIGHEST_EPOCH
 from redkeep.run.steps.context import Context, in_failover, until
-from redkeep.run.steps.processes import gate_beside, ready
+from redkeep.run.steps.processes import spawn_gate, wait_until_ready
 from redkeep.wire import replies
 
-#: Milliseconds that Sentinels need at least to promote a replica of a primary that reports the role of a replica, beyond
-#: ``down-after-milliseconds`` (two INFO periods, ``sentinelCheckSubjectivelyDown``), with time for two elections.
+#: Milliseconds, beyond ``down-after-milliseconds``, for Sentinels to replace a primary that reports itself as a
+#: replica: two INFO periods (``sentinelCheckSubjectivelyDown``) and two elections.
 ELECTION_MS = 60_000
 
-#: Epochs left free for elections that begin while the Sentinels are told another address.
-_ELECTIONS = 100
+#: Epochs reserved for elections that start while the Sentinels are given the new address.
+_EPOCH_MARGIN = 100
 
 
 async def promote(context: Context, step: Step) -> None:
-    """A server becomes the primary where all are replicas. Sentinels do that by themselves, unless no other server runs:
-    one that is not a replica any more, while they promote another one, would be a second primary."""
+    """Promotes a server when all servers are replicas. Leaves that to the Sentinels unless no other server is
+    running: they could promote another server at the same time, which would give two primaries.
+    """
     node, spec = context.desired.node(step.node), context.desired.spec
 
-    async def led() -> bool:
+    async def has_primary() -> bool:
         views = await context.fleet.views(context.desired.servers)
         return any(isinstance(v, NodeView) and v.role == "primary" for v in views.values())
 
@@ -45,25 +46,25 @@ async def promote(context: Context, step: Step) -> None:
             next="redkeep check shows the reason; then apply again",
         )
         try:
-            await until(led, seconds=limit, failure=failure, poll=0.2)
+            await until(has_primary, seconds=limit, failure=failure, poll=0.2)
             return
         except EngineError:
             views = await context.fleet.views(context.desired.servers)
             others = any(isinstance(v, NodeView) for name, v in views.items() if name != node.name)
-            if others or not await _still_named(context, node):
+            if others or not await _is_sentinels_primary(context, node):
                 raise
-    if await led():
+    if await has_primary():
         return  # a former primary has come back meanwhile
     client = await context.fleet.client(node)
-    if await in_failover(context, node):  # to a server that died: it refuses REPLICAOF until then
+    if await in_failover(context, node):  # its target died; REPLICAOF is refused until the abort
         await client.call("FAILOVER", "ABORT")
     await client.all([("MULTI",), ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"), ("EXEC",)])
     if not context.desired.sentinels:
-        await gate_beside(context, node, "--fence")
+        await spawn_gate(context, node, "--fence")
 
 
-async def _still_named(context: Context, node: DesiredNode) -> bool:
-    """Most Sentinels name it as the primary: they promoted no server that only we cannot reach."""
+async def _is_sentinels_primary(context: Context, node: DesiredNode) -> bool:
+    """Whether a majority of Sentinels answer, and all name the node as primary: then they promoted no other server."""
     views = await context.fleet.views(context.desired.sentinels)
     entries = context.desired.watched(views).values()
     named = [e for e in entries if context.desired.at(e.address) == node]
@@ -73,24 +74,24 @@ async def _still_named(context: Context, node: DesiredNode) -> bool:
 async def start_anyway(context: Context, step: Step) -> None:
     """A former primary that waits at its start gate becomes the primary again, with the data that it has."""
     node = context.desired.node(step.node)
-    # Otherwise the Sentinels would go on naming the lost primary, and this server would follow that.
+    # Otherwise the Sentinels would still name the lost primary, and this server would replicate from it.
     await watch_again(context, replace(step, args={"primary": node.name}))
     host = context.desired.hosts[node.host]
     user, file = as_user(host.layout.user), shlex.quote(f"{node.paths.data}/start-anyway")
     await context.host(node.host).run(f"{user}touch {file}", root=True, check=True)
     try:
-        await ready(context, node)
+        await wait_until_ready(context, node)
     finally:  # the gate may have ended before it saw the file
         await context.host(node.host).run(f"{user}rm -f {file}", root=True)
 
 
 async def save_role(context: Context, step: Step) -> None:
-    """The server writes the role that it has now to its own file."""
+    """Saves the server's current role in its configuration file."""
     await context.fleet.call(context.desired.node(step.node), "CONFIG", "REWRITE")
 
 
 async def monitor(context: Context, step: Step) -> None:
-    """A Sentinel that watches nothing yet: the primary, how to log in there, and the timing."""
+    """Configures a new Sentinel with the primary's address, the credentials and the timeouts."""
     await _watch(context, context.desired.node(step.node), context.desired.node(step.args["primary"]))
 
 
@@ -113,19 +114,20 @@ async def _watch(context: Context, node: DesiredNode, primary: DesiredNode) -> N
 
 
 async def watch_again(context: Context, step: Step) -> None:
-    """All Sentinels watch the primary at this address, also if a Sentinel that was away returns and names another one.
+    """Points all Sentinels to the primary, in a way that a returning Sentinel with an old address cannot undo.
 
-    A Sentinel believes a greeting with a higher config epoch (``sentinelProcessHelloMessage`` in sentinel.c, Redis 7.0).
-    So each gets one, in the name of another, whose epoch is above all that these Sentinels have voted in. SENTINEL REMOVE
-    and MONITOR would begin at epoch 0: a removed host that came back made its old server the primary again (measured).
+    A Sentinel accepts a hello message with a higher config epoch (``sentinelProcessHelloMessage`` in sentinel.c,
+    Redis 7.0). So each gets one, in another Sentinel's name, with an epoch above all their votes. SENTINEL REMOVE and
+    MONITOR would start at epoch 0: a removed host that came back then made its old server the primary again
+    (measured).
     """
     name, primary = context.desired.spec.name, context.desired.node(step.args["primary"])
-    nodes = [n for n in context.desired.everyone if n.sentinel]
+    nodes = [n for n in context.desired.all_nodes if n.sentinel]
     nodes = [n for n in nodes if n.name in context.observed.views]
     await asyncio.gather(*(_watch(context, node, primary) for node in nodes))
     if not nodes:
         return
-    epoch = max(await asyncio.gather(*(_epoch(context, node) for node in nodes))) + _ELECTIONS
+    epoch = max(await asyncio.gather(*(_epoch(context, node) for node in nodes))) + _EPOCH_MARGIN
     if epoch > HIGHEST_EPOCH:
         raise EngineError(
             f"the Sentinels' epoch {epoch} did not come from failovers, and they accept no other address with it",
@@ -135,26 +137,26 @@ async def watch_again(context: Context, step: Step) -> None:
     ids = await asyncio.gather(*(context.fleet.call(n, "SENTINEL", "MYID") for n in nodes))
     host, port = primary.announced
 
-    async def greet(node: DesiredNode, sender: DesiredNode, identity: object) -> None:
-        words = (*sender.announced, replies.text(identity), epoch, name, host, port, epoch)
+    async def send_hello(node: DesiredNode, sender: DesiredNode, identity: object) -> None:
+        fields = (*sender.announced, replies.text(identity), epoch, name, host, port, epoch)
         client = await context.fleet.client(node)
-        # the reset drops old addresses, which it would go on calling
-        await client.all([("PUBLISH", HELLO, ",".join(map(str, words))), ("SENTINEL", "RESET", name)])
+        # the reset drops old addresses, which the Sentinel would keep connecting to
+        await client.all([("PUBLISH", HELLO, ",".join(map(str, fields))), ("SENTINEL", "RESET", name)])
 
-    await asyncio.gather(*map(greet, nodes, (*nodes[1:], nodes[0]), (*ids[1:], ids[0])))
+    await asyncio.gather(*map(send_hello, nodes, (*nodes[1:], nodes[0]), (*ids[1:], ids[0])))
 
 
 async def _epoch(context: Context, node: DesiredNode) -> int:
-    """The last one in which the Sentinel voted or heard of a vote. No command shows it."""
+    """Reads the Sentinel's current epoch from its file. No command shows it."""
     await context.fleet.call(node, "SENTINEL", "FLUSHCONFIG")
     user = as_user(context.desired.hosts[node.host].layout.user)
     read = f"{user}sed -n 's/^sentinel current-epoch //p' {shlex.quote(node.paths.own)}"
-    found = await context.host(node.host).run(read, root=True, check=True)
-    return int(found.stdout or 0)
+    result = await context.host(node.host).run(read, root=True, check=True)
+    return int(result.stdout or 0)
 
 
 async def announce(context: Context, step: Step) -> None:
-    """A Sentinel tells the others another address; they know it by its run ID, and take that over."""
+    """Changes a Sentinel's announced address. The others recognize it by its run ID and update the address."""
     node = context.desired.node(step.node)
     await context.fleet.call(node, "SENTINEL", "CONFIG", "SET", "announce-ip", node.wire.announce)
 
@@ -168,9 +170,9 @@ async def set_sentinel(context: Context, step: Step) -> None:
 
 
 async def set_sentinel_password(context: Context, step: Step) -> None:
-    """What a Sentinel sends to servers, then what it sends to its like: the second shows that the first was done.
+    """Sets the password for servers, then the one for other Sentinels. The second proves that the first was set.
 
-    Its connections to servers stay, those to other Sentinels are made anew.
+    Connections to servers stay open; those to other Sentinels are reopened.
     """
     client = await context.fleet.client(context.desired.node(step.node))
     password = context.passwords["sentinel"]

@@ -1,7 +1,7 @@
-"""One server or Sentinel is started anew, with the files that it shall have, and only while all others are well.
+"""Restarts one server or Sentinel with its new files, only while all other nodes are healthy.
 
-A primary with a replica has handed over before (``planning/rolling.py``). Files for another engine are written while the
-node is down: at every other moment, whatever starts it finds files that fit.
+A primary with a replica has a switchover first (``planning/rolling.py``). Files for another engine are written while
+the node is stopped, so that a start at any other moment finds matching files.
 """
 
 from __future__ import annotations
@@ -17,39 +17,39 @@ from redkeep.model.topology import NodeView, Unreachable
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.provision import changed_files
 from redkeep.run.steps.context import Context, until
-from redkeep.run.steps.processes import STOP_LIMIT, launch, linked, ready, stop_supervised
-from redkeep.run.steps.tryout import try_settings
+from redkeep.run.steps.processes import STOP_LIMIT, is_linked, launch, stop_supervised, wait_until_ready
+from redkeep.run.steps.tryout import validate_settings
 
-#: Seconds for the others to be well before a restart, and for the node to have its copy after it.
-WELL_LIMIT = 120.0
-#: Seconds after which a Sentinel is restarted although servers are not well. It may be the reason: Sentinels whose
-#: certificates have ended reach no server, and promote no replica.
-SENTINEL_PATIENCE = 15.0
+#: Seconds to wait until the other nodes are healthy.
+HEALTHY_LIMIT = 120.0
+#: Seconds after which a Sentinel is restarted even if servers are unhealthy. It may be the cause: Sentinels with
+#: expired certificates reach no server and promote no replica.
+SENTINEL_WAIT = 15.0
 SYNC_LIMIT = 600.0
-#: Save points under which an orderly shutdown writes the data down, and nothing else does for an hour.
+#: A save point that makes a clean shutdown save the data, and triggers at most hourly otherwise.
 SAVE_AT_SHUTDOWN = "3600 1"
 
 
 async def restart(context: Context, step: Step) -> None:
-    """Raises ``EngineError`` where the others are not well, or where it does not come back well."""
+    """Raises ``EngineError`` if other nodes are unhealthy, or if the node is not healthy after the restart."""
     node = context.desired.node(step.node)
     files = changed_files(node.files, context.observed.facts.get(step.host))
     if any(f.path == node.paths.managed for f in files):
-        await try_settings(context, node)
-    await others_well(context, node)
+        await validate_settings(context, node)
+    await wait_for_others(context, node)
     saved = await _save_at_shutdown(context, node)
     await _stop(context, node, files)
     await launch(context, node)
-    await ready(context, node)
+    await wait_until_ready(context, node)
     await until(
-        lambda: linked(context, node),
+        lambda: is_linked(context, node),
         seconds=SYNC_LIMIT,
-        failure=_problem(f"{node.name} runs again, but is not in sync", node),
+        failure=_error(f"{node.name} runs again, but is not in sync", node),
     )
-    if saved:  # a later, empty start must not load it
+    if saved:  # later starts must be empty, and not load this snapshot
         user = context.desired.hosts[node.host].layout.user
         await context.host(node.host).run(f"{as_user(user)}rm -f {node.paths.data}/dump.rdb")
-    await others_well(context, node)
+    await wait_for_others(context, node)
 
 
 async def _stop(context: Context, node: DesiredNode, files: tuple[RemoteFile, ...]) -> None:
@@ -64,62 +64,67 @@ async def _stop(context: Context, node: DesiredNode, files: tuple[RemoteFile, ..
         await machine.write(files)
 
 
-async def others_well(context: Context, node: DesiredNode) -> None:
-    """All others answer, replicas have their links, the Cluster is well and the Sentinels agree: one thing at a time is
-    enough."""
-    said = ""
-    patient_until = asyncio.get_running_loop().time() + SENTINEL_PATIENCE
+async def wait_for_others(context: Context, node: DesiredNode) -> None:
+    """Waits until all other nodes answer, replicas have their links, the Cluster is healthy and the Sentinels agree."""
+    problem = ""
+    deadline = asyncio.get_running_loop().time() + SENTINEL_WAIT
 
-    async def well() -> bool:
-        nonlocal said
-        sentinels_only = node.sentinel and asyncio.get_running_loop().time() > patient_until
+    async def healthy() -> bool:
+        nonlocal problem
+        sentinels_only = node.sentinel and asyncio.get_running_loop().time() > deadline
         others = context.desired.sentinels if sentinels_only else context.desired.nodes
         views = await context.fleet.views(n for n in others if n != node)
-        said = next((f"{name} {words}" for name, view in views.items() if (words := _ill(view))), "")
+        problem = next(
+            (f"{name} {reason}" for name, view in views.items() if (reason := _node_problem(view))), ""
+        )
         old_sentinels = any(n.name in context.observed.adopted for n in context.desired.sentinels)
-        if not said and context.desired.sentinels and not sentinels_only and not old_sentinels:
-            said = _sentinels_ill(context.desired, views, node)
-        return not said
+        if not problem and context.desired.sentinels and not sentinels_only and not old_sentinels:
+            problem = _sentinel_problem(context.desired, views, node)
+        return not problem
 
     await until(
-        well,
-        seconds=WELL_LIMIT,
-        failure=lambda: _problem(f"{node.name} is not restarted while others are not well: {said}", node),
+        healthy,
+        seconds=HEALTHY_LIMIT,
+        failure=lambda: _error(
+            f"{node.name} is not restarted while other nodes are unhealthy: {problem}", node
+        ),
         poll=0.1,
     )
 
 
-def _sentinels_ill(
+def _sentinel_problem(
     desired: Desired, views: Mapping[str, NodeView | Unreachable], restarted: DesiredNode
 ) -> str:
-    """They agree on the primary, and are at no failover. SENTINEL GET-MASTER-ADDR-BY-NAME names the new one early;
-    clients that ask SENTINEL MASTERS, as redis-py does, are sent to the old one until the failover has ended."""
-    leading = (n for n, v in views.items() if isinstance(v, NodeView) and v.role == "primary")
-    leader = next(leading, restarted.name)
+    """Returns a message if a Sentinel names another primary or is in a failover. SENTINEL GET-MASTER-ADDR-BY-NAME
+    returns the new primary early, but SENTINEL MASTERS (used by redis-py) returns the old one until the failover
+    ends.
+    """
+    primaries = (n for n, v in views.items() if isinstance(v, NodeView) and v.role == "primary")
+    primary = next(primaries, restarted.name)
     for sentinel, entry in desired.watched(views).items():
         named = desired.at(entry.address)
-        if named is None or named.name != leader:
+        if named is None or named.name != primary:
             return f"{sentinel} still names {entry.address} as the primary"
         if "failover_in_progress" in entry.flags:
-            return f"{sentinel} is at a failover"
+            return f"{sentinel} has a failover in progress"
     return ""
 
 
-def _ill(view: NodeView | Unreachable) -> str:
+def _node_problem(view: NodeView | Unreachable) -> str:
     if isinstance(view, Unreachable):
         return f"does not answer ({view.reason})"
     if not view.link_up:
         return "has no link to its primary"
     if view.cluster is not None and not view.cluster.state_ok:
-        return "says that the Cluster is not well"
+        return "reports that the Cluster is down"
     return ""
 
 
 async def _save_at_shutdown(context: Context, node: DesiredNode) -> bool:
-    """A primary that keeps nothing on disk and is restarted in place writes its data down this once.
+    """Makes a primary without persistence save its data for this restart. Returns whether that was needed.
 
-    SIGTERM saves where there are save points (``prepareForShutdown`` in server.c). Raises ``RefusedError`` where the
-    disk could not hold it: the server would not end, and in the end be killed.
+    SIGTERM saves if there are save points (``prepareForShutdown`` in server.c). Raises ``RefusedError`` if the disk
+    is too full: the server would refuse to exit, and would finally be killed.
     """
     if node.sentinel or context.desired.spec.persistence != "none":
         return False
@@ -136,8 +141,8 @@ async def _save_at_shutdown(context: Context, node: DesiredNode) -> bool:
     return True
 
 
-def _problem(what: str, node: DesiredNode) -> RedkeepError:
-    return EngineError(what, where=node.host, next="look at redkeep status, mend that, and run it again")
+def _error(what: str, node: DesiredNode) -> RedkeepError:
+    return EngineError(what, where=node.host, next="fix what redkeep status shows, and run it again")
 
 
 ACTIONS = {"restart": restart}

@@ -1,20 +1,20 @@
-"""A switchover where Sentinels watch: they promote the replica, and no acknowledged write is lost, also if we are killed.
+"""A switchover through Sentinels that loses no acknowledged write, even if Redkeep is killed.
 
-SENTINEL FAILOVER alone leaves the old primary writable for about ten seconds, and those writes are lost (measured: 17,500).
-So the old primary becomes a replica *before* another server is promoted, and the order is:
+SENTINEL FAILOVER alone leaves the old primary writable for about ten seconds, and those writes are lost (measured:
+17,500). So the old primary becomes a replica *before* another server is promoted:
 
-1. Pause writes on the old primary until all replicas have the same offset. Up to here the switchover can be refused.
-2. Make it a replica of an address where nothing listens. It refuses writes from now on, also after a restart, and still
-   sends its replicas what they lack. Sentinels treat a primary that reports the role of a replica as down: if we are killed
-   now, they promote a replica by themselves, after 20 s and ``down-after-milliseconds``.
-3. When the candidate has the same offset, make the old primary its replica: it then has all that the candidate accepts
-   after its promotion. Done before, it could ask a candidate that lacks writes for a full copy, and lose them as well.
-4. SENTINEL FAILOVER. It is not a vote, so a quorum is asked for beforehand.
+1. Pause writes on the old primary until all replicas have its offset. Up to here the switchover can be refused.
+2. Make it a replica of an address where nothing listens. It now refuses writes, even after a restart, but still
+   feeds its replicas. Sentinels treat a primary that reports itself as a replica as down: if Redkeep is killed
+   now, they promote a replica after 20 s plus ``down-after-milliseconds``.
+3. When the candidate has the same offset, make the old primary its replica, to receive all writes after the
+   promotion. If done earlier, a full sync from a lagging candidate could lose writes.
+4. Run SENTINEL FAILOVER. It holds no vote, so the quorum is checked beforehand.
 
-There is no way back after 2: REPLICAOF NO ONE could come at the same time as a promotion, and give two primaries. The hosts'
-stop script does the same (``planning/hostfiles/hooks/leave.sh``).
+Step 2 cannot be undone: REPLICAOF NO ONE could coincide with a promotion and give two primaries. The hosts' stop
+script uses the same protocol (``planning/hostfiles/hooks/leave.sh``).
 
-Valkey 9's SENTINEL FAILOVER name COORDINATED loses nothing either, but if that Sentinel dies in the middle, nothing accepts
+Valkey 9's SENTINEL FAILOVER name COORDINATED also loses nothing, but if that Sentinel dies midway, no server accepts
 writes for 41 to 71 s (measured).
 """
 
@@ -29,79 +29,83 @@ from redkeep.model.topology import Address
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.switchover import NOWHERE
 from redkeep.run.steps.context import Context, role_of, until
-from redkeep.run.steps.preferring import preferred
+from redkeep.run.steps.preferring import prefer_replica
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
-#: Milliseconds for which writes are paused while replicas catch up. If we are killed meanwhile, they go on after that.
+#: Milliseconds that writes are paused while replicas catch up. The pause also ends if Redkeep is killed.
 CATCH_UP_MS = 1000
-#: Milliseconds for which writers wait behind the fence for the new primary, instead of failing with READONLY.
+#: Milliseconds that writers are paused after step 2, instead of failing with READONLY.
 CHANGE_MS = 3000
-#: Seconds after which SENTINEL FAILOVER must not reach the Sentinel any more: by then the Sentinels may have promoted a
-#: replica by themselves, which accepts writes, and a second failover loses them (measured: 1,450). They wait for 20 s at
-#: least (``sentinelCheckSubjectivelyDown``: two INFO periods), and begin to when writes have stopped.
+#: Seconds after which SENTINEL FAILOVER must no longer reach the Sentinel. By then the Sentinels may have promoted a
+#: replica, and a second failover would lose its writes (measured: 1,450). They wait at least 20 s after writes stop
+#: (``sentinelCheckSubjectivelyDown``: two INFO periods).
 EXPIRY = 20
-#: Seconds that an earlier failover may still take: its end is when every replica follows the new primary.
+#: Seconds to wait for an earlier failover, which ends when all replicas replicate from the new primary.
 IDLE_LIMIT = 60.0
-#: Seconds for a Sentinel to see a replica as one that it may promote: it asks each for INFO every ten.
-SEEN_LIMIT = 25.0
-#: Milliseconds since the Sentinel last asked the replica, at which it is told to begin. It goes through a failover in
-#: ticks of 52 to 100 ms; in the third it promotes the replica, and asks it in the same tick if it is time.
+#: Seconds for a Sentinel to see that a replica can be promoted. It sends INFO every 10 s.
+PROMOTABLE_LIMIT = 25.0
+#: The failover should start this many milliseconds after the Sentinel's last INFO to the replica. A failover runs in
+#: ticks of 52 to 100 ms. The third tick promotes the replica, and also sends INFO if that is due.
 AGE_MS = 790
-#: Round trips between what it says of that and its hearing of the failover, beside the old primary's two changes of role.
-#: Rather more than there are: too early costs the difference, too late costs a second.
+#: Round trips from reading that age to starting the failover, not counting the old primary's two role changes. Rounded
+#: up: starting early costs only the difference, starting late costs a second.
 TRIPS = 8
-#: Seconds that this moment is waited for; it comes every ten.
-STEP_LIMIT = 12.0
+#: Seconds to wait for that moment, which comes every 10 s.
+ALIGN_LIMIT = 12.0
 #: Seconds to wait for a promotion.
 PROMOTION_LIMIT = 120.0
-#: Seconds for the other Sentinels to hear of it; should they not, clients find out by themselves.
-TOLD_LIMIT = 2.0
-#: Seconds between two looks while writes are held.
+#: Seconds to wait until another Sentinel reports the new primary. After that, clients have to retry.
+ANNOUNCE_LIMIT = 2.0
+#: Seconds between two checks while writes are paused.
 POLL = 0.001
 
 
-async def by_sentinels(context: Context, old: DesiredNode, new: DesiredNode) -> None:
-    """Raises ``RefusedError`` where nothing was changed, ``EngineError`` otherwise."""
-    asked = await _with_a_quorum(context, old)
+async def sentinel_switchover(context: Context, old: DesiredNode, new: DesiredNode) -> None:
+    """Runs the switchover. Raises ``RefusedError`` if it fails before any change, else ``EngineError``."""
+    leader = await _choose_sentinel(context, old)
     loop = asyncio.get_running_loop()
     begun = loop.time()
-    await context.fleet.call(old, "CONFIG", "REWRITE")  # if it cannot, that is seen before any change
-    writing = loop.time() - begun
-    async with preferred(context, new):
-        await _seen_by(context, asked, new)
-        async with await context.fleet.expiring(asked, EXPIRY) as sentinel:
+    await context.fleet.call(old, "CONFIG", "REWRITE")  # fails before any change if the file is not writable
+    rewrite_seconds = loop.time() - begun
+    async with prefer_replica(context, new):
+        await _wait_until_promotable(context, leader, new)
+        async with await context.fleet.expiring(leader, EXPIRY) as sentinel:
             await sentinel.call("PING")
-            await _in_step(context, asked, new, 2 * writing)
-            await _paused_until_equal(context, old, new)
-            await _fenced(context, sentinel, old, new)
-        promoted = await _promoted(context, old)
+            await _align_with_info(context, leader, new, 2 * rewrite_seconds)
+            await _pause_until_synced(context, old, new)
+            await _fence_and_fail_over(context, sentinel, old, new)
+        promoted = await _wait_for_promotion(context, old)
         try:
-            await _follow(context, old, *promoted.announced)
-            await _told(context, asked, promoted)
-            await cut_off(context, old)
+            await _replicate_from(context, old, *promoted.announced)
+            await _wait_for_announcement(context, leader, promoted)
+            await disconnect_clients(context, old)
         finally:
             await _unpause(context, old)
     if promoted != new:
         raise EngineError(
             f"the Sentinels promoted {promoted.name}, not {new.name}; nothing was lost by it",
             where=context.desired.spec.name,
-            next="run it again to go on to that one",
+            next="run it again to switch over to the requested replica",
         )
 
 
-async def _fenced(context: Context, sentinel: Client, old: DesiredNode, new: DesiredNode) -> None:
-    """Steps 2 to 4. Whatever fails after the first of them, the Sentinels promote a replica."""
-    await _follow(context, old, NOWHERE.host, NOWHERE.port, first=[("CLIENT", "PAUSE", CHANGE_MS, "WRITE")])
+async def _fence_and_fail_over(
+    context: Context, sentinel: Client, old: DesiredNode, new: DesiredNode
+) -> None:
+    """Runs steps 2 to 4. If anything fails after step 2, the Sentinels still promote a replica."""
+    await _replicate_from(
+        context, old, NOWHERE.host, NOWHERE.port, first=[("CLIENT", "PAUSE", CHANGE_MS, "WRITE")]
+    )
 
-    async def equal() -> bool:
-        mine, its = await asyncio.gather(_offset(context, old), _offset(context, new))
-        return mine == its
+    async def caught_up() -> bool:
+        old_offset, new_offset = await asyncio.gather(_offset(context, old), _offset(context, new))
+        return old_offset == new_offset
 
     try:
         late = EngineError("it does not catch up with the old primary", where=new.name)
-        await until(equal, seconds=EXPIRY / 2, failure=late, poll=POLL)
-        await _follow(context, old, *new.announced)
+        await until(caught_up, seconds=EXPIRY / 2, failure=late, poll=POLL)
+        await _replicate_from(context, old, *new.announced)
         await sentinel.call("SENTINEL", "FAILOVER", context.desired.spec.name)
     except RedkeepError as error:
         context.note(
@@ -109,10 +113,10 @@ async def _fenced(context: Context, sentinel: Client, old: DesiredNode, new: Des
         )
 
 
-async def _follow(
+async def _replicate_from(
     context: Context, node: DesiredNode, host: str, port: int, *, first: Sequence[tuple[str | int, ...]] = ()
 ) -> None:
-    """Makes it a replica, and writes that to its file, so that a restart does not undo it."""
+    """Makes the node a replica, and saves that role so that it survives a restart."""
     client = await context.fleet.client(node)
     commands = [*first, ("REPLICAOF", host, port), ("CONFIG", "REWRITE")]
     answers = await client.all([("MULTI",), *commands, ("EXEC",)])
@@ -121,19 +125,19 @@ async def _follow(
             raise answer
 
 
-async def _in_step(context: Context, asked: DesiredNode, new: DesiredNode, changing: float) -> None:
-    """Waits for the moment at which the Sentinel will ask the replica again soon after it was promoted.
+async def _align_with_info(context: Context, leader: DesiredNode, new: DesiredNode, changing: float) -> None:
+    """Times the failover so that the Sentinel's next INFO reaches the replica just after its promotion.
 
-    ``changing``: seconds that the old primary's changes of role take before that.
+    ``changing``: seconds that the old primary's role changes will take.
 
-    Clients learn of the new primary when the Sentinel has seen its INFO. During a failover it asks a second after the
-    last time (``sentinelSendPeriodicCommands``), and at the wrong moment clients wait for all of that second.
+    Clients learn of the new primary only after that INFO. During a failover, the Sentinel sends it one second after
+    the previous one (``sentinelSendPeriodicCommands``), so bad timing costs clients a full second.
     """
     loop = asyncio.get_running_loop()
-    deadline = loop.time() + STEP_LIMIT
+    deadline = loop.time() + ALIGN_LIMIT
     while loop.time() < deadline:
         begun = loop.time()
-        entry = await _entry(context, asked, new)
+        entry = await _entry(context, leader, new)
         trip = (loop.time() - begun) * 1000
         ahead = AGE_MS - int((entry or {}).get("info-refresh", "0")) - trip * TRIPS - changing * 1000
         if ahead >= 0:
@@ -142,36 +146,37 @@ async def _in_step(context: Context, asked: DesiredNode, new: DesiredNode, chang
         await asyncio.sleep(0.05)
 
 
-async def cut_off(context: Context, old: DesiredNode) -> None:
-    """Ends the clients' connections to the old primary, held writers among them, as Sentinels do (``sentinelSendSlaveOf``).
+async def disconnect_clients(context: Context, old: DesiredNode) -> None:
+    """Closes all other client connections to the old primary, as Sentinels do (``sentinelSendSlaveOf``).
 
-    Some libraries look for the primary only when they connect, and an answer READONLY is none of their reasons to:
-    Lettuce never came back from a switchover without this (measured). It leaves our own connection.
+    Some libraries look up the primary only when they connect, and not after a READONLY error. Without this, Lettuce
+    never recovered from a switchover (measured).
     """
-    await _insist(context, old, "CLIENT", "KILL", "TYPE", "normal")
+    await _call_with_retry(context, old, "CLIENT", "KILL", "TYPE", "normal")
 
 
 async def sentinels_agree(context: Context, new: DesiredNode) -> bool:
-    """Whether all that answer name it as the primary."""
+    """Whether all reachable Sentinels name ``new`` as the primary."""
     for sentinel in context.desired.sentinels:
-        with contextlib.suppress(WireError):  # one that does not answer will hear of it from the others
-            if await _named_by(context, sentinel) != new:
+        with contextlib.suppress(WireError):  # an unreachable Sentinel is updated by the others later
+            if await _reported_primary(context, sentinel) != new:
                 return False
     return True
 
 
-async def _named_by(context: Context, sentinel: DesiredNode) -> DesiredNode | None:
-    """The primary, as this Sentinel tells clients."""
-    said = await context.fleet.call(
+async def _reported_primary(context: Context, sentinel: DesiredNode) -> DesiredNode | None:
+    """Returns the primary that this Sentinel reports to clients."""
+    reply = await context.fleet.call(
         sentinel, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", context.desired.spec.name
     )
-    assert isinstance(said, list)
-    return context.desired.at(Address(replies.text(said[0]), int(said[1])))
+    assert isinstance(reply, list)
+    return context.desired.at(Address(replies.text(reply[0]), int(reply[1])))
 
 
 async def sentinels_idle(context: Context) -> bool:
-    """Whether none that answers is at a failover. One that still is, while another makes the next, ends with an address of
-    its own and the same epoch, and nothing corrects it (measured)."""
+    """Whether no reachable Sentinel is in a failover. If two failovers overlap, one Sentinel ends up with a different
+    address in the same epoch, and nothing corrects that (measured).
+    """
     for sentinel in context.desired.sentinels:
         with contextlib.suppress(WireError):
             if "failover_in_progress" in await _flags(context, sentinel):
@@ -179,65 +184,65 @@ async def sentinels_idle(context: Context) -> bool:
     return True
 
 
-async def _with_a_quorum(context: Context, old: DesiredNode) -> DesiredNode:
-    """A Sentinel that sees the primary well and can reach enough others; one that would outlive the primary's host first.
+async def _choose_sentinel(context: Context, old: DesiredNode) -> DesiredNode:
+    """Returns a Sentinel that has a quorum and sees the primary as up, preferably on another host than the primary.
 
-    Rather the last than the first: the one that makes the failover says where the primary was until all replicas follow
-    the new one (``SENTINEL MASTERS``, which redis-py asks for), the others say it at once, and clients ask the first.
+    Prefers the last Sentinel, because clients ask the first. The one that runs the failover reports the old primary
+    in SENTINEL MASTERS (used by redis-py) until all replicas are reconfigured; the others report the new one at once.
     """
     await until(
         lambda: sentinels_idle(context),
         seconds=IDLE_LIMIT,
-        failure=_refused(old, "the Sentinels are still at another failover"),
+        failure=_refused(old, "the Sentinels have another failover in progress"),
         poll=0.05,
     )
-    said = []
-    from_the_last = context.desired.sentinels[::-1]
-    for sentinel in sorted(from_the_last, key=lambda n: n.host == old.host):
+    problems = []
+    last_first = context.desired.sentinels[::-1]
+    for sentinel in sorted(last_first, key=lambda n: n.host == old.host):
         try:
             await context.fleet.call(sentinel, "SENTINEL", "CKQUORUM", context.desired.spec.name)
             flags = await _flags(context, sentinel)
         except WireError as error:
-            said.append(f"{sentinel.name}: {error.what}")
+            problems.append(f"{sentinel.name}: {error.what}")
             continue
         if "_down" not in flags:
             return sentinel
-        said.append(f"{sentinel.name}: the primary is down for it")
-    raise _refused(old, "no Sentinel has a quorum for it: " + "; ".join(said))
+        problems.append(f"{sentinel.name}: reports the primary as down")
+    raise _refused(old, "no Sentinel has a quorum for it: " + "; ".join(problems))
 
 
 async def _flags(context: Context, sentinel: DesiredNode) -> str:
-    said = await context.fleet.call(sentinel, "SENTINEL", "MASTER", context.desired.spec.name)
-    return replies.flat_map(said).get("flags", "")
+    reply = await context.fleet.call(sentinel, "SENTINEL", "MASTER", context.desired.spec.name)
+    return replies.flat_map(reply).get("flags", "")
 
 
-async def _seen_by(context: Context, sentinel: DesiredNode, new: DesiredNode) -> None:
-    """Waits until the Sentinel would promote it: it knows the replica, as up, linked and before the others."""
+async def _wait_until_promotable(context: Context, sentinel: DesiredNode, new: DesiredNode) -> None:
+    """Waits until the Sentinel sees the candidate as up, linked, and with the best priority."""
 
     async def ready() -> bool:
         entries = await _entries(context, sentinel)
-        mine = await _entry(context, sentinel, new)
-        if mine is None or not _may_be_promoted(mine):
+        candidate = await _entry(context, sentinel, new)
+        if candidate is None or not _may_be_promoted(candidate):
             return False
-        rivals = [e for e in entries if e["name"] != mine["name"] and _may_be_promoted(e)]
-        return all(int(mine["slave-priority"]) < int(e["slave-priority"]) for e in rivals)
+        rivals = [e for e in entries if e["name"] != candidate["name"] and _may_be_promoted(e)]
+        return all(int(candidate["slave-priority"]) < int(e["slave-priority"]) for e in rivals)
 
     await until(
         ready,
-        seconds=SEEN_LIMIT,
+        seconds=PROMOTABLE_LIMIT,
         failure=_refused(new, f"{sentinel.name} does not see {new.name} as the one to promote"),
         poll=0.05,
     )
 
 
 async def _entries(context: Context, sentinel: DesiredNode) -> list[dict[str, str]]:
-    said = await context.fleet.call(sentinel, "SENTINEL", "SLAVES", context.desired.spec.name)
-    assert isinstance(said, list)
-    return list(map(replies.flat_map, said))
+    reply = await context.fleet.call(sentinel, "SENTINEL", "SLAVES", context.desired.spec.name)
+    assert isinstance(reply, list)
+    return list(map(replies.flat_map, reply))
 
 
 async def _entry(context: Context, sentinel: DesiredNode, node: DesiredNode) -> dict[str, str] | None:
-    """What a Sentinel knows of a replica."""
+    """Returns the Sentinel's entry for a replica."""
     entries = await _entries(context, sentinel)
     return next((e for e in entries if context.desired.at(Address(e["ip"], int(e["port"]))) == node), None)
 
@@ -251,20 +256,20 @@ def _may_be_promoted(entry: dict[str, str]) -> bool:
     )
 
 
-async def _paused_until_equal(context: Context, old: DesiredNode, new: DesiredNode) -> None:
-    """Writes are held, and every replica that has a link has every byte. Otherwise they go on, and it is refused."""
+async def _pause_until_synced(context: Context, old: DesiredNode, new: DesiredNode) -> None:
+    """Pauses writes until all replicas have caught up. On timeout, resumes writes and raises ``RefusedError``."""
     replicas = await _replicas(context, old, new)
     await context.fleet.call(old, "CLIENT", "PAUSE", CATCH_UP_MS, "WRITE")
     deadline = asyncio.get_running_loop().time() + CATCH_UP_MS / 1000 * 0.8
     try:
         while True:
-            mine = await _offset(context, old)
-            theirs = await asyncio.gather(*(_offset(context, n) for n in replicas))
-            # what was written since the hold ended, none may have: so this is asked first
+            primary_offset = await _offset(context, old)
+            offsets = await asyncio.gather(*(_offset(context, n) for n in replicas))
+            # check the deadline first: once the pause has expired, equal offsets prove nothing
             if asyncio.get_running_loop().time() > deadline:
-                lacking = max(0, *(mine - offset for offset in theirs))
-                raise _refused(old, f"its replicas did not catch up in time, {lacking} bytes are lacking")
-            if all(offset >= mine for offset in theirs):
+                lag = max(0, *(primary_offset - offset for offset in offsets))
+                raise _refused(old, f"its replicas did not catch up in time, {lag} bytes are lacking")
+            if all(offset >= primary_offset for offset in offsets):
                 return
             await asyncio.sleep(POLL)
     except BaseException:
@@ -273,8 +278,9 @@ async def _paused_until_equal(context: Context, old: DesiredNode, new: DesiredNo
 
 
 async def _replicas(context: Context, old: DesiredNode, new: DesiredNode) -> list[DesiredNode]:
-    """The replicas that answer, as soon as all of them have a link. One that still copies gets nothing from the old primary
-    after step 2, and the Sentinels would promote it if the candidate died."""
+    """Waits until all reachable replicas have a link, and returns them. A replica that is still syncing gets no data
+    after step 2, and the Sentinels would promote it if the candidate died.
+    """
     others = [n for n in context.desired.present if n != old]
     links: list[str] = []
 
@@ -282,26 +288,26 @@ async def _replicas(context: Context, old: DesiredNode, new: DesiredNode) -> lis
         links[:] = await asyncio.gather(*(_link(context, n) for n in others))
         return all(link in ("", "connected") for link in links)
 
-    def copying() -> RedkeepError:
-        names = ", ".join(n.name for n, link in found() if link != "connected")
+    def failure() -> RedkeepError:
+        names = ", ".join(n.name for n, link in reachable() if link != "connected")
         return _refused(
             old,
             f"{names} is still without a link to it, and would be promoted if {new.name} died; "
             "wait for its copy, or stop that server if it cannot get one",
         )
 
-    def found() -> list[tuple[DesiredNode, str]]:
+    def reachable() -> list[tuple[DesiredNode, str]]:
         return [(n, link) for n, link in zip(others, links, strict=True) if link]
 
-    await until(linked, seconds=SEEN_LIMIT, failure=copying, poll=0.05)
-    replicas = [n for n, _ in found()]
+    await until(linked, seconds=PROMOTABLE_LIMIT, failure=failure, poll=0.05)
+    replicas = [n for n, _ in reachable()]
     if new not in replicas:
         raise _refused(old, f"{new.name} has no link to it")
     return replicas
 
 
 async def _link(context: Context, node: DesiredNode) -> str:
-    """A replica's state (connect, connecting, sync, connected); nothing where it is none, or does not answer."""
+    """Returns the link state (connect, connecting, sync, connected); empty if unreachable or not a replica."""
     try:
         role = await role_of(context, node)
     except WireError:
@@ -310,34 +316,34 @@ async def _link(context: Context, node: DesiredNode) -> str:
 
 
 async def _offset(context: Context, node: DesiredNode) -> int:
-    """Bytes of the history of writes that it has; ROLE does not tell that of a replica without a link."""
+    """Returns the replication offset from INFO. ROLE does not report it for a replica without a link."""
     return int(replies.info(await context.fleet.call(node, "INFO", "replication"))["master_repl_offset"])
 
 
 async def _unpause(context: Context, old: DesiredNode) -> None:
-    """Writes go on; if that cannot be said, by the time limit of the hold."""
-    await _insist(context, old, "CLIENT", "UNPAUSE")
+    """Resumes writes. If the command fails, the pause still ends by its timeout."""
+    await _call_with_retry(context, old, "CLIENT", "UNPAUSE")
 
 
-async def _insist(context: Context, node: DesiredNode, *words: str) -> None:
-    """Sentinels end the connections of a server that they reconfigure, ours among them: then it is said on another one."""
+async def _call_with_retry(context: Context, node: DesiredNode, *command: str) -> None:
+    """Tries a command twice and ignores failure. Sentinels close all connections of a server that they reconfigure."""
     for _ in range(2):
         try:
-            await context.fleet.call(node, *words)
+            await context.fleet.call(node, *command)
             return
         except WireError:
             context.fleet.drop(node)
 
 
-async def _promoted(context: Context, old: DesiredNode) -> DesiredNode:
-    """The replica that has become the primary."""
+async def _wait_for_promotion(context: Context, old: DesiredNode) -> DesiredNode:
+    """Waits until a replica has become the primary, and returns it."""
 
-    async def leads(node: DesiredNode) -> bool:
+    async def is_primary(node: DesiredNode) -> bool:
         return (await role_of(context, node))[:1] == [b"master"]
 
     others = [n for n in context.desired.present if n != old]
-    if found := await _first(context, others, leads, PROMOTION_LIMIT):
-        return found
+    if promoted := await _first_matching(context, others, is_primary, PROMOTION_LIMIT):
+        return promoted
     raise EngineError(
         f"no server accepts writes: the Sentinels promoted no replica within {PROMOTION_LIMIT:.0f} s",
         where=context.desired.spec.name,
@@ -345,44 +351,47 @@ async def _promoted(context: Context, old: DesiredNode) -> DesiredNode:
     )
 
 
-async def _told(context: Context, asked: DesiredNode, new: DesiredNode) -> None:
-    """Waits until another Sentinel than the one that makes the failover names the new primary.
+async def _wait_for_announcement(context: Context, leader: DesiredNode, new: DesiredNode) -> None:
+    """Waits until a Sentinel other than ``leader`` reports the new primary.
 
-    Clients that are let go before come back to the old one, and fail again and again until a Sentinel says so.
+    Clients that are disconnected earlier would reconnect to the old primary and keep failing.
     """
 
-    async def names_it(sentinel: DesiredNode) -> bool:
-        return await _named_by(context, sentinel) == new
+    async def reports_new(sentinel: DesiredNode) -> bool:
+        return await _reported_primary(context, sentinel) == new
 
-    await _first(context, [n for n in context.desired.sentinels if n != asked], names_it, TOLD_LIMIT)
+    await _first_matching(
+        context, [n for n in context.desired.sentinels if n != leader], reports_new, ANNOUNCE_LIMIT
+    )
 
 
-async def _first(
+async def _first_matching(
     context: Context,
     nodes: Sequence[DesiredNode],
-    holds: Callable[[DesiredNode], Awaitable[bool]],
+    condition: Callable[[DesiredNode], Awaitable[bool]],
     seconds: float,
 ) -> DesiredNode | None:
-    """The first node for which it holds. Each is asked by itself, since one that hangs must not hide another one's answer,
-    and on a new connection where the last one ended: Sentinels close those of a server that they promote."""
+    """Returns the first node that meets the condition, or ``None`` on timeout. Polls each node separately, so that a
+    hung node delays no other. Reconnects, because Sentinels close the connections of a server that they promote.
+    """
 
-    async def until_it_holds(node: DesiredNode) -> None:
+    async def poll(node: DesiredNode) -> None:
         while True:
             with contextlib.suppress(WireError):
-                if await holds(node):
+                if await condition(node):
                     return
             await asyncio.sleep(POLL)
 
-    asking = {asyncio.create_task(until_it_holds(node)): node for node in nodes}
-    if not asking:
+    tasks = {asyncio.create_task(poll(node)): node for node in nodes}
+    if not tasks:
         return None
     try:
-        done, _ = await asyncio.wait(asking, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
-        return asking[done.pop()] if done else None
+        done, _ = await asyncio.wait(tasks, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+        return tasks[done.pop()] if done else None
     finally:
-        for task in asking:
+        for task in tasks:
             task.cancel()
-        await asyncio.gather(*asking, return_exceptions=True)
+        await asyncio.gather(*tasks, return_exceptions=True)
 
 
 def _refused(old: DesiredNode, why: str) -> RefusedError:

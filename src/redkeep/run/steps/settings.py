@@ -1,4 +1,4 @@
-"""What can be changed while a server runs."""
+"""Steps that change a running server: settings, users and certificates."""
 
 from __future__ import annotations
 
@@ -10,26 +10,26 @@ from redkeep.model.plan import Step
 from redkeep.planning.cluster import FULL_MESH
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import acl_changes
-from redkeep.planning.hostfiles.config import haste
+from redkeep.planning.hostfiles.config import creation_settings
 from redkeep.run.steps.context import POLL, Context
 from redkeep.wire.replies import cluster_view, text
 
-#: Seconds that the end of a creation waits for the Cluster to settle.
+#: Seconds to wait for a new Cluster to settle.
 SETTLE_LIMIT = 10.0
 
 
 async def set_settings(context: Context, step: Step) -> None:
-    """CONFIG SET, one setting a command: no engine before 7.0 takes several."""
+    """Runs one CONFIG SET per setting: versions before 7.0 accept only one."""
     node = context.desired.node(step.node)
     client = await context.fleet.client(node)
     names = step.args["settings"]
-    # whether the node still has the short timeout of its Cluster's creation, which is about to be taken back
+    # check whether this step replaces the short timeout used while the Cluster was created
     name = "cluster-node-timeout"
-    short = haste(node.settings, len(context.desired.servers)).get(name)
+    short = creation_settings(node.settings, len(context.desired.servers)).get(name)
     view = context.observed.views.get(node.name)
-    hasty = name in names and view is not None and view.config.get(name) == short
-    if hasty:
-        await _settled(context, node)
+    still_short = name in names and view is not None and view.config.get(name) == short
+    if still_short:
+        await _wait_until_settled(context, node)
     answers = await client.pipeline([("CONFIG", "SET", name, node.settings[name]) for name in names])
     for name, answer in zip(names, answers, strict=True):
         if isinstance(answer, ReplyError):
@@ -40,11 +40,11 @@ async def set_settings(context: Context, step: Step) -> None:
             )
 
 
-async def _settled(context: Context, node: DesiredNode) -> None:
-    """Waits until the node says ok and knows the role of every other.
+async def _wait_until_settled(context: Context, node: DesiredNode) -> None:
+    """Waits up to ``SETTLE_LIMIT`` until the node reports ``cluster_state:ok`` and the roles of all nodes.
 
-    Before that, the longer timeout would hold both back: a primary joins after one node timeout, and what changed is
-    told to all nodes within half of one. A Cluster that is not well for other reasons is not waited for.
+    The normal, longer node timeout would delay both: a primary joins after one node timeout, and changes reach all
+    nodes within half of one.
     """
     client = await context.fleet.client(node)
     deadline = asyncio.get_running_loop().time() + SETTLE_LIMIT
@@ -58,7 +58,7 @@ async def _settled(context: Context, node: DesiredNode) -> None:
                 and not view.state_ok
                 and not node.engine.supports(Capability.SETSLOT_REPLICATED)
             ):
-                # Changes nothing, and lets the node judge its state now and not at its next tick of 100 ms.
+                # A no-op that makes the node evaluate its state now, and not at its next 100 ms tick.
                 await client.call("CLUSTER", "SETSLOT", view.me.slots[0].first, "STABLE")
         except (WireError, ValueError):
             return
@@ -66,8 +66,9 @@ async def _settled(context: Context, node: DesiredNode) -> None:
 
 
 async def set_users(context: Context, step: Step) -> None:
-    """The users that differ, one by one. ACL LOAD would close the connections of all but the default user (up to
-    Redis 7.0, measured), replication links among them; the file is read at the next start."""
+    """Updates changed users with ACL SETUSER. ACL LOAD would close the connections of all users but the default one,
+    including replication links (up to Redis 7.0, measured). The ACL file is read at the next start.
+    """
     node = context.desired.node(step.node)
     client = await context.fleet.client(node)
     changes = acl_changes(node.acl, map(text, await client.call("ACL", "LIST")), node.engine)
@@ -82,7 +83,7 @@ async def set_users(context: Context, step: Step) -> None:
 
 
 async def reload_tls(context: Context, step: Step) -> None:
-    """Setting a file name again, even the same, makes a server read certificate and key anew (6.0 and later)."""
+    """Reloads the certificate and key by setting the same file name again (6.0 and later)."""
     node = context.desired.node(step.node)
     await context.fleet.call(node, "CONFIG", "SET", "tls-cert-file", node.settings["tls-cert-file"])
     context.fleet.drop(node)

@@ -1,11 +1,10 @@
-"""A primary hands its role over to a replica, without losing a write: ``hand-over`` {from, to}, in every mode.
+"""The switchover step (action ``hand-over``): makes a replica the primary without losing a write.
 
-Writes are held until the replica has every byte, and only then does the role move. Where that does not come about in
-time, writes go on where they were and the step refuses. Whatever holds writes has a time limit of its own in the
-server, so that a tool which is killed leaves nothing held. A step that was cut short is done again: what is done already
-is seen, and the rest follows.
+Writes are paused until the replica has caught up. If that takes too long, the old primary resumes writes and the step
+fails. Every pause has a timeout in the server, so it ends even if Redkeep is killed. An interrupted step can be
+repeated, and skips what is already done.
 
-How the role moves is the engine's business: CLUSTER FAILOVER, FAILOVER TO, SENTINEL FAILOVER (``sentinelswitchover.py``).
+Depending on the mode, it uses CLUSTER FAILOVER, FAILOVER TO, or SENTINEL FAILOVER (``sentinelswitchover.py``).
 """
 
 from __future__ import annotations
@@ -19,56 +18,64 @@ from redkeep.model.engine import Capability
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.switchover import choose
+from redkeep.planning.switchover import choose_candidate
 from redkeep.run.steps.context import Context, in_failover, role_of, running_engine, until
-from redkeep.run.steps.processes import gate_beside
-from redkeep.run.steps.sentinelswitchover import by_sentinels, cut_off, sentinels_agree, sentinels_idle
+from redkeep.run.steps.processes import spawn_gate
+from redkeep.run.steps.sentinelswitchover import (
+    disconnect_clients,
+    sentinel_switchover,
+    sentinels_agree,
+    sentinels_idle,
+)
 from redkeep.wire import replies
 
-#: Milliseconds for which FAILOVER holds writes at most; the engine then gives up by itself.
+#: Maximum milliseconds that FAILOVER pauses writes before the server aborts it.
 CATCH_UP_MS = 1000
-#: Seconds for a vote. The engine gives a manual failover five (CLUSTER_MF_TIMEOUT), and lets writes go on after that.
+#: Seconds to wait for the election. The server allows a manual failover 5 s (CLUSTER_MF_TIMEOUT), then resumes writes.
 VOTE_LIMIT = 8.0
-#: Seconds until all follow the new primary; what they lack is little.
+#: Seconds until all replicas replicate from the new primary. They are only slightly behind.
 FOLLOW_LIMIT = 60.0
-#: Seconds between two looks while writes are held.
+#: Seconds between two checks while writes are paused.
 POLL = 0.001
-#: Seconds in which no server is asked for anything afterwards, while clients look for the new primary: a look at all nodes
-#: in that moment held them up (measured, a Cluster of six on two cores: 35 ms without writes, 28 with this).
+#: Seconds without queries after the switchover: observing all nodes delays clients that look for the new primary.
+#: Measured with six Cluster nodes on two cores: writes stop for 28 ms with this wait, and for 35 ms without it.
 QUIET = 0.2
 #: Seconds between two requests for an acknowledgement.
-NUDGE = 0.002
+ACK_INTERVAL = 0.002
 
 
-async def hand_over(context: Context, step: Step) -> None:
-    """Args ``from`` and ``to`` (node names), ``one_way`` where the old primary's version need not be able to take a full
-    copy from the new one. Raises ``RefusedError`` where nothing was changed, ``EngineError`` otherwise."""
+async def switch_over(context: Context, step: Step) -> None:
+    """Args: ``from`` and ``to`` (node names); ``one_way`` allows a new primary whose version the old one cannot fully
+    sync from. Raises ``RefusedError`` if it fails before any change, else ``EngineError``.
+    """
     old, new = context.desired.node(step.args["from"]), context.desired.node(step.args["to"])
     if not await _is_primary(context, new):
-        # the plan's look may be old: whether the replica can take over is judged by what all say now
-        views = await context.fleet.views(context.desired.everyone)
+        # the plan's observation may be stale, so check the candidate again
+        views = await context.fleet.views(context.desired.all_nodes)
         now: Observed = type(context.observed)(context.observed.hosts, views)
-        choose(context.desired, now, old, to=new.name, one_way=bool(step.args.get("one_way")))
+        choose_candidate(context.desired, now, old, to=new.name, one_way=bool(step.args.get("one_way")))
         if context.desired.spec.mode == "cluster":
-            await _by_vote(context, old, new)
+            await _cluster_failover(context, old, new)
         elif context.desired.sentinels:
-            await by_sentinels(context, old, new)
+            await sentinel_switchover(context, old, new)
         else:
-            await _by_command(context, old, new)
+            await _failover_to(context, old, new)
             if any(isinstance(view, Unreachable) for view in views.values()):
-                await gate_beside(context, new, "--fence")  # it may be a former primary that is only cut off
+                # the unreachable node may be a former primary that still runs
+                await spawn_gate(context, new, "--fence")
         await asyncio.sleep(QUIET)
     if context.desired.spec.mode != "cluster":
         await until(
             lambda: sentinels_agree(context, new),
             seconds=FOLLOW_LIMIT,
-            failure=_not_followed(old, new),
+            failure=_replicas_error(old, new),
             poll=0.02,
         )
-        await _kept(context, new)
+        await _repoint_replicas(context, new)
     if context.desired.sentinels:
-        await cut_off(context, old)  # clients that a Sentinel without the news sent back to it
-    await _followed(context, old, new)
+        # a Sentinel that was not yet updated may have sent clients back
+        await disconnect_clients(context, old)
+    await _wait_for_replicas(context, old, new)
 
 
 async def _is_primary(context: Context, node: DesiredNode) -> bool:
@@ -78,9 +85,9 @@ async def _is_primary(context: Context, node: DesiredNode) -> bool:
 # Cluster -------------------------------------------------------------------------------------------------------------
 
 
-async def _by_vote(context: Context, old: DesiredNode, new: DesiredNode) -> None:
+async def _cluster_failover(context: Context, old: DesiredNode, new: DesiredNode) -> None:
     """CLUSTER FAILOVER: the primary holds writes, the replica catches up, the primaries vote."""
-    await _vote_is_due(context, old)
+    await _wait_for_voters(context, old)
     await context.fleet.call(new, "CLUSTER", "FAILOVER")
 
     async def elected() -> bool:
@@ -90,7 +97,7 @@ async def _by_vote(context: Context, old: DesiredNode, new: DesiredNode) -> None
         elected,
         seconds=VOTE_LIMIT,
         failure=RefusedError(
-            f"{new.name} was not elected within {VOTE_LIMIT:.0f} s; {old.name} goes on as primary",
+            f"{new.name} was not elected within {VOTE_LIMIT:.0f} s; {old.name} is still the primary",
             where=f"shard {old.shard + 1}",
             next="check with redkeep status that most primaries are up and connected, then run it again",
         ),
@@ -98,11 +105,11 @@ async def _by_vote(context: Context, old: DesiredNode, new: DesiredNode) -> None
     )
 
 
-async def _vote_is_due(context: Context, old: DesiredNode) -> None:
-    """Waits where the others would not vote yet: they vote once in two node timeouts about the same primary
-    (``clusterSendFailoverAuthIfNeeded`` in cluster.c), and an election without votes holds writes for five seconds.
+async def _wait_for_voters(context: Context, old: DesiredNode) -> None:
+    """Waits until the other primaries can vote. They vote once per two node timeouts about the same primary
+    (``clusterSendFailoverAuthIfNeeded`` in cluster.c), and an election without votes pauses writes for 5 s.
 
-    Who has been primary for that long, by the age of a replica's link, or since its start, had no vote meanwhile.
+    There was no such vote if the node has been the primary since its start, or if a replica's link is old enough.
     """
     if running_engine(context, old).supports(Capability.VOTES_AT_ONCE):
         return
@@ -132,31 +139,32 @@ async def _vote_is_due(context: Context, old: DesiredNode) -> None:
 # Plain replication ---------------------------------------------------------------------------------------------------
 
 
-async def _by_command(context: Context, old: DesiredNode, new: DesiredNode) -> None:
-    """FAILOVER TO. The engine waits for the replica's acknowledgement, which it is asked for all the time: by itself it
-    sends one a second (measured: 787 ms without, 7 ms with)."""
+async def _failover_to(context: Context, old: DesiredNode, new: DesiredNode) -> None:
+    """Runs FAILOVER TO, which waits for the replica's acknowledgement. Requests that continuously, since a replica
+    otherwise sends one per second (measured: 7 ms instead of 787 ms).
+    """
     host, port = new.announced
-    # If the replica dies just before its promotion, and we with it, the old primary's host ends the failover.
-    await gate_beside(context, old, "--failover")
+    # If both the replica and Redkeep die just before the promotion, the old primary's host ends the failover.
+    await spawn_gate(context, old, "--failover")
     await context.fleet.call(old, "FAILOVER", "TO", host, port, "TIMEOUT", CATCH_UP_MS)
-    async with _acknowledging(context, [new]):
+    async with _requesting_acks(context, [new]):
 
         async def settled() -> bool:
             return await _is_primary(context, new) or not await in_failover(context, old)
 
         undecided = EngineError(
-            f"{old.name} is still handing over to {new.name} after {FOLLOW_LIMIT:.0f} s",
+            f"{old.name} is still switching over to {new.name} after {FOLLOW_LIMIT:.0f} s",
             where=f"shard {old.shard + 1}",
             next="FAILOVER ABORT on the primary ends that; then run it again",
         )
         await until(settled, seconds=FOLLOW_LIMIT, failure=undecided, poll=POLL)
     if not await _is_primary(context, new):
         raise RefusedError(
-            f"{new.name} did not catch up within {CATCH_UP_MS} ms; {old.name} goes on as primary",
+            f"{new.name} did not catch up within {CATCH_UP_MS} ms; {old.name} is still the primary",
             where=f"shard {old.shard + 1}",
             next="wait until there are fewer writes, then run it again",
         )
-    # At once, and there first: its file still says that it follows the old primary, and it may restart at any moment.
+    # The new primary first: its file still makes it a replica, and it may restart at any moment.
     for node in (new, old):
         await context.fleet.call(node, "CONFIG", "REWRITE")
 
@@ -164,41 +172,41 @@ async def _by_command(context: Context, old: DesiredNode, new: DesiredNode) -> N
 # Afterwards ----------------------------------------------------------------------------------------------------------
 
 
-async def _kept(context: Context, new: DesiredNode) -> None:
-    """All others follow the new primary, and write that to their files: the gate and the next start go by it."""
+async def _repoint_replicas(context: Context, new: DesiredNode) -> None:
+    """Points all replicas to the new primary, and saves the roles for the start gate and the next start."""
     await context.fleet.call(new, "CONFIG", "REWRITE")
     for node in context.desired.present:
         if node == new:
             continue
         for last in (False, True):  # Sentinels close all connections of a server whose role they change
             try:
-                await _follows(context, node, new)
+                await _repoint(context, node, new)
                 break
             except WireError as error:
                 context.fleet.drop(node)
                 if last:
-                    context.note(f"{node.name} was not told of the new primary: {error.what}")
+                    context.note(f"{node.name} could not be pointed to the new primary: {error.what}")
 
 
-async def _follows(context: Context, node: DesiredNode, new: DesiredNode) -> None:
+async def _repoint(context: Context, node: DesiredNode, new: DesiredNode) -> None:
     role = await role_of(context, node)
     if role[:1] != [b"slave"]:
-        return  # a second primary: it is not decided here that its data does not count
+        return  # a second primary: this step must not discard its data
     if (replies.text(role[1]), role[2]) != new.announced:
         await context.fleet.call(node, "REPLICAOF", *new.announced)
     await context.fleet.call(node, "CONFIG", "REWRITE")
 
 
-async def _followed(context: Context, old: DesiredNode, new: DesiredNode) -> None:
-    """The old primary is a replica with a link, so are the others that answer, and the Sentinels are through with it."""
+async def _wait_for_replicas(context: Context, old: DesiredNode, new: DesiredNode) -> None:
+    """Waits until the old primary and its reachable replicas replicate from ``new``, and the Sentinels are idle."""
 
     async def settled() -> bool:
         views = await context.fleet.views(context.desired.present)
-        theirs = views[new.name]
-        if not isinstance(theirs, NodeView) or theirs.role != "primary":
+        primary = views[new.name]
+        if not isinstance(primary, NodeView) or primary.role != "primary":
             return False
         group = [
-            n for n in context.desired.present if n != new and _same_group(context, old, n, views[n.name])
+            n for n in context.desired.present if n != new and _same_shard(context, old, n, views[n.name])
         ]
         return all(
             isinstance(view := views[n.name], NodeView)
@@ -206,18 +214,18 @@ async def _followed(context: Context, old: DesiredNode, new: DesiredNode) -> Non
             and view.link_up
             and (
                 view.cluster is None
-                or theirs.cluster is None
-                or view.cluster.me.primary_id == theirs.cluster.my_id
+                or primary.cluster is None
+                or view.cluster.me.primary_id == primary.cluster.my_id
             )
             and (view.cluster is not None or context.desired.at(view.primary) == new)
             for n in group
         ) and await sentinels_idle(context)
 
-    await until(settled, seconds=FOLLOW_LIMIT, failure=_not_followed(old, new), poll=0.05)
+    await until(settled, seconds=FOLLOW_LIMIT, failure=_replicas_error(old, new), poll=0.05)
 
 
-def _same_group(context: Context, old: DesiredNode, node: DesiredNode, view: object) -> bool:
-    """The old primary, and its former replicas that still answer."""
+def _same_shard(context: Context, old: DesiredNode, node: DesiredNode, view: object) -> bool:
+    """Whether the node is the old primary or one of its reachable former replicas."""
     if node == old:
         return True
     before = context.observed.views.get(node.name)
@@ -225,12 +233,12 @@ def _same_group(context: Context, old: DesiredNode, node: DesiredNode, view: obj
         return False
     if context.desired.spec.mode != "cluster":
         return view.role == "replica"
-    its = context.observed.views.get(old.name)
-    known = its.cluster.my_id if its and its.cluster else ""
-    return before.cluster is not None and before.cluster.me.primary_id == known
+    old_view = context.observed.views.get(old.name)
+    old_id = old_view.cluster.my_id if old_view and old_view.cluster else ""
+    return before.cluster is not None and before.cluster.me.primary_id == old_id
 
 
-def _not_followed(old: DesiredNode, new: DesiredNode) -> RedkeepError:
+def _replicas_error(old: DesiredNode, new: DesiredNode) -> RedkeepError:
     return EngineError(
         f"{new.name} is the primary now, but not all replicas follow it after {FOLLOW_LIMIT:.0f} s",
         where=f"shard {old.shard + 1}",
@@ -239,15 +247,15 @@ def _not_followed(old: DesiredNode, new: DesiredNode) -> RedkeepError:
 
 
 @asynccontextmanager
-async def _acknowledging(context: Context, nodes: list[DesiredNode]) -> AsyncIterator[None]:
-    """While the block runs, replicas are asked for their offset all the time. By themselves they tell it once a second."""
+async def _requesting_acks(context: Context, nodes: list[DesiredNode]) -> AsyncIterator[None]:
+    """Continuously requests acknowledgements from the replicas while the block runs."""
 
     async def ask() -> None:
         clients = [await context.fleet.client(n) for n in nodes]
         while True:
             for client in clients:
                 await client.tell("REPLCONF", "GETACK", "*")
-            await asyncio.sleep(NUDGE)
+            await asyncio.sleep(ACK_INTERVAL)
 
     task = asyncio.create_task(ask())
     try:
@@ -257,4 +265,4 @@ async def _acknowledging(context: Context, nodes: list[DesiredNode]) -> AsyncIte
         await asyncio.gather(task, return_exceptions=True)
 
 
-ACTIONS = {"hand-over": hand_over}
+ACTIONS = {"hand-over": switch_over}

@@ -1,8 +1,8 @@
-"""An old server or Sentinel is replaced by Redkeep's, on the same host and port, with its data.
+"""Replaces a server or Sentinel that was set up by hand with Redkeep's, keeping its host, port and data.
 
-One file decides which of the two services can start: the new node's own (``node.conf``, ``sentinel.conf``). It appears
-together with the data, by renaming a folder. So a power cut at any moment leaves exactly one of them. The script runs on the
-host as a unit of its own, and ends also if the operator's computer is gone.
+One file decides which of the two services can start: the new node's ``node.conf`` or ``sentinel.conf``. A folder
+rename puts it in place together with the data, so exactly one service starts after a power cut. The script runs as a
+systemd unit, so it finishes even if the operator's computer disconnects.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.provision import changed_files
-from redkeep.planning.takeover import lacking
+from redkeep.planning.takeover import preparation_commands
 from redkeep.run.adopting import REPLACE_LIMIT, UNIT
 from redkeep.run.steps.context import Context, role_of, until
-from redkeep.run.steps.processes import linked, ready
-from redkeep.run.steps.restarts import SAVE_AT_SHUTDOWN, SYNC_LIMIT, others_well
-from redkeep.run.steps.tryout import try_settings
+from redkeep.run.steps.processes import is_linked, wait_until_ready
+from redkeep.run.steps.restarts import SAVE_AT_SHUTDOWN, SYNC_LIMIT, wait_for_others
+from redkeep.run.steps.tryout import validate_settings
 
 _SCRIPT = """\
 set -eu
@@ -52,20 +52,23 @@ systemctl disable -q "$old" || true
 systemctl start --no-block "$new"
 """
 
-#: The snapshot that the old server wrote when it was stopped. An older one would lack writes.
-_DATA = """\
+#: Copies the snapshot that the old server wrote at shutdown. An older one would lack writes.
+_COPY_DATA = """\
 [ {dump} -nt "$rule" ] || {{ echo "$old has not saved its data"; exit 1; }}
 read_old {dump} | as_new sh -c 'cat >data.new/{name}'"""
-#: How a Sentinel is known to the others, and what it has voted on.
-_VOTES = """\
+#: Copies a Sentinel's ID and epochs.
+_COPY_EPOCHS = """\
 read_old {file} | grep -E '^sentinel ({words}) ' | as_new sh -c 'cat >>data.new/sentinel.conf'"""
 
 
 async def add_users(context: Context, step: Step) -> None:
-    """At run time and in the old servers' own files. Users come first on all nodes, then the settings that need them."""
-    found = [(node, lacking(context.desired, context.observed, node)) for node in context.desired.nodes]
+    """Adds Redkeep's users to the old nodes and their files: first all users, then the settings that need them."""
+    pending = [
+        (node, preparation_commands(context.desired, context.observed, node))
+        for node in context.desired.nodes
+    ]
     for kinds in (("ACL",), ("CONFIG", "SENTINEL"), ("REPLICAOF", "CLIENT")):
-        for node, commands in found:
+        for node, commands in pending:
             chosen = [c for c in commands if c[0] in kinds]
             if not chosen:
                 continue
@@ -85,13 +88,13 @@ async def add_users(context: Context, step: Step) -> None:
 
 
 async def take_over(context: Context, step: Step) -> None:
-    """Raises ``EngineError`` where the others are not well, or where the new service does not come up well."""
+    """Raises ``EngineError`` if other nodes are unhealthy, or if the new service does not become healthy."""
     node, host = context.desired.node(step.node), context.host(step.host)
     layout = context.desired.hosts[node.host].layout
     process, view = context.observed.adopted[node.name], context.observed.views[node.name]
     files = changed_files(node.files, context.observed.facts[node.host])
-    await try_settings(context, node)
-    await others_well(context, node)
+    await validate_settings(context, node)
+    await wait_for_others(context, node)
     staged = f"{node.paths.folder}/data.new"
     make = f"rm -rf {shlex.quote(staged)} && install -d -m 700 -o {layout.user} -g {layout.user} {shlex.quote(staged)}"
     await asyncio.gather(host.write(files), host.run(make))
@@ -99,11 +102,13 @@ async def take_over(context: Context, step: Step) -> None:
     if node.sentinel:
         epochs = (e.config_epoch for v in context.observed.views.values() for e in v.monitored)
         seed += f"sentinel config-epoch {context.desired.spec.name} {max(epochs)}\n".encode()
-        data = await _votes(context, node, process.config_file)
+        data = await _copy_epochs_script(context, node, process.config_file)
     else:
-        data = await _dump(context, node, view)
-        # before, because the host goes on when this run is interrupted, and the next run has nothing to do there
-        context.note(f"{node.name}: the old data stays in {view.config['dir']}; delete it when all is well")
+        data = await _copy_data_script(context, node, view)
+        # report this now: after an interruption the host finishes alone, and the next run skips this step
+        context.note(
+            f"{node.name}: the old data stays in {view.config['dir']}; delete it once the new server works"
+        )
     name = node.paths.own.rpartition("/")[2]
     await host.write([RemoteFile(f"{staged}/{name}", seed, 0o600, layout.user)], user=layout.user)
     script = _SCRIPT.format(
@@ -116,46 +121,48 @@ async def take_over(context: Context, step: Step) -> None:
     )
     context.fleet.drop(node)
     unit = UNIT.format(context.desired.spec.name, node.port)
-    done = await host.run(
+    result = await host.run(
         f"systemd-run --quiet --collect --wait --unit={unit} --description={unit} /bin/sh -c {shlex.quote(script)} || "
         f"{{ journalctl -u {unit} -n 5 --no-pager -o cat; exit 1; }}",
         timeout=REPLACE_LIMIT,
         check=False,
     )
-    if not done.ok:
+    if not result.ok:
         raise EngineError(
-            f"{node.name} could not be replaced, and runs as before: {' '.join(done.stdout.split())[-300:]}",
+            f"{node.name} could not be replaced, and runs as before: {' '.join(result.stdout.split())[-300:]}",
             where=f"{node.host}: {process.supervisor}",
-            next="mend that, and apply again",
+            next="fix that, and apply again",
         )
     context.fleet.logins.pop(node.name, None)
-    await ready(context, node)
+    await wait_until_ready(context, node)
     not_linked = EngineError(
         f"{node.name} runs, but is not in sync", where=node.host, next="see redkeep check; then apply again"
     )
-    await until(lambda: linked(context, node), seconds=SYNC_LIMIT, failure=not_linked)
-    await others_well(context, node)
+    await until(lambda: is_linked(context, node), seconds=SYNC_LIMIT, failure=not_linked)
+    await wait_for_others(context, node)
     if not node.sentinel and context.desired.spec.persistence == "none":
-        # a later, empty start must not load it
+        # later starts must be empty, and not load this snapshot
         await host.run(f"{as_user(layout.user)}rm -f {shlex.quote(node.paths.data)}/dump.rdb")
 
 
-async def _votes(context: Context, node: DesiredNode, file: str) -> str:
-    """Its identity only where it is its own: a configuration file that was copied from host to host has that of another."""
-    every = await asyncio.gather(
+async def _copy_epochs_script(context: Context, node: DesiredNode, file: str) -> str:
+    """Returns a script that copies the Sentinel's epochs, and its ID if unique. Copied configuration files share an
+    ID.
+    """
+    ids = await asyncio.gather(
         *(context.fleet.call(n, "SENTINEL", "MYID") for n in context.desired.sentinels),
         return_exceptions=True,
     )
-    own = Counter(map(str, every))[str(every[context.desired.sentinels.index(node)])] == 1
-    words = "|".join([*["myid"] * own, "current-epoch", "leader-epoch"])
-    return _VOTES.format(file=shlex.quote(file), words=words)
+    unique = Counter(map(str, ids))[str(ids[context.desired.sentinels.index(node)])] == 1
+    words = "|".join([*["myid"] * unique, "current-epoch", "leader-epoch"])
+    return _COPY_EPOCHS.format(file=shlex.quote(file), words=words)
 
 
-async def _dump(context: Context, node: DesiredNode, view: NodeView) -> str:
-    """Raises ``RefusedError`` where the server must not be stopped now.
+async def _copy_data_script(context: Context, node: DesiredNode, view: NodeView) -> str:
+    """Returns a script that copies the data. Raises ``RefusedError`` if the disk is too full.
 
-    Its data comes from the snapshot of its orderly end, also if it had an append-only file. A server that keeps such a file
-    reads that alone, also if it is a snapshot; the start gate has to know that it is complete (``remember`` in gate.sh).
+    The data always comes from the shutdown snapshot. A server with AOF reads only the append-only file, so the
+    snapshot gets that name, and is marked as complete for the start gate (``remember`` in gate.sh).
     """
     facts, spec = context.observed.facts[node.host], context.desired.spec
     if facts.disk_free < 2 * view.memory:
@@ -170,7 +177,7 @@ async def _dump(context: Context, node: DesiredNode, view: NodeView) -> str:
         )
     await context.fleet.call(node, "CONFIG", "SET", "save", SAVE_AT_SHUTDOWN)
     dump = shlex.quote(f"{view.config['dir']}/{view.config['dbfilename']}")
-    copy = _DATA.format(dump=dump, name="appendonly.aof" if spec.aof else "dump.rdb")
+    copy = _COPY_DATA.format(dump=dump, name="appendonly.aof" if spec.aof else "dump.rdb")
     if not spec.aof:
         return copy
     state = f"$(cat /proc/sys/kernel/random/boot_id) {spec.persistence} 0"

@@ -1,4 +1,4 @@
-// Shows what /state and /band say. It asks once a second, and changes nothing.
+// The read-only status page. Polls /state and /band every second.
 "use strict";
 
 const WORDS = {
@@ -17,7 +17,7 @@ let language = localStorage.language || (navigator.language.startsWith("zh") ? "
 let hours = HOURS[0], measure = 0, state = null, band = null;
 const shown = {};
 
-// text is always text: names of nodes and what servers say are other people's
+// Never insert text as HTML: node names and server messages are untrusted.
 function element(parent, tag, className, text) {
   const made = document.createElement(tag);
   if (className) made.className = className;
@@ -26,7 +26,7 @@ function element(parent, tag, className, text) {
   return made;
 }
 
-// only what changed is made anew: else a click or a selection would be lost each second
+// Redraw only what changed: otherwise a click or a selection would be lost each second
 function put(id, data, make) {
   const now = language + JSON.stringify(data);
   if (shown[id] === now) return;
@@ -150,7 +150,7 @@ function finding(parent, one) {
 }
 
 async function get(path) {
-  const answer = await fetch(path, { signal: AbortSignal.timeout(10000) }); // a tunnel that broke may stay silent
+  const answer = await fetch(path, { signal: AbortSignal.timeout(10000) }); // a broken tunnel may hang
   if (!answer.ok) throw new Error(path);
   return answer.json();
 }

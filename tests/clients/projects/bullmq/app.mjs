@@ -9,7 +9,7 @@ queue.on("error", () => {});
 await lines.next();
 const worker = new Worker("mail", async () => {}, options);
 worker.on("error", () => {});
-// from the first event on: by default, what happens while it begins to listen is missed
+// read from the first event: by default, events during startup are missed
 const events = new QueueEvents("mail", { ...options, lastEventId: "0" });
 events.on("error", () => {});
 await events.waitUntilReady();

@@ -1,4 +1,4 @@
-"""``redkeep rescue``: from a dead or broken-into server's disk back to service."""
+"""``redkeep rescue``: recovers data from the disk of a lost or compromised server."""
 
 from __future__ import annotations
 

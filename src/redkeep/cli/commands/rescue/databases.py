@@ -1,4 +1,4 @@
-"""``rescue mysql`` and ``rescue postgres``: the databases of a dead server as dumps."""
+"""``rescue mysql`` and ``rescue postgres``: dump the databases of a lost server."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from redkeep.cli.output import clean, show
 from redkeep.cli.session import INCOMPLETE, run
 from redkeep.model.sizes import human as size
 
-_MOST = 40  # lines of one list; --json has all
+_MAX_LINES = 40  # per list; --json has all
 
 
 def command(kind: str, name: str) -> Callable[..., int]:
-    """``kind`` as in ``rescue/databases/job.py``; ``name`` for people."""
+    """Builds the command for one database. ``kind``: see ``rescue/databases/job.py``. ``name``: shown in the help."""
 
     def dump(
         source: SourceArgument,
@@ -40,7 +40,7 @@ def command(kind: str, name: str) -> Callable[..., int]:
         mount: MountOption = False,
         json: JsonOption = False,
     ) -> int:
-        from redkeep.rescue.cage import caged
+        from redkeep.rescue.cage import run_isolated
 
         options = {
             "source": str(source),
@@ -50,13 +50,15 @@ def command(kind: str, name: str) -> Callable[..., int]:
             "again": again,
         }
         options |= {"kind": kind, "partition": partition, "mount": mount, "patience": patience}
-        found = run(lambda approve, emit: caged("redkeep.rescue.databases.job:job", options, emit, approve))
-        show(found, json, _text)
-        return 0 if found["complete"] else INCOMPLETE
+        result = run(
+            lambda approve, emit: run_isolated("redkeep.rescue.databases.job:job", options, emit, approve)
+        )
+        show(result, json, _text)
+        return 0 if result["complete"] else INCOMPLETE
 
     dump.__doc__ = f"""Dump {name} databases from a copy of their files.
 
-    Says for each table whether it is complete. Exit status 1: not all are.
+    Reports for each table whether it is complete. Exit status 1: data is missing.
 
     Example: redkeep rescue {kind} /mnt/old --out dumps
     """
@@ -64,10 +66,10 @@ def command(kind: str, name: str) -> Callable[..., int]:
 
 
 def _text(d: dict[str, Any]) -> str:
-    """Every name in it is the victim's, and escaped."""
-    from redkeep.cli.rescued import binary_logs_text, journal_text, paragraphs
+    """Formats the result. Names come from an untrusted disk and are escaped."""
+    from redkeep.cli.rescued import binary_logs_text, missing_data_text, paragraphs
 
-    parts = [journal_text(d), _heading(d), *map(_schema, d["schemas"])]
+    parts = [missing_data_text(d), _heading(d), *map(_schema, d["schemas"])]
     parts.append(_list("LEFT OUT", d["left_out"]))
     parts.append(_list("READ BEFORE YOU LOAD: an intruder may have left something there", d["look_at"]))
     parts.append(binary_logs_text([d.get("binary_logs", "")]))
@@ -85,16 +87,18 @@ def _text(d: dict[str, Any]) -> str:
 
 
 def _heading(d: dict[str, Any]) -> str:
-    was, count = d["was"], d["tables"]
+    original, count = d["was"], d["tables"]
     total = sum(count.values())
     lines = [
-        f"{clean(d['datadir'])}: written by {was['flavor']} {clean(was['version'])}, {was['state']} ({clean(was['why'])})"
+        f"{clean(d['datadir'])}: written by {original['flavor']} {clean(original['version'])}, "
+        f"{original['state']} ({clean(original['why'])})"
     ]
     lines.append(
-        f"read by {clean(d['server'])} {d['way']}".rstrip() + f"; {size(was['bytes'])}; {d['seconds']:.1f} s"
+        f"read by {clean(d['server'])} {d['way']}".rstrip()
+        + f"; {size(original['bytes'])}; {d['seconds']:.1f} s"
     )
-    reasons = dict.fromkeys(one["why"] for one in d["refused"])
-    lines += [f"  it did not start with less force: {clean(why)}" for why in reasons]
+    reasons = dict.fromkeys(attempt["why"] for attempt in d["refused"])
+    lines += [f"  it did not start at a lower recovery level: {clean(why)}" for why in reasons]
     exact = f"all {total} tables are exact" if total else "no table was found"
     if d["complete"]:
         lines.append(f"COMPLETE: {exact}")
@@ -105,7 +109,7 @@ def _heading(d: dict[str, Any]) -> str:
             f"PARTIAL: of {total} tables " + ", ".join(f"{n} {state}" for state, n in count.items() if n)
         )
     lines += [f"hint: {clean(d['hint'])}"] if d["hint"] else []
-    lines += ["this was made before; --again makes it anew"] if d["again"] else []
+    lines += ["this dump exists already; --again repeats it"] if d["again"] else []
     return "\n".join(lines)
 
 
@@ -114,7 +118,7 @@ def _schema(schema: dict[str, Any]) -> str:
     proven = sum(table["rows"] or 0 for table in tables if table["state"] == "exact")
     lines = [f"{clean(schema['name'])}: {len(tables)} tables, {proven:,} rows proven"]
     width = min(max((len(clean(table["name"])) for table in tables), default=0), 40)
-    for table in tables[:_MOST]:
+    for table in tables[:_MAX_LINES]:
         rows = "" if table["rows"] is None else f"  {table['rows']:,} rows"
         lines.append(
             f"  {clean(table['name']).ljust(width)}  {table['state']}{rows}  {clean(table['why'])}".rstrip()
@@ -123,9 +127,9 @@ def _schema(schema: dict[str, Any]) -> str:
 
 
 def _list(title: str, items: list[dict[str, str]]) -> str:
-    lines = [f"  {clean(one['what'])}: {clean(one['why'])}" for one in items[:_MOST]]
+    lines = [f"  {clean(item['what'])}: {clean(item['why'])}" for item in items[:_MAX_LINES]]
     return "\n".join([f"{title} ({len(items)})", *lines, *_more(len(items))]) if items else ""
 
 
 def _more(count: int) -> list[str]:
-    return [f"  and {count - _MOST} more, in --json and rescue.json"] if count > _MOST else []
+    return [f"  and {count - _MAX_LINES} more, in --json and rescue.json"] if count > _MAX_LINES else []

@@ -1,4 +1,4 @@
-"""``rescue inspect``, ``extract`` and ``tar``: what is on the disk of a dead server, and its files."""
+"""``rescue inspect``, ``extract`` and ``tar``: examine the disk of a lost server, and copy its files."""
 
 from __future__ import annotations
 
@@ -27,16 +27,16 @@ def inspect(
     Example: redkeep rescue inspect root@203.0.113.9:/dev/vdb
     """
     from redkeep.cli.rescued import inspected_text
-    from redkeep.rescue.cage import caged
+    from redkeep.rescue.cage import run_isolated
     from redkeep.rescue.nottaken import missing
 
     arguments = {"source": str(source), "partition": partition, "mount": mount}
-    found = run(lambda approve, emit: caged("redkeep.rescue.survey:job", arguments, emit, approve))
-    show(found, json, inspected_text)
-    signs = any(one["severity"] == "error" for one in found["intrusion"])
-    if signs or found["unreplayed_journal"] or missing(found["not_taken"]):
+    result = run(lambda approve, emit: run_isolated("redkeep.rescue.survey:job", arguments, emit, approve))
+    show(result, json, inspected_text)
+    signs = any(finding["severity"] == "error" for finding in result["intrusion"])
+    if signs or result["unreplayed_journal"] or missing(result["not_taken"]):
         return ERRORS_FOUND
-    return INCOMPLETE if found["not_finished"] else 0
+    return INCOMPLETE if result["not_finished"] else 0
 
 
 def extract(
@@ -57,7 +57,7 @@ def extract(
     Example: redkeep rescue extract /mnt/old bundle
     """
     from redkeep.cli.rescued import extracted_text
-    from redkeep.rescue.cage import caged
+    from redkeep.rescue.cage import run_isolated
     from redkeep.rescue.nottaken import missing
 
     arguments = {
@@ -68,11 +68,11 @@ def extract(
         "partition": partition,
         "mount": mount,
     }
-    found = run(lambda approve, emit: caged("redkeep.rescue.copying:job", arguments, emit, approve))
-    show(found, json, extracted_text)
-    if not found["complete"]:
+    result = run(lambda approve, emit: run_isolated("redkeep.rescue.copying:job", arguments, emit, approve))
+    show(result, json, extracted_text)
+    if not result["complete"]:
         return INCOMPLETE
-    return ERRORS_FOUND if missing(found["not_taken"]) else 0
+    return ERRORS_FOUND if missing(result["not_taken"]) else 0
 
 
 def tar(
@@ -93,7 +93,7 @@ def tar(
     if sys.stdout.isatty():
         hint = "add > files.tar, or | ssh HOST tar -x -C /"
         raise UsageError("the archive is not for a terminal", where="standard output", next=hint)
-    left = write_tar(bundle, paths, sys.stdout.buffer)
-    for line in left:
+    skipped = write_tar(bundle, paths, sys.stdout.buffer)
+    for line in skipped:
         err(f"left out: {clean(line)}")
-    return INCOMPLETE if left else 0
+    return INCOMPLETE if skipped else 0

@@ -1,4 +1,4 @@
-"""``rescue plan`` and ``rescue runbook``: what to rebuild, and the steps around it. What a victim's disk says is escaped."""
+"""``rescue plan`` and ``rescue runbook``: instructions for rebuilding a server. Text from its disk is escaped."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def plan(
         )
     )
     show(planned, json, _planned_text)
-    undecided = any(one["undecided"] for one in planned["redis"])
+    undecided = any(instance["undecided"] for instance in planned["redis"])
     if planned["unreplayed_journal"] or undecided or missing(planned["not_taken"]):
         return ERRORS_FOUND
     return INCOMPLETE if planned["not_finished"] else 0
@@ -71,7 +71,7 @@ def runbook(
 ) -> None:
     """Print the cloud commands for before and after a rescue.
 
-    Command lines of tccli or aliyun, with what each of them must show.
+    Prints tccli or aliyun commands, with the expected output of each.
 
     Example: redkeep rescue runbook --cloud tencent
     """
@@ -79,32 +79,32 @@ def runbook(
     from redkeep.rescue import runbook as rescue_runbook
 
     chosen = language(lang, os.environ)
-    found = rescue_runbook.runbook(cloud, chosen, region=region, zone=zone, instance=instance, disk=disk)
-    show(found, json, _runbook_text)
+    result = rescue_runbook.runbook(cloud, chosen, region=region, zone=zone, instance=instance, disk=disk)
+    show(result, json, _runbook_text)
 
 
 def _planned_text(document: dict[str, Any]) -> str:
-    """Details are in REBUILD.md."""
-    from redkeep.cli.rescued import journal_text, paragraphs
+    """Formats a summary; details are in REBUILD.md."""
+    from redkeep.cli.rescued import missing_data_text, paragraphs
 
     d = document
     fresh = f"{len(d['written'])} written" if d["written"] else "all of them were there already"
     lines = [f"{clean(d['out'])}: {len(d['files'])} files ({fresh}); begin with REBUILD.md"]
-    for one in d["redis"]:
-        data = f", data of {', '.join(one['data'])}" if one["data"] else ""
-        lines.append(f"{one['file']}: {one['mode']}, port {one['port']}{clean(data)}")
-        if one["undecided"]:
+    for instance in d["redis"]:
+        data = f", data of {', '.join(instance['data'])}" if instance["data"] else ""
+        lines.append(f"{instance['file']}: {instance['mode']}, port {instance['port']}{clean(data)}")
+        if instance["undecided"]:
             lines.append("  STOP: choose the data first (REBUILD.md, section 4):")
-            lines += [f"    {clean(path)}" for path in one["undecided"]]
+            lines += [f"    {clean(path)}" for path in instance["undecided"]]
     lines.append(f"Lines of nginx to look at: {len(d['look_at'])}. Secrets to replace: {len(d['rotate'])}.")
     if d["not_finished"]:
         lines.append("Reading these took too long; settings and data in them are not in the plan:")
         lines += [f"  {clean(file)}" for file in d["not_finished"]]
-    return paragraphs([journal_text(d), "\n".join(lines)])
+    return paragraphs([missing_data_text(d), "\n".join(lines)])
 
 
 def _runbook_text(runbook: Runbook) -> str:
-    """As Markdown, which a terminal shows as well: command lines stand alone, to be copied."""
+    """Formats the runbook as Markdown, with commands on their own lines for copying."""
     blocks = [f"# {runbook.title}"]
     for number, step in enumerate(runbook.steps):
         if number:

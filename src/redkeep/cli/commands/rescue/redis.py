@@ -1,4 +1,4 @@
-"""``rescue redis``: a dead server's Redis data back into a clean file, and into a running deployment."""
+"""``rescue redis``: recovers a lost server's Redis data into a clean file or a running deployment."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from redkeep.cli.options import (
-    ASKED,
+    FROM_OPTIONS,
     JsonOption,
     MountOption,
     PartitionOption,
@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from redkeep.model.events import Approve
     from redkeep.model.targets import Access
 
-#: Lines of a list that are shown.
-_MOST = 20
+#: Maximum number of lines per list.
+_MAX_LINES = 20
 
 
 @with_access("cert", "key")
@@ -53,7 +53,7 @@ def redis(
     before_flush: bool = typer.Option(
         False,
         "--before-flush",
-        help="Cut an append-only file before the FLUSHALL or FLUSHDB that took the most keys.",
+        help="Cut an append-only file before the FLUSHALL or FLUSHDB that deleted the most keys.",
     ),
     flush: int | None = typer.Option(
         None,
@@ -83,7 +83,7 @@ def redis(
     replace: bool = typer.Option(
         False, "--replace", help="Overwrite keys that exist with another value. Default: keep them."
     ),
-    access: Access = ASKED,
+    access: Access = FROM_OPTIONS,
     partition: PartitionOption = "",
     mount: MountOption = False,
     json: JsonOption = False,
@@ -95,15 +95,15 @@ def redis(
 
     Example: redkeep rescue redis /mnt/old --into redkeep.yaml
     """
-    from redkeep.rescue.redis.rescue import Options, default_work, rescue_redis
+    from redkeep.rescue.redis.rescue import RescueOptions, default_work, rescue_redis
 
     where = "redkeep rescue redis"
     if before_flush and flush is not None:
-        raise UsageError("--before-flush and --flush", where=where, next="leave one out")
+        raise UsageError("--before-flush and --flush cannot be combined", where=where, next="leave one out")
     if not into and (replace or db):
-        what = f"{'--replace' if replace else '--db'} is about a target, and none is named"
+        what = f"{'--replace' if replace else '--db'} needs a target"
         raise UsageError(what, where=where, next="--into TARGET")
-    options = Options(
+    options = RescueOptions(
         source,
         data,
         work or default_work(source),
@@ -117,32 +117,32 @@ def redis(
         tuple(db or ()),
         replace,
     )
-    found = run(lambda approve, emit: rescue_redis(options, _target(into, access, approve), emit))
-    show(found, json, _text)
-    complete = found["complete"] and (not found["into"] or found["into"]["complete"])
+    result = run(lambda approve, emit: rescue_redis(options, _target(into, access, approve), emit))
+    show(result, json, _text)
+    complete = result["complete"] and (not result["into"] or result["into"]["complete"])
     return 0 if complete else INCOMPLETE
 
 
 def _target(
     into: str, access: Access, approve: Approve
 ) -> contextlib.AbstractAsyncContextManager[Primaries] | None:
-    """A URL, or the file of a deployment."""
-    from redkeep.keys.primaries import at_url, of_file
+    """Opens ``--into``, which is a URL or a deployment file."""
+    from redkeep.keys.primaries import primaries_at_url, primaries_of_file
 
     if not into:
         return None
     if into.endswith((".yaml", ".yml")) and "://" not in into:
-        return of_file(load_spec(Path(into)), Path(into), approve)
-    return at_url(into, access, write=True)
+        return primaries_of_file(load_spec(Path(into)), Path(into), approve)
+    return primaries_at_url(into, access, write=True)
 
 
 def _text(document: dict[str, Any]) -> str:
-    from redkeep.cli.rescued import journal_text, paragraphs
+    from redkeep.cli.rescued import missing_data_text, paragraphs
 
     d = document
     result = f"{clean(d['result']['rdb'])}: {size(d['result']['bytes'])}, sha256 {d['result']['sha256']}"
     result += f"\n  loads on {d['result']['loads_on']} (with appendonly no)"
-    parts = [journal_text(d), _heading(d), _contents(d), _losses(d), _intruders(d), result, _into(d)]
+    parts = [missing_data_text(d), _heading(d), _contents(d), _losses(d), _intruders(d), result, _into(d)]
     return paragraphs(parts)
 
 
@@ -169,9 +169,7 @@ def _contents(d: dict[str, Any]) -> str:
             f"  database {number}: {database['keys']:,} keys, {database['expiring']:,} with an expiry"
         )
     if d["expired_at_load"]:
-        lines.append(
-            f"  {d['expired_at_load']:,} keys had expired since, and are gone as their server meant it"
-        )
+        lines.append(f"  {d['expired_at_load']:,} keys had expired since, and were not loaded")
     if d["scripts"]:
         state = "loaded, as asked" if d["scripts_loaded"] else "not loaded"
         lines.append(f"  {d['scripts']:,} functions and scripts in scripts.jsonl, {state}")
@@ -180,8 +178,10 @@ def _contents(d: dict[str, Any]) -> str:
 
 def _losses(d: dict[str, Any]) -> str:
     lines = [f"note: {clean(note)}" for note in d["notes"]]
-    for one in d["refused_values"][:_MOST]:
-        lines.append(f"left out: {clean(one['key'])} in database {one['database']}: {clean(one['why'])}")
+    for entry in d["refused_values"][:_MAX_LINES]:
+        lines.append(
+            f"left out: {clean(entry['key'])} in database {entry['database']}: {clean(entry['why'])}"
+        )
     if not d["complete"]:
         lines.insert(0, "INCOMPLETE: data is missing or damaged")
     return "\n".join(lines)
@@ -192,18 +192,18 @@ def _intruders(d: dict[str, Any]) -> str:
     if d["intruder_count"]:
         state = "left out" if d["intruders_left_out"] else "STILL IN IT; --without-intruders leaves them out"
         lines = [f"Keys of an intruder: {d['intruder_count']:,} ({state}; values in intruders.jsonl):"]
-        lines += map(_suspect, d["intruders"][:_MOST])
+        lines += map(_suspect, d["intruders"][:_MAX_LINES])
     if d["look_at_count"]:
         lines.append(
             f"Look at these keys ({d['look_at_count']:,}): the application's, or an intruder's? They are in the result; "
             "intruders.jsonl has their values:"
         )
-        lines += map(_suspect, d["look_at"][:_MOST])
+        lines += map(_suspect, d["look_at"][:_MAX_LINES])
     return "\n".join(lines)
 
 
-def _suspect(one: dict[str, Any]) -> str:
-    return f"  {clean(one['key'][:60])} in database {one['database']}: {clean(one['line'][:100])}"
+def _suspect(entry: dict[str, Any]) -> str:
+    return f"  {clean(entry['key'][:60])} in database {entry['database']}: {clean(entry['line'][:100])}"
 
 
 def _into(d: dict[str, Any]) -> str:
@@ -220,7 +220,7 @@ def _into(d: dict[str, Any]) -> str:
     if into["expired_meanwhile"]:
         lines.append(f"  {into['expired_meanwhile']:,} expired meanwhile")
     if into["field_expiry_lost"]:
-        lines.append("  fields of hashes do not expire there: that server has no such thing")
+        lines.append("  fields of hashes do not expire there: that server does not support it")
     if into["pending_entries_lost"]:
         lines.append(
             f"  {into['pending_entries_lost']:,} pending entries of streams, deleted there, could not be made again"
@@ -232,11 +232,13 @@ def _into(d: dict[str, Any]) -> str:
             f"NOT COPIED: {into['conflict_count']:,} keys are there with another value (conflicts.jsonl; --replace "
             "replaces them):"
         )
-        lines += [f"  {clean(c['key'][:80])} in database {c['database']}" for c in into["conflicts"][:_MOST]]
+        lines += [
+            f"  {clean(c['key'][:80])} in database {c['database']}" for c in into["conflicts"][:_MAX_LINES]
+        ]
     if into["differing_count"]:
         lines.append(f"DIFFERENT: {into['differing_count']:,} keys; does an application write there already?")
         lines += [
             f"  {clean(c['key'][:80])} in database {c['database']}: {c['difference']}"
-            for c in into["differing"][:_MOST]
+            for c in into["differing"][:_MAX_LINES]
         ]
     return "\n".join(lines)

@@ -25,7 +25,7 @@ var (
 	digits = regexp.MustCompile(`[0-9]+`)
 )
 
-// As the library's own first pages show it.
+// Connects with the library's defaults, as in its quick start.
 func naive() redis.UniversalClient {
 	nodes, password := strings.Split(os.Getenv("LOAD_NODES"), ","), os.Getenv("REDIS_PASSWORD")
 	if os.Getenv("LOAD_MODE") == "cluster" {

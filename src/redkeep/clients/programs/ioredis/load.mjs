@@ -6,7 +6,7 @@ const BUCKET_MS = 10, PAUSE_MS = 20;
 const start = Date.now();
 const told = new Set();
 
-/** As the library's own first pages show it. */
+/** Connects with the library's defaults, as in its quick start. */
 function naive() {
   const password = process.env.REDIS_PASSWORD;
   const nodes = process.env.LOAD_NODES.split(",").map((node) => {

@@ -15,7 +15,7 @@ public final class Main {
         Load.run((key, value) -> jedis.setex(key, 3600, value));
     }
 
-    /** As the library's own first pages show it. */
+    /** Connects with the library's defaults, as in its quick start. */
     private static UnifiedJedis naive() {
         JedisClientConfig login = DefaultJedisClientConfig.builder().password(System.getenv("REDIS_PASSWORD")).build();
         Set<HostAndPort> nodes = new HashSet<>();

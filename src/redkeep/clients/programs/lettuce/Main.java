@@ -14,7 +14,7 @@ public final class Main {
         Load.run((key, value) -> commands.setex(key, 3600, value));
     }
 
-    /** As the library's own first pages show it. */
+    /** Connects with the library's defaults, as in its quick start. */
     private static RedisStringCommands<String, String> naive() {
         boolean cluster = System.getenv("LOAD_MODE").equals("cluster");
         char[] password = System.getenv("REDIS_PASSWORD").toCharArray();

@@ -13,13 +13,13 @@ from typing import Any
 BUCKET, PAUSE = 0.01, 0.02
 START = time.time()
 
-_told: set[str] = set()
+_reported: set[str] = set()
 _lock = threading.Lock()
 _counters: dict[str, tuple[dict[int, int], dict[int, int]]] = {}
 
 
 def naive() -> Any:
-    """As the library's own first pages show it."""
+    """Connects with the library's defaults, as in its quick start."""
     from redis.cluster import ClusterNode, RedisCluster
     from redis.sentinel import Sentinel
 
@@ -44,12 +44,12 @@ def write(client: Any, tag: str, key: str) -> None:
         kind = 0
         try:
             client.set(key, number, ex=3600)
-        except Exception as error:  # whatever a library raises is what an application sees
+        except Exception as error:  # count every error that an application would see
             kind = 1
             text = " ".join(f"{type(error).__name__}: {error}".split())
             shape = re.sub("[0-9]+", "N", text)
-            if len(_told) < 20 and shape not in _told:
-                _told.add(shape)
+            if len(_reported) < 20 and shape not in _reported:
+                _reported.add(shape)
                 say(f"E {tag} {text}")
         number += 1
         bucket = int((time.time() - START) / BUCKET)
@@ -65,7 +65,7 @@ def report() -> None:
         time.sleep(0.25)
         last = int((time.time() - START) / BUCKET) - 1
         for tag, kinds in _counters.items():
-            lists = (",".join(str(its.get(i, 0)) for i in range(first, last)) for its in kinds)
+            lists = (",".join(str(counter.get(i, 0)) for i in range(first, last)) for counter in kinds)
             say(f"B {int(START * 1000) + first * 10} {tag} {' '.join(lists)}")
         first = last
 

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# crashed N: the server of node folder N ended by itself (a crash, kill -9, the kernel short of memory) while its host
-# lives. Nobody needs to wait until its silence is noticed: the replica that is furthest is asked at once for the
-# engine's own failover, which the majority of primaries votes on (CLUSTER FAILOVER FORCE; never TAKEOVER). The restart
-# goes on behind its gate in any case, so a vote that cannot be had costs nothing.
+# crashed N: runs when the server of node folder N has died (crash, kill -9, out of memory) and its host is still up.
+# To skip the failure detection delay, it asks the replica with the highest offset for a failover at once. The
+# majority of primaries must vote for it (CLUSTER FAILOVER FORCE; never TAKEOVER). The server restarts through its
+# start gate in any case, so a failed vote does no harm.
 #
-# With Sentinels there is no vote on it: SENTINEL FAILOVER is one Sentinel's decision. It is asked only where the
-# deployment file says so (crash_failover: true), and only of a Sentinel that has a quorum now (SENTINEL CKQUORUM).
+# SENTINEL FAILOVER has no vote: one Sentinel decides. So it is used only with crash_failover: true, and only on a
+# Sentinel that has a quorum now (SENTINEL CKQUORUM).
 #
-# It leaves a primary alone that was promoted by force less than ten minutes ago: a command that crashes servers must not
-# crash one after the other. BASE/drill-until (seconds since 1970) lifts that for drills.
+# Does nothing for a primary that was promoted by force less than ten minutes ago, so that a command that crashes
+# servers cannot crash one after another. BASE/drill-until (Unix time) lifts this limit for drills.
 #
 # Needs bash >= 4.4 and coreutils. Settings are in N/conf/gate.env.
 set -u
@@ -18,16 +18,16 @@ export LC_ALL=C # lengths in bytes; messages in English
 
 say() { echo "crashed: $*" >&2; }
 rest() {
-    # After a change of roles all links are made anew, and none of them would be accepted.
+    # A role change reconnects all replication links, and each would fail the certificate check.
     [[ ${ANSWERS[*]-} != *"certificate verify failed"* ]] || set -- "certificates are not accepted; redkeep apply renews them"
     say "left to the restart: $*"
     exit 0
 }
 
-# Writes stand still until this is done, and starting a process costs most on a host that is busy: so what the shell can
-# do itself it does, answers are waited for together, and the log is read meanwhile. Nothing is waited for without end.
+# Writes are blocked until this script ends, and starting a process is slow on a busy host. So the script prefers
+# shell builtins, sends requests in parallel, and reads the log meanwhile. Every wait has a time limit.
 
-# value NAME TEXT: a value of INFO, as VALUE.
+# value NAME TEXT: sets VALUE to a field of INFO.
 value() {
     VALUE=${2#*$'\n'"$1":}
     if [ "$VALUE" = "$2" ]; then VALUE=; else VALUE=${VALUE%%$'\n'*}; fi
@@ -35,12 +35,12 @@ value() {
 
 number() { [[ ${1-} =~ ^[0-9]+$ ]] && NUMBER=$1 || NUMBER=0; }
 
-# hear_all COMMAND...: asks all of TARGETS at once; ANSWERS in the same order.
+# hear_all COMMAND...: sends the command to all TARGETS in parallel. Sets ANSWERS, in the same order.
 hear_all() {
     local target fd i fds=() pids=() text
     ANSWERS=()
     if [ ${#TARGETS[@]} = 1 ] && [ -z "$TLS_CA" ]; then
-        # no other server can take over: it may hang until the end comes (below)
+        # No other server can take over, so this call may block until the watchdog (below) ends the script.
         REPLY=
         converse "${TARGETS[0]%,*}" "${TARGETS[0]##*,}" "$@" 2>/dev/null
         ANSWERS=("$REPLY")
@@ -60,13 +60,13 @@ hear_all() {
     for i in "${!fds[@]}"; do
         text= fd=${fds[i]}
         IFS= read -r -d '' -t $((ASK_SECONDS + 1)) -u "$fd" text
-        [ $? -le 128 ] || kill "${pids[i]}" 2>/dev/null # in vain: it still waits
+        [ $? -le 128 ] || kill "${pids[i]}" 2>/dev/null # the read timed out
         exec {fd}<&-
         ANSWERS+=("$text")
     done
 }
 
-# tell HOST,PORT COMMAND...: to a server that answered just now.
+# tell HOST,PORT COMMAND...: sends a command to a server that has just answered.
 tell() {
     local target=$1
     shift
@@ -77,10 +77,10 @@ tell() {
     fi
 }
 
-# look_up WORDS: starts to look in the server's log for a promotion.
+# look_up WORDS: starts a background search of the server's log for a promotion.
 look_up() { exec {LOG}< <(exec grep -aF -- "$1" data/server.log 2>/dev/null); }
 
-# promoted_lately: the last one was less than ten minutes ago. What cannot be read counts as lately.
+# promoted_lately: true if the last promotion was less than ten minutes ago, or if its time cannot be read.
 promoted_lately() {
     local line= when now
     IFS= read -r -d '' -t $((ASK_SECONDS + 1)) -u "$LOG" line
@@ -98,8 +98,8 @@ promoted_lately() {
     [ $((now - when)) -lt 600 ]
 }
 
-# best_replica: of TARGETS the one that is furthest, as BEST. One whose link was down before the crash is none: it lacks
-# what was written since.
+# best_replica: sets BEST to the replica in TARGETS with the highest offset. Skips replicas whose link was down before
+# the crash, since they lack the writes made after that.
 best_replica() {
     local i host furthest=-1
     BEST=
@@ -124,7 +124,7 @@ best_replica() {
     done
 }
 
-# promoted TARGETS: waits until one of them is the primary.
+# promoted: waits until one of TARGETS is the primary.
 promoted() {
     local i
     while [ "$SECONDS" -lt 3 ]; do
@@ -169,9 +169,9 @@ crashed_cluster() {
     promoted
 }
 
-# The last Sentinel is asked first: the one that makes the failover says where the primary was until all replicas follow
-# the new one (SENTINEL MASTERS, which redis-py asks for), the others say it as soon as they hear of it, and clients ask
-# the first.
+# Tries the Sentinels in reverse order, because clients ask the first one. The Sentinel that runs the failover keeps
+# reporting the old primary until all replicas are reconfigured (in SENTINEL MASTERS, which redis-py uses). The others
+# report the new primary as soon as they learn of it.
 crashed_sentinel() {
     local sentinel every=($SENTINELS) i
     look_up "MASTER MODE enabled"
@@ -181,7 +181,7 @@ crashed_sentinel() {
         TARGETS=("$sentinel")
         hear_all SENTINEL CKQUORUM "$PRIMARY_NAME"
         [[ ${ANSWERS[0]} == *"OK "* && ${ANSWERS[0]} != *NOQUORUM* ]] || continue
-        # the fourth and sixth line of what it says of the primary: its address and port
+        # The fourth and sixth lines of the reply are the primary's address and port.
         hear_all SENTINEL MASTER "$PRIMARY_NAME"
         is_named_by "${ANSWERS[0]}" || exit 0
         say "asking the Sentinel ${sentinel/,/:} to fail over"
@@ -193,7 +193,7 @@ crashed_sentinel() {
     rest "no Sentinel has a quorum"
 }
 
-# is_named_by TEXT: we are the primary that a Sentinel speaks of.
+# is_named_by TEXT: true if this reply to SENTINEL MASTER names this node as the primary.
 is_named_by() {
     local line lines=() i host='' port='' protocol='^([$*][0-9]+$|[-+][A-Z]|AUTH failed)'
     while IFS= read -r line; do [[ $line =~ $protocol ]] || lines+=("$line"); done <<<"$1"
@@ -206,7 +206,7 @@ is_named_by() {
     [ -n "$host" ] && is_self "$host" "$port"
 }
 
-# ---------------------------------------------------------------- here it begins
+# ---------------------------------------------------------------- main
 
 NODE=${1:?usage: crashed NODE_FOLDER}
 HERE=$PWD
@@ -214,7 +214,7 @@ HERE=$PWD
 cd "$NODE" || exit 0
 NODE=$PWD
 [ ! -e "${NODE%/*}/taken-down" ] || exit 0
-# systemd tells how the server ended; without it, the supervisor calls only after a crash.
+# systemd reports how the server ended. Without systemd, the supervisor calls this script only after a crash.
 if [ -n "${SERVICE_RESULT-}" ]; then
     case ${EXIT_CODE-} in
         killed | dumped) [ "${EXIT_STATUS-}" != TERM ] || exit 0 ;;
@@ -227,8 +227,8 @@ fi
 [[ $SELF == /* ]] || SELF=$HERE/$SELF
 open_settings
 [ "$CRASH_FAILOVER" = yes ] || exit 0
-trap "" PIPE # a server that hangs up is no answer, and nothing else
-# Whatever hangs, the end comes; the restart goes on.
+trap "" PIPE # a closed connection must not kill this script
+# Watchdog: kills this script if anything hangs, so that the restart can continue.
 {
     sleep 6
     kill -KILL $$

@@ -1,28 +1,28 @@
 #!/usr/bin/env bash
-# gate N: may the server of node folder N start as it stands? Runs before it, and ends with 0 when it may.
-# gate --after N: beside a server that was just started, without Cluster; see watch_elections and take_back.
-# gate --failover N: beside a planned change of the primary without Sentinels; see end_failover.
-# gate --fence N: beside a server that the operator made the primary without Sentinels; see fence_others.
+# gate N: runs before the server of node folder N starts, and exits with 0 when the start is safe.
+# gate --after N: runs in the background after a start, except in Cluster mode; see watch_elections and take_back.
+# gate --failover N: runs during a switchover without Sentinels; see end_failover.
+# gate --fence N: runs after the operator promoted this server without Sentinels; see fence_others.
 #
-# A primary that crashed and comes back with an older copy (a snapshot, an append-only file that lost its end in a
-# power cut, nothing at all) makes its replicas copy that, and erases writes that they had confirmed. So a former
-# primary asks its peers first. Replicas, Sentinels and first starts pass at once.
+# A crashed primary may come back with old data: a snapshot, an append-only file truncated by a power cut, or nothing.
+# Its replicas would copy that data and lose acknowledged writes. So a former primary checks its peers first.
+# Replicas, Sentinels and first starts pass at once.
 #
-# The gate never elects. In Cluster it asks the best replica for the engine's own voted failover (FAILOVER FORCE, which
-# the majority votes on; never TAKEOVER). With Sentinel it waits for their election and follows it. In plain replication
-# the node first gets the newer writes back from its replica, and then is the primary again.
+# The gate never elects a primary. In a Cluster it asks the best replica for a failover that the majority votes on
+# (FAILOVER FORCE; never TAKEOVER). With Sentinels it waits for their election and accepts the result. In standalone
+# mode the node copies the newer writes from its replica, and then becomes the primary again.
 #
-# Needs bash >= 4.4, coreutils, grep and sed. Settings are in N/conf/gate.env; the gate's own state in N/data/gate.boot.
-# `touch N/data/start-anyway` lets a held node start, once, whatever is lost by that.
+# Needs bash >= 4.4, coreutils, grep and sed. Settings are in N/conf/gate.env, the gate's state in N/data/gate.boot.
+# `touch N/data/start-anyway` lets a waiting node start once, even if that loses data.
 set -u
 export LC_ALL=C # lengths in bytes; messages in English
 
 #include talk.sh
 
-# ---------------------------------------------------------------- what our own disk holds
+# ---------------------------------------------------------------- data on this node's disk
 
-# aux NAME LENGTH: a field at the head of dump.rdb, whose first bytes are in RDB_HEAD as hexadecimal digits. The name
-# is stored behind its length; the value is an integer of 1, 2 or 4 bytes (c0, c1, c2) or a string behind its length.
+# aux NAME: prints a header field of dump.rdb, whose first bytes are in RDB_HEAD as hex digits. The name has a length
+# prefix. The value is an integer of 1, 2 or 4 bytes (c0, c1, c2), or a string with a length prefix.
 aux() {
     local name size i out=
     name=$(printf '%02x' ${#1})$(printf '%s' "$1" | od -An -v -tx1 | tr -d ' \n')
@@ -40,9 +40,9 @@ aux() {
     esac
 }
 
-# Sets EMPTY (the server will start without data), CERTAIN (not one write can be missing, unless the host was restored from
-# a copy of later than ENDED), NEWEST (when our newest data were written) and, from a snapshot, DISK_REPLID and DISK_OFFSET
-# (where in the history of writes it stands).
+# Sets EMPTY (the server will start without data), CERTAIN (no write is missing, unless the disk was restored from a
+# copy and the server ran past the time ENDED) and NEWEST (time of our newest data). For a snapshot, also sets
+# DISK_REPLID and DISK_OFFSET (its position in the replication stream).
 read_disk() {
     local boot='' had='' log_size=0 file aof=()
     EMPTY=true CERTAIN=false ENDED='' NEWEST=0 DISK_REPLID='' DISK_OFFSET=0
@@ -52,8 +52,8 @@ read_disk() {
         [ ${#aof[@]} -gt 0 ] && ! is_unfinished || return
         EMPTY=false
         for file in "${aof[@]}"; do NEWEST=$(larger "$NEWEST" "$(stat -c %Y "$file")"); done
-        # A write is in the page cache before its reply is sent, so a killed process loses none; a host that went down
-        # may lose what was not synced. `had`: the file was in use at the last start, and is no leftover from earlier.
+        # A write is in the page cache before its reply is sent, so a killed process loses none. A host crash may lose
+        # unsynced writes. `had` shows that the file was in use at the last start and is not a leftover.
         if [[ $had == *aof* ]] && { [ "$boot" = "$BOOT" ] || [ "$APPENDFSYNC" = always ] || ended_well "$log_size"; }; then
             CERTAIN=true
             [ "$boot" = "$BOOT" ] || ENDED=$(larger "$NEWEST" "$(stat -c %Y server.log 2>/dev/null || echo 0)")
@@ -68,9 +68,9 @@ read_disk() {
     fi
 }
 
-# A replica begins its append-only file anew after each full copy (Redis, and Valkey before 9). If it dies before that file
-# is whole, the next start reads the one from before the copy: old data, or none. The file for new writes then still has
-# its temporary name. Redis 6 has one file for all; there the copy is newer than it.
+# A replica rewrites its append-only file after each full sync (Redis, and Valkey before 9). If it dies before the
+# rewrite ends, the next start loads the previous file: old data, or none. In that case the incremental file still has
+# its temporary name. Redis 6 has a single file, which is then older than dump.rdb.
 is_unfinished() {
     local file
     for file in appendonlydir/temp-*.incr; do [ ! "$file" -nt gate.boot ] || return 0; done
@@ -79,8 +79,8 @@ is_unfinished() {
     return 1
 }
 
-# With `appendonly yes`, a server that has only a dump.rdb starts empty: `persistence` was changed, and the server went down
-# before its first append-only file was whole. All versions read a file of that name, also if it is a snapshot.
+# With `appendonly yes`, a server that has only a dump.rdb starts empty. This happens if `persistence` was changed and
+# the server died before its first append-only file was complete. All versions load a snapshot named appendonly.aof.
 keep_snapshot() {
     [[ $PERSISTENCE == *aof* ]] && [ -s dump.rdb ] && [ ! -e appendonly.aof ] || return
     ! compgen -G 'appendonlydir/*.manifest' >/dev/null || return
@@ -90,18 +90,18 @@ keep_snapshot() {
 
 larger() { [ "$1" -gt "$2" ] && echo "$1" || echo "$2"; }
 
-# ended_well SIZE: the server's log has grown since it had SIZE bytes, and ends with the words of an orderly shutdown,
-# which come after the append-only file was synced (all versions of Redis and Valkey).
+# ended_well SIZE: true if the log has grown beyond SIZE bytes and ends with the message of a clean shutdown. All
+# versions of Redis and Valkey log that message after syncing the append-only file.
 ended_well() {
     [ -e server.log ] && [ "$(stat -c %s server.log)" -gt "$1" ] && [[ $(tail -n 1 server.log) == *"ready to exit, bye bye"* ]]
 }
 
-# ---------------------------------------------------------------- what a peer holds
+# ---------------------------------------------------------------- data on peers
 
 has_keys() { [[ $1 == *$'\n'db[0-9]*:keys=[1-9]* ]]; }
 
-# Replicas that were found ahead, or that answer but do not tell. One that then falls silent or is itself restarted is
-# not forgotten: it is waited for, six times as long as for a peer of which we know nothing.
+# DOUBTED lists replicas that were ahead, or that answered without reporting their state. If one then stops answering
+# or restarts, the gate waits six times as long for it as for other peers.
 DOUBTED='' LAST_DOUBT=0
 doubt() {
     LAST_DOUBT=$SECONDS
@@ -110,7 +110,7 @@ doubt() {
 doubted() { [[ $DOUBTED == *" $1 "* ]]; }
 in_doubt() { [ -n "$DOUBTED" ] && [ $((SECONDS - LAST_DOUBT)) -lt $((6 * WAIT_PEERS)) ]; }
 
-# is_ahead ADDRESS INFO: this replica holds, or may hold, writes that our disk lacks.
+# is_ahead ADDRESS INFO: true if this replica has, or may have, writes that our disk lacks.
 is_ahead() {
     local who=$1 down now
     shift
@@ -121,11 +121,11 @@ is_ahead() {
     fi
     down=$(field master_link_down_since_seconds "$1")
     [ "$(field master_link_status "$1")" != up ] || down=0
-    [[ $down =~ ^[0-9]{1,10}$ ]] || down=-1 # bash would run commands that stand in a number
+    [[ $down =~ ^[0-9]{1,10}$ ]] || down=-1 # bash arithmetic would run commands embedded in the value
     printf -v now '%(%s)T' -1
     if $CERTAIN; then
-        # It had a link to us long after our disk's last change: the host was restored from an older copy of its disk. (After a
-        # power cut a replica notices after repl-timeout, 60 s.)
+        # If the replica was connected long after our disk last changed, this host was restored from an older disk
+        # image. (After a power cut, a replica notices the lost link after repl-timeout, 60 s.)
         [ -n "$ENDED" ] && [ "$down" -ge 0 ] && [ "$down" -lt 1000000000 ] && [ $((now - down)) -gt $((ENDED + 120)) ]
         return
     fi
@@ -134,35 +134,35 @@ is_ahead() {
         return
     fi
     if [ -n "$DISK_REPLID" ] && [ "$(field master_replid "$1")" = "$DISK_REPLID" ]; then
-        [ "$(field slave_repl_offset "$1")" -gt "$DISK_OFFSET" ] # the same history: the offset tells exactly
+        [ "$(field slave_repl_offset "$1")" -gt "$DISK_OFFSET" ] # same replication ID, so offsets are comparable
         return
     fi
-    # Without a link since its own start it came up together with us, and its copy is no newer than a snapshot either:
-    # -1, or since 1970 (Redis 6.0).
+    # -1, or the time since 1970 (Redis 6.0), means no link since the replica started. It then came up together with
+    # this node, and its data is no newer than a snapshot either.
     if [ "$down" -lt 0 ] || [ "$down" -ge 1000000000 ]; then
         doubted "$who" || return 1
         down=0
     fi
-    # Otherwise by time: a replica that lost its link before our newest data were written is behind us, and promoting
-    # it would be the loss. A clock that stands before our newest data tells nothing.
+    # Otherwise compare times. A replica that lost its link before our newest write is behind, and promoting it would
+    # lose data. If the clock is earlier than our newest write, it cannot be trusted.
     [ "$now" -lt "$NEWEST" ] || [ "$NEWEST" -le $((now - down + 2)) ]
 }
 
-# silent ANSWER: it told us nothing, be it for want of an answer or of our rights. A refused connection is not silence:
-# that process is down, and will have had no link since its start.
+# silent ANSWER: true if the peer's state is unknown, because it did not reply or denied access. False for a refused
+# connection: that process is down, and will have had no link when it starts again.
 silent() { [[ $1 != *"Connection refused"* && $1 != *$'\n'role:* && $1 != *[\ ,]myself,* && $1 != *LOADING* ]]; }
 
-# distrust ADDRESS ANSWER: adds a peer whose certificate is not accepted to DISTRUSTED. It is alive, and may hold newer
-# writes. --insecure would get its answer, but also send our password to whoever stands in between. So we wait: clients
-# refuse such a certificate as well, and little is lost by being down.
+# distrust ADDRESS ANSWER: adds a peer with a rejected certificate to DISTRUSTED. It is up and may have newer writes.
+# --insecure would get a reply, but could send our password to an attacker. So we wait. Clients reject such a
+# certificate too, so staying down costs little.
 distrust() { [[ $2 != *"certificate verify failed"* ]] || DISTRUSTED+="${DISTRUSTED:+, }${1/,/:}"; }
 hold_for_certificates() {
     hold 1 "the certificate of $DISTRUSTED is not accepted, and it may hold newer writes; has the certificate ended, or is" \
         "this host's clock wrong? redkeep apply renews certificates, $ANYWAY"
 }
 
-# is_refused: by ANSWERS, more servers refuse our password than accept it. It was changed while this host was away, and so
-# was perhaps the primary.
+# is_refused: true if more servers in ANSWERS reject our password than accept it. The password changed while this host
+# was down, and the primary may have changed too.
 is_refused() {
     local answer count=0
     for answer in "${ANSWERS[@]}"; do
@@ -174,7 +174,7 @@ is_refused() {
     [ "$count" -gt 0 ]
 }
 hold_for_password() {
-    LAST_LINE=-10 # said at each start, whatever was waited for before
+    LAST_LINE=-10 # always log this message
     hold 10 "the other servers refuse this node's password, which was changed while this host was away: clients would write" \
         "to a former primary. redkeep apply repairs the node, or removes it if the deployment has another host now, $ANYWAY"
     exit 1 # the gate is started again, and reads the password that redkeep apply may have written meanwhile
@@ -184,7 +184,7 @@ hold_for_password() {
 
 say() { echo "gate: $*" >&2; }
 
-# The server may start. Remembers under which boot, with which persistence and how long its log was.
+# Lets the server start. Records the boot ID, the persistence mode and the size of the log.
 go() {
     say "$*; starting"
     rm -f gate.waits
@@ -198,22 +198,22 @@ remember() {
     local size=0 state
     [ ! -e server.log ] || size=$(stat -c %s server.log)
     state="$BOOT $PERSISTENCE $size"
-    # its time is that of the last start
+    # The file's modification time records the last start.
     [ -e gate.boot ] && [ "$(<gate.boot)" = "$state" ] && touch gate.boot && return
     echo "$state" >gate.boot
-    # Synced, since a node that looks as if it never started passes.
+    # Sync it: without this file, the next start could pass the gate as a first start.
     sync gate.boot 2>/dev/null
 }
 
-# follow HOST PORT WHY: starts as a replica of that one.
+# follow HOST PORT WHY: starts the server as a replica of HOST:PORT.
 follow() {
     write_role "$1" "$2"
     go "$1:$2 $3: following it"
 }
 
-# write_role [HOST PORT]: the primary of this server from its start on. Until a primary has its newer writes back
-# (gate.returns), applications must not read the old ones. node.conf is replaced whole or not at all: with an empty one, on a
-# full disk, this node would start as a primary with its old data.
+# write_role [HOST PORT]: sets or clears replicaof in node.conf. While a primary recovers newer writes (gate.returns),
+# applications must not read its old data. The file is replaced atomically: if a full disk left it empty, this node
+# would start as a primary with old data.
 write_role() {
     local line text=
     while IFS= read -r line || [ -n "$line" ]; do
@@ -236,7 +236,7 @@ nap() {
 }
 
 LAST_LINE=-10
-# hold SECONDS WHY...: waits, and says why, at most once in 10 s.
+# hold SECONDS WHY...: waits, and logs the reason at most once in 10 s.
 hold() {
     local seconds=$1
     shift
@@ -253,9 +253,9 @@ hold() {
 
 in_time() { [ "$SECONDS" -lt "$WAIT_PEERS" ]; }
 
-# look_at_peers: INFO of all of TARGETS. Sets AHEAD (the replica that is furthest ahead, or empty), AHEAD_OFFSET,
-# NEW_PRIMARY (a peer that is a primary in use), FOLLOWED_BY_PEER (one that only a replica of it can reach) and SILENT (peers
-# that gave no answer, with the reason). Adds to CURRENT.
+# look_at_peers: reads INFO from all TARGETS. Sets AHEAD (the replica that is furthest ahead, or empty), AHEAD_OFFSET,
+# NEW_PRIMARY (a peer that is an active primary), FOLLOWED_BY_PEER (a primary that only its replica can reach) and
+# SILENT (peers that did not answer, with the reason). Adds to CURRENT.
 look_at_peers() {
     local i info offset
     AHEAD='' AHEAD_OFFSET=-1 NEW_PRIMARY='' FOLLOWED_BY_PEER='' SILENT=''
@@ -267,7 +267,7 @@ look_at_peers() {
             CURRENT+=" ${TARGETS[i]%,*} "
         elif is_fenced "${TARGETS[i]}"; then
             [ "$(field role "$info")" = master ] || continue
-            # While this node was away for long, the operator may have gone on with that one.
+            # If this node was down for a long time, the operator may have switched to the fenced server.
             while [ -e gate.fences ] && [ "$(field connected_slaves "$info")" != 0 ] &&
                 [ $(($(date +%s) - $(stat -c %Y gate.fences))) -gt 600 ]; do
                 hold 0.2 "${TARGETS[i]/,/:} accepts writes and has replicas, and this node has writes of its own. To go on with that" \
@@ -300,7 +300,7 @@ look_at_peers() {
 
 # ---------------------------------------------------------------- replication, plain or with Sentinels
 
-# is_replica: by node.conf; sets FOLLOWED to the address of its primary.
+# is_replica: true if node.conf has a replicaof line. Sets FOLLOWED to the address of that primary.
 is_replica() {
     local line
     while IFS= read -r line || [ -n "$line" ]; do
@@ -312,11 +312,11 @@ is_replica() {
     return 1
 }
 
-# was_promoted: the server that we follow by node.conf is a replica of ours. A planned change of the primary (FAILOVER TO)
-# was interrupted after our promotion, before that was written down.
+# was_promoted: true if the primary named in node.conf is now our replica. This means that a switchover (FAILOVER TO)
+# promoted this node and was interrupted before the role was saved.
 #
-# If the engine is still at it, we died before we were promoted. It would promote us now, by the replication ID alone, which
-# an old snapshot has as well, and the other server would copy that. So we end the failover before we start.
+# If the failover is still in progress, this node died before its promotion. The engine checks only the replication
+# ID, so it would promote us with an old snapshot, which the other server would copy. So we abort the failover first.
 was_promoted() {
     local info
     while :; do
@@ -331,10 +331,11 @@ was_promoted() {
     done
 }
 
-# wait_for_switchover: in a switchover with Sentinels the primary first becomes a replica, of 127.0.0.1:1 and then of the
-# candidate (leave.sh and run/steps/sentinelswitchover.py). If we died in between, what our disk holds may be old, and with our
-# promotion all newer writes would be lost. So we wait until the Sentinels name the new primary, and follow that. If no other
-# replica is left, the former primary has every write, and goes on. tests/unit/planning/test_role_change_model.py checks this.
+# wait_for_switchover: in a switchover with Sentinels, the primary first becomes a replica of 127.0.0.1:1, then of the
+# candidate (leave.sh and run/steps/sentinelswitchover.py). If this node died meanwhile, its disk may be outdated, and
+# promoting it would lose the newer writes. So wait until the Sentinels name the new primary, and replicate from it.
+# If no other replica is left, the former primary, which has every write, gets its role back.
+# tests/unit/planning/test_role_change_model.py checks this.
 wait_for_switchover() {
     local info i others again=''
     while :; do
@@ -342,7 +343,7 @@ wait_for_switchover() {
         case $(field role "$info") in
             slave) ;;
             master)
-                # Sentinels that still see it as a replica would promote us beside it. They look every ten seconds.
+                # Sentinels that still see it as a replica would promote us as well. They refresh every ten seconds.
                 [ -n "$again" ] && [ $((SECONDS - again)) -lt 30 ] && look_at_sentinels && [[ $FLAGS == *slave* ]] || return
                 hold 0.2 "the Sentinels do not know yet that ${FOLLOWED/,/:} is the primary again"
                 continue
@@ -378,9 +379,9 @@ wait_for_switchover() {
     done
 }
 
-# look_at_sentinels: sets HEARD (how many know our primary), SAID_HOST and SAID_PORT (the primary by the highest
-# configuration epoch), and FLAGS of all of them, with the role that it last reported to them. For is_alone: CURRENT (hosts
-# that would know of another primary) and WATCHED (the Sentinel of this host has seen our server run).
+# look_at_sentinels: sets HEARD (number of Sentinels that monitor this deployment), SAID_HOST and SAID_PORT (the
+# primary with the highest config epoch), and FLAGS (its flags and last reported role, from all Sentinels). For
+# is_alone: CURRENT (hosts that would report a new primary) and WATCHED (the local Sentinel has seen our server run).
 look_at_sentinels() {
     local sentinel line lines i epoch=-1 protocol='^([$*][0-9]+$|[-+][A-Z]|AUTH failed)'
     local -A entry
@@ -390,7 +391,7 @@ look_at_sentinels() {
     ask_all SENTINEL MASTER "$PRIMARY_NAME"
     for sentinel in "${!TARGETS[@]}"; do
         lines=() entry=()
-        while IFS= read -r line; do # names and values in turn, between the protocol's own lines
+        while IFS= read -r line; do # alternating names and values; skip the RESP framing
             [[ $line =~ $protocol ]] || lines+=("$line")
         done <<<"${ANSWERS[sentinel]}"
         for ((i = 0; i + 1 < ${#lines[@]}; i += 2)); do entry[${lines[i]:-none}]=${lines[i + 1]}; done
@@ -405,8 +406,8 @@ look_at_sentinels() {
     done
 }
 
-# is_alone: so many hosts with Sentinels say nothing that these may have elected another primary meanwhile. A host counts
-# as CURRENT by its Sentinel, or by a server that follows this node.
+# is_alone: true if most Sentinel hosts are unreachable, so they may have elected another primary. A host counts as
+# CURRENT if its Sentinel answers or its server replicates from this node.
 is_alone() {
     local sentinel count=0
     for sentinel in $SENTINELS; do
@@ -432,7 +433,7 @@ gate_replication() {
         if [ "$HEARD" -gt 0 ] && ! is_self "$SAID_HOST" "$SAID_PORT"; then
             FOLLOWED=$SAID_HOST,$SAID_PORT
             wait_for_switchover
-            # As a replica that has never reached it, we could be elected in its place, with what our disk holds.
+            # If we started as a replica that cannot reach this primary, we could be elected with our old data.
             if [ "$(field role "$(ask "$FOLLOWED" INFO replication)")" != master ]; then
                 hold_for_hosts "${FOLLOWED/,/:} is the primary for the Sentinels, and does not answer; it has newer writes"
                 continue
@@ -464,18 +465,18 @@ gate_replication() {
             sync gate.returns 2>/dev/null
             follow "${AHEAD%,*}" "${AHEAD##*,}" "has writes that this node lacks. This node copies them, then is the primary again"
         elif [ -n "$NEW_PRIMARY" ]; then
-            # The operator promoted it. As soon as this node is a primary, the Sentinels make that one copy this node's data.
+            # The operator promoted that server. If this node starts as primary, Sentinels overwrite it with our data.
             hold 0.2 "${NEW_PRIMARY/,/:} accepts writes, which are lost if this node starts as the primary; the Sentinels will" \
                 "name that one ($word); if they do not, have they a quorum, and was its replica-priority 0? $ANYWAY"
         elif [[ $FLAGS == *_down* ]] && in_time; then
-            # Sentinels that have begun go on even if we are back, and a primary that comes back during an election stays
-            # writable for about 10 s afterwards.
+            # Sentinels finish an election even if the primary comes back. That primary then stays writable for about
+            # 10 s.
             hold 0.1 "the Sentinels may be about to elect a primary, until $WAIT_PEERS s have passed"
         elif [ -n "$DISTRUSTED" ]; then
             hold_for_certificates
         elif is_alone && ! { $CERTAIN && $WATCHED; }; then
-            # If only our process died, no write is missing, and our host's Sentinel has watched all the time, then a restart is
-            # no worse than if the process had gone on.
+            # The exception: only our process died, no write is missing, and the local Sentinel was monitoring all the
+            # time. A restart is then no worse than if the process had kept running.
             hold_for_hosts "most hosts do not answer, and may have elected another primary, which has newer writes"
         elif in_doubt; then
             hold 0.2 "no word from replicas that were ahead:${DOUBTED//,/:}"
@@ -487,9 +488,9 @@ gate_replication() {
     done
 }
 
-# An election that began in the instant of our start is not seen before it. Sentinels let a primary that came back in
-# spite of one stay writable for some ten seconds (measured), and what it takes meanwhile is lost: so for a while it is
-# made a replica as soon as they name another primary.
+# The gate cannot see an election that begins just as the server starts. Sentinels leave such a primary writable for
+# about ten seconds (measured), and those writes are lost. So watch the Sentinels for a while, and demote this node as
+# soon as they name another primary.
 watch_elections() {
     while [ "$SECONDS" -lt $((WAIT_PEERS * 3)) ]; do
         look_at_sentinels
@@ -503,24 +504,24 @@ watch_elections() {
     done
 }
 
-# take_back: a primary whose replica had newer writes (gate.returns) copies them, and then is the primary again, since
-# applications know its address. At most one server accepts writes, also if one of them dies and restarts at any point:
-# 1. This node has started as a replica. The other one follows an address where nothing listens, and does so after a restart.
-# 2. The other one becomes the primary, and this node copies its data.
-# 3. The other one accepts no writes any more, as in 1.
-# 4. When this node has every byte, it becomes the primary, and the other one follows it.
+# take_back: a primary copies the newer writes of its replica (gate.returns) and then takes its role back, since
+# applications use its address. At most one server accepts writes, even if either one restarts at any point:
+# 1. This node has started as a replica. The other server replicates from an unused address, also after a restart.
+# 2. The other server becomes the primary, and this node copies its data.
+# 3. The other server stops accepting writes, as in 1.
+# 4. When this node has every byte, it becomes the primary, and the other server its replica.
 # tests/unit/planning/test_role_change_model.py checks this.
 take_back() {
     local me=127.0.0.1,$PORT other mine theirs fenced=''
     exec 4<gate.returns
-    flock 4 # one that was started before the last restart may still run
+    flock 4 # a take_back from before the last restart may still run
     while [ -e gate.returns ]; do
         look_at_replicas
         mine=$(ask "$me" INFO)
         case $(field role "$mine") in
-            master) lead_again && return ;; # we died in that, or redkeep apply was faster
+            master) lead_again && return ;; # lead_again was interrupted, or redkeep apply was faster
             slave) ;;
-            *) silent "$mine" || [ "$SECONDS" -lt 10 ] || return ;; # the server has ended: it goes on beside the next start
+            *) silent "$mine" || [ "$SECONDS" -lt 10 ] || return ;; # the server stopped; resume after its next start
         esac
         case $(field role "$mine"),$(field role "$theirs"),$(field master_host "$theirs"),$(field master_port "$theirs") in
             slave,master,*)
@@ -547,8 +548,8 @@ take_back() {
     done
 }
 
-# look_at_replicas: sets OTHER and THEIRS (the server whose data we copy, and its INFO), and FURTHEST. If there is another
-# primary already, we follow that for good.
+# look_at_replicas: sets `other` and `theirs` (the server that we copy from, and its INFO), and FURTHEST. If a third
+# server is already the primary, makes this node its replica permanently and exits.
 look_at_replicas() {
     local i offset best
     other=$(<gate.returns) theirs='' FURTHEST=$other
@@ -570,7 +571,7 @@ look_at_replicas() {
     done
 }
 
-# lead_again: if we die in between, the next start goes on.
+# lead_again: makes this node the primary again. If this is interrupted, the next start completes it.
 lead_again() {
     local i
     ask "$me" CLIENT PAUSE 1000 WRITE >/dev/null # until the new roles are in the files
@@ -583,14 +584,14 @@ lead_again() {
     say "this node has the newer writes, and is the primary again"
 }
 
-become() { # HOST,PORT and the HOST PORT of its primary, also after a restart
+become() { # SERVER_HOST,PORT PRIMARY_HOST PRIMARY_PORT: runs REPLICAOF there and saves the role
     ask "$1" REPLICAOF "$2" "$3" >/dev/null
     ask "$1" CONFIG REWRITE >/dev/null
 }
 
-# has_all MINE THEIRS: by INFO of both, we have every write of the other server. With the same replication ID the offsets
-# tell: it may have restarted with an older snapshot than ours. Otherwise we must have copied its data since our start; it has
-# restarted, and nothing comes any more.
+# has_all MINE THEIRS: true if the two INFO replies show that we have every write of the other server. With the same
+# replication ID, compare offsets: it may have restarted with an older snapshot than ours. With another ID it has
+# restarted and sends nothing more, so it is enough that we have synced once since our start.
 has_all() {
     local down
     if [ "$(field master_replid "$1")" = "$(field master_replid "$2")" ]; then
@@ -598,13 +599,13 @@ has_all() {
         return
     fi
     down=$(field master_link_down_since_seconds "$1")
-    # never: -1, or since 1970 (Redis 6.0)
+    # A link that was never up shows as -1, or as the time since 1970 (Redis 6.0).
     [ "$(field master_link_status "$1")" = up ] || [[ $down =~ ^[0-9]{1,9}$ ]]
 }
 
-# FAILOVER TO has no time limit any more once the old primary follows the other server. If that one dies just then, no server
-# accepts writes until the failover is ended. The command that began it may be gone (run/steps/switchover.py), so this
-# host does. A server that is only silent gets more time: it may just be slow to take over.
+# The timeout of FAILOVER TO stops applying once the old primary has become a replica. If the candidate dies at that
+# moment, no server accepts writes until the failover is aborted. The Redkeep command (run/steps/switchover.py) may be
+# gone by then, so this host aborts it. A candidate that only times out gets longer, since it may just be slow.
 end_failover() {
     local info since=0
     nap 5
@@ -623,10 +624,10 @@ end_failover() {
     done
 }
 
-# fence_others: the operator made this server the primary because the former one did not answer. That one may only be cut off,
-# and would accept writes again when the network is repaired. As soon as it answers, it becomes a replica of an address where
-# nothing listens; its data stays until redkeep apply makes it follow this node, which ends the fence. gate.fences has the servers that did not answer, also for later starts
-# of this one: what they hold is older.
+# fence_others: the operator promoted this server because the former primary was unreachable. That server may only be
+# cut off, and would accept writes again when the network recovers. As soon as it answers, make it a replica of an
+# unused address. It keeps its data until redkeep apply attaches it to this node, which ends the fence. gate.fences
+# lists the unreachable servers, so that later starts of this node also treat their data as older.
 fence_others() {
     local i left=1 away='' mine
     if [ ! -e gate.fences ]; then
@@ -639,12 +640,12 @@ fence_others() {
     while [ "$left" -gt 0 ]; do
         TARGETS=($(<gate.fences)) left=0
         ask_all INFO replication
-        # asked afterwards: in a switchover this node is a replica before another server is the primary
+        # Check our own role last: in a switchover, this node becomes a replica before another becomes the primary.
         mine=$(ask "127.0.0.1,$PORT" INFO replication)
         case $(field role "$mine") in
             master) touch -c gate.fences ;; # for look_at_peers: when this node was last the primary
             slave) rm -f gate.fences && return ;;
-            *) silent "$mine" || [ "$SECONDS" -lt 10 ] || return ;; # the server has ended: it goes on beside the next start
+            *) silent "$mine" || [ "$SECONDS" -lt 10 ] || return ;; # the server stopped; resume after its next start
         esac
         for i in "${!TARGETS[@]}"; do
             is_self "$(field master_host "${ANSWERS[i]}")" "$(field master_port "${ANSWERS[i]}")" && continue
@@ -659,9 +660,9 @@ is_fenced() { [ -e gate.fences ] && [[ " $(<gate.fences) " == *" $1 "* ]]; }
 
 # ---------------------------------------------------------------- Cluster
 
-# read_own: sets ME, MY_EPOCH and MY_SLOT (one of ours), and KNOWN (our replicas), from the server's own nodes.conf. Fails
-# when this node is no primary with slots. A replica that was just promoted still has its old primary there as a primary,
-# now without slots, for up to a second (measured): such a node counts as our replica, too.
+# read_own: sets ME, MY_EPOCH, MY_SLOT (one of our slots) and KNOWN (our replicas) from nodes.conf. Fails unless this
+# node is a primary with slots. For up to a second after a promotion (measured), the file lists the old primary as a
+# primary without slots. Such a node counts as our replica, too.
 read_own() {
     local line
     ME='' KNOWN=''
@@ -674,7 +675,7 @@ read_own() {
     while read -r -a line; do ! may_follow "$ME" "${line[@]}" || KNOWN+=" ${line[0]}"; done <nodes.conf
 }
 
-# read_view ADDRESS TEXT: one peer's CLUSTER NODES. Adds it to SEEN, VOTERS and REPLICAS, as it shows itself.
+# read_view ADDRESS TEXT: parses a peer's CLUSTER NODES. Adds the peer to SEEN, VOTERS and REPLICAS by its own line.
 read_view() {
     local -a line
     local flags owner_epoch=-1 my_slots=0 size=0 slot myself=''
@@ -700,7 +701,7 @@ read_view() {
     elif [ "${line[3]}" = "$ME" ]; then
         if [[ ${line[2]} == *nofailover* ]]; then BARRED+=("$1"); else REPLICAS+=("$1"); fi
     fi
-    # Slots are lost to a higher epoch only, so a view in which we lost ours to a lower one is older than our own.
+    # Only a higher epoch can take our slots. A view that gives them to a lower epoch is outdated.
     if [ $my_slots = 0 ] && [ "$owner_epoch" -gt "$MY_EPOCH" ]; then SUCCEEDED=true; fi
 }
 
@@ -721,9 +722,9 @@ look_at_cluster() {
     [ -n "$SEEN" ] || MISSING=true
 }
 
-# The voter: our own server, with our own node ID, but without data and closed to clients. When so many primaries went down
-# at once that the rest is no majority, each of their gates would wait for the votes of the others for ever. A voter
-# votes, and no replica can copy its emptiness, since only the gates can log in.
+# The voter is a temporary server with this node's ID, without data and closed to clients. If the running primaries
+# are not a majority, the gates of the others would wait for each other's votes forever. A voter can vote, but no
+# replica can copy its empty data set, since only the gates can authenticate.
 VOTER=0
 start_voter() {
     [ "$VOTER" != 0 ] && kill -0 "$VOTER" 2>/dev/null && return
@@ -782,12 +783,12 @@ ask_for_the_vote() {
     if [ "$votes" -lt $needed ]; then
         UNSETTLED=8 pause=0.5
     elif [ $UNSETTLED != 0 ]; then
-        # A replica that asks too early gets too few votes and asks again only after four node timeouts, so voters that
-        # have just come get the time to link up.
+        # A replica that asks too early gets too few votes, and retries only after four node timeouts. So give new
+        # voters time to connect.
         ((UNSETTLED--))
         pause=0.2
-    elif [ $((SECONDS - LAST_FORCE)) -ge 5 ]; then # the engine gives it up after that (CLUSTER_MF_TIMEOUT)
-        # Shards that elect at the same moment compete for the votes of one epoch: each has its own moment.
+    elif [ $((SECONDS - LAST_FORCE)) -ge 5 ]; then # the engine abandons a failover after 5 s (CLUSTER_MF_TIMEOUT)
+        # Simultaneous elections compete for the votes of one epoch, so each shard uses a different delay.
         if [ $((VOTERS + 1)) -lt "$SIZE" ] || [ "$VOTER" != 0 ]; then
             ms=$((MY_SLOT * 1500 / 16384))
             nap "$((ms / 1000)).$(printf %03d $((ms % 1000)))"
@@ -798,9 +799,9 @@ ask_for_the_vote() {
     hold $pause "$why, $votes answer, $ANYWAY"
 }
 
-# end_moves: takes the marks of slots in the middle of a move out of our nodes.conf. A former primary that goes on with one
-# does so under a new config epoch (SETSLOT NODE; Valkey even by itself, as soon as the giver has let go), and that is
-# higher than the one of the replica that was promoted: it would take the shard back, with what its disk holds.
+# end_moves: removes the migrating and importing marks from nodes.conf. A former primary that completes a move takes a
+# new config epoch (SETSLOT NODE; Valkey does it by itself once the source releases the slot). That epoch is higher
+# than the promoted replica's, so this node would take the shard back with its old data.
 MARKS=' \[[0-9]+-[<>]-[0-9a-f]+\]'
 moving() { grep -Eq "$MARKS" nodes.conf; }
 end_moves() {
@@ -832,7 +833,7 @@ gate_cluster() {
             ask_for_the_vote
             continue
         fi
-        # It answered a moment ago: it was promoted in between, or the machine is overloaded.
+        # The replica answered a moment ago. Either it was promoted since, or its machine is overloaded.
         [ -z "$NEW_PRIMARY" ] || { nap 0.05 && continue; }
         [ -z "$SILENT" ] || doubt "$SILENT"
         TARGETS=("${BARRED[@]}")
@@ -852,7 +853,7 @@ gate_cluster() {
     done
 }
 
-# ---------------------------------------------------------------- here it begins
+# ---------------------------------------------------------------- main
 
 BESIDE=
 [[ ${1-} != --* ]] || { BESIDE=$1 && shift; }
@@ -888,7 +889,7 @@ else
     [ -e gate.boot ] || [ -e dump.rdb ] || [ -e appendonlydir ] || [ -e appendonly.aof ] || go "the first start"
     if is_replica; then
         PRIMARY=$FOLLOWED
-        # left from the time when it got its writes back
+        # Remove the setting left over from take_back.
         [ -e gate.returns ] || ! grep -q ^replica-serve-stale-data node.conf || write_role "${FOLLOWED%,*}" "${FOLLOWED##*,}"
         [ "$MODE" != sentinel ] || wait_for_switchover
         [ "$PRIMARY" = "$FOLLOWED" ] || follow "${FOLLOWED%,*}" "${FOLLOWED##*,}" "is the primary for the Sentinels"

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# leave N: hands the role of node folder N's server over to a replica, before that server is stopped (systemctl stop, a
-# reboot, an upgrade of the package). Writes are held until the replica has all of them, so none is lost.
+# leave N: does a switchover before the server of node folder N stops (systemctl stop, reboot, package upgrade).
+# Writes are paused until the replica has all of them, so none is lost.
 #
-# It ends within LEAVE_SECONDS and always with 0: nothing may block a shutdown. It does nothing for a replica, for a
-# primary without a replica that can take over, in plain replication (there clients know the primary by its address), and
-# where the whole deployment is taken down (BASE/taken-down). In a Cluster, Valkey 9 can do it by itself
-# (shutdown-on-sigterm failover, which Redkeep sets too); it waits for its replicas' acknowledgements of every second.
+# Always exits with 0 within LEAVE_SECONDS: nothing may block a shutdown. Does nothing for a replica, for a primary
+# without a candidate, in standalone mode (clients use the primary's address), or when the whole deployment is being
+# stopped (BASE/taken-down). In a Cluster, Valkey 9 can do this itself (shutdown-on-sigterm failover, which Redkeep
+# also sets), but it waits for acknowledgements that replicas send once per second.
 #
 # Needs bash >= 4.4 and coreutils. Settings are in N/conf/gate.env.
 set -u
@@ -21,7 +21,7 @@ no_successor() {
 
 in_time() { [ "$SECONDS" -lt "$LEAVE_SECONDS" ]; }
 
-# worked REPLY: it says OK, and no error beside the OK of our login.
+# worked REPLY: true if the reply has an OK and no error. An OK alone could be the reply to AUTH.
 worked() {
     local refused='(^|'$'\n'')-?(ERR|NOPERM|NOAUTH|WRONGPASS|NOQUORUM|INPROG|NOGOODSLAVE|LOADING|READONLY|UNKNOWN|AUTH failed)'
     [[ $1 == *OK* && ! $1 =~ $refused ]]
@@ -29,13 +29,13 @@ worked() {
 
 number() { [[ ${1-} =~ ^[0-9]+$ ]] && printf '%s' "$1" || printf 0; }
 
-# am_primary: asks our own server.
+# am_primary: true if this node's server reports being the primary.
 am_primary() {
     MINE=$(ask "$ME" INFO replication)
     [ "$(field role "$MINE")" = master ]
 }
 
-# good_replicas: of TARGETS, those that are replicas of ours with a link, as GOOD (the furthest first) with ANSWERS asked.
+# good_replicas: sets GOOD to our connected replicas among TARGETS, highest offset first. Also sets ANSWERS.
 good_replicas() {
     local i offset best=-1
     GOOD=()
@@ -57,8 +57,8 @@ good_replicas() {
 
 # ---------------------------------------------------------------- Cluster
 
-# read_nodes: from our own CLUSTER NODES: TARGETS (our replicas that are not marked as failing and may be promoted), and
-# how many of all primaries with slots (SIZE) are well (VOTERS).
+# read_nodes: parses our CLUSTER NODES. Sets TARGETS (our healthy replicas that may be promoted), SIZE (number of
+# primaries with slots) and VOTERS (number of those that are healthy).
 read_nodes() {
     local -a line
     local id='' flags address nodes
@@ -95,9 +95,9 @@ leave_cluster() {
 
 # ---------------------------------------------------------------- Sentinel
 
-# find_sentinel: sets SENTINEL to one that has a quorum now. Those of our own host may be on their way out as well, so
-# they come last. The others from the end, since clients ask the first, and the one that makes the failover is the last
-# to say so. As long as any of them is at a failover, another one must not begin.
+# find_sentinel: sets SENTINEL to one that has a quorum now. Local Sentinels come last, since they may be stopping
+# too. The others are tried in reverse order: clients ask the first, and the Sentinel that runs a failover is the last
+# to report it. Waits while any Sentinel has a failover in progress.
 find_sentinel() {
     local candidate answer own='' others=''
     for candidate in $SENTINELS; do
@@ -120,7 +120,7 @@ find_sentinel() {
     done
 }
 
-# equal: every replica of GOOD has every byte of ours.
+# equal: true if every replica in GOOD has caught up with this node.
 equal() {
     local i mine
     mine=$(number "$(field master_repl_offset "$(ask "$ME" INFO replication)")")
@@ -139,7 +139,7 @@ follow() {
     worked "$(ask "$ME" REPLICAOF "${1%,*}" "${1##*,}")" && ask "$ME" CONFIG REWRITE >/dev/null
 }
 
-# The same steps as in run/steps/sentinelswitchover.py, which says why in this order.
+# The same steps as in run/steps/sentinelswitchover.py, which explains their order.
 leave_sentinel() {
     local i tries=0 new=''
     TARGETS=($PEERS)
@@ -148,15 +148,15 @@ leave_sentinel() {
     find_sentinel
     [ -n "$SENTINEL" ] || no_successor "no Sentinel has a quorum for it"
     say "writes are held until ${#GOOD[@]} replicas have them"
-    # Should we be killed here, writes go on after a second and a half.
+    # If this script is killed here, writes resume after 1.5 s.
     worked "$(ask "$ME" CLIENT PAUSE 1500 WRITE)" || no_successor "writes cannot be held"
     trap let_go EXIT
     until equal; do
         ((tries++ < 12)) && in_time || no_successor "the replicas did not catch up in time"
         sleep 0.02
     done
-    # A replica of an address where nothing listens accepts no writes. Whatever becomes of us, no other server is promoted
-    # while this one still accepts some. There is no way back.
+    # A replica of an unused address accepts no writes. So even if this script dies, no other server is promoted while
+    # this one still accepts writes. This step is never undone.
     ask "$ME" CLIENT PAUSE 3000 WRITE >/dev/null
     follow 127.0.0.1,1 || no_successor "it cannot be made a replica"
     trap - EXIT
@@ -171,24 +171,24 @@ leave_sentinel() {
             [ "$(field role "${ANSWERS[i]}")" != master ] || new=${TARGETS[i]}
         done
     done
-    # Writers that wait are told READONLY now, and look for the new primary.
+    # Waiting writers now get READONLY and look up the new primary.
     follow "$new"
     let_go
     say "handed over to ${new/,/:}"
     exit 0
 }
 
-# ---------------------------------------------------------------- here it begins
+# ---------------------------------------------------------------- main
 
 NODE=${1:?usage: leave NODE_FOLDER}
 [[ ${NODE##*/} != sentinel-* ]] || exit 0
 NODE=$(cd "$NODE" && pwd) || exit 0
-# Set when all is taken down; one that was forgotten does not count for long.
+# This file exists while the whole deployment is being stopped. A leftover one expires after ten minutes.
 [ -z "$(find "${NODE%/*}/taken-down" -mmin -10 2>/dev/null)" ] || exit 0
 [ -r "$NODE/conf/gate.env" ] || [ -n "${GATE_SETTINGS_OPEN-}" ] || exit 0
 
 : "${LEAVE_SECONDS:=8}"
-# Whatever hangs, the end comes.
+# Run again under a timeout, in case anything hangs.
 if [ -z "${LEAVE_WATCHED-}" ]; then
     LEAVE_WATCHED=yes LEAVE_SECONDS=$LEAVE_SECONDS timeout -k 1 "$((LEAVE_SECONDS + 2))" "$BASH" "$SELF" "$NODE"
     exit 0
@@ -199,7 +199,7 @@ open_settings
 ASK_SECONDS=1
 ME=127.0.0.1,$PORT
 if ! am_primary; then
-    # After a change of roles all links are made anew, and none of them would be accepted.
+    # A role change reconnects all replication links, and each would fail the certificate check.
     [[ $MINE != *"certificate verify failed"* ]] || no_successor "certificates are not accepted; redkeep apply renews them"
     exit 0
 fi

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# supervise N COMMAND...: keeps the server of node folder N running where there is no systemd (this machine, demos).
+# supervise N COMMAND...: keeps the server of node folder N running without systemd (local deployments, demos).
 #
-# Returns as soon as the supervisor stands on its own. That one runs the gate, then COMMAND in N/data, and both again
-# when the server ends: after a second, after longer (5 s at most) while it does not stay up. TERM to the process in
-# N/data/supervisor.pid runs `leave` (a primary hands over), ends the server (KILL after 20 s) and the supervisor. What happens is in N/data/supervisor.log.
+# Returns as soon as the supervisor has detached. The supervisor runs the gate, then COMMAND in N/data. When the
+# server exits, it repeats both after 1 s, or up to 5 s if the server keeps failing. It logs to N/data/supervisor.log.
+# On TERM (its ID is in N/data/supervisor.pid) it runs `leave`, stops the server (KILL after 20 s) and exits.
 #
 # Needs bash, coreutils, and util-linux (flock, setsid).
 set -u
@@ -16,10 +16,10 @@ CRASHED=${GATE%/*}/crashed
 shift
 mkdir -p "$NODE/data" && cd "$NODE/data" || exit 1
 
-# note FILE PROCESS: the file always has a whole number, the one before or this one.
+# note FILE PROCESS: writes a pid file atomically.
 note() { echo "$2" >"$1.new" && mv -f "$1.new" "$1"; }
 
-# The lock is the supervisor's, held by an open file: it ends with the process, and pid files may be as stale as they like.
+# The supervisor holds the lock through an open file. The lock ends with the process, so stale pid files do no harm.
 if [ "${SUPERVISOR_STARTS-}" != "$NODE" ]; then
     exec 9>>supervisor.lock
     if ! flock -n 9; then
@@ -27,7 +27,7 @@ if [ "${SUPERVISOR_STARTS-}" != "$NODE" ]; then
         exit 1
     fi
     SUPERVISOR_STARTS=$NODE setsid "$BASH" "${BASH_SOURCE[0]}" "$NODE" "$@" </dev/null >>supervisor.log 2>&1 &
-    note supervisor.pid $! # in the background, setsid keeps the process that it is
+    note supervisor.pid $! # in the background, setsid does not fork, so $! is the supervisor
     exit 0
 fi
 unset SUPERVISOR_STARTS
@@ -35,7 +35,7 @@ unset SUPERVISOR_STARTS
 say() { printf '%(%F %T)T supervise: %s\n' -1 "$*" >&2; }
 
 CHILD=0
-# run COMMAND...: in a process that we can end while we wait for it, and without our lock.
+# run COMMAND...: runs it as a child that does not inherit the lock and that can be stopped while we wait.
 run() {
     "$@" 9>&- &
     CHILD=$!
@@ -66,7 +66,7 @@ stop() {
 }
 trap stop TERM INT HUP
 
-# A server that lost its supervisor goes on: watch it until it ends. It is known by its folder, since numbers are reused.
+# A server may outlive its supervisor: wait until it exits. Check its working directory, since pids are reused.
 if [ -e server.pid ] && CHILD=$(<server.pid) && [ -n "$CHILD" ] && [ "/proc/$CHILD/cwd" -ef . ]; then
     say "the server already runs as process $CHILD"
     while kill -0 "$CHILD" 2>/dev/null; do nap 0.2; done

@@ -3,7 +3,7 @@
 
 SELF=${BASH_SOURCE[0]}
 
-# One request in the server's protocol, at the end of REQUESTS.
+# Appends one command in RESP format to REQUESTS.
 request() {
     local word text
     printf -v text '*%d\r\n' $#
@@ -14,9 +14,9 @@ request() {
     done
 }
 
-# converse HOST PORT COMMAND...: the raw reply as REPLY, by nothing but this shell; no process is started. It may wait for a
-# connection for as long as the kernel does, so another program has to give up. What is no request makes the other side hang up:
-# a Valkey Sentinel knows no QUIT.
+# converse HOST PORT COMMAND...: sets REPLY to the raw reply, without starting a process. Connecting blocks until the
+# kernel gives up, so the caller needs its own timeout. A final invalid request makes the server disconnect, because a
+# Valkey Sentinel has no QUIT.
 converse() {
     local fd REQUESTS=
     REPLY=
@@ -31,8 +31,8 @@ converse() {
     REPLY=${REPLY%-ERR Protocol error*}
 }
 
-# gate --ask HOST PORT COMMAND...: the raw reply, for engines without a command-line client. A process of its own, since
-# bash can connect but not give up: `timeout` ends it.
+# gate --ask HOST PORT COMMAND...: prints the raw reply, for engines without a command-line client. Runs as a separate
+# process under `timeout`, since bash has no connect timeout.
 if [ "${1-}" = --ask ]; then
     shift
     converse "$@" || exit 1
@@ -40,7 +40,7 @@ if [ "${1-}" = --ask ]; then
     exit
 fi
 
-# ask HOST,PORT COMMAND...: the reply as lines, or the reason why there is none. Passwords travel in the environment.
+# ask HOST,PORT COMMAND...: prints the reply as lines, or the error. Passwords are passed in the environment.
 ask() {
     local host=${1%,*} port=${1##*,}
     shift
@@ -53,7 +53,7 @@ ask() {
     fi | tr -d '\r'
 }
 
-# ask_all COMMAND...: asks all of TARGETS at once; ANSWERS in the same order.
+# ask_all COMMAND...: sends the command to all TARGETS in parallel. Sets ANSWERS, in the same order.
 ask_all() {
     local target fd fds=() text
     ANSWERS=()
@@ -69,7 +69,7 @@ ask_all() {
     done
 }
 
-# field NAME TEXT: a value of INFO.
+# field NAME TEXT: prints a field of INFO.
 field() {
     local rest=${2#*$'\n'"$1":}
     [ "$rest" = "$2" ] || printf '%s' "${rest%%$'\n'*}"
@@ -89,15 +89,15 @@ has_slots() { # FIELDS OF A LINE OF CLUSTER NODES
     return 1
 }
 
-# may_follow ID FIELDS OF A LINE OF NODES.CONF: a replica of the primary ID, or a primary without slots, which a replica
-# of ours may still be called there.
+# may_follow ID FIELDS OF A LINE OF NODES.CONF: true for a replica of the primary ID. Also true for a primary without
+# slots, since nodes.conf may still list one of our replicas that way.
 may_follow() {
     [ "${5-}" != "$1" ] || return 0
     [[ ,${4-}, == *,master,* && ,${4-}, != *,myself,* ]] && ! has_slots "${@:2}"
 }
 
-# open_settings WORD...: reads N/conf/gate.env. As root only as far as that, which the service's user need not be able to
-# read; then the hook starts anew as that user, with the same WORDs and the file open.
+# open_settings WORD...: reads N/conf/gate.env, which the service user may be unable to open. So root only opens the
+# file, and then runs the hook again as that user, with the same WORDs and the open file.
 open_settings() {
     local owner group text=
     if [ -z "${GATE_SETTINGS_OPEN-}" ]; then
