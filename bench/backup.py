@@ -18,9 +18,16 @@ import time
 from pathlib import Path
 from typing import Any
 
+from tests.live.backup.test_backup import (
+    Store,
+    base,
+    flush,
+    run_backup_script,
+    scheduled_backup,
+    with_backups,
+)
 from tests.live.servers import available
 from tests.live.site import Site
-from tests.live.test_backup import Store, base, flush, run_backup_script, scheduled_backup, with_backups
 
 _VALUE = 1000
 

@@ -16,10 +16,10 @@ import tempfile
 import time
 from pathlib import Path
 
+from tests.live.backup.test_backup import Store, run_backup_script, with_backups
+from tests.live.backup.test_backup_writes import Writes, at, flush, keys, resync_replicas, shards_of
 from tests.live.servers import available
 from tests.live.site import Site
-from tests.live.test_backup import Store, run_backup_script, with_backups
-from tests.live.test_backup_writes import Writes, at, flush, keys, resync_replicas, shards_of
 
 
 def rewrite(site: Site) -> None:

@@ -1,4 +1,4 @@
-"""Writes docs/commands.md and docs/findings.md from the code; with ``--picture``, also docs/demo.svg from a run of the demo."""
+"""Writes docs/commands.md and docs/findings.md; with ``--picture``, also docs/demo.svg from a run of the demo."""
 
 from __future__ import annotations
 
@@ -34,7 +34,9 @@ def findings() -> str:
     lines = ["# Findings", "", "Written by `make docs` from the rules of `redkeep check`.", ""]
     lines += ["| finding | usual severity | meaning |", "|---|---|---|"]
     for name, rule in sorted(RULES.items()):
-        lines.append(f"| [{name}](../src/redkeep/pages/en/{name}.md) | {rule.severity} | {page(name).summary} |")
+        lines.append(
+            f"| [{name}](../src/redkeep/pages/en/{name}.md) | {rule.severity} | {page(name).summary} |"
+        )
     return "\n".join(lines) + "\n"
 
 

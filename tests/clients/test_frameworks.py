@@ -189,7 +189,7 @@ def test_hello_clear_and_failover(projects: tuple[Project, ...], kind: str, tmp_
             until(
                 lambda: all(p.healthy(since[n]) for n, p in programs.items()),
                 lambda: (
-                    f"work by { ({n: p.lines[-3:] for n, p in programs.items() if not p.well(since[n])}) }"
+                    f"work by { ({n: p.lines[-3:] for n, p in programs.items() if not p.healthy(since[n])}) }"
                 ),
             )
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from .demands import why_unavailable
 from .errors import LabError, LabUnavailable
 from .facts import CLIENT, CLIENT_ADDRESS, DEFAULT_HOSTS, Host
 from .lab import Lab
+from .requirements import why_unavailable
 
 __all__ = [
     "CLIENT",

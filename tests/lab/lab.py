@@ -25,13 +25,13 @@ from typing import Any, Self, TypeVar
 from . import cgroups, keeper
 from .bases import base_of, layer_of, prepare, repository_of
 from .clock import set_clock
-from .demands import why_unavailable
 from .errors import LabError, LabUnavailable
 from .facts import CLIENT, DEFAULT_HOSTS, INTERNET, PACKAGE_SERVER, Host, hosts_of
 from .faults import DiskFaults, NetworkFaults
 from .machine import Machine
 from .namespaces import call_in_network, network, network_path, within_lab, within_network
 from .network import Network
+from .requirements import why_unavailable
 from .ssh import Ssh
 
 T = TypeVar("T")

@@ -84,7 +84,7 @@ def test_deleting_the_local_folder_changes_nothing(fresh_lab: LabFactory, tmp_pa
     assert site.apply()["steps"] == []
 
 
-@pytest.mark.long  # tests/live/test_engines_tarball.py builds every time
+@pytest.mark.long  # tests/live/engines/test_engines_tarball.py builds every time
 @pytest.mark.timeout(1200)
 def test_built_from_a_tarball_on_the_host(fresh_lab: LabFactory, tmp_path: Path) -> None:
     archive = redislite("6.2.912183")

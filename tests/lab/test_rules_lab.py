@@ -15,7 +15,7 @@ from redkeep.model.finding import Finding
 
 from . import Lab
 from .conftest import LabFactory
-from .doctoring import examined
+from .doctoring import run_doctor
 from .site import Site, eventually, unit
 
 HOSTS = ("a11", "a12", "a13")
@@ -155,7 +155,7 @@ def debian(site: Site) -> Iterator[Site]:
 
 class TestDebiansOwnService:
     def look(self, site: Site, folder: Path) -> list[Finding]:
-        return examined(site.lab, ["a11", "a12"], 6379, PASSWORD, where="a13", keys=folder / "known_hosts")
+        return run_doctor(site.lab, ["a11", "a12"], 6379, PASSWORD, where="a13", keys=folder / "known_hosts")
 
     def test_restart_rollback(self, debian: Site, tmp_path: Path) -> None:
         found = only(self.look(debian, tmp_path), "restart-rollback")

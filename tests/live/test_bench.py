@@ -18,9 +18,9 @@ import pytest
 
 import redkeep.bench
 from tests.cli import Redkeep
-from tests.live.public import in_public_network, needs_network
+from tests.live.doctor.test_check_from import remote_host
+from tests.live.netns import in_public_network, needs_network
 from tests.live.servers import Binary, Server, available, running
-from tests.live.test_check_from import remote_host
 
 pytestmark = pytest.mark.live
 

@@ -16,9 +16,9 @@ import redis.cluster
 
 from redkeep.run.pki import RENEW_BEFORE, VALID, Pki, certificate_names
 from redkeep.run.vault import Vault
-from tests.live.doctor import doctor
+from tests.live.doctor.diagnosis import doctor
+from tests.live.doctor.fixes import run_fix
 from tests.live.servers import Binary, Server, available, free_port, running, until
-from tests.live.typed import run_fix
 
 pytestmark = pytest.mark.live
 

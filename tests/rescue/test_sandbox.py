@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.rescue.cage import MEMORY
+from redkeep.rescue.isolation import MEMORY
 from redkeep.rescue.sandbox import chown_to_user, start
 from tests.rescue import disks
 

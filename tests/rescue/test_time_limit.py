@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from redkeep.rescue.disk.mounted import directory_tree
-from redkeep.rescue.inspection import looking
-from redkeep.rescue.inspection.looking import DiskScan, Index
+from redkeep.rescue.inspection import diskscan
+from redkeep.rescue.inspection.diskscan import DiskScan, Index
 from redkeep.rescue.survey import try_section
 from tests.cli import Redkeep
 from tests.rescue import victim
@@ -55,7 +55,7 @@ def test_a_file_that_takes_too_long_is_named_and_left_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Uses a regular expression that never finishes, as a future reader might."""
-    monkeypatch.setattr(looking, "SECONDS", 0.5)
+    monkeypatch.setattr(diskscan, "SECONDS", 0.5)
     for name, text in {"a": "fine", "b": "a" * 60 + "!", "c": "fine"}.items():
         (tmp_path / name).write_text(text)
     look = DiskScan(directory_tree(tmp_path), Index())

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from statistics import median
 from typing import Any
 
+from redkeep.cli.htmlreport import Html, page
 from redkeep.cli.output import clean, wrapped
-from redkeep.cli.page import Html, page
 from redkeep.model.sizes import human
 
 _METRICS = {

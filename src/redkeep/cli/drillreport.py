@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from html import escape
 from typing import Any
 
-from redkeep.cli.page import Html, page
+from redkeep.cli.htmlreport import Html, page
 
 #: Mode -> (outage in seconds after kill -9 of a primary, default cluster-node-timeout or down-after-milliseconds).
 #: Measured with the defaults of Redis 7.0.15 on one machine, with a client writing every millisecond.

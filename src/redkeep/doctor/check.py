@@ -20,7 +20,7 @@ from redkeep.model.values import Value
 from redkeep.observe.routes import Visitors
 from redkeep.observe.vantages import HostSelection, VantagePoints, vantage_points
 from redkeep.observe.visits import Visitor, visitor_for
-from redkeep.planning.evidence.handouts import advertised_addresses
+from redkeep.planning.evidence.advertised import advertised_addresses
 from redkeep.planning.evidence.trust import PasswordPolicy
 
 if TYPE_CHECKING:
@@ -171,8 +171,8 @@ async def of_file(spec: Spec, file: Path, access: Access, approve: Approve) -> A
         async with vantage_points(wanted, accept) as points:
             yield CheckSource(lambda: examine_adopted(spec, file, access, points), points, spec)
         return
+    from redkeep.run.checkup import survey
     from redkeep.run.opening import open_deployment
-    from redkeep.run.ownsurvey import survey
     from redkeep.run.removed import contact_removed
 
     if access.machines:

@@ -10,7 +10,7 @@ from dataclasses import field
 from typing import TYPE_CHECKING, Any
 
 from redkeep.doctor.check import CheckSource
-from redkeep.doctor.repairs import Case, MachineRepair, Repair, Secret, machine_repairs, repairs, steps
+from redkeep.doctor.repairs import MachineRepair, Repair, RepairInput, Secret, machine_repairs, repairs, steps
 from redkeep.doctor.repairs.base import ServerCommand
 from redkeep.doctor.rules import CheckResult
 from redkeep.doctor.rules.logins import ReplicaLogin
@@ -42,7 +42,7 @@ _REWRITE: ServerCommand = ("CONFIG", "REWRITE")
 class RepairContext(Value):
     """What was observed, how to connect to nodes, and the repair of each step."""
 
-    case: Case
+    case: RepairInput
     visitor: Visitor
     repairs: Mapping[str, Repair | MachineRepair]
     emit: Emit
@@ -209,7 +209,7 @@ def _plan_repairs(
     if login is not None and login.password and len(set(visitor.logins.values())) == 1:
         given = ReplicaLogin("" if login.user == "default" else login.user, login.password)
     here = source.spec is not None and source.spec.is_local
-    case = Case(
+    case = RepairInput(
         checkup, checked.report.findings, given, visitor.policy, visitor.named, visitor.own_ca, is_here=here
     )
     plan, by_id = steps(case, [*repairs(case), *machine_repairs(case)])

@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from redkeep.clients import find
-from redkeep.drill import clientprograms, drilling
+from redkeep.drill import clientprograms, targeting
 from redkeep.drill.clientprograms import BuiltProgram
 from redkeep.drill.clientwatch import client_load, remove_keys
-from redkeep.drill.faulting import PreparedFault, drop_connections, prepare
+from redkeep.drill.inject import PreparedFault, drop_connections, prepare
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.meter.load import Lane, Load, audit
 from redkeep.model.drill import (
@@ -37,8 +37,8 @@ from redkeep.model.events import Approval, Approve, Emit, Note
 from redkeep.model.values import Value
 from redkeep.run import drillrecord, measure
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.eventlog import EventLog, record_events
 from redkeep.run.opening import open_deployment
-from redkeep.run.watching import EventLog, record_events
 from redkeep.usecases import client as settings
 
 if TYPE_CHECKING:
@@ -73,9 +73,9 @@ async def drill(
 
     Raises ``RefusedError`` if drills are not allowed, or if the deployment is unhealthy or would not recover.
     """
-    drilling.check_allowed(spec, str(file))
+    targeting.check_allowed(spec, str(file))
     if options.groups:
-        drilling.parse_groups(options.groups, [h.name for h in spec.hosts])
+        targeting.parse_groups(options.groups, [h.name for h in spec.hosts])
     async with (
         _build_client(spec, file, options.client, approve, emit) as client,
         open_deployment(spec, file, keep=False, approve=approve, base=base) as deployment,
@@ -169,15 +169,15 @@ async def _crashes_allowed(deployment: Deployment) -> AsyncIterator[None]:
 def _target(deployment: Deployment, state: State, kind: FaultKind, options: DrillOptions) -> FaultTarget:
     """Chooses the target for one run. ``--target shard 1`` means the current primary, which a failover changes."""
     if kind == "partition" and options.groups:
-        groups = drilling.parse_groups(options.groups, [h.name for h in deployment.spec.hosts])
-        target = drilling.partition_target(
+        groups = targeting.parse_groups(options.groups, [h.name for h in deployment.spec.hosts])
+        target = targeting.partition_target(
             groups, state.desired, state.observed, deployment.placement, hold=options.hold
         )
     else:
-        target = drilling.choose_target(
+        target = targeting.choose_target(
             kind, state.desired, state.observed, wanted=options.target, hold=options.hold
         )
-    drilling.check_survivable(target, state.desired, state.observed, deployment.placement)
+    targeting.check_survivable(target, state.desired, state.observed, deployment.placement)
     return target
 
 

@@ -16,7 +16,7 @@ from redkeep.keys.copying import copy, copy_functions, copy_keys
 from redkeep.keys.primaries import Primaries, primaries_of_file
 from redkeep.keys.scanning import BATCH_KEYS
 from redkeep.migrate.migration import NO_WRITES
-from redkeep.migrate.proof import diff_keys
+from redkeep.migrate.verify import diff_keys
 from redkeep.model.events import Note
 from redkeep.wire import replies
 

@@ -14,9 +14,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from redkeep.errors import EngineError, RefusedError
-from redkeep.migrate.asking import confirm_cutover
 from redkeep.migrate.bycopy import allow_writes, copy_all, copy_last
-from redkeep.migrate.following import (
+from redkeep.migrate.confirm import confirm_cutover
+from redkeep.migrate.intocluster import restore_cluster
+from redkeep.migrate.migration import NO_WRITES, Sides, open_sides, replication
+from redkeep.migrate.oldsentinels import disable_failover, enable_failover
+from redkeep.migrate.replicate import (
     MigrationResult,
     compare_sides,
     promote,
@@ -25,17 +28,14 @@ from redkeep.migrate.following import (
     stop_monitoring,
     wait_for_sync,
 )
-from redkeep.migrate.intocluster import restore_cluster
-from redkeep.migrate.migration import NO_WRITES, Sides, open_sides, replication
-from redkeep.migrate.oldsentinels import disable_failover, enable_failover
-from redkeep.migrate.tls import local_addresses, new_address, open_tunnels
-from redkeep.migrate.wayback import (
+from redkeep.migrate.rollback import (
     can_full_sync,
     incompatibility,
     replicate_from_new,
     replication_login,
     save_old_config,
 )
+from redkeep.migrate.tls import local_addresses, new_address, open_tunnels
 from redkeep.model.engine import Capability
 from redkeep.model.events import Approve, Emit
 from redkeep.model.files import RemoteFile

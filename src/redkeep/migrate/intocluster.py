@@ -1,7 +1,7 @@
 """Migration into a Cluster: one server replicates from the old one, and has all hash slots until the others join.
 
 Cluster mode refuses REPLICAOF. But a server replicates from the primary named in its ``nodes.conf``, even one outside
-any Cluster. This is undocumented, so ``tests/live/test_migrate.py`` tests it with every engine.
+any Cluster. This is undocumented, so ``tests/live/migrate/test_migrate.py`` tests it with every engine.
 """
 
 from __future__ import annotations

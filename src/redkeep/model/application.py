@@ -16,8 +16,8 @@ from redkeep.errors import UsageError
 from redkeep.model.commands import allowed, commands, members
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.hostspec import SpecModel
-from redkeep.model.specfile import Problem
 from redkeep.model.specproblems import BadValue, Conflicts, did_you_mean
+from redkeep.model.specyaml import Problem
 
 #: @dangerous covers commands that are slow, erase data, or manage the server. We allow those that only affect data,
 #: and those that client libraries use to find a node's role and to list their workers.

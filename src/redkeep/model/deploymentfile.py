@@ -10,8 +10,8 @@ from pydantic import BaseModel, ValidationError
 from redkeep.model.hostspec import LOCAL
 from redkeep.model.spec import Spec
 from redkeep.model.specchecks import conflicts
-from redkeep.model.specfile import Problem, read
 from redkeep.model.specproblems import problems_of
+from redkeep.model.specyaml import Problem, read
 
 
 def _known_keys(part: Any, place: str = "") -> Iterator[tuple[str, list[str]]]:

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictInt, StrictStr, model_validator
 
-from redkeep.model import ownsettings, specparts
+from redkeep.model import managedsettings, specparts
 from redkeep.model.application import Application
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.hostspec import LOCAL, HostSpec, Name, SpecModel
@@ -149,7 +149,8 @@ class Spec(SpecModel):
         default=None, description="Where redkeep watch sends messages when clients cannot write."
     )
     settings: Annotated[
-        Mapping[str, str], BeforeValidator(ownsettings.validate, json_schema_input_type=dict[str, str | int])
+        Mapping[str, str],
+        BeforeValidator(managedsettings.validate, json_schema_input_type=dict[str, str | int]),
     ] = Field(
         default={},
         description="Further server settings, as in redis.conf, except those that Redkeep manages.",

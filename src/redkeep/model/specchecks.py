@@ -9,7 +9,7 @@ from math import ceil
 
 from redkeep.model.hostspec import HostSpec
 from redkeep.model.spec import Spec
-from redkeep.model.specfile import Path, Problem
+from redkeep.model.specyaml import Path, Problem
 
 
 def conflicts(spec: Spec) -> Iterator[Problem]:

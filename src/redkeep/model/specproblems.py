@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from redkeep.model.specfile import Path, Problem
+from redkeep.model.specyaml import Path, Problem
 
 #: Below these keys a value may be a secret by mistake, and is never repeated in a message.
 _SECRET = ("passwords",)

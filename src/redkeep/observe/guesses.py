@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from redkeep.model.checkup import Details, Node, Visit
 from redkeep.model.topology import Address, NodeView
 from redkeep.observe.visits import NodeReport
-from redkeep.planning.evidence.handouts import AdvertisedAddress
+from redkeep.planning.evidence.advertised import AdvertisedAddress
 from redkeep.planning.evidence.trust import is_loopback
 
 #: A broken or hostile server may invent Sentinels.

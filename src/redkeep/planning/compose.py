@@ -24,7 +24,7 @@ from redkeep.planning.hostfiles.gate import (
 from redkeep.planning.hostfiles.layout import Layout, NodePaths
 from redkeep.planning.identity import Identity
 from redkeep.planning.placing.addresses import AddressPlan, removed_host_addresses
-from redkeep.planning.placing.lineup import Lineup
+from redkeep.planning.placing.membership import Lineup
 from redkeep.planning.placing.placement import PlacedNode, Placement
 from redkeep.planning.placing.secgroup import firewall
 

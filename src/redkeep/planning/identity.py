@@ -15,7 +15,7 @@ from redkeep.model.topology import BUS_OFFSET, HostFacts, Observed, Role, Unreac
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired
 from redkeep.planning.placing.addresses import AddressPlan, NetworkDecisions, removed_host_addresses
-from redkeep.planning.placing.lineup import HostEntry, Lineup, StoredMembership
+from redkeep.planning.placing.membership import HostEntry, Lineup, StoredMembership
 from redkeep.planning.placing.placement import host_of, port_of
 from redkeep.planning.upgrade import check_upgrade
 

@@ -12,8 +12,8 @@ from dataclasses import replace
 
 from redkeep.model.plan import Step
 from redkeep.model.topology import Observed
-from redkeep.planning.departure import successors
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.removal import successors
 from redkeep.planning.switchover import is_primary, obstacles, replicas_of, switchover_step
 
 

@@ -21,7 +21,7 @@ from redkeep.model.topology import HostFacts, NodeView, Observed, Role, Unreacha
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.evidence.trust import is_loopback
 from redkeep.planning.hostfiles.acl import APP, acl_changes, open_to_all
-from redkeep.planning.placing.lineup import ObservedRole, StoredMembership
+from redkeep.planning.placing.membership import ObservedRole, StoredMembership
 from redkeep.planning.rolling import rolling_restart
 from redkeep.planning.switchover import PrimaryChange, is_primary, switchover_step
 

@@ -10,12 +10,12 @@ from typing import Any
 
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.model.events import Emit
-from redkeep.rescue.cage import run_isolated
 from redkeep.rescue.disk.helperhost import absolute
 from redkeep.rescue.disk.source import refuse_inside
+from redkeep.rescue.isolation import run_isolated
+from redkeep.rescue.output import write_atomic
 from redkeep.rescue.rebuild.deployments import deployments
 from redkeep.rescue.rebuild.document import RebuildPaths, rebuild, redis_settings
-from redkeep.rescue.workplace import write_atomic
 from redkeep.usecases.init import parse_host
 
 #: Scripts for the clouds' command-line tools, stored in ``runbooks/``.

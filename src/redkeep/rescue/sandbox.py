@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.keys import syscalls
-from redkeep.rescue.cage import MEMORY
+from redkeep.rescue.isolation import MEMORY
 
 _PROGRAMS = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/lib32", "/libx32")
 #: Limit on processes and threads. It counts per user, so it is set only for a dedicated user.

@@ -14,13 +14,13 @@ from redkeep.rescue.disk.source import Evidence, open_evidence
 from redkeep.rescue.disk.tree import text_of
 from redkeep.rescue.inspection.applications import applications
 from redkeep.rescue.inspection.databases import databases
+from redkeep.rescue.inspection.diskscan import DiskScan, TooLong, index
 from redkeep.rescue.inspection.docker import containers
-from redkeep.rescue.inspection.looking import DiskScan, TooLong, index
 from redkeep.rescue.inspection.redis import redis
 from redkeep.rescue.inspection.sites import apache_sites, sites
 from redkeep.rescue.inspection.system import services, system
 from redkeep.rescue.intrusion.signs import signs
-from redkeep.rescue.nottaken import not_taken
+from redkeep.rescue.skipped import not_taken
 
 #: A section is abandoned after this many files time out.
 _MAX_TIMEOUTS = 5

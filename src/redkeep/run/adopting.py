@@ -15,7 +15,7 @@ from redkeep.model.process import ProcessFacts
 from redkeep.model.topology import HostFacts, NodeView, Unreachable
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.layout import Layout, NodePaths
-from redkeep.planning.placing.lineup import Lineup
+from redkeep.planning.placing.membership import Lineup
 from redkeep.planning.placing.placement import host_of
 from redkeep.run.fleet import Fleet
 from redkeep.wire.replies import info

@@ -32,7 +32,7 @@ from redkeep.planning.identity import (
     without_old_servers,
 )
 from redkeep.planning.placing.addresses import AddressPlan, TlsDecision, addresses, decide_tls
-from redkeep.planning.placing.lineup import Lineup, ObservedRole, lineup, observed_roles
+from redkeep.planning.placing.membership import Lineup, ObservedRole, lineup, observed_roles
 from redkeep.planning.placing.networks import with_network_zones
 from redkeep.planning.placing.placement import Placement, host_of
 from redkeep.planning.provision import gone

@@ -15,7 +15,7 @@ from redkeep.hosts.sessions import Sessions, connect, key_question, refuse_adopt
 from redkeep.model.events import Approve
 from redkeep.model.spec import Spec
 from redkeep.planning.hostfiles.quoting import check_secret
-from redkeep.planning.placing.lineup import lineup
+from redkeep.planning.placing.membership import lineup
 from redkeep.run.deployment import Deployment
 from redkeep.run.fleet import Fleet, layout_for
 from redkeep.run.hostrecord import refresh

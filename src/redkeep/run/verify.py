@@ -18,8 +18,8 @@ from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.acl import APP
+from redkeep.planning.quorum import vote_faults
 from redkeep.planning.switchover import is_primary
-from redkeep.planning.votes import vote_faults
 from redkeep.run.deployment import Deployment, State
 from redkeep.wire.client import Client, Login
 

@@ -15,8 +15,8 @@ from redkeep.model.plan import Plan
 from redkeep.model.spec import Spec
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
+from redkeep.planning.capacity import evictions, memory_overflows
 from redkeep.planning.cluster import forget_rejoined
-from redkeep.planning.departure import check_departure
 from redkeep.planning.identity import check_identity
 from redkeep.planning.placing.safety import (
     check_firewall,
@@ -25,16 +25,16 @@ from redkeep.planning.placing.safety import (
     vulnerable_engine,
 )
 from redkeep.planning.placing.survival import refusal
-from redkeep.planning.room import evictions, memory_overflows
+from redkeep.planning.planner import plan as whole_plan
+from redkeep.planning.removal import check_departure
 from redkeep.planning.switchover import replica_to_promote
 from redkeep.planning.takeover import check_takeover, final_switchover
 from redkeep.planning.upgrade import check_upgrade
-from redkeep.planning.whole import plan as whole_plan
 from redkeep.run import members
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.lock import require_free
-from redkeep.run.moving.traffic import MoveState
+from redkeep.run.moving.state import MoveState
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import check_adopted, check_hosts, require_majority
 from redkeep.run.removed import ReachedHosts, contact_removed

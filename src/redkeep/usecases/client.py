@@ -7,7 +7,7 @@ from typing import Any
 
 from redkeep import clients
 from redkeep.clients import ClientFacts, Library, SettingsFile
-from redkeep.clients.pace import client_timeouts
+from redkeep.clients.timeouts import client_timeouts
 from redkeep.errors import RefusedError
 from redkeep.model.events import Approve
 from redkeep.model.spec import Spec

@@ -26,8 +26,8 @@ from redkeep.run.adopting import REPLACE_LIMIT, stop_old_script
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import duplicate_hosts
-from redkeep.run.steps.departure import remove_units_script, remove_user_script
 from redkeep.run.steps.processes import stop_supervised
+from redkeep.run.steps.removal import remove_units_script, remove_user_script
 
 
 class DestroyResult(Value):

@@ -12,20 +12,20 @@ from redkeep.model.finding import Finding
 from redkeep.model.topology import Role, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.applications import application_changes
-from redkeep.planning.departure import check_departure, left_behind
+from redkeep.planning.capacity import check_room, evictions, memory_overflows
 from redkeep.planning.hostfiles.acl import publishing_note
 from redkeep.planning.identity import check_identity, identities, stored_membership
-from redkeep.planning.leveling import TransferSize, sync_size, total_move_size
 from redkeep.planning.placing.networks import with_network_zones
 from redkeep.planning.placing.placement import unused_hosts
 from redkeep.planning.placing.safety import check_firewall, check_passwordless
 from redkeep.planning.placing.secgroup import InboundRule, open_to_all, security_group_rules
 from redkeep.planning.placing.survival import Survival, refusal, survives
-from redkeep.planning.room import check_room, evictions, memory_overflows
+from redkeep.planning.planner import plan as whole_plan
+from redkeep.planning.removal import check_departure, left_behind
+from redkeep.planning.scaling import TransferSize, sync_size, total_move_size
 from redkeep.planning.switchover import suggestions
 from redkeep.planning.takeover import check_takeover
 from redkeep.planning.upgrade import suggested_restarts
-from redkeep.planning.whole import plan as whole_plan
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import check_adopted, check_hosts

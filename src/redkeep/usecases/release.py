@@ -12,11 +12,11 @@ from redkeep.model.files import RemoteFile
 from redkeep.model.spec import Spec
 from redkeep.planning.desired import DesiredHost, DesiredNode
 from redkeep.planning.hostfiles.units import released_unit
-from redkeep.planning.whole import plan as whole_plan
+from redkeep.planning.planner import plan as whole_plan
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import observe_for_change
-from redkeep.run.steps.departure import remove_timers_script
+from redkeep.run.steps.removal import remove_timers_script
 
 #: Restart delay after a crash, so that the failover happens first. Otherwise a primary that has only snapshots would
 #: come back with old data, and its replicas would copy that data.

@@ -18,16 +18,16 @@ from redkeep.model.spec import Spec
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.planning import reshard as planning
+from redkeep.planning.capacity import check_room, evictions, memory_overflows
 from redkeep.planning.cluster import views_of
 from redkeep.planning.desired import Desired
 from redkeep.planning.reshard import BalanceBy, Shard, SlotMove, primary_of, remaining_moves, unsettled_slots
-from redkeep.planning.room import check_room, evictions, memory_overflows
 from redkeep.run.converge import Round, converge
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.measure import ProbeResult, probing
 from redkeep.run.moving.counting import stray_slots, with_key_counts
-from redkeep.run.moving.staying import keep_empty_shards
-from redkeep.run.moving.traffic import MAX_LATENCY, MoveState
+from redkeep.run.moving.emptyshards import keep_empty_shards
+from redkeep.run.moving.state import MAX_LATENCY, MoveState
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import observe_for_change
 from redkeep.run.steps import ACTIONS, Context

@@ -16,7 +16,7 @@ from redkeep.errors import RefusedError, UsageError
 from redkeep.model.events import Approve, Emit, Note, confirm, question, steps_of
 from redkeep.model.spec import Spec
 from redkeep.model.values import Value
-from redkeep.planning.whole import plan as whole_plan
+from redkeep.planning.planner import plan as whole_plan
 from redkeep.run.converge import StepResult
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment

@@ -12,7 +12,7 @@ from redkeep.model.events import Approval, Approve, Emit, Note, confirm, questio
 from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import ROLES
-from redkeep.planning.whole import plan as whole_plan
+from redkeep.planning.planner import plan as whole_plan
 from redkeep.run.converge import StepResult
 from redkeep.run.deployment import Deployment
 from redkeep.run.opening import open_deployment

@@ -19,11 +19,11 @@ from redkeep.model.values import Value
 from redkeep.planning.clientlimit import describe_top_client, full_servers
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.identity import check_owner
+from redkeep.planning.planner import steps_left
 from redkeep.planning.pressure import limit_of, pressures
+from redkeep.planning.quorum import vote_faults
 from redkeep.planning.reshard import primary_of
 from redkeep.planning.switchover import suggestions, writable
-from redkeep.planning.votes import vote_faults
-from redkeep.planning.whole import steps_left
 from redkeep.run.backuptimes import backup_times
 from redkeep.run.deployment import State
 from redkeep.run.lock import operator_of

@@ -14,7 +14,7 @@ from redkeep.run.opening import open_deployment
 from redkeep.watch import history
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import NO_WRITES
-from redkeep.watch.words import GAP, as_json
+from redkeep.watch.texts import GAP, as_json
 
 if TYPE_CHECKING:
     from redkeep.model.spec import Spec

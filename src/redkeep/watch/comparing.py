@@ -12,7 +12,7 @@ from typing import Any
 from redkeep.watch.clock import now
 from redkeep.watch.history import minutes, read
 from redkeep.watch.incidents import Outage
-from redkeep.watch.words import ENGLISH
+from redkeep.watch.texts import ENGLISH
 
 #: A difference is significant if its p-value is below this.
 _SIGNIFICANCE = 0.01

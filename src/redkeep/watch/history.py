@@ -15,7 +15,7 @@ from redkeep.errors import RedkeepError, RefusedError
 from redkeep.run.vault import Vault
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import Incident
-from redkeep.watch.words import GAP
+from redkeep.watch.texts import GAP
 
 _TABLES = """
 pragma journal_mode = wal;

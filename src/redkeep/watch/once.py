@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from redkeep.model.values import Value
-from redkeep.watch import clock, history, words
+from redkeep.watch import clock, history, texts
+from redkeep.watch.monitor import failover_possible, status_sentence, wait_for_probes
 from redkeep.watch.source import ExternalDeployment, run_probes
-from redkeep.watch.watching import failover_possible, status_sentence, wait_for_probes
 
 if TYPE_CHECKING:
     from redkeep.model.events import Approve
@@ -37,10 +37,10 @@ async def check_once(
     probes: dict[int, Probe] = {}
     async with run_probes(spec, file, approve, probes, foreign) as source:
         await wait_for_probes(probes)
-        text = words.Words("en", source.mode, foreign.check if foreign else "")
+        text = texts.Words("en", source.mode, foreign.check if foreign else "")
         failover = failover_possible(probes, source)
         findings = [
-            words.finding(text, p.shard, p.outages, failover=failover)
+            texts.finding(text, p.shard, p.outages, failover=failover)
             for p in probes.values()
             if p.outages or p.alone_since
         ]
@@ -49,4 +49,4 @@ async def check_once(
     events = (
         history.read(file, spec.name, clock.now() - _DAY)[0] if history.path(file, spec.name).exists() else []
     )
-    return WatchStatus(state, summary, findings, [words.as_json(incident) for incident in events])
+    return WatchStatus(state, summary, findings, [texts.as_json(incident) for incident in events])

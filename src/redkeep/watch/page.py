@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 from redkeep.errors import RedkeepError, UsageError
 from redkeep.watch import history
 from redkeep.watch.clock import now
-from redkeep.watch.words import Words
+from redkeep.watch.texts import Words
 
 if TYPE_CHECKING:
     from starlette.requests import Request

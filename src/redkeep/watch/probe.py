@@ -15,7 +15,7 @@ from redkeep.model.slots import hash_tag
 from redkeep.watch import clock
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import Outage
-from redkeep.watch.words import SILENT
+from redkeep.watch.texts import SILENT
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 

@@ -14,7 +14,7 @@ from redkeep.errors import RedkeepError, RefusedError
 from redkeep.hosts.local import LocalHost
 from redkeep.model.files import RemoteFile
 from redkeep.run.vault import Vault
-from redkeep.watch.messages import urls
+from redkeep.watch.notify import urls
 
 if TYPE_CHECKING:
     from redkeep.model.spec import Spec

@@ -8,8 +8,8 @@ import pytest
 import yaml
 
 from redkeep.clients import LIBRARIES, ClientFacts, Library, find, quoted, settings
-from redkeep.clients.pace import client_timeouts
 from redkeep.clients.template import render
+from redkeep.clients.timeouts import client_timeouts
 from redkeep.errors import UsageError
 from redkeep.model.timing import timing_of
 from redkeep.model.topology import Address

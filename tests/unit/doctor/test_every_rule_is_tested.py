@@ -23,7 +23,7 @@ ABSENCE = frozenset({"whole"})
 @cache
 def covering_tests() -> dict[str, list[str]]:
     found: dict[str, list[str]] = {}
-    for path in sorted([*(TESTS / "live").glob("test_*.py"), *(TESTS / "lab").glob("test_*.py")]):
+    for path in sorted([*(TESTS / "live").rglob("test_*.py"), *(TESTS / "lab").glob("test_*.py")]):
         for test in _tests(ast.parse(path.read_text())):
             if any(map(_is_absence, ast.walk(test))):
                 for word in {c.value for c in ast.walk(test) if isinstance(c, ast.Constant)}:

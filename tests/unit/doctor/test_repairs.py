@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from redkeep.doctor.repairs import Case, Repair, Secret, machine_repairs, repairs, steps
+from redkeep.doctor.repairs import Repair, RepairInput, Secret, machine_repairs, repairs, steps
 from redkeep.doctor.repairs.base import AddressListed, LinkUp, SentinelReady
 from redkeep.doctor.rules import RULES, run_rules
 from redkeep.doctor.rules.logins import ReplicaLogin
@@ -53,11 +53,11 @@ def checkup(*nodes: Node, visit: Visit = KNOWN, visits: dict[Address, Visit] | N
     return Checkup("test", datetime(2026, 1, 1, tzinfo=UTC), nodes, {**found, **(visits or {})})
 
 
-def case(*nodes: Node, **more: Any) -> Case:
+def case(*nodes: Node, **more: Any) -> RepairInput:
     given = more.pop("given", None)
     named = frozenset(more.pop("named", (n.address for n in nodes)))
     policy = more.pop("policy", PasswordPolicy(frozenset(a.host for a in named)))
-    return Case(seen := checkup(*nodes, **more), findings(seen), given, policy, named)
+    return RepairInput(seen := checkup(*nodes, **more), findings(seen), given, policy, named)
 
 
 def findings(seen: Checkup) -> tuple[Finding, ...]:
@@ -65,7 +65,7 @@ def findings(seen: Checkup) -> tuple[Finding, ...]:
     return (*run_rules(seen).report.findings, *(Finding(rule, "info", "", "", "", "") for rule in RULES))
 
 
-def planned_repairs(found: Case) -> list[tuple[str, str, str]]:
+def planned_repairs(found: RepairInput) -> list[tuple[str, str, str]]:
     return [(r.rule, r.node, r.shown) for r in repairs(found)]
 
 
@@ -209,7 +209,7 @@ class TestSentinels:
         settings = {"runid": "run-10.0.0.1-6379", **more.pop("settings", {})}
         return entry(address or self.PRIMARY.address, settings=settings, **more)
 
-    def case(self, *entries: SentinelEntry, **more: Any) -> Case:
+    def case(self, *entries: SentinelEntry, **more: Any) -> RepairInput:
         return case(self.PRIMARY, self.REPLICA, *sentinel_nodes(*entries), **more)
 
     def test_stale_entries_are_removed_one_sentinel_at_a_time(self) -> None:
@@ -229,7 +229,7 @@ class TestSentinels:
         assert planned_repairs(self.case(self.entry(flags=flags, watched_sentinels=(GONE,)))) == []
 
     def test_sentinel_that_still_sends_hello_messages_is_not_stale(self) -> None:
-        def listed(silent: str) -> Case:
+        def listed(silent: str) -> RepairInput:
             fields = {"last-hello-message": silent}
             alive = SentinelPeer(Address("127.0.0.1", 26379), "b" * 40, frozenset({"sentinel"}), fields)
             return self.case(self.entry(watched_sentinels=(alive,)))
@@ -385,7 +385,7 @@ class TestCluster:
         first, _ = self.nodes(("127.0.0.1", "127.0.0.1"))
         assert planned_repairs(case(first)) == []
 
-    def moved(self, keys: dict[str, int], *, both: bool = True, owner: str = "a") -> Case:
+    def moved(self, keys: dict[str, int], *, both: bool = True, owner: str = "a") -> RepairInput:
         lines = [line("a", "10.0.0.1", 0, 8191), line("b", "10.0.0.2", 8192, 16383)]
         if owner == "b":
             lines = [line("a", "10.0.0.1", 1, 8191), line("b", "10.0.0.2", 0, 0)]
@@ -417,7 +417,7 @@ class TestCluster:
 
     def stale(
         self, *, flags: str = "fail", slots: tuple[SlotRange, ...] = (), known_to: int = 1, keys: int = 9
-    ) -> Case:
+    ) -> RepairInput:
         gone = ClusterNode(
             "c", Address("10.0.0.3", 6379), 16379, frozenset({"slave", flags}), "a", 1, False, slots
         )
@@ -475,7 +475,7 @@ class TestData:
         say = f"CONFIG SET repl-backlog-size {2**24}; CONFIG REWRITE"
         assert [(n, s) for _, n, s in found] == [("10.0.0.1:6379", say), ("10.0.0.2:6379", say)]
 
-    def replica(self, **settings: tuple[str, ...]) -> Case:
+    def replica(self, **settings: tuple[str, ...]) -> RepairInput:
         primary = node("10.0.0.1")
         replica = node("10.0.0.2", role="replica", primary=primary.address, link_up=True)
         process = ProcessFacts(1, "/etc/redis.conf", settings)
@@ -497,17 +497,17 @@ class TestData:
 
     def test_no_replicaof_to_an_unverified_server(self) -> None:
         found = self.replica(port=("6379",))
-        stranger = Case(found.checkup, found.findings, named=frozenset({Address("10.0.0.2", 6379)}))
+        stranger = RepairInput(found.checkup, found.findings, named=frozenset({Address("10.0.0.2", 6379)}))
         seen = {a: replace(v, login="none") for a, v in found.checkup.visits.items()}
         assert not repairs(replace(stranger, checkup=replace(found.checkup, visits=seen)))
 
 
 class TestMachines:
-    def case(self, *, is_here: bool = True, root: bool = True, login: str = "", **kernel: str) -> Case:
+    def case(self, *, is_here: bool = True, root: bool = True, login: str = "", **kernel: str) -> RepairInput:
         server = node("127.0.0.1", config={"tcp-backlog": "511"})
         facts = host_facts(root=root, kernel={k.replace("__", "."): v for k, v in kernel.items()})
         seen = replace(checkup(server), hosts={"127.0.0.1": HostView(facts, login=login)})
-        return Case(seen, findings(seen), is_here=is_here)
+        return RepairInput(seen, findings(seen), is_here=is_here)
 
     def test_kernel_settings_now_and_at_every_start(self) -> None:
         found = list(machine_repairs(self.case(vm__overcommit_memory="0", transparent_hugepage="always")))

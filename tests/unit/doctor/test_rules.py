@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from redkeep.doctor.rules import RULES, Found, run_rules
+from redkeep.doctor.rules import RULES, Issue, run_rules
+from redkeep.doctor.rules.fixes import on_host
 from redkeep.doctor.rules.registry import Rule
-from redkeep.doctor.rules.words import on_host
 from redkeep.model.checkup import Checkup, Details, HostView, Node, Visit
 from redkeep.model.deploymentfile import load
 from redkeep.model.engine import Engine, Version
@@ -170,8 +170,8 @@ def test_invalid_numbers_do_not_break_rules(nonsense: str) -> None:
 
 
 def test_failed_rule_is_reported_and_others_continue() -> None:
-    def broken(_: Checkup) -> Iterator[Found]:
-        yield Found("a", "b", "c", "d" * int("what is this?"))
+    def broken(_: Checkup) -> Iterator[Issue]:
+        yield Issue("a", "b", "c", "d" * int("what is this?"))
 
     RULES["broken"] = Rule("broken", "error", (), broken)
     try:

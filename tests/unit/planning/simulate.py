@@ -32,7 +32,7 @@ from redkeep.model.topology import (
     SentinelEntry,
     Unreachable,
 )
-from redkeep.planning import whole
+from redkeep.planning import planner
 from redkeep.planning.cluster import in_creation
 from redkeep.planning.compose import ComposeInputs, HostCertificate, compose
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
@@ -41,7 +41,7 @@ from redkeep.planning.hostfiles.config import creation_settings, sentinel_settin
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.identity import Identity, merge_identities
 from redkeep.planning.placing.addresses import addresses, decide_tls
-from redkeep.planning.placing.lineup import Lineup, ObservedRole, StoredMembership, lineup
+from redkeep.planning.placing.membership import Lineup, ObservedRole, StoredMembership, lineup
 from redkeep.planning.placing.placement import Placement, place
 from redkeep.planning.replication import current_primary
 
@@ -437,7 +437,7 @@ def _line(
 
 def plan_of(setup: Setup, world: World) -> Plan:
     desired = desired_of(setup, world)
-    plan = whole.plan(desired, _observed(setup, world, desired))
+    plan = planner.plan(desired, _observed(setup, world, desired))
     assert len(list(plan)) == len(plan.ids), "two steps of one plan have the same identifier"
     return plan
 

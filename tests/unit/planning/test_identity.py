@@ -24,7 +24,7 @@ from redkeep.planning.identity import (
     stored_membership,
 )
 from redkeep.planning.placing.addresses import addresses
-from redkeep.planning.placing.lineup import Lineup, StoredMembership, lineup
+from redkeep.planning.placing.membership import Lineup, StoredMembership, lineup
 from redkeep.planning.placing.placement import place
 from redkeep.planning.placing.survival import refusal
 

@@ -67,7 +67,7 @@ class State(NamedTuple):
     doubt: bool = False
     promoting: int = NO_SERVER
     told: bool = False  # REPLICAOF NO ONE was sent to the replica being promoted
-    preferred: int = CANDIDATE  # by replica-priority, until it is restarted (run/steps/preferring.py)
+    preferred: int = CANDIDATE  # by replica-priority, until it is restarted (run/steps/priority.py)
     late: bool = False  # the command's connection to a Sentinel has ended (EXPIRY in sentinelswitchover.py)
 
     def with_server(self, number: int, **changes: object) -> State:

@@ -15,8 +15,8 @@ from redkeep.model.engine import Engine, Version
 from redkeep.model.process import ProcessFacts
 from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.desired import Desired
+from redkeep.planning.planner import plan
 from redkeep.planning.takeover import application_notes, check_takeover
-from redkeep.planning.whole import plan
 
 SERVICE = ProcessFacts(1, supervisor="redis-server.service")
 

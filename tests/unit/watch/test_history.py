@@ -11,7 +11,7 @@ from redkeep.errors import RefusedError
 from redkeep.watch.clock import now
 from redkeep.watch.history import History, read, watch_lock
 from redkeep.watch.incidents import Incident, Outage
-from redkeep.watch.words import as_json, history
+from redkeep.watch.texts import as_json, history
 
 
 def test_incidents_changes_and_gaps(tmp_path: Path) -> None:

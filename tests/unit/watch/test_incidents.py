@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from redkeep.watch.incidents import Incident, Incidents, Outage
-from redkeep.watch.words import ENGLISH, Words
+from redkeep.watch.texts import ENGLISH, Words
 
 
 class Timeline:

@@ -35,7 +35,7 @@ def apply(
     Example: redkeep apply
     """
     spec, adopt = load_to_change(file)
-    from redkeep.usecases.early import connect_early
+    from redkeep.usecases.preconnect import connect_early
 
     async def work(approve: Approve, emit: Emit) -> ApplyResult:
         sessions = await connect_early(spec, file, approve, needed="redkeep.usecases.apply")

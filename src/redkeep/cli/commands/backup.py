@@ -33,7 +33,7 @@ def now(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
     Example: redkeep backup now
     """
     spec = load_spec(file)
-    from redkeep.backup.taking import take
+    from redkeep.backup.create import take
 
     taken = run(lambda approve, emit: take(spec, file, approve=approve, emit=emit))
     show(taken, json, lambda taken: f"{_line(taken.backup)}, {taken.seconds:.0f} s")
@@ -47,7 +47,7 @@ def list_(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
     """
     spec = load_spec(file)
     from redkeep.backup.backups import local_time, overdue
-    from redkeep.backup.taking import list_backups
+    from redkeep.backup.create import list_backups
 
     backups = run(lambda approve, emit: list_backups(spec, file, approve=approve, emit=emit))
     if json:
@@ -76,7 +76,7 @@ def verify(
     Example: redkeep backup verify
     """
     spec = load_spec(file)
-    from redkeep.backup.taking import verify as use_case
+    from redkeep.backup.create import verify as use_case
 
     result = run(lambda approve, emit: use_case(spec, file, backup_id, approve=approve, emit=emit))
     show(result, json, _line)
@@ -91,7 +91,7 @@ def key(file: FileOption = DEFAULT_FILE) -> None:
     Example: redkeep backup key
     """
     spec = load_spec(file)
-    from redkeep.backup.taking import key as use_case
+    from redkeep.backup.create import key as use_case
 
     out(run(lambda approve, emit: use_case(spec, file, approve=approve)))
 

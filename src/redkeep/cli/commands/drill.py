@@ -118,7 +118,7 @@ def drill(
 
 
 def _alert(file: Path, *, yes: bool, json: bool) -> None:
-    from redkeep.drill.drilling import check_allowed
+    from redkeep.drill.targeting import check_allowed
     from redkeep.watch.alertdrill import drill as use_case
 
     spec = load_spec(file)

@@ -31,7 +31,7 @@ def history(
     Example: redkeep history --days 7
     """
     spec = load_deployment(target, file)
-    from redkeep.watch import words
+    from redkeep.watch import texts
     from redkeep.watch.history import read
 
     since = time.time() - days * 86400
@@ -46,5 +46,5 @@ def history(
         show(document, json, lambda _: table(*both))
         return
     incidents, watched = read(file, spec.name, since)
-    text = wrapped_lines(words.history(spec.name, incidents, watched, days))
-    show({"events": [words.as_json(incident) for incident in incidents]}, json, lambda _: text)
+    text = wrapped_lines(texts.history(spec.name, incidents, watched, days))
+    show({"events": [texts.as_json(incident) for incident in incidents]}, json, lambda _: text)

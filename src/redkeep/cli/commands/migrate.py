@@ -20,7 +20,7 @@ from redkeep.cli.session import load_spec, run
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:
-    from redkeep.migrate.following import MigrationResult
+    from redkeep.migrate.replicate import MigrationResult
     from redkeep.model.targets import Access
 
 #: Maximum number of lines per list.
@@ -65,8 +65,8 @@ def migrate(
             next="to start: redkeep migrate redis://HOST:6379",
         )
     spec = load_spec(into)
-    from redkeep.migrate import cutover, ending
-    from redkeep.migrate.following import migrate as copy_and_follow
+    from redkeep.migrate import cleanup, cutover
+    from redkeep.migrate.replicate import migrate as copy_and_follow
 
     if source:
         result = run(
@@ -77,8 +77,8 @@ def migrate(
         actions = {
             cutover.cut_over: cut_over,
             cutover.back: back,
-            ending.finish: finish,
-            ending.cancel: cancel,
+            cleanup.finish: finish,
+            cleanup.cancel: cancel,
         }
         action = next(action for action, wanted in actions.items() if wanted)
         result = run(

@@ -51,7 +51,7 @@ def restore(
     spec = load_spec(file)
     from redkeep.backup.backups import local_time
     from redkeep.backup.chains import parse_time
-    from redkeep.backup.restoring import restore as use_case
+    from redkeep.backup.restore import restore as use_case
 
     if at and backup_id:
         raise UsageError("an ID and --at cannot be combined", where=backup_id, next="leave one of them out")

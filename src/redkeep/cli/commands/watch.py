@@ -56,7 +56,7 @@ def watch(
     spec = load_deployment(target, file)
     foreign = _foreign(target, spec, file, access) if spec.adopted else None
     if test:
-        from redkeep.watch.messages import test as send_test
+        from redkeep.watch.notify import test as send_test
 
         for name in run(lambda approve, emit: send_test(spec)):
             out(f"Sent to {name}.")
@@ -85,8 +85,8 @@ def watch(
         return ERRORS_FOUND if result.state == "error" else 0
     from asyncio import CancelledError
 
+    from redkeep.watch.monitor import Watch
     from redkeep.watch.page import StatusPage
-    from redkeep.watch.watching import Watch
 
     _warn_without_alerts(spec, target)
     status_page = StatusPage(spec, file, page) if page else None

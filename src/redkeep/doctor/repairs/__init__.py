@@ -18,7 +18,7 @@ from redkeep.doctor.repairs.base import (
     config_set,
     machine_repairs,
 )
-from redkeep.doctor.rules.words import SettingCommand
+from redkeep.doctor.rules.fixes import SettingCommand
 from redkeep.model.plan import Plan
 
 #: (rule IDs, function that plans their repairs)

@@ -13,14 +13,14 @@ from redkeep.doctor.repairs.base import (
     config_set,
 )
 from redkeep.doctor.rules.clusterviews import Cluster, clusters
+from redkeep.doctor.rules.fixes import reachable_address
 from redkeep.doctor.rules.logins import login_of, refusal
 from redkeep.doctor.rules.machines import announcing_peers, serves_remote
-from redkeep.doctor.rules.words import reachable_address
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.engine import Capability
 from redkeep.model.topology import Address, NodeView
+from redkeep.planning.evidence.advertised import advertised_addresses
 from redkeep.planning.evidence.aliases import listed_address
-from redkeep.planning.evidence.handouts import advertised_addresses
 from redkeep.planning.evidence.trust import is_loopback
 
 #: Default of Redis and Valkey, used if CONFIG GET was refused.

@@ -15,7 +15,7 @@ from redkeep.model.finding import Finding
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address, NodeView
 from redkeep.model.values import Value
-from redkeep.planning.evidence.handouts import advertised_addresses, advertised_by
+from redkeep.planning.evidence.advertised import advertised_addresses, advertised_by
 from redkeep.planning.evidence.trust import PasswordPolicy, Peer
 
 

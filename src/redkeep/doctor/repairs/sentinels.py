@@ -16,9 +16,9 @@ from redkeep.doctor.repairs.base import (
     ServerCommand,
 )
 from redkeep.doctor.rules.dataloss import may_come_back, reset_risk
+from redkeep.doctor.rules.fixes import reachable_address
 from redkeep.doctor.rules.logins import sentinel_setting
 from redkeep.doctor.rules.sentinels import sentinel_groups, stale_entries
-from redkeep.doctor.rules.words import reachable_address
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.topology import Address, NodeView, SentinelEntry, SentinelPeer
 from redkeep.planning.placing.placement import majority

@@ -22,7 +22,7 @@ wire/examine.py). Rules do no I/O.
 Many nodes with the same problem are one finding, with ``listed(...)``. If the deployment file can accept the risk, add the
 reason to ``context.py``.
 
-Its test (tests/live/test_rules_*.py) makes the mistake on real servers (tests/live/deployments.py has the usual
+Its test (tests/live/doctor/test_rules_*.py) makes the mistake on real servers (tests/live/deployments.py has the usual
 deployments), checks the finding, applies its fix, and checks that the finding is gone::
 
     with running(binary, tmp_path / "a", "tcp-keepalive 0\\n") as server:
@@ -42,9 +42,9 @@ from pkgutil import iter_modules
 from typing import TYPE_CHECKING, Any
 
 from redkeep.doctor.rules.context import accepted_reason, with_causes
+from redkeep.doctor.rules.fixes import meaning
 from redkeep.doctor.rules.registry import RULES, Issue, Rule
 from redkeep.doctor.rules.unchecked import NOT_CHECKED, unchecked
-from redkeep.doctor.rules.words import meaning
 from redkeep.errors import RedkeepError
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Command, Finding, Report, fix_lines

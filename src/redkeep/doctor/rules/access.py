@@ -7,16 +7,16 @@ from collections.abc import Iterator
 from datetime import timedelta
 from fnmatch import fnmatchcase
 
+from redkeep.doctor.rules.fixes import by_key, cli, file_of, new_password, save_users, set_and_save
 from redkeep.doctor.rules.logins import sentinel_users
 from redkeep.doctor.rules.machines import listen_setting, listens_to_all, listens_to_others
 from redkeep.doctor.rules.registry import Issue, rule
-from redkeep.doctor.rules.words import by_key, cli, file_of, new_password, save_users, set_and_save
 from redkeep.model.checkup import Certificate, Checkup, Node
 from redkeep.model.engine import Capability
 from redkeep.model.finding import listed
 from redkeep.model.topology import NodeView
 from redkeep.planning.evidence.aclrights import AclUser, harmless, permitted, users
-from redkeep.planning.evidence.handouts import advertised_addresses
+from redkeep.planning.evidence.advertised import advertised_addresses
 from redkeep.planning.evidence.passwords import COMMON_DIGESTS, weakness
 from redkeep.planning.evidence.trust import is_loopback, is_public
 

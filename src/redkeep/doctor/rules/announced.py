@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 
+from redkeep.doctor.rules.fixes import announce_fix, by_key, cli, explain_command, start_advice
 from redkeep.doctor.rules.logins import login_of, refusal
 from redkeep.doctor.rules.machines import announcing_peers, serves_remote
 from redkeep.doctor.rules.registry import Fix, Issue, rule
-from redkeep.doctor.rules.words import announce_fix, by_key, cli, explain_command, start_advice
 from redkeep.model.checkup import SILENT, Checkup, Node, Visit, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.topology import Address
-from redkeep.planning.evidence.handouts import AdvertisedAddress, advertised_addresses, live_addresses
+from redkeep.planning.evidence.advertised import AdvertisedAddress, advertised_addresses, live_addresses
 from redkeep.planning.evidence.trust import is_loopback
 
 

@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from redkeep.doctor.rules.access import application_users
+from redkeep.doctor.rules.fixes import by_key, cli, save_users, set_and_save
 from redkeep.doctor.rules.registry import Fix, Issue, rule
-from redkeep.doctor.rules.words import by_key, cli, save_users, set_and_save
 from redkeep.model.application import alternative_to
 from redkeep.model.checkup import FLUSH, AclLogEntry, Checkup, Node, number
 from redkeep.model.finding import Command, listed

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 from redkeep.doctor.rules.clusterviews import Cluster, cluster_cli, clusters, meet, nodes_text, slots_text
 from redkeep.doctor.rules.dataloss import contested_slots
+from redkeep.doctor.rules.fixes import by_key, cli, explain_command, start_advice
 from redkeep.doctor.rules.promotion import why_ineligible
 from redkeep.doctor.rules.registry import Fix, Issue, rule
-from redkeep.doctor.rules.words import by_key, cli, explain_command, start_advice
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
 from redkeep.model.slots import SLOTS

@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
 
-from redkeep.doctor.rules.words import by_key, cli, tls_options
+from redkeep.doctor.rules.fixes import by_key, cli, tls_options
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
 from redkeep.model.slots import SLOTS, SlotRange, to_ranges

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from redkeep.doctor.rules.spread import CLUSTER_MIN_MS, SENTINEL_MIN_MS, SLOW_MS
+from redkeep.doctor.rules.placement import CLUSTER_MIN_MS, SENTINEL_MIN_MS, SLOW_MS
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Finding
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
+from redkeep.doctor.rules.fixes import by_key, cli, same_on, save_users, set_and_save, set_on_each
 from redkeep.doctor.rules.logins import ReplicaLogin, login_of, missing_sentinel_rights, refusal
 from redkeep.doctor.rules.promotion import (
     in_tilt,
@@ -14,7 +15,6 @@ from redkeep.doctor.rules.promotion import (
     why_ineligible,
 )
 from redkeep.doctor.rules.registry import Fix, Issue, rule
-from redkeep.doctor.rules.words import by_key, cli, same_on, save_users, set_and_save, set_on_each
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.topology import NodeView, SentinelEntry

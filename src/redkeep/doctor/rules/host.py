@@ -7,9 +7,9 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from redkeep.doctor.rules.fixes import by_key
 from redkeep.doctor.rules.machines import Machine, as_root, machines
 from redkeep.doctor.rules.registry import Issue, rule
-from redkeep.doctor.rules.words import by_key
 from redkeep.model.checkup import number
 from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import human

@@ -8,8 +8,8 @@ from functools import partial
 
 from redkeep.doctor.rules.clusterviews import Cluster, by_group, cluster_cli, clusters, meet
 from redkeep.doctor.rules.dataloss import contested_slots, forget_risk, meet_risk
+from redkeep.doctor.rules.fixes import cli, explain_command, start_advice
 from redkeep.doctor.rules.registry import Fix, Issue, rule
-from redkeep.doctor.rules.words import cli, explain_command, start_advice
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import listed
 from redkeep.model.topology import BUS_OFFSET, Address, ClusterView

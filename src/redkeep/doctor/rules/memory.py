@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from redkeep.doctor.rules.fixes import cli, set_on_each
 from redkeep.doctor.rules.machines import machines
 from redkeep.doctor.rules.registry import Fix, Issue, rule
-from redkeep.doctor.rules.words import cli, set_on_each
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import duration, human

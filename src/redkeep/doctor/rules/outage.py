@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 from redkeep.doctor.rules.clusterviews import Cluster, clusters, slots_text
 from redkeep.doctor.rules.dataloss import reset_risk
+from redkeep.doctor.rules.fixes import by_key, cli, explain_command, on_host, reset_fix, start_advice
 from redkeep.doctor.rules.promotion import in_tilt, obstacle, why_ineligible
 from redkeep.doctor.rules.registry import Fix, Issue, rule
-from redkeep.doctor.rules.words import by_key, cli, explain_command, on_host, reset_fix, start_advice
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import duration
@@ -16,7 +16,7 @@ from redkeep.model.topology import Address, NodeView, SentinelEntry, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.evidence.startfailures import restart, start_failure
 from redkeep.planning.evidence.trust import is_loopback
-from redkeep.planning.votes import votes
+from redkeep.planning.quorum import votes
 
 #: Older replies do not prove that a node is up: Sentinels ping every second, primaries every ten seconds.
 _RECENT_MS, _RECENT_S = 3000, 10

@@ -6,14 +6,14 @@ import shlex
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
+from redkeep.doctor.rules.fixes import cli, save_users
 from redkeep.doctor.rules.logins import missing_sentinel_rights
 from redkeep.doctor.rules.registry import Fix, Issue
-from redkeep.doctor.rules.words import cli, save_users
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.topology import NodeView, SentinelEntry
 from redkeep.model.values import Value
-from redkeep.planning.votes import votes
+from redkeep.planning.quorum import votes
 
 #: Defaults of Redis and Valkey, used if CONFIG GET was refused.
 _NODE_TIMEOUT_MS, _VALIDITY_FACTOR, _PING_PERIOD_S = 15_000, 10, 10

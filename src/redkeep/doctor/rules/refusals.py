@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from redkeep.doctor.rules.fixes import cli, explain_command, on_host, set_on_each
 from redkeep.doctor.rules.registry import Fix, Issue, rule
-from redkeep.doctor.rules.words import cli, explain_command, on_host, set_on_each
 from redkeep.model.checkup import TOO_MANY_CLIENTS, Checkup, Node, number
 from redkeep.model.finding import Command
 from redkeep.model.sizes import duration

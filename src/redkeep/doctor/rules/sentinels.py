@@ -7,17 +7,17 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping
 
 from redkeep.doctor.rules.dataloss import may_come_back, reset_risk
+from redkeep.doctor.rules.fixes import by_key, cli, explain_command, on_host, reset_fix, same_on, start_advice
 from redkeep.doctor.rules.logins import sentinel_setting
 from redkeep.doctor.rules.machines import machine, serves_remote
 from redkeep.doctor.rules.registry import Fix, Issue, rule
-from redkeep.doctor.rules.words import by_key, cli, explain_command, on_host, reset_fix, same_on, start_advice
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
 from redkeep.model.topology import Address, SentinelEntry, SentinelPeer
 from redkeep.model.values import Value
 from redkeep.planning.evidence.trust import is_loopback
 from redkeep.planning.placing.placement import majority
-from redkeep.planning.votes import HIGHEST_EPOCH, epoch_of, votes
+from redkeep.planning.quorum import HIGHEST_EPOCH, epoch_of, votes
 
 _MIN_SENTINELS = 3
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
+from redkeep.doctor.rules.fixes import by_key
 from redkeep.doctor.rules.registry import Need, Rule
-from redkeep.doctor.rules.words import by_key
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Finding, listed
 from redkeep.model.topology import Unreachable

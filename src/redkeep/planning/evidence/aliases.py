@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.topology import Address
-from redkeep.planning.evidence.handouts import advertised_addresses
+from redkeep.planning.evidence.advertised import advertised_addresses
 from redkeep.planning.evidence.trust import is_loopback
 
 

@@ -17,7 +17,7 @@ from redkeep.model.finding import listed
 from redkeep.model.spec import Spec
 from redkeep.model.topology import BUS_OFFSET, Role
 from redkeep.model.values import Value
-from redkeep.planning.placing.board import Assignment, PlacementSolver
+from redkeep.planning.placing.solver import Assignment, PlacementSolver
 
 Kind = Literal["server", "sentinel"]
 

@@ -32,9 +32,9 @@ from redkeep.rescue.disk.helperhost import absolute
 from redkeep.rescue.disk.source import Evidence, open_evidence, refuse_inside, require_space
 from redkeep.rescue.disk.tree import text_of
 from redkeep.rescue.inspection.databases import binlog_command
-from redkeep.rescue.inspection.looking import DiskScan, Index, index
+from redkeep.rescue.inspection.diskscan import DiskScan, Index, index
 from redkeep.rescue.intrusion.traces import NOTE_NAME
-from redkeep.rescue.workplace import lock_output, write_atomic
+from redkeep.rescue.output import lock_output, write_atomic
 
 KINDS: dict[str, tuple[type[DatabaseServer], Any]] = {
     "mysql": (MySQL, dump_mysql),

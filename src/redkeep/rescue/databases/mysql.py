@@ -18,7 +18,7 @@ from redkeep.rescue.databases.result import text
 from redkeep.rescue.databases.server import DatabaseServer, DataCopy, ReadError, StartError, folders, program
 from redkeep.rescue.disk.tree import Tree, is_file, raw_of, text_of
 from redkeep.rescue.inspection.databases import BINARY_LOG, data_directory, holds_data, mysql_directories
-from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.diskscan import DiskScan
 
 #: Valid for every version: ``loose-`` marks options that some versions lack.
 _SAFE_OPTIONS = [

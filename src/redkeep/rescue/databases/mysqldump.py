@@ -25,7 +25,7 @@ from redkeep.rescue.databases.result import (
 )
 from redkeep.rescue.databases.server import TORN, ReadError, StartError
 from redkeep.rescue.disk.tree import text_of
-from redkeep.rescue.workplace import open_private
+from redkeep.rescue.output import open_private
 
 _SYSTEM = ("mysql", "information_schema", "performance_schema", "sys")
 _CHECKED_ENGINES = {"MyISAM", "Aria", "CSV", "ARCHIVE"}

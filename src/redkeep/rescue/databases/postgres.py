@@ -24,9 +24,9 @@ from redkeep.rescue.databases.server import (
 )
 from redkeep.rescue.disk.tree import Tree
 from redkeep.rescue.inspection.databases import postgres_directory
-from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.diskscan import DiskScan
+from redkeep.rescue.output import open_private
 from redkeep.rescue.sandbox import user
-from redkeep.rescue.workplace import open_private
 
 _SAFE_SETTINGS = {
     "listen_addresses": "",

@@ -22,7 +22,7 @@ from typing import IO, Any, ClassVar
 from redkeep.errors import EngineError, EvidenceError
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.tree import Skipped, Stat, Tree, data_of, reason, text_of, walk
-from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.sandbox import chown_to_user, start
 from redkeep.run.progress import ProgressMeter
 

@@ -22,7 +22,7 @@ from redkeep.errors import EvidenceError, RefusedError
 from redkeep.rescue.disk.files import Files
 from redkeep.rescue.disk.mounted import call_local, journal_warning
 from redkeep.rescue.disk.tree import Tree, text_of
-from redkeep.rescue.workplace import write_atomic
+from redkeep.rescue.output import write_atomic
 
 FORMAT = "redkeep rescue bundle"
 VERSION = 1

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import IO, Any, cast
 
 from redkeep.rescue.disk.tree import Content, read_text, reason, text_of
-from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import read_settings, relevant_settings
 
 #: Limits against zip bombs: entries, unpacked bytes per jar and per entry, size and depth of nested jars.

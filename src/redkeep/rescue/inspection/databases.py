@@ -17,7 +17,7 @@ from typing import Any
 
 from redkeep.rescue.databases.result import decode_name
 from redkeep.rescue.disk.tree import Tree, head, is_directory, is_file, names, raw_of, text_of, walk
-from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import from_lines, masked_setting
 
 _CONFIGS = (

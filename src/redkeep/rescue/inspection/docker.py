@@ -13,7 +13,7 @@ from typing import Any
 import yaml
 
 from redkeep.rescue.disk.tree import names, raw_of, text_of
-from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import from_yaml, masked_command
 
 _DOCKER_ROOT = b"/var/lib/docker"

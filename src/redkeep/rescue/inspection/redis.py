@@ -9,7 +9,7 @@ from typing import Any
 
 from redkeep.rescue.disk.tree import Content, is_file, names, raw_of, reason, text_of
 from redkeep.rescue.inspection import docker
-from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import masked_setting
 from redkeep.rescue.redis.aof import TRUNCATED, AofReader, KeyCounter
 from redkeep.rescue.redis.datasets import DataSet, group_files, is_aof_file

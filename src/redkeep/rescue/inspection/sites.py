@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.rescue.disk.tree import is_directory, is_file, raw_of, text_of
-from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.diskscan import DiskScan
 
 _MAX_CONFIGURATIONS = 100
 _MAX_FILES = 2_000

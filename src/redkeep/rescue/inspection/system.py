@@ -17,7 +17,7 @@ from typing import Any
 
 from redkeep.rescue import sandbox
 from redkeep.rescue.disk.tree import Tree, is_file, names, raw_of, read_all, text_of, walk
-from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import from_lines, masked_command
 
 #: Program directories, used by packages and administrators. /bin may be a link to /usr/bin.

@@ -8,10 +8,10 @@ from fnmatch import fnmatchcase
 from typing import Any
 
 from redkeep.rescue.disk.tree import head, kind_at, raw_of, text_of
-from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import masked_command
 from redkeep.rescue.inspection.system import cron_lines
-from redkeep.rescue.intrusion.sign import Sign
+from redkeep.rescue.intrusion.rules import Sign
 
 #: Captures a program's path: at the start of a line, after a separator, or after a wrapper such as sudo.
 _RUN = re.compile(

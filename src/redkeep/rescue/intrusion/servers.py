@@ -9,10 +9,10 @@ from typing import Any
 
 from redkeep.planning.evidence.trust import is_public
 from redkeep.rescue.disk.tree import raw_of
-from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.redis import in_suspicious_dir, saved_for_intruder
 from redkeep.rescue.intrusion.persistence import fetches_and_runs
-from redkeep.rescue.intrusion.sign import RULES, Sign
+from redkeep.rescue.intrusion.rules import RULES, Sign
 
 _DAEMON = b"/etc/docker/daemon.json"
 _ON_HOST = re.compile(r"\b(?:chroot|nsenter)\b")

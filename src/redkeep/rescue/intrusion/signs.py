@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.intrusion import persistence, servers, traces
-from redkeep.rescue.intrusion.sign import RULES
+from redkeep.rescue.intrusion.rules import RULES
 
 _NOT_CHECKED = (
     "memory and running processes: they ended with the server",

@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from typing import Any
 
 from redkeep.rescue.disk.tree import head, is_file, names, raw_of, reason, text_of, walk
-from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.system import keys_of
-from redkeep.rescue.intrusion.sign import Sign
+from redkeep.rescue.intrusion.rules import Sign
 from redkeep.rescue.redis.payloads import payload_in
 from redkeep.rescue.redis.rdb import is_rdb
 

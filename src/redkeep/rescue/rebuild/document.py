@@ -17,9 +17,9 @@ from redkeep.clients.template import render
 from redkeep.model.sizes import human
 from redkeep.rescue.disk.tree import shorten
 from redkeep.rescue.inspection.databases import binlog_command
-from redkeep.rescue.nottaken import NAME_ALL_DISKS, extract_command, largest_entries, missing, skipped_summary
 from redkeep.rescue.rebuild.deployments import RescuedDeployment
 from redkeep.rescue.rebuild.nginx import module_file
+from redkeep.rescue.skipped import NAME_ALL_DISKS, extract_command, largest_entries, missing, skipped_summary
 from redkeep.usecases.init import one_line
 
 #: How to replace each kind of secret, most urgent first.

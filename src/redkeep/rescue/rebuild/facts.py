@@ -14,7 +14,7 @@ from redkeep.model.events import Emit
 from redkeep.rescue.disk.source import open_evidence
 from redkeep.rescue.disk.tree import is_directory, is_file, names, raw_of, text_of, walk
 from redkeep.rescue.inspection.databases import configurations
-from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.redis import sentinel_files
 from redkeep.rescue.inspection.settings import cloud_of, from_lines, masked_command
 from redkeep.rescue.inspection.system import accounts

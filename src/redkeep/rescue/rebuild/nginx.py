@@ -12,7 +12,7 @@ from posixpath import dirname, join, normpath
 from typing import Any
 
 from redkeep.rescue.disk.tree import Tree, is_directory, raw_of, text_of, walk
-from redkeep.rescue.inspection.looking import DiskScan
+from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.sites import Directive, NginxConfig, configurations, servers_of
 
 _MAX_NOTES = 1_000

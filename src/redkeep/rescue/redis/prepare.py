@@ -23,12 +23,12 @@ from redkeep.errors import EvidenceError, RedkeepError, UsageError
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.source import Evidence, open_evidence, refuse_inside, require_space
 from redkeep.rescue.disk.tree import Content, pieces, raw_of, reason, text_of
-from redkeep.rescue.inspection.looking import DiskScan, index
+from redkeep.rescue.inspection.diskscan import DiskScan, index
 from redkeep.rescue.inspection.redis import redis_data, saved_for_intruder
+from redkeep.rescue.output import open_private
 from redkeep.rescue.redis.aof import AofReader, AofSummary, Flush, KeyCounter
 from redkeep.rescue.redis.datasets import DataSet, dataset_at, default_dataset, is_redis_file
 from redkeep.rescue.redis.rdb import DamagedRdb, Rdb, RdbRecord, is_rdb, select_ranges, write_ranges
-from redkeep.rescue.workplace import open_private
 from redkeep.run.progress import ProgressMeter
 
 RDB, AOF, SCRIPTS = "engine/dump.rdb", "engine/appendonly.aof", "engine/scripts.jsonl"

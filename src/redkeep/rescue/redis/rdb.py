@@ -17,9 +17,9 @@ from typing import IO, Any, Literal, NamedTuple
 from redkeep.model.events import Emit
 from redkeep.rescue.disk.mounted import directory_tree
 from redkeep.rescue.disk.tree import Content, pieces, text_of
+from redkeep.rescue.output import open_private
 from redkeep.rescue.redis.payloads import Suspect, collect
 from redkeep.rescue.redis.reader import DamagedRdb, Reader
-from redkeep.rescue.workplace import open_private
 
 __all__ = ["DamagedRdb", "Rdb", "RdbRecord", "is_rdb", "read_rdb"]
 

@@ -16,7 +16,7 @@ from redkeep.errors import EngineError, ReplyError
 from redkeep.model.engine import Capability
 from redkeep.model.slots import to_ranges
 from redkeep.model.values import Value
-from redkeep.run.moving.ends import MoveNode, open_node, until_ok
+from redkeep.run.moving.transfer import MoveNode, open_node, until_ok
 from redkeep.wire.replies import flat_map, text
 
 if TYPE_CHECKING:

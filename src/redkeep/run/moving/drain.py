@@ -16,11 +16,11 @@ from typing import Any
 from redkeep.errors import EngineError, ReplyError
 from redkeep.model.slots import key_slot
 from redkeep.run.fleet import Fleet
-from redkeep.run.moving import doubles
-from redkeep.run.moving.ends import COMMAND_TIMEOUT, Transfer, until_answers, until_ok
-from redkeep.run.moving.heavy import SCAN_LIMIT, LargeKey, filter_large_keys
-from redkeep.run.moving.pace import Throttle
-from redkeep.run.moving.traffic import MoveState
+from redkeep.run.moving import duplicates
+from redkeep.run.moving.largekeys import SCAN_LIMIT, LargeKey, filter_large_keys
+from redkeep.run.moving.state import MoveState
+from redkeep.run.moving.throttle import Throttle
+from redkeep.run.moving.transfer import COMMAND_TIMEOUT, Transfer, until_answers, until_ok
 from redkeep.wire.client import Client
 from redkeep.wire.replies import seconds, text
 
@@ -194,7 +194,7 @@ class Drain:
     async def _resolve_duplicates(self, slot: int, keys: Sequence[bytes]) -> None:
         """Keeps the slot owner's value. Checks the owner again before removing anything."""
         source, target = self.transfer.source, self.transfer.target
-        both = await doubles.present(target, keys)
+        both = await duplicates.present(target, keys)
         if not both:
             return
         view = await source.view()
@@ -205,10 +205,10 @@ class Drain:
                 next="run it again: it looks for the owners, and continues",
             )
         if not self.owner_is_source:
-            await doubles.save(self.traffic, both, stays=target, goes=source)
-            await doubles.drop(source, both)
+            await duplicates.save(self.traffic, both, stays=target, goes=source)
+            await duplicates.drop(source, both)
             return
-        await doubles.save(self.traffic, both, stays=source, goes=target)
+        await duplicates.save(self.traffic, both, stays=source, goes=target)
         client = await self.fleet.new_client(source.node, timeout=COMMAND_TIMEOUT)
         try:
             (answer,) = await client.pipeline(

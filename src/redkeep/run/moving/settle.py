@@ -1,6 +1,6 @@
 """Repairs slots whose move was interrupted, so that each has one owner with all its keys.
 
-Every primary is queried for its slot states and key counts. ``planning/halfway.py`` decides which node gets each
+Every primary is queried for its slot states and key counts. ``planning/openslots.py`` decides which node gets each
 slot, and the keys on other nodes move there. No key is dropped; if one exists twice, both values are saved first.
 """
 
@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING
 from redkeep.errors import EngineError, WireError
 from redkeep.model.slots import in_ranges, ranges_text
 from redkeep.model.values import Value
-from redkeep.planning.halfway import SlotDecision, UndecidedSlot, decide_slots
+from redkeep.planning.openslots import SlotDecision, UndecidedSlot, decide_slots
 from redkeep.planning.reshard import unsettled_slots
 from redkeep.run.moving.drain import Drain, by_slot
-from redkeep.run.moving.ends import MoveNode, Transfer, open_node, until_ok
-from redkeep.run.moving.heavy import find_large_keys
-from redkeep.run.moving.pace import throttled
+from redkeep.run.moving.largekeys import find_large_keys
+from redkeep.run.moving.throttle import throttled
+from redkeep.run.moving.transfer import MoveNode, Transfer, open_node, until_ok
 from redkeep.run.moving.windows import confirm_large_keys
 from redkeep.wire.client import Login
 

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 from redkeep.errors import RefusedError
 from redkeep.model.events import Approval
 from redkeep.run.moving.drain import Drain, by_slot
-from redkeep.run.moving.ends import open_transfer
-from redkeep.run.moving.heavy import LargeKey, find_large_keys
-from redkeep.run.moving.pace import throttled
+from redkeep.run.moving.largekeys import LargeKey, find_large_keys
+from redkeep.run.moving.throttle import throttled
+from redkeep.run.moving.transfer import open_transfer
 
 if TYPE_CHECKING:
     from redkeep.planning.desired import DesiredNode

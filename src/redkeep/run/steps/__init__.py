@@ -8,10 +8,10 @@ from __future__ import annotations
 from redkeep.run.steps.clients import ACTIONS as CLIENTS
 from redkeep.run.steps.cluster import ACTIONS as CLUSTER
 from redkeep.run.steps.context import Action, Context
-from redkeep.run.steps.departure import ACTIONS as DEPARTURE
 from redkeep.run.steps.moving import ACTIONS as MOVING
 from redkeep.run.steps.processes import ACTIONS as PROCESSES
 from redkeep.run.steps.provision import ACTIONS as PROVISION
+from redkeep.run.steps.removal import ACTIONS as DEPARTURE
 from redkeep.run.steps.replication import ACTIONS as REPLICATION
 from redkeep.run.steps.restarts import ACTIONS as RESTARTS
 from redkeep.run.steps.settings import ACTIONS as SETTINGS

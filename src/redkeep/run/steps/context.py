@@ -14,7 +14,7 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.run.fleet import Fleet
-from redkeep.run.moving.traffic import MoveState
+from redkeep.run.moving.state import MoveState
 from redkeep.wire import replies
 
 #: Seconds between two checks while waiting.

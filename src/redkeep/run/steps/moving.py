@@ -14,9 +14,9 @@ from redkeep.model.slots import in_ranges
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.reshard import ATOMIC_PAUSE, move_method
 from redkeep.run.moving.atomic import move_atomically, until_idle
-from redkeep.run.moving.ends import MoveNode, open_node
-from redkeep.run.moving.heavy import find_large_keys
+from redkeep.run.moving.largekeys import find_large_keys
 from redkeep.run.moving.settle import owned_slots, settle
+from redkeep.run.moving.transfer import MoveNode, open_node
 from redkeep.run.moving.windows import move_in_windows
 from redkeep.run.steps.context import Context
 

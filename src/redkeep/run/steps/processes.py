@@ -12,7 +12,7 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.steps.context import Context, until
-from redkeep.run.steps.tryout import rejected_setting
+from redkeep.run.steps.validate import rejected_setting
 
 #: Seconds for a server to answer after its start (it may have data to load), and for a stop to end.
 START_LIMIT = 120.0

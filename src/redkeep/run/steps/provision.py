@@ -12,7 +12,7 @@ from redkeep.planning.desired import DesiredHost, DesiredNode
 from redkeep.planning.provision import changed_files
 from redkeep.run import engines
 from redkeep.run.steps.context import Context
-from redkeep.run.steps.tryout import validate_settings
+from redkeep.run.steps.validate import validate_settings
 
 #: The shell's exit status for a program that exists but cannot be executed.
 _NOT_RUNNABLE = 126

@@ -14,7 +14,7 @@ from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import HELLO
 from redkeep.planning.hostfiles.config import sentinel_settings
 from redkeep.planning.placing.placement import majority
-from redkeep.planning.votes import HIGHEST_EPOCH
+from redkeep.planning.quorum import HIGHEST_EPOCH
 from redkeep.run.steps.context import Context, in_failover, until
 from redkeep.run.steps.processes import spawn_gate, wait_until_ready
 from redkeep.wire import replies

@@ -18,7 +18,7 @@ from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.provision import changed_files
 from redkeep.run.steps.context import Context, until
 from redkeep.run.steps.processes import STOP_LIMIT, is_linked, launch, stop_supervised, wait_until_ready
-from redkeep.run.steps.tryout import validate_settings
+from redkeep.run.steps.validate import validate_settings
 
 #: Seconds to wait until the other nodes are healthy.
 HEALTHY_LIMIT = 120.0

@@ -29,7 +29,7 @@ from redkeep.model.topology import Address
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.switchover import NOWHERE
 from redkeep.run.steps.context import Context, role_of, until
-from redkeep.run.steps.preferring import prefer_replica
+from redkeep.run.steps.priority import prefer_replica
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 

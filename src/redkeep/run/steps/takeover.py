@@ -23,7 +23,7 @@ from redkeep.run.adopting import REPLACE_LIMIT, UNIT
 from redkeep.run.steps.context import Context, role_of, until
 from redkeep.run.steps.processes import is_linked, wait_until_ready
 from redkeep.run.steps.restarts import SAVE_AT_SHUTDOWN, SYNC_LIMIT, wait_for_others
-from redkeep.run.steps.tryout import validate_settings
+from redkeep.run.steps.validate import validate_settings
 
 _SCRIPT = """\
 set -eu

@@ -40,7 +40,7 @@ def command(kind: str, name: str) -> Callable[..., int]:
         mount: MountOption = False,
         json: JsonOption = False,
     ) -> int:
-        from redkeep.rescue.cage import run_isolated
+        from redkeep.rescue.isolation import run_isolated
 
         options = {
             "source": str(source),
@@ -67,7 +67,7 @@ def command(kind: str, name: str) -> Callable[..., int]:
 
 def _text(d: dict[str, Any]) -> str:
     """Formats the result. Names come from an untrusted disk and are escaped."""
-    from redkeep.cli.rescued import binary_logs_text, missing_data_text, paragraphs
+    from redkeep.cli.rescuereport import binary_logs_text, missing_data_text, paragraphs
 
     parts = [missing_data_text(d), _heading(d), *map(_schema, d["schemas"])]
     parts.append(_list("LEFT OUT", d["left_out"]))

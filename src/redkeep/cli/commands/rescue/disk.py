@@ -26,9 +26,9 @@ def inspect(
 
     Example: redkeep rescue inspect root@203.0.113.9:/dev/vdb
     """
-    from redkeep.cli.rescued import inspected_text
-    from redkeep.rescue.cage import run_isolated
-    from redkeep.rescue.nottaken import missing
+    from redkeep.cli.rescuereport import inspected_text
+    from redkeep.rescue.isolation import run_isolated
+    from redkeep.rescue.skipped import missing
 
     arguments = {"source": str(source), "partition": partition, "mount": mount}
     result = run(lambda approve, emit: run_isolated("redkeep.rescue.survey:job", arguments, emit, approve))
@@ -56,9 +56,9 @@ def extract(
 
     Example: redkeep rescue extract /mnt/old bundle
     """
-    from redkeep.cli.rescued import extracted_text
-    from redkeep.rescue.cage import run_isolated
-    from redkeep.rescue.nottaken import missing
+    from redkeep.cli.rescuereport import extracted_text
+    from redkeep.rescue.isolation import run_isolated
+    from redkeep.rescue.skipped import missing
 
     arguments = {
         "source": str(source),
@@ -68,7 +68,7 @@ def extract(
         "partition": partition,
         "mount": mount,
     }
-    result = run(lambda approve, emit: run_isolated("redkeep.rescue.copying:job", arguments, emit, approve))
+    result = run(lambda approve, emit: run_isolated("redkeep.rescue.extract:job", arguments, emit, approve))
     show(result, json, extracted_text)
     if not result["complete"]:
         return INCOMPLETE

@@ -39,7 +39,7 @@ def plan(
     Example: redkeep rescue plan bundle
     """
     from redkeep.rescue import plan as rescue_plan
-    from redkeep.rescue.nottaken import missing
+    from redkeep.rescue.skipped import missing
 
     planned = run(
         lambda approve, emit: rescue_plan.plan(
@@ -85,7 +85,7 @@ def runbook(
 
 def _planned_text(document: dict[str, Any]) -> str:
     """Formats a summary; details are in REBUILD.md."""
-    from redkeep.cli.rescued import missing_data_text, paragraphs
+    from redkeep.cli.rescuereport import missing_data_text, paragraphs
 
     d = document
     fresh = f"{len(d['written'])} written" if d["written"] else "all of them were there already"

@@ -137,7 +137,7 @@ def _target(
 
 
 def _text(document: dict[str, Any]) -> str:
-    from redkeep.cli.rescued import missing_data_text, paragraphs
+    from redkeep.cli.rescuereport import missing_data_text, paragraphs
 
     d = document
     result = f"{clean(d['result']['rdb'])}: {size(d['result']['bytes'])}, sha256 {d['result']['sha256']}"

@@ -1,0 +1,209 @@
+"""Servers that cannot save their data: the reason from their log, and what to do."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+
+from redkeep.doctor.rules.fixes import cli, on_host, set_and_save
+from redkeep.doctor.rules.intrusion import suspicious_file
+from redkeep.doctor.rules.registry import Fix, Issue, rule
+from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.finding import Command
+from redkeep.model.process import Disk
+from redkeep.model.sizes import duration, human
+from redkeep.model.topology import NodeView
+from redkeep.planning.evidence.startfailures import DEFAULT_DATA_DIR, allow_write_command, is_dedicated_folder
+
+#: Delayed fsyncs are reported from this count on, and only at a rate of at least one per hour.
+_MIN_DELAYED, _HOUR = 3, 3600
+
+
+@rule("disk-slow", "warning")
+def disk_slow(checkup: Checkup) -> Iterator[Issue]:
+    for node, view in checkup.servers:
+        delayed, uptime = (number(view.info.get(k)) for k in ("aof_delayed_fsync", "uptime_in_seconds"))
+        if node.setting("appendfsync") != "everysec" or delayed < max(_MIN_DELAYED, uptime / _HOUR):
+            continue
+        yield Issue(
+            node.name,
+            f"its disk was too slow {delayed} times in {duration(uptime)}: it waited more than 2 s for an fsync "
+            "(aof_delayed_fsync of INFO persistence)",
+            "a faster disk. Until then, write appendfsync: no into the deployment file (if the host fails, up to 30 s are "
+            "missing), and run redkeep apply"
+            if checkup.spec
+            else (
+                "a faster disk, or one of its own. Until then, do not wait for it (if the host fails, up to 30 s are "
+                "missing):",
+                set_and_save(checkup, node, "appendfsync", "no"),
+            ),
+        )
+
+
+#: A disk with less free space counts as full.
+_MIN_FREE_BYTES = 1024**2
+
+
+@rule("persistence-failing", "error")
+def persistence_failing(checkup: Checkup) -> Iterator[Issue]:
+    for node, view in checkup.servers:
+        failed = list(_failures(checkup, node, view))
+        if not failed:
+            continue
+        refusing = view.info.get("aof_last_write_status") == "err" or (
+            bool(node.setting("save")) and node.setting("stop-writes-on-bgsave-error") != "no"
+        )
+        consequence = (
+            "Writes are refused until it works again (MISCONF)."
+            if refusing
+            else "No application notices it before the next restart."
+        )
+        if not _full_disk(node) and (reason := _reason(node)):
+            failed.append(f"its log says: {reason}")
+        yield Issue(
+            node.name,
+            "; ".join(failed),
+            _persistence_fix(checkup, node),
+            why=f"What was written since then is in memory only, and is lost if the server ends. {consequence}",
+        )
+
+
+def _failures(checkup: Checkup, node: Node, view: NodeView) -> Iterator[str]:
+    info = view.info
+    if info.get("rdb_last_bgsave_status") == "err":
+        saved = number(info.get("rdb_last_save_time"))
+        age = duration(max(0.0, checkup.time.timestamp() - saved))
+        since = f", the last good snapshot is {age} old" if saved > 0 else ""
+        yield f"rdb_last_bgsave_status:err (INFO persistence){since}"
+    if info.get("aof_enabled") == "1":
+        for field in ("aof_last_write_status", "aof_last_bgrewrite_status"):
+            if info.get(field) == "err":
+                yield f"{field}:err (INFO persistence)"
+    if disk := _full_disk(node):
+        yield f"{human(disk.free)} are free of the {human(disk.size)} below {disk.folder}"
+
+
+def _full_disk(node: Node) -> Disk | None:
+    disk = node.process.disk if node.process else None
+    persists = node.setting("save") or node.setting("appendonly") == "yes"
+    return disk if disk and disk.free < _MIN_FREE_BYTES and persists else None
+
+
+#: How both engines log that a snapshot, a rewrite or an append failed (rdb.c, aof.c).
+_REASON = re.compile(
+    r"(?:Can't (?:save in background|open|rewrite)|Failed (?:opening|to)|Write error|Error (?:moving|writing|trying)|"
+    r"Background .* error|Opening the temp).*: ([A-Z][a-z][\w -]+)$|"
+    r"Background (?:saving|append only file rewriting|AOF rewrite) (terminated by signal \d+)"
+)
+
+
+def _reason(node: Node) -> str:
+    if _full_disk(node):
+        return "No space left on device"
+    lines = reversed(node.log.lines if node.log else ())
+    return next((match[1] or match[2] for line in lines if (match := _REASON.search(line))), "")
+
+
+def _restart_with_data(
+    checkup: Checkup, node: Node, unit: str, folder: str, prepare: str
+) -> tuple[Command, ...]:
+    """Returns commands that restart the server without data loss: pause writes, copy and verify a snapshot, restart."""
+    file = shlex.quote(f"{folder}/{node.setting('dbfilename') or 'dump.rdb'}")
+    unit = unit.removesuffix(".service")
+    tool = "valkey-check-rdb" if node.seen and node.seen.engine.flavor == "valkey" else "redis-check-rdb"
+    steps = (
+        prepare,
+        f"cat > {file}.new",
+        f"{tool} {file}.new",
+        f"chown --reference={shlex.quote(folder)} {file}.new",
+        f"mv {file}.new {file}",
+        f"{{ systemctl kill -s KILL {unit}; systemctl restart {unit}; }}",
+    )
+    return (
+        cli(checkup, node, "CLIENT", "PAUSE", "30000", "WRITE"),
+        Command(f"{cli(checkup, node)} --rdb - | {on_host(checkup, node, ' && '.join(steps))}"),
+    )
+
+
+def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
+    if suspicious_file(node):
+        return "let it write nothing there: see signs-of-intrusion first"
+    written = (node.process.settings or {}).get("dir", ()) if node.process else ()
+    # a server cannot report a ``dir`` that was removed, so fall back to the last ``dir`` line in its file
+    folder, reason = node.setting("dir") or next(iter(written[::-1]), "its dir"), _reason(node)
+    own = is_dedicated_folder(folder)
+    path = shlex.quote(folder if own else DEFAULT_DATA_DIR)
+    append_only = node.setting("appendonly") == "yes"
+    save = cli(checkup, node, "BGREWRITEAOF" if append_only else "BGSAVE")
+    chown = f"chown -R $(ps -o user= -p {node.process.pid if node.process else 'PID'}): {path}"
+    if reason == "Permission denied" and own:
+        return "let its user write into its folder:", on_host(checkup, node, chown), save
+    supervisor = node.process.supervisor if node.process else ""
+    unit = supervisor if supervisor.endswith(".service") and not append_only else ""
+    if reason == "No such file or directory" and own and unit:
+        return (
+            "its folder was removed while it ran. Make it again, and restart the server with the data that it has:",
+            *_restart_with_data(checkup, node, unit, folder, f"mkdir -p {path} && {chown}"),
+        )
+    if reason in ("Permission denied", "No such file or directory"):
+        return _new_folder_fix(checkup, node, folder, chown)
+    if reason == "Read-only file system" and unit:
+        return (
+            f"{unit} may not write to {folder} (ProtectSystem). Allow it, and restart the server with the data that it has:",
+            *_restart_with_data(checkup, node, unit, folder, allow_write_command(unit, folder)),
+        )
+    if reason in ("Is a directory", "File exists", "Directory not empty"):
+        file = shlex.quote(f"{folder}/{node.setting('dbfilename') or 'dump.rdb'}")
+        return (
+            "a folder has the name of its snapshot; put it aside:",
+            on_host(checkup, node, f"mv {file} {file}.old"),
+            save,
+        )
+    if reason.startswith("terminated by signal"):
+        return (
+            "the process that wrote it was killed, usually by the kernel when memory ran out. Make room for it:",
+            on_host(checkup, node, "free -m; ps -eo rss,args --sort=-rss | head"),
+            save,
+        )
+    if reason == "Cannot allocate memory":
+        keep = "sysctl -w vm.overcommit_memory=1 | tee /etc/sysctl.d/90-redis-overcommit.conf"
+        return "allow the fork that a snapshot needs:", on_host(checkup, node, keep), save
+    if reason == "No space left on device":
+        here = shlex.quote(folder)
+        return (
+            f"make room below {folder}. Leftovers of interrupted saves may go; then see the largest files:",
+            on_host(
+                checkup,
+                node,
+                f'find {here} -name "temp-*.rdb" -mmin +60 -delete; du -xah {here} | sort -h | tail',
+            ),
+            save,
+        )
+    log = node.setting("logfile") or "the server's log"
+    return (
+        f"{log} names the reason: no room below {folder} (df {folder}), no permission there, or no memory for a fork "
+        "(vm.overcommit_memory). To accept writes until it is fixed, in memory only:",
+        cli(checkup, node, "CONFIG", "SET", "stop-writes-on-bgsave-error", "no"),
+        "when it is fixed:",
+        save,
+    )
+
+
+def _new_folder_fix(checkup: Checkup, node: Node, folder: str, chown: str) -> Fix:
+    """Saves the data in a folder that its user may write to. The server uses that folder from its next start on."""
+    own, append_only = is_dedicated_folder(folder), node.setting("appendonly") == "yes"
+    path = shlex.quote(folder if own else DEFAULT_DATA_DIR)
+    file = shlex.quote(f"{folder if own else DEFAULT_DATA_DIR}/{node.setting('dbfilename') or 'dump.rdb'}")
+    change = ([] if own else [f"dir {DEFAULT_DATA_DIR}"]) + (["appendonly no"] if append_only else [])
+    return (
+        "its folder was removed while it ran, and it finds a new one only when it starts"
+        if own
+        else f"its data folder is {folder}, which belongs to the system; give it one of its own",
+        "accept writes again, and save a copy:",
+        cli(checkup, node, "CONFIG", "SET", "stop-writes-on-bgsave-error", "no"),
+        on_host(checkup, node, f"mkdir -p {path} && {cli(checkup, node)} --rdb {file} && {chown} {file}"),
+        (f"write {' and '.join(change)} into its configuration file, " if change else "")
+        + "then restart it without saving (SHUTDOWN NOSAVE), at a time without writes: it loads this copy"
+        + (". Afterwards: CONFIG SET appendonly yes, and the same in the file" if append_only else ""),
+    )

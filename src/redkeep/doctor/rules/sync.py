@@ -1,0 +1,240 @@
+"""Rules on replicas that lag behind their primary or never finish a full sync."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterator
+
+from redkeep.doctor.rules.fixes import by_key, cli, set_on_each
+from redkeep.doctor.rules.registry import Fix, Issue, rule
+from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.engine import Engine, oldest_that_reads
+from redkeep.model.finding import listed
+from redkeep.model.sizes import human
+from redkeep.model.topology import NodeView, ReplicaLine
+from redkeep.planning.evidence.replicationrate import BACKLOG_S, MAX_LAG_BYTES, input_rate, write_rate
+
+
+@rule("cannot-load", "error")
+def cannot_load(checkup: Checkup) -> Iterator[Issue]:
+    grouped = by_key(
+        ((view.engine, primary.seen.engine), node)
+        for node, view in checkup.replicas
+        if (primary := checkup.primary_of(node)) and primary.seen and not view.link_up
+    )
+    for (engine, newer), nodes in grouped.items():
+        if engine.loads_from(newer):
+            continue
+        yield Issue(
+            listed(nodes),
+            f"{engine.name} cannot load the data of its primary, {newer.name}: the file format is newer (INFO server)",
+            _upgrade_fix(checkup, nodes, engine, newer),
+            about=tuple(nodes),
+        )
+
+
+def _upgrade_fix(checkup: Checkup, nodes: list[Node], engine: Engine, newer: Engine) -> Fix:
+    oldest = oldest_that_reads(engine.flavor, newer.rdb_version) if engine.flavor == newer.flavor else None
+    wanted = f"{engine.flavor.capitalize()} {oldest} or newer" if oldest else newer.name
+    where = (
+        "in the deployment file, then redkeep apply"
+        if checkup.spec
+        else "on its host, and start it with the same configuration file"
+    )
+    if nodes[0].seen and nodes[0].seen.cluster:
+        commands = [cli(checkup, n, "CONFIG", "SET", "cluster-replica-no-failover", "yes") for n in nodes]
+    else:
+        commands = [cli(checkup, n, "CONFIG", "SET", "replica-priority", "0") for n in nodes]
+    return "first, so that the empty replica is never promoted:", *commands, f"then install {wanted} {where}"
+
+
+#: Log lines of the primary or replica that show how a full sync ended (replication.c, networking.c).
+_BUFFER_OVERRUN = re.compile(r"flags=S.* omem=(\d+).*overcoming of output buffer limits")
+_TIMED_OUT = re.compile(
+    r"Timeout receiving bulk data|Disconnecting timedout replica \(full sync\)|MASTER timeout"
+)
+_DISK_ERROR = re.compile(
+    r"(?:Write error|Failed (?:opening|creating)|Opening the temp file).*(?:MASTER|DB).*: (.*)"
+)
+_SYNCED = re.compile(r"Synchronization with (?:replica|slave) .* succeeded|sync: Finished with success")
+
+#: Number of full syncs, beyond one per replica, that indicates a loop. Restarts can explain fewer.
+_EXTRA_SYNCS = 3
+
+
+@rule("resync-loop", "error")
+def resync_loop(checkup: Checkup) -> Iterator[Issue]:
+    for primary, view in checkup.primaries:
+        waiting = [
+            (n, v)
+            for n, v in checkup.replicas_of(primary)
+            if not v.link_up and v.engine.loads_from(view.engine)
+        ]
+        syncs = number(view.info.get("sync_full"))
+        if not syncs or not (waiting or not view.replicas):
+            continue
+        nodes = [n for n, _ in waiting]
+        about, subject = (primary, *nodes), listed(nodes or [primary])
+        primary_error, replica_errors = _last_sync_error(primary), [_last_sync_error(n) for n in nodes]
+        if disk_error := next((m for m in replica_errors if m and m.re is _DISK_ERROR), None):
+            folder = nodes[0].setting("dir") or "/"
+            yield Issue(
+                subject,
+                f"it cannot write the copy to its disk, which is full or not writable: {disk_error[1]} (its log)",
+                (
+                    f"make room below {folder} on {nodes[0].host} (df -h {folder}), or let it write there. To copy without "
+                    "its disk until then:",
+                    cli(checkup, nodes[0], "CONFIG", "SET", "repl-diskless-load", "swapdb"),
+                ),
+                about=about,
+            )
+        elif any(m and m.re is _TIMED_OUT for m in (primary_error, *replica_errors)):
+            seconds = max(number(n.setting("repl-timeout"), 60) for n in (primary, *nodes))
+            fix = set_on_each(checkup, (primary, *nodes), "repl-timeout", str(max(seconds * 5, _TIMEOUT_S)))
+            evidence = (
+                f"full copies end unfinished after repl-timeout, {seconds} s (its log); "
+                f"{syncs} were begun (sync_full)"
+            )
+            yield Issue(subject, evidence, ("give the full sync more time:", *fix), about=about)
+        elif (primary_error and primary_error.re is _BUFFER_OVERRUN) or (
+            syncs >= len(view.replicas) + _EXTRA_SYNCS
+            and (waiting or number(view.info.get("client_output_buffer_limit_disconnections")))
+        ):
+            # in bytes, 0 for no limit. Format: normal 0 0 0 slave 268435456 67108864 60 pubsub ...
+            words = (primary.setting("client-output-buffer-limit") or "").split()
+            index = next((i for i, word in enumerate(words) if word in ("slave", "replica")), -1)
+            limit = number(words[index + 1]) if index >= 0 else 256 * 1024**2
+            evidence = (
+                f"{syncs} full copies were begun (sync_full), and the last was cut off: client-output-buffer-limit is "
+                f"{human(limit)}"
+            )
+            yield Issue(subject, evidence, _larger_buffers(checkup, primary, view, limit), about=about)
+
+
+#: Minimum repl-timeout to suggest; the default is 60.
+_TIMEOUT_S = 300
+
+
+def _last_sync_error(node: Node) -> re.Match[str] | None:
+    """Returns the log match for the node's last full sync if it failed, else ``None``."""
+    for line in reversed(node.log.lines if node.log else ()):
+        if _SYNCED.search(line):
+            return None
+        for pattern in (_BUFFER_OVERRUN, _TIMED_OUT, _DISK_ERROR):
+            if match := pattern.search(line):
+                return match
+    return None
+
+
+def _larger_buffers(checkup: Checkup, primary: Node, view: NodeView, limit: int) -> Fix:
+    """The output buffer holds the writes during a full sync. The backlog avoids a full sync after a short disconnect."""
+    memory = number(view.info.get("total_system_memory")) or 4 * 1024**3
+    wanted = int(min(max(limit * 4, 1024**3), memory / 4)) // 1024**2
+    value = f"replica {wanted}mb {wanted}mb 60"
+    lines = set_on_each(checkup, [primary], "client-output-buffer-limit", value)
+    backlog, rate = number(view.info.get("repl_backlog_size")), input_rate(view)
+    if backlog < rate * BACKLOG_S:
+        more = min(int(rate * BACKLOG_S * 2), LARGEST_BACKLOG) // 1024**2 + 1
+        lines += set_on_each(checkup, [primary], "repl-backlog-size", f"{more}mb")
+    return "raise the output buffer limit for replicas:", *lines
+
+
+#: The default of min-replicas-max-lag. Replicas report their offset every second.
+_LAG_S = 10
+
+
+#: Replicas report every second: two reports are missing.
+_SILENT_S = 2
+
+
+#: Allowed lag, in seconds of writes at the current rate.
+_IN_FLIGHT_S = 3
+
+
+#: Safety factor for a suggested backlog size.
+_HEADROOM = 2
+
+
+#: Largest backlog to set automatically, in bytes. It needs memory in addition to maxmemory.
+LARGEST_BACKLOG = 256 * 1024**2
+
+
+@rule("replication-lag", "warning")
+def replication_lag(checkup: Checkup) -> Iterator[Issue]:
+    for primary, view in checkup.primaries:
+        allowed = number(primary.setting("min-replicas-max-lag"), _LAG_S) or _LAG_S
+        rate = write_rate(primary, view)
+        for line in view.replicas:
+            if line.state != "online":
+                continue
+            replica = checkup.at(line.address)
+            behind = _lag_bytes(primary, view, line, replica)
+            if line.lag <= allowed and behind <= max(MAX_LAG_BYTES, _IN_FLIGHT_S * rate):
+                continue
+            name = replica.name if replica else str(line.address)
+            # do not suggest min-replicas-to-write: the primary would refuse all writes while the replica lags
+            advice = "find what holds it up: processor and disk of its host, the network between the two, slow commands"
+            fix = (f"{advice}:", cli(checkup, replica, "SLOWLOG", "GET", "10")) if replica else (advice,)
+            yield Issue(
+                name,
+                f"{human(behind)} behind {primary.name}, last report {line.lag} s ago (INFO replication of "
+                f"{primary.name}: offset {line.offset} of {view.offset}, lag {line.lag})",
+                fix,
+            )
+
+
+def _lag_bytes(primary: Node, view: NodeView, line: ReplicaLine, replica: Node | None) -> int:
+    """Returns the lag in bytes: the minimum of the primary's two samples and the replica's own report.
+
+    An unreachable replica counts as lagging only if it has not reported to its primary for two seconds.
+    """
+    behind = [view.offset - line.offset]
+    later = primary.details.later
+    for key, value in later.items():
+        if not (key.startswith("slave") and key[5:].isdecimal()):
+            continue
+        fields = dict(part.split("=", 1) for part in value.split(",") if "=" in part)
+        if (fields.get("ip"), fields.get("port")) == (line.address.host, str(line.address.port)):
+            behind.append(number(later.get("master_repl_offset")) - number(fields.get("offset")))
+    if replica is not None and replica.seen is not None:
+        behind.append(view.offset - replica.seen.offset)
+    elif line.lag < _SILENT_S:
+        return 0
+    return max(0, min(behind))
+
+
+@rule("backlog-too-small", "warning")
+def backlog_too_small(checkup: Checkup) -> Iterator[Issue]:
+    for primary, view in checkup.primaries:
+        backlog, rate = number(view.info.get("repl_backlog_size")), write_rate(primary, view)
+        if not (bytes_wanted := wanted_backlog(primary, view)):
+            continue
+        group = [primary, *(node for node, _ in checkup.replicas_of(primary))]
+        nodes = [n for n in group if number(n.setting("repl-backlog-size")) < bytes_wanted]
+        yield Issue(
+            primary.name,
+            f"repl-backlog-size {human(backlog)} holds {backlog / rate:.0f} s: {human(int(rate))} are written each second "
+            f"(INFO replication twice, {primary.details.seconds:.1f} s apart)",
+            _backlog_fix(checkup, nodes, bytes_wanted),
+            safe=True,
+        )
+
+
+def _backlog_fix(checkup: Checkup, nodes: list[Node], wanted: int) -> str | tuple[str, ...]:
+    if checkup.spec is not None:
+        return f"repl-backlog-size: {wanted} below settings: in the deployment file, then redkeep apply, for {listed(nodes)}"
+    if wanted > LARGEST_BACKLOG:
+        return (
+            f"repl-backlog-size {wanted} on {listed(nodes)}, when their hosts have {human(wanted)} more than maxmemory "
+            "for each of them"
+        )
+    return set_on_each(checkup, nodes, "repl-backlog-size", str(wanted))
+
+
+def wanted_backlog(primary: Node, view: NodeView) -> int:
+    """Returns the backlog size to suggest in bytes, or 0 if the current size is enough."""
+    backlog, rate = number(view.info.get("repl_backlog_size")), write_rate(primary, view)
+    if not view.replicas or backlog <= 0 or rate * BACKLOG_S <= backlog:
+        return 0
+    return int(max(1024**2, 2 ** math.ceil(math.log2(rate * BACKLOG_S * _HEADROOM))))

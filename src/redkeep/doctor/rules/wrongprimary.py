@@ -1,0 +1,259 @@
+"""Rules on replicas that replicate from the wrong primary, and on servers whose address changed."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from functools import partial
+
+from redkeep.doctor.rules.clusterviews import Cluster, clusters
+from redkeep.doctor.rules.dataloss import replicaof_risk
+from redkeep.doctor.rules.fixes import cli, explain_command, loop_cli, shell_loop
+from redkeep.doctor.rules.registry import Fix, Issue, rule
+from redkeep.model.checkup import Checkup, Node
+from redkeep.model.finding import Command, listed
+from redkeep.model.topology import Address, ClusterView, NodeView, SentinelEntry
+from redkeep.planning.evidence.trust import is_loopback
+
+
+@rule("wrong-primary", "error")
+def wrong_primary(checkup: Checkup) -> Iterator[Issue]:
+    for node, view in checkup.replicas:
+        if mismatch := _primary_mismatch(checkup, node, view):
+            expected, evidence = mismatch
+            yield Issue(node.name, evidence, _replicaof_fix(checkup, node, expected))
+    among_replicas = list(_primaries_among_replicas(checkup))
+    yield from among_replicas
+    several = len(checkup.primaries) - len(among_replicas) > 1
+    if checkup.spec and checkup.spec.mode != "cluster" and several:
+        names = [n.name for n, _ in checkup.primaries]
+        yield Issue(
+            listed(names),
+            f"{len(names)} primaries (INFO replication), where the deployment file has one",
+            (
+                f"{_key_counts(n for n, _ in checkup.primaries)}: see which one clients use, "
+                "and save what only the others have",
+                explain_command("wrong-primary"),
+            ),
+            why="Clients may write to either. One of them loses all its writes when it becomes a replica of the other.",
+        )
+
+
+def _primaries_among_replicas(checkup: Checkup) -> Iterator[Issue]:
+    """Reports primaries that Sentinels list as replicas."""
+    listings: dict[str, dict[str, list[Node]]] = defaultdict(lambda: defaultdict(list))
+    for sentinel, view in checkup.sentinels:
+        for entry in view.monitored:
+            primary = checkup.at(entry.address)
+            if (
+                primary is None
+                or primary.seen is None
+                or primary.seen.role != "primary"
+                or entry.flags & _CHANGING
+            ):
+                continue
+            for watched in entry.watched_replicas:
+                node = checkup.at(watched.address)
+                if node is not None and node is not primary and node.seen and node.seen.role == "primary":
+                    listings[node.name][f"{entry.name} at {primary.name}"].append(sentinel)
+    by_name = {n.name: n for n in checkup.nodes}
+    for name, shards in listings.items():
+        node, (shard, sentinels) = by_name[name], next(iter(shards.items()))
+        primary = by_name[shard.rpartition(" at ")[2]]
+        yield Issue(
+            name,
+            f"role master (INFO replication), and {listed(sentinels)} list it as a replica of {shard} (SENTINEL REPLICAS)",
+            _replicaof_fix(checkup, node, primary),
+            why="Clients may write to it, and all these writes are lost when it becomes a replica again. Sentinels make it "
+            "one within some seconds. If it stays a primary, it refuses their commands.",
+        )
+
+
+#: Flags of SENTINEL MASTERS while roles are changing.
+_CHANGING = frozenset({"failover_in_progress", "o_down", "s_down"})
+
+
+def _primary_mismatch(checkup: Checkup, node: Node, view: NodeView) -> tuple[Node | None, str] | None:
+    """Returns the correct primary (if known) and the evidence, or ``None`` if the replica's primary is correct."""
+    primary = checkup.primary_of(node)
+    chain = [node]
+    while primary is not None and primary.seen is not None and primary.seen.role == "replica":
+        if primary in chain:
+            return (
+                None,
+                f"follows itself in a loop: {' -> '.join(n.name for n in (*chain, primary))} (INFO replication)",
+            )
+        chain.append(primary)
+        primary = checkup.primary_of(primary)
+    if len(chain) > 1:
+        names = " -> ".join(n.name for n in (*chain, *([primary] if primary else [])))
+        return primary, f"follows a replica: {names} (INFO replication)"
+    return None if view.cluster else _sentinel_mismatch(checkup, node, view, primary)
+
+
+def _sentinel_mismatch(
+    checkup: Checkup, node: Node, view: NodeView, primary: Node | None
+) -> tuple[Node | None, str] | None:
+    """Compares the replica's primary with the one that all Sentinels monitor."""
+    entries = [e for _, v in checkup.sentinels for e in v.monitored]
+    watched = {e.address for e in entries}
+    if len({e.name for e in entries}) != 1 or len(watched) != 1 or view.primary in watched:
+        return None
+    (address,) = watched
+    expected = checkup.at(address)
+    if expected is None or expected is primary or expected is node:
+        return None
+    return (
+        expected,
+        f"follows {view.primary} (INFO replication), and Sentinels watch {address} ({expected.name})",
+    )
+
+
+def _replicaof_fix(checkup: Checkup, node: Node, wanted: Node | None) -> Fix:
+    """A new replica discards its data, so this returns a command only if nothing would be lost."""
+    if wanted is None:
+        loop = [n for n, v in checkup.replicas if _primary_mismatch(checkup, n, v)]
+        newest = max(loop, key=lambda n: n.seen.offset if n.seen else 0)
+        if not any(replicaof_risk(other, newest) for other in loop if other is not newest):
+            return "make the one with the newest data the primary:", cli(
+                checkup, newest, "REPLICAOF", "NO", "ONE"
+            )
+        return (
+            f"{_key_counts(loop)}: choose the one with the newest data as primary, and save a copy of the others",
+            explain_command("wrong-primary"),
+        )
+    if lost := replicaof_risk(node, wanted):
+        return (
+            f"first see which data to keep: {lost}, and following replaces everything that {node} has",
+            explain_command("wrong-primary"),
+        )
+    if wanted.seen and wanted.seen.cluster:
+        return cli(checkup, node, "CLUSTER", "REPLICATE", wanted.seen.cluster.my_id)
+    host, port = wanted.address.host, str(wanted.address.port)
+    return cli(checkup, node, "REPLICAOF", host, port), cli(checkup, node, "CONFIG", "REWRITE")
+
+
+def _key_counts(nodes: Iterable[Node]) -> str:
+    """``a 198 keys, b 3 keys``"""
+    return ", ".join(f"{node} {node.seen.keys} keys" for node in nodes if node.seen)
+
+
+@rule("address-changed", "error", needs=("cluster",))
+def address_changed(checkup: Checkup) -> Iterator[Issue]:
+    """A node announces its new address to its peers. If all nodes move at once, they cannot find each other."""
+    yield from _primary_moved(checkup)
+    for cluster in clusters(checkup):
+        moved = [(node, old) for node, view in cluster.members if (old := _old_address(checkup, node, view))]
+        if not moved or len(cluster.lines) < 2 or any(v.state_ok for _, v in cluster.members):
+            continue
+        node, old = moved[0]
+        yield Issue(
+            listed(n for n, _ in moved),
+            f"{node.address} answers, and the Cluster still looks for this node at {old} (CLUSTER NODES)",
+            _meet_fix(checkup, cluster, node),
+            about=(
+                *(n for n, _ in moved),
+                *(line.address for lines in cluster.lines.values() for _, line in lines),
+            ),
+        )
+
+
+def _primary_moved(checkup: Checkup) -> Iterator[Issue]:
+    """Reports a primary that runs at a new address while its Sentinels and replicas still use the old one."""
+    known_as = [e.address for _, v in checkup.sentinels for e in v.monitored]
+    known_as += [v.primary for _, v in checkup.replicas if v.primary and not v.link_up and not v.cluster]
+    for old in dict.fromkeys(known_as):
+        visit = checkup.visits.get(old)
+        if visit is None or visit.connects or is_loopback(old.host):
+            continue
+        watching = [(n, e) for n, v in checkup.sentinels for e in v.monitored if e.address == old]
+        orphans = [n for n, v in checkup.replicas if v.primary == old and not v.link_up and not v.cluster]
+        # skip promoted replicas: the Sentinels announce those themselves
+        known = {str(checkup.at(w.address)) for _, e in watching for w in e.watched_replicas}
+        candidates = [
+            n
+            for n, _ in checkup.primaries
+            if n.name not in known and _is_moved_primary(checkup, n, old, orphans)
+        ]
+        if len(candidates) != 1 or not (watching or orphans):
+            continue
+        new = candidates[0]
+        # other nodes that the Sentinels list at old addresses
+        others = [w.address for _, e in watching for w in (*e.watched_replicas, *e.watched_sentinels)]
+        gone = [a for a in others if (probe := checkup.visits.get(a)) and not probe.connects]
+        names = listed([*(n for n, _ in watching), *orphans])
+        yield Issue(
+            new.name,
+            f"{names} look for the primary at {old}, where nothing answers; {new} is a primary that none of them knows",
+            _new_address_fix(checkup, new, orphans, watching),
+            about=(new, *orphans, *(n for n, _ in watching), old, *gone),
+            why="The host or container of the primary got a new address. Replicas get no data, and Sentinels send "
+            "applications to the old address.",
+        )
+
+
+def _is_moved_primary(checkup: Checkup, node: Node, old: Address, orphans: list[Node]) -> bool:
+    """Whether ``node`` is the primary from ``old``: it has all writes of the replicas or, if there are none, keys and
+    the same port.
+    """
+    if (
+        node.seen is None
+        or node.seen.cluster
+        or node.address.host == old.host
+        or any(checkup.replicas_of(node))
+    ):
+        return False
+    if orphans:
+        return all(not replicaof_risk(n, node) for n in orphans)
+    return bool(node.seen.keys) and node.address.port == old.port
+
+
+def _new_address_fix(
+    checkup: Checkup, new: Node, orphans: list[Node], watching: list[tuple[Node, SentinelEntry]]
+) -> Fix:
+    host, port = checkup.ip_of(new), str(new.address.port)
+    lines: list[str] = []
+    for node in orphans:
+        lines += [cli(checkup, node, "REPLICAOF", host, port), cli(checkup, node, "CONFIG", "REWRITE")]
+    visit = checkup.visit(new)
+    for node, entry in watching:
+        sentinel = partial(cli, checkup, node, "SENTINEL")
+        lines += [
+            sentinel("REMOVE", entry.name),
+            sentinel("MONITOR", entry.name, host, port, str(entry.quorum)),
+        ]
+        after = entry.settings.get("down-after-milliseconds", "30000")
+        lines.append(sentinel("SET", entry.name, "down-after-milliseconds", after))
+        if visit and not visit.allows_anonymous:
+            lines.append(Command(f'{sentinel("SET", entry.name, "auth-pass")} "$REDISCLI_AUTH"'))
+    others = sum(len(e.watched_sentinels) for _, e in watching[:1]) + 1 - len(watching) if watching else 0
+    more = f" ({others} more Sentinels need the same: name them as well)" if others > 0 else ""
+    return f"tell them the new address{more}:", *lines
+
+
+def _old_address(checkup: Checkup, node: Node, view: ClusterView) -> Address | None:
+    """Returns the address that the Cluster lists for this node, if nothing answers there."""
+    old = view.me.address
+    visit = checkup.visits.get(old)
+    if not old.host or old == node.address or is_loopback(node.address.host):
+        return None
+    return old if visit is not None and not visit.connects else None
+
+
+def _meet_fix(checkup: Checkup, cluster: Cluster, first: Node) -> Fix:
+    missing = [cluster.name(i) for i in cluster.lines if i not in cluster.ids]
+    if missing:
+        return (
+            f"name all nodes at their new addresses, and this prints the commands: redkeep check {first.address} "
+            f"NEW_ADDRESS:PORT ... ({len(missing)} are missing)"
+        )
+    client = f"{loop_cli(checkup, [first])} CLUSTER MEET"
+    meetings: list[Command] = []
+    for node, view in cluster.members:
+        others = [other for other, _ in cluster.members if other is not node]
+        meet = f"{client} {checkup.ip_of(node)} {node.address.port} {view.me.bus_port}"
+        meetings += shell_loop(others, meet)
+    return (
+        "introduce the nodes to each other at their new addresses, and check again after a minute:",
+        *meetings,
+    )

@@ -1,0 +1,107 @@
+"""``redkeep migrate --finish`` keeps the new deployment; ``--cancel`` keeps the old server."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from redkeep.errors import RefusedError, ReplyError
+from redkeep.migrate.bycopy import delete_copy
+from redkeep.migrate.confirm import not_confirmed
+from redkeep.migrate.cutover import restore_new, restore_old
+from redkeep.migrate.migration import Sides, open_sides, replication
+from redkeep.migrate.oldsentinels import enable_failover, remove_monitor
+from redkeep.migrate.replicate import MigrationResult, become_replica, promote
+from redkeep.migrate.tls import close_tunnels
+from redkeep.model.events import Approve, Emit, question
+from redkeep.model.plan import Step
+from redkeep.planning.switchover import NOWHERE
+from redkeep.run.unfinished import MIGRATE
+
+if TYPE_CHECKING:
+    from redkeep.model.spec import Spec
+
+
+async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> MigrationResult:
+    """Ends the migration: there is no way back after it."""
+    async with open_sides(spec, file, approve, emit, gone=True) as sides:
+        source, alive = sides.migration.source, bool(sides.source.nodes)
+        if sides.migration.phase == "moved":
+            detail = "It keeps its data and refuses writes. There is no way back to it after this."
+            if not await approve(question(f"end the migration from {source}?", detail)):
+                raise not_confirmed()
+            copied = sides.migration.copied
+            if alive and not copied:
+                await become_replica(sides.old, NOWHERE.host, NOWHERE.port)
+                await restore_old(sides)
+                await remove_monitor(sides)
+            # Otherwise our Sentinels would attach the old server as a replica again.
+            for node in () if copied else sides.state.desired.sentinels:
+                await sides.act(Step("reset", "reset-sentinel", node.host, node.name))
+        elif alive and sides.migration.phase == "following":
+            raise RefusedError(
+                "applications still use the old server",
+                where=source,
+                next="redkeep migrate --cut-over first; or give the migration up: redkeep migrate --cancel",
+            )
+        elif alive:
+            raise RefusedError(
+                "a change of roles was interrupted",
+                where=source,
+                next="redkeep migrate --cut-over completes it; redkeep migrate --back undoes it",
+            )
+        else:  # without the old server, neither --cut-over nor --back can resume
+            detail = "The old server does not answer. The deployment accepts writes from then on."
+            if not await approve(
+                question(f"end the migration from {source}, and keep its keys here?", detail)
+            ):
+                raise not_confirmed()
+            if not sides.migration.copied:
+                if (await replication(sides.new))["role"] == "slave":
+                    await promote(sides, sides.new)
+                await restore_new(sides)
+        await _end(sides)
+        return MigrationResult("finished", source, copied=sides.migration.copied)
+
+
+async def cancel(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> MigrationResult:
+    """Cancels the migration. The old server stays the primary, and the deployment is emptied."""
+    async with open_sides(spec, file, approve, emit, gone=True) as sides:
+        source = sides.migration.source
+        if not sides.source.nodes:
+            raise RefusedError(
+                "the old server does not answer, and its keys here may be the only ones",
+                where=source,
+                next="redkeep migrate --finish keeps them",
+            )
+        if sides.migration.phase != "following":
+            raise RefusedError(
+                "the new deployment may have writes that the old server lacks",
+                where=source,
+                next="redkeep migrate --back returns to the old server; then --cancel gives the migration up",
+            )
+        detail = "Applications go on with the old server."
+        text = f"give up the migration from {source}, and delete the copy of its keys?"
+        if not await approve(question(text, detail)):
+            raise not_confirmed()
+        if sides.migration.copied:
+            await delete_copy(sides)
+        else:
+            await restore_old(sides)
+            await enable_failover(sides)
+            if (await replication(sides.new))["role"] == "slave":  # else applications may have written here
+                await promote(sides, sides.new)
+                await sides.new.client.call("FLUSHALL")
+                with suppress(ReplyError):  # Redis 6.2 has no functions
+                    await sides.new.client.call("FUNCTION", "FLUSH")
+                if sides.cluster:  # apply reassigns the hash slots
+                    await sides.new.client.call("CLUSTER", "RESET", "HARD")
+            await restore_new(sides)
+        await _end(sides)
+        return MigrationResult("cancelled", source, copied=sides.migration.copied)
+
+
+async def _end(sides: Sides) -> None:
+    await sides.deployment.unfinished.put(MIGRATE, None)
+    await close_tunnels(sides)

@@ -1,0 +1,192 @@
+"""``redkeep migrate SOURCE``: the deployment becomes a replica of the old server, and every key is compared."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import field, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from redkeep.errors import RefusedError, ReplyError, WireError
+from redkeep.keys.comparing import Difference
+from redkeep.migrate.bycopy import copy_all
+from redkeep.migrate.checks import check, check_empty, multi_key_commands
+from redkeep.migrate.intocluster import promote_in_cluster, replicate_in_cluster
+from redkeep.migrate.migration import Sides, open_sides, replication
+from redkeep.migrate.tls import local_addresses, open_tunnels
+from redkeep.migrate.verify import compare_live, wait_for_offset
+from redkeep.model.events import Approve, Emit, Progress, question
+from redkeep.model.values import Value
+from redkeep.wire import replies
+
+if TYPE_CHECKING:
+    from redkeep.keys.primaries import Primary
+    from redkeep.model.spec import Spec
+    from redkeep.model.targets import Access
+
+#: Seconds without progress after which the initial synchronization fails.
+_STALL_SECONDS = 30.0
+_POLL = 0.2
+
+
+class MigrationResult(Value):
+    """The result of a migrate command.
+
+    ``phase``: ``following``, ``cut-over`` (the deployment is the primary), ``back``, ``finished`` or ``cancelled``.
+    ``writes_held_ms``: the pause during the role swap. ``clients``: remaining connections to the old server, as
+    ADDRESS or ADDRESS (NAME). ``way_back``: the old server replicates from the new one. ``copied``: keys were copied
+    instead of replicated; ``behind_ms`` is then the expected duration of the final copy.
+    """
+
+    phase: str
+    source: str
+    keys: int = 0
+    compared: int = 0
+    different: int = 0
+    behind_ms: float = 0.0
+    writes_held_ms: int | None = None
+    differences: list[Difference] = field(default_factory=list)
+    clients: list[str] = field(default_factory=list)
+    way_back: bool = True
+    copied: bool = False
+
+    def as_json(self) -> dict[str, Any]:
+        return {
+            "phase": self.phase,
+            "source": self.source,
+            "keys": self.keys,
+            "compared": self.compared,
+            "different": self.different,
+            "behind_ms": round(self.behind_ms, 1),
+            "writes_held_ms": self.writes_held_ms,
+            "clients": self.clients,
+            "way_back": self.way_back,
+            "copied": self.copied,
+        }
+
+
+async def migrate(
+    spec: Spec, file: Path, url: str, access: Access, *, approve: Approve, emit: Emit
+) -> MigrationResult:
+    """Starts or resumes a migration. Raises ``RefusedError`` before any change if it cannot work."""
+    async with open_sides(spec, file, approve, emit, url=url, given=access) as sides:
+        migration = sides.migration
+        if migration.phase != "following":
+            await sides.store()  # the password may be a new one
+            raise RefusedError(
+                "the roles have been changed already, or a change of them was interrupted",
+                where=migration.source,
+                next="redkeep migrate --cut-over goes on, and redkeep migrate --back returns to the old server",
+            )
+        if not sides.begun:
+            reason = await check(sides)
+            # Read the statistics first: comparing keys uses EVAL.
+            commands = await multi_key_commands(sides.old) if sides.cluster else ()
+            sides.migration = replace(migration, copied=bool(reason), several_keys=commands)
+            count = sum(sides.source.databases.values())
+            text = f"copy {count:,} keys from {migration.source}, and keep the copy up to date?"
+            detail = "Applications go on as before. The old server sends one full copy, as to any replica."
+            if reason:
+                detail = (
+                    f"Applications go on as before. Replication from the old server is not possible: {reason}. "
+                    "So --cut-over stops writes until the last changes are copied."
+                )
+            if not await approve(question(text, detail)):
+                raise RefusedError(
+                    "nothing was changed: not confirmed", where=str(file), next="redkeep migrate asks again"
+                )
+        if sides.migration.copied:
+            await sides.store()
+            result, seconds = await copy_all(sides)
+            count = result.equal + result.different
+            return MigrationResult(
+                "following", migration.source, count, count, result.different, seconds * 1000, copied=True
+            )
+        await open_tunnels(sides, restart=True)
+        await replicate_from_old(sides)
+        return await compare_sides(sides)
+
+
+async def compare_sides(sides: Sides) -> MigrationResult:
+    result = await compare_live(sides.source, sides.target, sides.emit)
+    behind = await wait_for_offset(sides.old, sides.new)
+    count = result.equal + result.different
+    return MigrationResult(
+        "following",
+        sides.migration.source,
+        count,
+        count,
+        result.different,
+        behind,
+        differences=result.differences,
+    )
+
+
+async def replicate_from_old(sides: Sides) -> None:
+    """Makes the deployment's primary a replica of the old server, and waits until it is synchronized."""
+    await sides.store()
+    await stop_monitoring(sides)
+    info, (address, _) = await replication(sides.new), local_addresses(sides)
+    await set_source_login(sides)
+    if info["role"] == "master":  # applications may have written to it since the first check
+        await sides.target.refresh()
+        await check_empty(sides)
+    if (info.get("master_host"), info.get("master_port")) != (address.host, str(address.port)):
+        if sides.cluster:
+            await replicate_in_cluster(sides, empty=info["role"] == "master")
+        else:
+            await become_replica(sides.new, address.host, address.port)
+    await wait_for_sync(sides.new, sides.emit)
+
+
+async def set_source_login(sides: Sides) -> None:
+    """Configures the new server to authenticate to the old one."""
+    login = sides.migration.login | ({"tls-replication": "no"} if sides.state.tls.on else {})
+    await sides.new.client.all([("CONFIG", "SET", *pair) for pair in login.items()])
+
+
+async def stop_monitoring(sides: Sides) -> None:
+    """Stops Sentinel monitoring: the Sentinels would treat a primary that became a replica as down, and fail over."""
+    for sentinel in sides.state.desired.sentinels:
+        try:
+            await sides.deployment.fleet.call(sentinel, "SENTINEL", "REMOVE", sides.deployment.spec.name)
+        except ReplyError as error:
+            if "No such master" not in error.what:
+                raise
+
+
+async def become_replica(node: Primary, host: str, port: int | str) -> None:
+    """Runs REPLICAOF, and saves the role if the server has a configuration file."""
+    answers = await node.client.all([("MULTI",), ("REPLICAOF", host, port), ("CONFIG", "REWRITE"), ("EXEC",)])
+    for answer in answers[-1]:
+        if isinstance(answer, ReplyError) and "without a config file" not in answer.what:
+            raise answer
+
+
+async def promote(sides: Sides, node: Primary) -> None:
+    """Makes the node a primary, also after a restart."""
+    if sides.cluster and node is sides.new:
+        await promote_in_cluster(sides)
+    else:
+        await become_replica(node, "NO", "ONE")
+
+
+async def wait_for_sync(node: Primary, emit: Emit) -> None:
+    """Waits until the replication link is up, and reports progress."""
+    loop = asyncio.get_running_loop()
+    last_progress, before = loop.time(), ""
+    while (info := await replication(node)).get("master_link_status") != "up":
+        done, total = (int(info.get(f"master_sync_{k}_bytes") or 0) for k in ("read", "total"))
+        if info.get("master_sync_in_progress") == "1":
+            emit(Progress("copying", round(done / 2**20, 1), round(max(done, total) / 2**20, 1), "MiB"))
+        state = f"{done} {info.get('master_sync_in_progress')}"
+        persistence = replies.info(await node.client.call("INFO", "persistence"))
+        if state != before or persistence.get("loading") == "1":
+            last_progress, before = loop.time(), state
+        if loop.time() - last_progress > _STALL_SECONDS:
+            raise WireError(
+                f"{node.name} gets no copy from {info.get('master_host')}:{info.get('master_port')}",
+                where=node.name,
+                next="the logs of both servers say why (redkeep log); the user needs +psync +replconf +ping",
+            )
+        await asyncio.sleep(_POLL)

@@ -1,0 +1,110 @@
+"""After the cutover, the old server replicates from the new one, so that a rollback is possible."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from redkeep.errors import ReplyError
+from redkeep.migrate.migration import replication
+from redkeep.migrate.replicate import become_replica
+from redkeep.migrate.tls import new_address
+from redkeep.model.engine import Capability
+from redkeep.planning.hostfiles.acl import REPLICATION
+
+if TYPE_CHECKING:
+    from redkeep.migrate.migration import Sides
+
+#: Timeout of the MIGRATE connection test, which blocks the old server's clients.
+_TIMEOUT_MS = 300
+#: Seconds for the old server to connect: it tries once a second.
+_LINK_SECONDS = 5.0
+#: A user that no server has.
+_INVALID_USER = "nobody-until-redkeep-migrate"
+
+
+def can_full_sync(sides: Sides) -> bool:
+    """Whether the old server can load the new one's snapshots. If not, only partial resynchronization works."""
+    return sides.old.engine.loads_from(sides.new.engine)
+
+
+def incompatibility(sides: Sides) -> str:
+    """Returns why the old server can never replicate from the new one, or an empty string."""
+    if sides.tls and not sides.state.tls.on:  # passwords would cross the network in the clear
+        return "the old server has TLS, and the new one does not"
+    if not sides.old.engine.supports(Capability.SET_AT):
+        return f"{sides.old.engine.name} does not know all commands that {sides.new.engine.name} sends to replicas"
+    return ""
+
+
+def replication_login(sides: Sides) -> dict[str, str]:
+    """Returns the settings with which the old server authenticates to the new one."""
+    settings = {"masteruser": REPLICATION, "masterauth": sides.deployment.secrets.replication}
+    if "tls-replication" in sides.migration.settings:
+        settings["tls-replication"] = "yes" if sides.tls else "no"
+    return settings
+
+
+async def rollback_obstacle(sides: Sides) -> str:
+    """Tests before the cutover whether the old server could replicate from the new one. Returns why not, or ""."""
+    if reason := incompatibility(sides):
+        return reason
+    address, client = new_address(sides), sides.old.client
+    key = "redkeep:migrate"
+    try:
+        if sides.tls:  # MIGRATE uses TLS only with tls-cluster
+            await client.call("CONFIG", "SET", "tls-cluster", "yes")
+        await client.call("SET", key, "", "PX", 10_000)
+        await client.call("MIGRATE", address.host, address.port, key, 0, _TIMEOUT_MS, "COPY")
+    except ReplyError as error:
+        if "tls" in error.what.lower():
+            return f"the old server cannot use TLS for its connections: {error.what}"
+        if error.code == "IOERR":
+            trust = ", or does not trust its CA (add .redkeep/*/pki/ca.crt to its tls-ca-cert-file)"
+            return f"the old server does not reach {address}{trust if sides.tls else ''}"
+    finally:
+        if sides.tls:
+            await client.call("CONFIG", "SET", "tls-cluster", "no")
+    return ""
+
+
+async def replicate_from_new(sides: Sides) -> bool:
+    """Makes the old server replicate from the current primary, which may have changed. Returns whether it does.
+
+    A server that cannot load the snapshot would request about ten full synchronizations a second once it falls too
+    far behind. So its credentials are made invalid after it connects, and it cannot reconnect by itself.
+    """
+    if incompatibility(sides):
+        return False
+    address, old = new_address(sides), sides.old.client
+    info, once = await replication(sides.old), not can_full_sync(sides)
+    if once:
+        if not _can_partial_sync(info, await replication(sides.new)):
+            return False
+        await old.all([("CONFIG", "SET", *pair) for pair in replication_login(sides).items()])
+    if (info.get("master_host"), info.get("master_port")) != (address.host, str(address.port)):
+        await become_replica(sides.old, address.host, address.port)
+    deadline = asyncio.get_running_loop().time() + _LINK_SECONDS
+    while (info := await replication(sides.old)).get("master_link_status") != "up":
+        if asyncio.get_running_loop().time() > deadline:
+            break
+        await asyncio.sleep(0.05)
+    if once:
+        await old.call("CONFIG", "SET", "masteruser", _INVALID_USER)
+        await save_old_config(sides)
+    return info.get("master_link_status") == "up" or (info.get("master_sync_in_progress") == "1" and not once)
+
+
+def _can_partial_sync(old: dict[str, str], new: dict[str, str]) -> bool:
+    """Whether partial resynchronization is possible (``masterTryPartialResynchronization`` in replication.c)."""
+    known = old["master_replid"] in (new["master_replid"], new["master_replid2"])
+    return known and int(new["repl_backlog_first_byte_offset"]) <= int(old["master_repl_offset"]) + 1
+
+
+async def save_old_config(sides: Sides) -> None:
+    """Saves the old server's settings, if it has a configuration file."""
+    try:
+        await sides.old.client.call("CONFIG", "REWRITE")
+    except ReplyError as error:
+        if "without a config file" not in error.what:
+            raise

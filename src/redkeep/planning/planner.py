@@ -1,0 +1,51 @@
+"""The whole plan of a deployment: a pure function of the desired state and the observation."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from redkeep.model.plan import Plan, Step
+from redkeep.model.topology import Observed, Unreachable
+from redkeep.planning.clientlimit import close_connection_steps
+from redkeep.planning.cluster import cluster
+from redkeep.planning.desired import Desired
+from redkeep.planning.provision import locked_out, provision
+from redkeep.planning.removal import removal_steps
+from redkeep.planning.replication import monitoring, replication, sentinel_address_steps
+from redkeep.planning.reshard import settle_steps
+from redkeep.planning.scaling import scaling_steps
+from redkeep.planning.settings import settings
+from redkeep.planning.takeover import takeover
+from redkeep.planning.upgrade import awaits_engine
+
+
+def steps_left(desired: Desired, observed: Observed) -> tuple[Step, ...]:
+    """Returns the steps that ``apply`` would run, or none if a host or server is unreachable. Raises ``RedkeepError``
+    if the deployment file asks for something that is refused.
+    """
+    answers = [*observed.hosts.values(), *observed.nodes.values()]
+    if any(isinstance(a, Unreachable) and not locked_out(a) for a in answers):
+        return ()
+    return tuple(plan(desired, observed))
+
+
+def plan(desired: Desired, observed: Observed) -> Plan:
+    """Returns the remaining steps. After any prefix of them has run, planning again returns the rest."""
+    steps = [*close_connection_steps(desired, observed)]
+    steps += provision(desired, observed, partial(awaits_engine, desired, observed))
+    if observed.adopted:  # the rest is planned after the takeover
+        return Plan.of([*steps, *takeover(desired, observed)])
+    if desired.spec.mode == "cluster":
+        steps += cluster(desired, observed)
+        if desired.settled:  # repair interrupted moves only as part of this membership change
+            steps += settle_steps(desired, observed)
+        steps += scaling_steps(desired, observed)
+    else:
+        steps += replication(desired, observed)
+    if desired.spec.mode == "sentinel":
+        steps += monitoring(desired, observed)
+        steps += sentinel_address_steps(desired, observed)
+    steps += settings(desired, observed)
+    if desired.settled:
+        steps += removal_steps(desired, observed)
+    return Plan.of(steps)

@@ -1,0 +1,145 @@
+"""Runs a job that reads a hostile disk in a child process, which has limited memory and exits with its parent.
+
+The child returns only JSON, never objects, so a forged disk that takes over the child cannot attack the parent that
+way.
+
+    result = await run_isolated("redkeep.rescue.survey:job", {"source": "disk.raw"}, emit)
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import importlib
+import json
+import os
+import resource
+import signal
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from redkeep import errors
+from redkeep.errors import EvidenceError, RedkeepError
+from redkeep.hosts.hostkeys import refuse
+from redkeep.model.events import Approve, Emit, Note, Progress
+from redkeep.rescue.disk.helperhost import connect_helper, parse_remote
+from redkeep.rescue.disk.mounted import CONNECTION
+
+#: Address space limit in bytes. The interpreter and libraries use a tenth of it.
+MEMORY = 3 << 30
+#: Far larger than any useful result.
+_MAX_RESULT_BYTES = 512 << 20
+_PR_SET_PDEATHSIG = 1
+
+
+async def run_isolated(
+    job: str, arguments: Mapping[str, Any], emit: Emit, approve: Approve | None = None
+) -> Any:
+    """Calls ``job`` (``module:function``) with the arguments and ``emit``. Its result must be JSON-serializable.
+
+    Re-raises the job's Redkeep errors, and raises ``EvidenceError`` if the process dies.
+    ``approve`` confirms the host key of an unknown helper host; without it, such a host is refused.
+    """
+    source = str(arguments.get("source", ""))
+    mount = arguments.get("mount", False) and not Path(source).is_dir()  # noqa: ASYNC240
+    arguments = {name: value for name, value in arguments.items() if name != "mount"}
+    if not parse_remote(source) and not mount:
+        return await _run_child(job, arguments, emit)
+    from redkeep.hosts.sessions import key_question  # not needed in the child process
+
+    async with connect_helper(source, key_question(approve) if approve else refuse) as connection:
+        return await _run_child(job, arguments, emit, connection.fileno())
+
+
+async def _run_child(
+    job: str, arguments: Mapping[str, Any], emit: Emit, connection: int | None = None
+) -> Any:
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-P", "-m", "redkeep.rescue.isolation", job, str(os.getpid())),
+        stdin=asyncio.subprocess.PIPE,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.PIPE,
+        limit=_MAX_RESULT_BYTES,
+        pass_fds=() if connection is None else (connection,),
+        env=os.environ | ({} if connection is None else {CONNECTION: str(connection)}),
+    )
+    assert process.stdin is not None
+    assert process.stdout is not None
+    assert process.stderr is not None
+    stderr = asyncio.create_task(process.stderr.read())
+    try:
+        process.stdin.write(json.dumps(dict(arguments)).encode())
+        process.stdin.close()
+        async for line in process.stdout:
+            message = json.loads(line)
+            if "result" in message:
+                return message["result"]
+            if "error" in message:
+                error = message["error"]
+                kind = getattr(errors, error["kind"], RedkeepError)
+                raise kind(error["what"], where=error["where"], next=error["next"])
+            emit(Note(**message) if "text" in message else Progress(**message))
+        status = await process.wait()
+        raise _exit_error(status, (await stderr).decode(errors="replace"), arguments)
+    finally:
+        if process.returncode is None:
+            process.kill()
+            await process.wait()
+        stderr.cancel()
+
+
+def _exit_error(status: int, stderr: str, arguments: Mapping[str, Any]) -> EvidenceError:
+    where = str(arguments.get("source", ""))
+    lines = stderr.strip().splitlines()
+    if "MemoryError" in stderr:
+        what = f"the reader needed more than {MEMORY >> 30} GiB of memory: a damaged or hostile file system"
+    elif status == -signal.SIGPROF:
+        what = "the reader timed out on a file that was crafted to stall it"
+    elif status < 0:
+        what = f"the reader died of {signal.Signals(-status).name}: a damaged or hostile file system"
+    else:
+        what = "the reader failed: " + (lines[-1] if lines else f"exit status {status}")
+    hint = "repair a copy of it (e2fsck, xfs_repair), or mount it on a throwaway host and name the directory"
+    return EvidenceError(what, where=where, next=hint)
+
+
+def main(job: str, parent: int) -> None:
+    """The child process: reads arguments from standard input, and prints events and the result as JSON lines."""
+    if sys.platform.startswith("linux"):
+        ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+        if os.getppid() != parent:  # the parent died before prctl took effect
+            return
+    resource.setrlimit(resource.RLIMIT_AS, (MEMORY, MEMORY))
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    pipe = os.fdopen(os.dup(1), "w", encoding="ascii")
+    os.dup2(2, 1)
+
+    def send(document: Mapping[str, Any]) -> None:
+        pipe.write(json.dumps(document) + "\n")
+        pipe.flush()
+
+    def emit(event: Any) -> None:
+        send(vars(event))
+
+    arguments = json.loads(sys.stdin.buffer.read())
+    module, _, function = job.partition(":")
+    try:
+        send({"result": getattr(importlib.import_module(module), function)(**arguments, emit=emit)})
+    except BrokenPipeError:  # the parent stopped reading
+        os._exit(1)
+    except MemoryError:
+        raise
+    except Exception as error:
+        # Report unexpected errors without a traceback, which could contain the victim's data.
+        if not isinstance(error, RedkeepError):
+            what = f"{type(error).__name__}: {' '.join(str(error).split())[:300]}"
+            hint = "this is a Redkeep bug, or an unknown kind of disk damage"
+            error = EvidenceError(what, where=str(arguments.get("source", "")), next=hint)
+        kind = type(error).__name__
+        send({"error": {"kind": kind, "what": error.what, "where": error.where, "next": error.next}})
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], int(sys.argv[2]))

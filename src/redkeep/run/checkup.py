@@ -1,0 +1,148 @@
+"""Examines a deployment that has a deployment file: nodes through their hosts, reachability from where clients are."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+from datetime import UTC, datetime
+from functools import partial
+
+from redkeep.errors import RedkeepError, UsageError, WireError
+from redkeep.model.checkup import Checkup, HostView, Node, SkippedHost, Visit
+from redkeep.model.plan import Step
+from redkeep.model.topology import BUS_OFFSET, Address, HostFacts, Unreachable
+from redkeep.observe.discovery import visit_from_all
+from redkeep.observe.hostfacts import with_processes
+from redkeep.observe.reachability import probe
+from redkeep.observe.vantages import VantagePoints
+from redkeep.observe.visits import TIMEOUT, NodeReport, Route, Visitor, examine_node
+from redkeep.planning.desired import DesiredNode
+from redkeep.planning.evidence.trust import PasswordPolicy
+from redkeep.planning.placing.probes import HERE, THE_HOSTS, wanted_probes
+from redkeep.planning.planner import steps_left
+from redkeep.run.backuptimes import backup_times
+from redkeep.run.deployment import Deployment, State
+from redkeep.run.removed import RemovedHosts
+from redkeep.wire.client import Login, Opener, direct
+
+
+async def survey(
+    deployment: Deployment, former: RemovedHosts, *, allow_clear_text: bool, points: VantagePoints
+) -> Checkup:
+    """Raises ``HostUnreachable`` if none of several hosts is reachable, and ``UsageError`` before the first apply."""
+    failed = deployment.fleet.failed
+    if len(failed) > 1 and not deployment.fleet.answering:
+        raise deployment.fleet.unreachable()
+    if deployment.vault.contents() is None:
+        raise UsageError(
+            "this deployment does not exist yet", where=str(deployment.file), next="redkeep apply"
+        )
+    state = await deployment.look()
+    spec = deployment.spec
+    reports = await asyncio.gather(*(_examine(deployment, state, n) for n in state.desired.nodes))
+    addresses = [Address(n.wire.for_clients or n.host, n.port) for n in state.desired.nodes]
+    nodes = tuple(
+        Node(n.name, address, n.host, s.view, s.details, wanted=n.settings)
+        for n, address, s in zip(state.desired.nodes, addresses, reports, strict=True)
+    )
+    hosts = {h.name: HostView(state.observed.hosts[h.name], h.zone or "") for h in spec.hosts}
+    vantage, route = _vantage(deployment, state)
+    visitor = _visitor(deployment, {n.address for n in nodes}, route, allow_clear_text)
+    checkup = Checkup(str(deployment.file), datetime.now(UTC), nodes, hosts=hosts, spec=spec)
+    reachable = {n: h for n, h in deployment.fleet.hosts.items() if n not in deployment.fleet.failed}
+    here = replace(visitor, way=direct)
+    others = {HERE: here, **points.visitors(here)}
+    places, paths, with_facts, backup = await asyncio.gather(
+        visit_from_all(checkup, {**{name: others[name] for name in points.names}, vantage: visitor}),
+        _bus_paths(deployment, state),
+        with_processes(checkup, reachable),
+        backup_times(deployment, reachable),
+    )
+    return replace(
+        checkup,
+        visits=places[vantage].visits,
+        places={name: places[name] for name in points.names or (vantage,)},
+        paths=paths,
+        nodes=with_facts.nodes,
+        ssh_options=points.ssh_options,
+        left_out=(*points.left_out, *_without_login(deployment)),
+        backup=backup,
+        steps=_repair_steps(deployment, state),
+        returned={name: _listening(facts) for name, (_, facts) in (await former.back(state)).items()},
+    )
+
+
+def _repair_steps(deployment: Deployment, state: State) -> tuple[Step, ...]:
+    """Returns the repair steps; none if the deployment file changed since the last ``apply``."""
+    if deployment.unfinished.applied(deployment.spec):
+        with suppress(RedkeepError):
+            return steps_left(state.desired, state.observed)
+    return ()
+
+
+def _without_login(deployment: Deployment) -> Iterator[SkippedHost]:
+    named = {host.name for host in deployment.spec.hosts}
+    for name, error in deployment.fleet.failed.items():
+        if name in named:
+            yield SkippedHost(name, "host", error.what, error.next)
+
+
+def _listening(facts: HostFacts) -> tuple[Address, ...]:
+    return tuple(Address(address, sock.port) for sock in facts.listeners for address in facts.addresses)
+
+
+async def _examine(deployment: Deployment, state: State, node: DesiredNode) -> NodeReport:
+    """Returns the node's view with the details that the doctor needs."""
+    view = state.observed.nodes[node.name]
+    if isinstance(view, Unreachable):
+        return NodeReport(view)
+    try:
+        return await examine_node(await deployment.fleet.client(node))
+    except WireError as error:
+        return NodeReport(Unreachable(error.what))
+
+
+def _visitor(deployment: Deployment, named: set[Address], way: Route, allow_clear_text: bool) -> Visitor:
+    """Returns a visitor with only the application's password, which is enough to read a run ID."""
+    password = deployment.secrets.app
+    policy = PasswordPolicy(frozenset(a.host for a in named), allow_clear_text=allow_clear_text)
+    tls = deployment.fleet.tls
+    return Visitor(
+        policy,
+        {None: Login("default", password)} if password else {},
+        frozenset(named),
+        tls=tls is not None,
+        context=tls,
+        own_ca=True,
+        way=way,
+    )
+
+
+def _vantage(deployment: Deployment, state: State) -> tuple[str, Route]:
+    """Returns where clients connect from: this computer, or another host of the deployment."""
+    spec, fleet = deployment.spec, deployment.fleet
+    names = [name for name in fleet.hosts if name not in fleet.failed]
+    if spec.is_local:
+        return HERE, lambda ip, port: partial(fleet.hosts[names[0]].connect, ip, port, timeout=TIMEOUT)
+    if spec.clients == "public" or not names:
+        return HERE, direct
+
+    def route(ip: str, port: int) -> Opener:
+        owners = {h.host for h in state.addresses.hosts.values() if ip in (h.private, h.public, h.announce)}
+        host = fleet.hosts[next((n for n in names if n not in owners), names[0])]
+        return lambda: host.connect(ip, port, timeout=TIMEOUT)
+
+    return THE_HOSTS, route
+
+
+async def _bus_paths(deployment: Deployment, state: State) -> dict[tuple[str, str], Visit]:
+    """Tests the cluster bus between the hosts."""
+    if deployment.spec.mode != "cluster":
+        return {}
+    wanted = wanted_probes(deployment.spec, deployment.placement, state.addresses)
+    reachable = deployment.fleet.hosts.keys() - deployment.fleet.failed.keys()
+    bus = [w for w in wanted if w.purpose == "bus" and w.source in reachable]
+    probes = await probe(deployment.fleet.hosts, bus) if bus else []
+    return {(p.source, f"{p.target}:{p.port - BUS_OFFSET}"): Visit(p.outcome, p.detail) for p in probes}

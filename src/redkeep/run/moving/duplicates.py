@@ -1,0 +1,99 @@
+"""Keys that exist on both the source and the target. Both values are saved, then the slot owner's value is kept.
+
+Causes: the target answers MIGRATE too late (so the source keeps a key that the target has stored), a failover during
+a move, or other tools.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import Any
+
+from redkeep.errors import EngineError, ReplyError
+from redkeep.model.slots import key_slot
+from redkeep.run.moving.state import MoveState
+from redkeep.run.moving.transfer import MoveNode
+
+
+async def present(at: MoveNode, keys: Sequence[bytes]) -> list[bytes]:
+    """Returns the keys that exist on the node, even if it is only importing their slot."""
+    answers = await _asking(at, [("EXISTS", key) for key in keys])
+    return [key for key, count in zip(keys, answers, strict=True) if count == 1]
+
+
+async def save(traffic: MoveState, keys: Sequence[bytes], *, stays: MoveNode, goes: MoveNode) -> int:
+    """Saves both values of each key to a file. Returns the number of keys whose values differ.
+
+    Each line is a JSON document with the key and, for both nodes, the DUMP (base64, for RESTORE) and the TTL in
+    milliseconds (-1: none). Raises ``EngineError`` if there is no folder to save to.
+    """
+    if traffic.folder is None:
+        raise EngineError(
+            f"{len(keys)} keys exist on both sides, and there is no folder to save their values in",
+            where=f"{stays.name} and {goes.name}",
+            next="redkeep reshard settles them",
+        )
+    commands = [(word, key) for key in keys for word in ("DUMP", "PTTL")]
+    kept, given_up = await _asking(stays, commands), await _asking(goes, commands)
+    lines, differ = [], 0
+    for index, key in enumerate(keys):
+        ours, theirs = kept[2 * index : 2 * index + 2], given_up[2 * index : 2 * index + 2]
+        if ours[0] is None or theirs[0] is None:
+            continue  # gone meanwhile
+        differ += ours[0] != theirs[0]
+        lines.append(_line(key, (stays, *ours), (goes, *theirs)))
+    _append(traffic, lines)
+    return differ
+
+
+async def drop(at: MoveNode, keys: Sequence[bytes]) -> None:
+    """Deletes the keys. Call ``save`` first."""
+    await _asking(at, [("UNLINK", key) for key in keys])
+
+
+async def _asking(at: MoveNode, commands: Sequence[tuple[Any, ...]]) -> list[Any]:
+    """Runs each command after ASKING, which a server requires for a slot that it is importing."""
+    sent: list[tuple[Any, ...]] = [part for command in commands for part in (("ASKING",), command)]
+    answers = (await at.client.pipeline(sent))[1::2]
+    for index, answer in enumerate(answers):
+        if isinstance(answer, ReplyError):
+            if answer.code != "ASK":
+                answer.where = at.name
+                raise answer
+            answers[index] = None  # the slot is migrating, and the key is no longer here
+    return answers
+
+
+def _line(key: bytes, kept: tuple[Any, ...], given_up: tuple[Any, ...]) -> bytes:
+    document = {
+        "at": datetime.now(UTC).isoformat(timespec="milliseconds"),
+        "slot": key_slot(key),
+        "key": base64.b64encode(key).decode(),
+        "kept": _side(*kept),
+        "given_up": _side(*given_up),
+        "differ": kept[1] != given_up[1],
+    }
+    return (json.dumps(document) + "\n").encode()
+
+
+def _side(at: MoveNode, dump: bytes, ttl: int) -> dict[str, Any]:
+    return {"node": at.name, "dump": base64.b64encode(dump).decode(), "ttl_ms": int(ttl)}
+
+
+def _append(traffic: MoveState, lines: Sequence[bytes]) -> None:
+    """Appends the lines and syncs them to disk, before any value is replaced."""
+    if not lines or traffic.folder is None:
+        return
+    if traffic.saved is None:
+        name = f"both-sides-{datetime.now(UTC):%Y%m%d-%H%M%S}-{os.getpid()}.jsonl"
+        traffic.saved = traffic.folder / name
+    descriptor = os.open(traffic.saved, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+    with os.fdopen(descriptor, "ab") as file:
+        file.write(b"".join(lines))
+        file.flush()
+        os.fsync(descriptor)
+    traffic.doubles += len(lines)

@@ -1,0 +1,85 @@
+"""Finds keys that are large enough to block the server while they move.
+
+A script on the source scans one slot at a time and returns only the large keys. In a slot with very many keys, it
+scans the first ``SCAN_LIMIT``; the others are checked just before they move.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+from redkeep.errors import ReplyError
+from redkeep.model.values import Value
+from redkeep.run.moving.transfer import MoveNode
+from redkeep.wire.replies import text
+
+#: Minimum size of a large key, in bytes.
+LARGE = 64 * 1024
+#: Maximum number of keys per script call. Each key blocks the server for about a microsecond.
+SCAN_LIMIT = 2000
+#: Slots in one pipeline.
+_SLOTS = 16
+#: Seconds that DUMP, the transfer and RESTORE take for each element and each byte: a hash of a million fields took 1.4 s on
+#: Redis 7.0 and two cores, strings of 10 KB 30 microseconds.
+_PER_ELEMENT, _PER_BYTE = 1.4e-6, 3e-9
+
+_SCRIPT = """
+local found = {}
+for _, key in ipairs(%s) do
+  local size = redis.call('MEMORY', 'USAGE', key, 'SAMPLES', '1')
+  if size and size >= tonumber(ARGV[1]) then
+    local kind = redis.call('TYPE', key)['ok']
+    local count = ({hash = 'HLEN', list = 'LLEN', set = 'SCARD', zset = 'ZCARD', stream = 'XLEN'})[kind]
+    found[#found + 1] = {key, size, count and redis.call(count, key) or 1, kind}
+  end
+end
+return found
+"""
+_IN_SLOT = _SCRIPT % "redis.call('CLUSTER', 'GETKEYSINSLOT', ARGV[2], ARGV[3])"
+_NAMED = _SCRIPT % "KEYS"
+
+
+class LargeKey(Value):
+    """A large key. ``size``: bytes in memory. ``cost``: estimated seconds that its move blocks the source."""
+
+    key: bytes
+    slot: int
+    kind: str
+    size: int
+    elements: int
+
+    @property
+    def cost(self) -> float:
+        return self.elements * _PER_ELEMENT + self.size * _PER_BYTE
+
+    def __str__(self) -> str:
+        shown = repr(self.key)[2:-1]
+        name = shown if len(shown) <= 60 else shown[:57] + "..."
+        many = f", {self.elements} elements" if self.elements > 1 else ""
+        return f"{name} ({self.kind}{many}, {self.size / 2**20:.1f} MiB): about {self.cost:.1f} s"
+
+
+async def find_large_keys(source: MoveNode, counts: Mapping[int, int]) -> list[LargeKey]:
+    """Returns the large keys of these slots. ``counts``: the number of keys in each slot."""
+    large: list[LargeKey] = []
+    slots = [slot for slot, count in counts.items() if count]
+    for start in range(0, len(slots), _SLOTS):
+        batch = slots[start : start + _SLOTS]
+        calls = [("EVAL", _IN_SLOT, 0, LARGE, slot, min(counts[slot], SCAN_LIMIT)) for slot in batch]
+        answers = await source.client.pipeline(calls)
+        for slot, answer in zip(batch, answers, strict=True):
+            large += _read(slot, answer)
+    return large
+
+
+async def filter_large_keys(source: MoveNode, slot: int, keys: Sequence[bytes]) -> list[LargeKey]:
+    """The large ones among these keys of one slot."""
+    (answer,) = await source.client.pipeline([("EVAL", _NAMED, len(keys), *keys, LARGE)])
+    return list(_read(slot, answer))
+
+
+def _read(slot: int, answer: Any) -> Iterable[LargeKey]:
+    if isinstance(answer, ReplyError):
+        return []  # EVAL is not allowed: the measured time limits the batches instead
+    return [LargeKey(key, slot, text(kind), int(size), int(count)) for key, size, count, kind in answer]

@@ -1,0 +1,165 @@
+"""Writes are uploaded each minute, and ``restore --at`` restores any second. Results are compared with a record of
+the writes.
+"""
+
+from __future__ import annotations
+
+import binascii
+import os
+import random
+import signal
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from typing import Any
+
+import pytest
+import redis
+
+from tests.live.backup.test_backup import Store, run_backup_script, store, with_backups
+from tests.live.servers import available, until
+from tests.live.site import Site
+
+pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
+
+__all__ = ["store"]
+#: Seconds by which a replica may be behind on a busy machine.
+BEHIND = 1.0
+
+
+class Writes:
+    """A client that records its writes as (sent, acknowledged, key, value)."""
+
+    def __init__(self, site: Site) -> None:
+        self.site, self.log, self.ended = site, list[tuple[float, float, str, int]](), threading.Event()
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        thread = threading.Thread(target=self._write)
+        thread.start()
+        try:
+            yield
+        finally:
+            self.ended.set()
+            thread.join()
+
+    def _write(self) -> None:
+        with self.site.client() as client:
+            while not self.ended.is_set():
+                key, value, sent = f"key:{random.randrange(500)}", len(self.log), time.time()
+                while not self._sent(client, key, value):
+                    assert time.time() < sent + 60
+                    time.sleep(0.05)
+                self.log.append((sent, time.time(), key, value))
+                time.sleep(0.002)
+
+    def _sent(self, client: Any, key: str, value: int) -> bool:
+        try:
+            return bool(client.set(key, value))
+        except redis.RedisError:  # during a failover
+            return False
+
+    def check(self, second: int, found: dict[str, int], shards: list[range]) -> None:
+        """Asserts that each shard's keys in ``found`` match the state after a write made at about ``second``."""
+        for slots in shards:
+            mine = [w for w in self.log if binascii.crc_hqx(w[2].encode(), 0) % 16384 in slots]
+            have = {k: v for k, v in found.items() if binascii.crc_hqx(k.encode(), 0) % 16384 in slots}
+            last = max(have.values())
+            assert have == {key: value for _, _, key, value in mine if value <= last}
+            sent = next(w[0] for w in mine if w[3] == last)
+            assert sent < second + 1 + BEHIND
+            assert all(w[1] > second + 1 - BEHIND for w in mine if w[3] > last)
+
+
+def keys(site: Site) -> dict[str, int]:
+    with site.client() as client:
+        names = [key.decode() for key in client.scan_iter(count=1000)]
+        return {name: int(client.get(name)) for name in names}
+
+
+def upload_writes(site: Site) -> None:
+    """Uploads the writes, as the timer does each minute. This fails briefly after a failover."""
+    until(lambda: not run_backup_script(site, "writes").returncode, what="the store to have all writes")
+
+
+def resync_replicas(site: Site) -> None:
+    """Forces a full resync of each replica, as after a long network outage."""
+    for replica in [site.admin(port) for port, role in site.roles().items() if role == "slave"]:
+        _resync(replica, site.admin(replica.info()["master_port"]))
+
+
+def _resync(replica: Any, primary: Any) -> None:
+    before, count = replica.info(), primary.info()["sync_full"]
+    size = primary.config_get("repl-backlog-size")["repl-backlog-size"]
+    os.kill(before["process_id"], signal.SIGSTOP)
+    primary.config_set("repl-backlog-size", 16384)
+    primary.client_kill_filter(_type="replica")
+    sent = before["slave_repl_offset"]
+    until(lambda: primary.info()["repl_backlog_first_byte_offset"] > sent + 1, seconds=60, what="writes")
+    os.kill(before["process_id"], signal.SIGCONT)
+    until(lambda: primary.info()["sync_full"] > count, what="the replica to ask for all keys")
+    until(lambda: replica.info()["master_link_status"] == "up", what="the replica")
+    primary.config_set("repl-backlog-size", size)
+
+
+def shards_of(site: Site) -> list[range]:
+    cluster = [range(5461), range(5461, 10923), range(10923, 16384)]
+    return cluster if site.mode == "cluster" else [range(16384)]
+
+
+def flush(site: Site) -> None:
+    with site.client() as client:
+        client.flushall(**({"target_nodes": "primaries"} if site.mode == "cluster" else {}))
+
+
+def at(second: int) -> str:
+    return f"{datetime.fromtimestamp(second, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+@pytest.fixture(
+    scope="module", params=["cluster", pytest.param("sentinel", marks=pytest.mark.long), "standalone"]
+)
+def site(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, store: Store
+) -> Iterator[Site]:
+    """The Cluster uses the oldest available engine, the other modes the newest."""
+    count = {"cluster": 6, "sentinel": 3, "standalone": 1}[request.param]
+    engine = available()[0 if request.param == "cluster" else -1]
+    site = Site(tmp_path_factory.mktemp(request.param), request.param, count, engine=engine)
+    with_backups(site, store)
+    try:
+        site.apply()
+        yield site
+    finally:
+        site.destroy()
+
+
+def test_any_second_can_be_restored_after_flushall(site: Site) -> None:
+    writes = Writes(site)
+    upload_writes(site)
+    with writes.running():
+        upload_writes(site)
+        for port in site.servers:  # a new AOF base, before the earlier writes are uploaded
+            site.admin(port).bgrewriteaof()
+        time.sleep(3)
+        upload_writes(site)
+        if site.mode != "standalone":
+            site.run("switchover", *(["1"] if site.mode == "cluster" else []), "--yes").ok()
+            upload_writes(site)
+            upload_writes(site)
+            resync_replicas(site)
+            upload_writes(site)
+            upload_writes(site)
+        time.sleep(2)
+    time.sleep(1)
+    flush(site)
+    time.sleep(4)
+    upload_writes(site)
+    first, last = int(writes.log[50][1]) + 1, int(writes.log[-1][1])
+    for second in (last, *random.sample(range(first, last), 2)):
+        restored = site.run("restore", "--at", at(second), "--yes", "--json").ok().json
+        found = keys(site)
+        assert (restored["compared"], restored["different"]) == (len(found), 0)
+        writes.check(second, found, shards_of(site))

@@ -1,0 +1,99 @@
+"""Running repairs: guards, refused commands, commands without effect, and secrets in error replies."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from redkeep.doctor.check import examine, targets_of
+from redkeep.doctor.fix import RepairContext, repair
+from redkeep.doctor.repairs import Repair, RepairInput, Secret, steps
+from redkeep.doctor.repairs.base import AddressListed
+from redkeep.doctor.rules.logins import ReplicaLogin
+from redkeep.errors import EngineError, RefusedError, WireError
+from redkeep.model.events import Event
+from redkeep.model.targets import Access
+from redkeep.model.topology import Address
+from tests.live.servers import Server, available, running
+
+pytestmark = pytest.mark.live
+
+STRONG = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
+SET = (("CONFIG", "SET", "tcp-keepalive", "60"),)
+UNTOUCHED = "tcp-keepalive 77\n"
+UNSET = (("CONFIG", "SET", "tcp-keepalive", "1"),)
+
+
+def run_repair(
+    server: Server, commands: Any, before: Callable[[], object] = lambda: None, **more: Any
+) -> list[Event]:
+    """Observes the server and runs the repair on it."""
+
+    async def body() -> list[Event]:
+        events: list[Event] = []
+        checkup, visitor = await examine(targets_of([f"127.0.0.1:{server.port}"]), Access())
+        named = more.pop("named", visitor.named)
+        case = RepairInput(checkup, (), ReplicaLogin("", STRONG), visitor.policy, named)
+        wanted = Repair("keepalive-off", checkup.nodes[0].name, "test", commands, "test", **more)
+        plan, by_id = steps(case, [wanted])
+        before()
+        for step in plan:
+            await repair(RepairContext(case, visitor, by_id, events.append, limit=0.5), step)
+        return events
+
+    return asyncio.run(body())
+
+
+def keepalive(server: Server) -> str:
+    return str(server.client().config_get("tcp-keepalive")["tcp-keepalive"])
+
+
+def test_repair_without_effect_is_undone(tmp_path: Path) -> None:
+    with running(available()[0], tmp_path) as server:
+        never = AddressListed(Address("203.0.113.1", 1), (f"127.0.0.1:{server.port}",))
+        with pytest.raises(EngineError, match=r"no effect within 0 s .* the change was reverted"):
+            run_repair(server, SET, settled=never, undo=UNSET)
+        assert keepalive(server) == "1"
+
+
+def test_no_repair_if_the_server_changed_since_the_check(tmp_path: Path) -> None:
+    with running(available()[0], tmp_path) as server:
+        was = keepalive(server)
+        with pytest.raises(EngineError, match="another client is changing"):
+            run_repair(server, SET, guards=((("DBSIZE",), "7"),))
+        assert keepalive(server) == was
+
+
+def test_a_refusal_does_not_repeat_the_password(tmp_path: Path) -> None:
+    """The error for an unknown command includes all its arguments."""
+    with running(available()[0], tmp_path) as server:
+        with pytest.raises(EngineError) as caught:
+            run_repair(server, (("KONFIG", "SET", "masterauth", Secret("given")),))
+        assert "the server refuses KONFIG SET masterauth PASSWORD" in str(caught.value)
+        assert STRONG not in str(caught.value)
+
+
+def test_password_is_not_sent_to_a_server_that_is_not_trusted(tmp_path: Path) -> None:
+    with running(available()[0], tmp_path) as server:
+        with pytest.raises(RefusedError, match="not trusted with a password"):
+            run_repair(server, (("CONFIG", "SET", "masterauth", Secret("given")),), named=frozenset())
+        assert server.client().config_get("masterauth")["masterauth"] == ""
+
+
+def test_another_server_at_the_same_address_is_left_alone(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        server = stack.enter_context(running(available()[0], tmp_path / "a"))
+
+        def replaced() -> None:
+            server.process.kill()
+            server.process.wait(5)
+            stack.enter_context(running(available()[0], tmp_path / "b", UNTOUCHED, port=server.port))
+
+        with pytest.raises(WireError, match="another server answers there now"):
+            run_repair(server, SET, before=replaced)
+        assert keepalive(server) == "77"

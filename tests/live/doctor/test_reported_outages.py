@@ -1,0 +1,421 @@
+"""Outages from public reports, reproduced with real servers. The first finding names the cause, and its fix works.
+
+Other tests are marked with a report too: grep -rh 'mark.report' tests
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+import redis
+
+from redkeep.model.finding import Finding
+from tests.live.deployments import cluster_ok, linked, replicated
+from tests.live.doctor.diagnosis import Diagnosis, doctor
+from tests.live.doctor.fixes import run_fix, with_yes
+from tests.live.fleets import Fleet, fleet, three_sentinels
+from tests.live.netns import in_public_network, needs_network
+from tests.live.servers import Binary, Server, available, free_port, running, until
+
+pytestmark = pytest.mark.live
+
+STRONG = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
+NODE = "cluster-enabled yes\ncluster-node-timeout 2000\n"
+
+
+@pytest.fixture
+def binary() -> Binary:
+    """One engine, for tests that need no other."""
+    return available()[0]
+
+
+@pytest.fixture
+def newest() -> Binary:
+    return available()[-1]
+
+
+def first_finding(told: Diagnosis, rule: str) -> Finding:
+    """Returns the rule's only finding, and asserts that it is listed first."""
+    assert told.findings[0].rule == rule, told.summary
+    return told.only(rule)
+
+
+@contextmanager
+def server_at(
+    binary: Binary, folder: Path, address: str, text: str, port: int, password: str = ""
+) -> Iterator[Server]:
+    """Runs a server at this address in the test's network namespace."""
+    door = f"bind 127.0.0.1 {address}\nbind-source-addr {address}\nprotected-mode no\n"
+    secret = f"requirepass {password}\nmasterauth {password}\n" if password else ""
+    with running(binary, folder, f"{door}{secret}{text}", port=port) as server:
+        yield server
+
+
+@needs_network
+@pytest.mark.report("https://github.com/redis/redis/issues/15136")
+@pytest.mark.report("https://github.com/bitnami/bitnami-docker-redis/issues/146")
+def test_all_nodes_of_a_cluster_got_new_addresses(newest: Binary, tmp_path: Path) -> None:
+    before, after = ("10.1.0.1", "10.1.0.2"), ("10.1.0.11", "10.1.0.12")
+    ports = (free_port(), free_port())
+
+    def body() -> None:
+        with ExitStack() as stack:
+            a, b = _started(stack, before)
+            for server, slots in ((a, (0, 8191)), (b, (8192, 16383))):
+                server.client().execute_command("CLUSTER", "ADDSLOTSRANGE", *slots)
+            a.client().execute_command("CLUSTER", "MEET", before[1], ports[1])
+            until(lambda: cluster_ok(a) and cluster_ok(b), seconds=30)
+        with ExitStack() as stack:
+            a, b = _started(stack, after)
+            names = [f"{address}:{port}" for address, port in zip(after, ports, strict=True)]
+            until(lambda: not cluster_ok(a) and not cluster_ok(b))
+            assert "name all nodes" in first_finding(doctor(names[0]), "address-changed").fix
+            found = first_finding(doctor(*names), "address-changed")
+            assert f"looks for this node at {before[0]}" in found.evidence
+            run_fix(found)
+            until(lambda: cluster_ok(a) and cluster_ok(b), seconds=30)
+            until(lambda: not doctor(*names).of("address-changed"))
+
+    def _started(stack: ExitStack, addresses: tuple[str, ...]) -> list[Server]:
+        return [
+            stack.enter_context(server_at(newest, tmp_path / str(port), address, NODE, port))
+            for address, port in zip(addresses, ports, strict=True)
+        ]
+
+    in_public_network(body, *before, *after)
+
+
+@needs_network
+@pytest.mark.report("https://github.com/bitnami/containers/issues/2967")
+def test_a_primary_that_got_a_new_address(binary: Binary, tmp_path: Path) -> None:
+    """Its replica and its Sentinel still use the old address."""
+    port, other = free_port(), free_port()
+
+    def body() -> None:
+        with ExitStack() as stack:
+            text = "save 3600 1\nrepl-diskless-sync-delay 0\n"
+            with server_at(binary, tmp_path / "a", "10.1.0.1", text, port) as primary:
+                follow = f"replicaof 10.1.0.1 {port}\n"
+                replica = stack.enter_context(server_at(binary, tmp_path / "b", "10.1.0.2", follow, other))
+                watch = f"sentinel monitor shop 10.1.0.1 {port} 1\n"
+                sentinel = stack.enter_context(running(binary, tmp_path / "s", watch, sentinel=True))
+                until(lambda: sentinel.client().sentinel_slaves("shop"), seconds=30)
+                primary.client().set("k", "v")
+                until(lambda: replica.client().get("k"))
+            stack.enter_context(server_at(binary, tmp_path / "a", "10.1.0.11", text, port))
+            until(lambda: not linked(replica))
+            targets = (sentinel, f"10.1.0.2:{other}", f"10.1.0.11:{port}")
+            run_fix(first_finding(doctor(*targets), "address-changed"))
+            until(lambda: linked(replica))
+            until(lambda: sentinel.client().sentinel_master("shop")["ip"] == "10.1.0.11")
+            assert not doctor(*targets).of("address-changed")
+
+    in_public_network(body, "10.1.0.1", "10.1.0.2", "10.1.0.11")
+
+
+@needs_network
+@pytest.mark.report("https://github.com/redis/redis/issues/6858")
+def test_a_primary_that_listens_on_loopback_alone(binary: Binary, tmp_path: Path) -> None:
+    """This is the default of distribution packages."""
+
+    def body() -> None:
+        with running(binary, tmp_path / "a", f"requirepass {STRONG}\n") as primary:
+            text = f"replicaof 10.1.0.1 {primary.port}\n"
+            port = free_port()
+            with server_at(binary, tmp_path / "b", "10.1.0.2", text, port, STRONG) as replica:
+                look = partial(doctor, f"10.1.0.2:{port}", password=STRONG)
+                found = first_finding(look(), "host-down")
+                assert "listens on 127.0.0.1 alone" in found.evidence
+                run_fix(found, auth=STRONG)
+                until(lambda: linked(replica, STRONG), seconds=30)
+                assert not look().of("host-down")
+
+    in_public_network(body, "10.1.0.1", "10.1.0.2")
+
+
+@needs_network
+@pytest.mark.report("https://github.com/redis/redis/issues/12455")
+def test_a_primary_in_protected_mode(binary: Binary, tmp_path: Path) -> None:
+    """It has no password, and its replica is on another host."""
+
+    def body() -> None:
+        with running(binary, tmp_path / "a", "bind 127.0.0.1 10.1.0.1\n") as primary:
+            text, port = f"replicaof 10.1.0.1 {primary.port}\n", free_port()
+            with server_at(binary, tmp_path / "b", "10.1.0.2", text, port) as replica:
+                until(lambda: "DENIED" in replica.log or "protected" in replica.log)
+                run_fix(first_finding(doctor(f"10.1.0.2:{port}"), "server-refuses"))
+                until(lambda: linked(replica), seconds=30)
+
+    in_public_network(body, "10.1.0.1", "10.1.0.2")
+
+
+@pytest.mark.report("https://github.com/redis/redis/issues/4799")
+@pytest.mark.report("https://github.com/redis/redis/issues/5410")
+def test_sentinels_with_an_old_password(binary: Binary, tmp_path: Path) -> None:
+    text = f"requirepass {STRONG}\nmasterauth {STRONG}\n"
+    with (
+        replicated(binary, tmp_path, primary=text, replicas=(text,), password=STRONG) as (primary, _),
+        three_sentinels(
+            binary, tmp_path, primary, down_after=2000, extra=f"sentinel auth-pass shop {STRONG}\n"
+        ) as sentinels,
+    ):
+        until(lambda: all(s.client().sentinel_slaves("shop") for s in sentinels), seconds=30)
+        for sentinel in sentinels:
+            sentinel.client().execute_command("SENTINEL", "SET", "shop", "auth-pass", "old")
+        look = partial(doctor, f"sentinel://127.0.0.1:{sentinels[0].port}/shop", password=STRONG)
+        until(lambda: look().findings[0].rule == "replication-auth")
+        until(lambda: all(s.client().sentinel_master("shop")["is_sdown"] for s in sentinels))
+        run_fix(first_finding(look(), "replication-auth"), auth=STRONG)
+        until(lambda: not look().of("replication-auth"))
+        until(lambda: not any(s.client().sentinel_master("shop")["is_sdown"] for s in sentinels))
+
+
+@pytest.mark.report("https://github.com/redis/redis/issues/13185")
+def test_sentinels_in_tilt_mode(binary: Binary, tmp_path: Path) -> None:
+    """They were stopped for longer than two seconds, as when a virtual machine is moved."""
+    with (
+        replicated(binary, tmp_path) as (primary, _),
+        three_sentinels(binary, tmp_path, primary, down_after=1000) as sentinels,
+    ):
+        for sentinel in sentinels:
+            sentinel.process.send_signal(signal.SIGSTOP)
+        time.sleep(2.5)
+        for sentinel in sentinels:
+            sentinel.process.send_signal(signal.SIGCONT)
+        until(lambda: all(s.client().info("sentinel")["sentinel_tilt"] for s in sentinels))
+        found = doctor(f"sentinel://127.0.0.1:{sentinels[0].port}/shop").findings[0]
+        assert found.rule == "failover-blocked"
+        assert "TILT mode" in found.evidence
+
+
+@pytest.mark.report("https://github.com/redis/redis/issues/8786")
+def test_recreated_sentinels(binary: Binary, tmp_path: Path) -> None:
+    """Former Sentinels count as voters until the others forget them."""
+    with (
+        replicated(binary, tmp_path) as (primary, _),
+        three_sentinels(binary, tmp_path, primary) as (kept, *old),
+        ExitStack() as stack,
+    ):
+        text = (kept.folder / "sentinel.conf").read_text()
+        watch = next(line for line in text.splitlines() if line.startswith("sentinel monitor"))
+        for sentinel in old:
+            sentinel.process.kill()
+            sentinel.process.wait()
+            stack.enter_context(running(binary, sentinel.folder / "new", f"{watch}\n", sentinel=True))
+        others = kept.client().sentinel_sentinels
+        until(lambda: len(others("shop")) == 4, seconds=30)
+        look = partial(doctor, f"sentinel://127.0.0.1:{kept.port}/shop")
+        until(lambda: look().findings[0].rule == "host-down")
+        found = first_finding(look(), "host-down")
+        assert "Writes: going on." in found.evidence
+        run_fix(found)
+        until(lambda: len(others("shop")) == 2, seconds=30)
+        until(lambda: not look().of("host-down"), seconds=30)
+
+
+@pytest.mark.report("https://github.com/aprice-/redisclustercompose/issues/9")
+def test_a_cluster_that_was_never_created(binary: Binary, tmp_path: Path) -> None:
+    """The same happens if containers without volumes are recreated."""
+    with ExitStack() as stack:
+        nodes = [stack.enter_context(running(binary, tmp_path / name, NODE)) for name in "abc"]
+        assert "name all nodes" in first_finding(doctor(nodes[0]), "slots-uncovered").fix
+        run_fix(with_yes(first_finding(doctor(*nodes), "slots-uncovered")))
+        until(lambda: all(map(cluster_ok, nodes)), seconds=30)
+        assert not doctor(*nodes).of("slots-uncovered")
+
+
+_GROUPS = Path("/sys/fs/cgroup/memory")
+
+
+@pytest.mark.skipif(not os.access(_GROUPS, os.W_OK), reason="limits memory by cgroup v1, as root")
+@pytest.mark.report("https://github.com/redis/redis/issues/4743")
+@pytest.mark.report("https://github.com/redis/redis/issues/2174")
+def test_a_server_that_the_kernel_killed(binary: Binary, tmp_path: Path) -> None:
+    group = _GROUPS / f"redkeep-test-{os.getpid()}"
+    group.mkdir()
+    try:
+        (group / "memory.limit_in_bytes").write_text("60M")
+        with running(binary, tmp_path) as server, suppress(redis.ConnectionError):
+            (group / "cgroup.procs").write_text(str(server.process.pid))
+            for key in range(100):
+                server.client().set(key, os.urandom(1_000_000))
+        assert server.process.wait(10) == -signal.SIGKILL
+        with running(binary, tmp_path, port=server.port) as again:
+            (group / "cgroup.procs").write_text(str(again.process.pid))  # simulates a restarted unit
+            found = first_finding(doctor(again), "oom-killed")
+            assert "the host had no memory left" in found.evidence
+            run_fix(found)
+            assert again.client().config_get("maxmemory")["maxmemory"] != "0"
+            assert doctor(again).only("oom-killed").severity == "info"
+    finally:
+        until(lambda: not (group / "cgroup.procs").read_text())
+        group.rmdir()
+
+
+@pytest.mark.skipif(shutil.which("strace") is None, reason="strace makes fsync slow")
+@pytest.mark.report("https://github.com/redis/redis/issues/641")
+@pytest.mark.report("https://github.com/redis/redis/issues/10287")
+def test_slow_disk(binary: Binary, tmp_path: Path) -> None:
+    with running(binary, tmp_path, "appendonly yes\n") as server:
+        client = server.client(socket_timeout=60)
+        slow = ["strace", "-f", "-qq", "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]
+        slow += ["-e", "inject=fsync,fdatasync:delay_enter=4000000", "-p", str(server.process.pid)]
+        with subprocess.Popen(slow) as strace:
+            try:
+                until(
+                    lambda: client.set("k", "v") and client.info("persistence")["aof_delayed_fsync"] > 2,
+                    seconds=60,
+                )
+            finally:
+                strace.terminate()
+        told = doctor(server)
+        found = told.only("disk-slow")
+        assert not [f for f in told.findings if f.severity == "error"]
+        assert "more than 2 s for an fsync" in found.evidence
+        run_fix(found)
+        assert not doctor(server).of("disk-slow")
+
+
+@pytest.mark.report("https://github.com/redis/redis/issues/3304")
+@pytest.mark.report("https://github.com/redis/redis/issues/5088")
+def test_all_keys_were_deleted(binary: Binary, tmp_path: Path) -> None:
+    with running(binary, tmp_path) as server:
+        culprit = server.client()
+        culprit.set("k", "v")
+        assert not doctor(server).of("data-flushed")
+        culprit.flushall()
+        found = first_finding(doctor(server), "data-flushed")
+        assert re.search(r"FLUSHALL [\d.]+ s ago from 127\.0\.0\.1", found.evidence)
+        run_fix(found)
+        server.client().set("k", "v")
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            culprit.flushall()
+        assert doctor(server).only("data-flushed").severity == "info"
+
+
+@pytest.mark.report("https://github.com/redis/redis/issues/1886")
+def test_a_snapshot_whose_process_is_killed(binary: Binary, tmp_path: Path) -> None:
+    """The kernel does this when memory is full. The server then refuses writes."""
+    with running(binary, tmp_path, "save 60 1000\nrdb-key-save-delay 10000000\n") as server:
+        client = server.client()
+        client.set("k", "v")
+        client.bgsave()
+        children = Path(f"/proc/{server.process.pid}/task/{server.process.pid}/children")
+        (child,) = until(lambda: children.read_text().split())
+        os.kill(int(child), signal.SIGKILL)
+        until(lambda: client.info("persistence")["rdb_last_bgsave_status"] == "err")
+        with pytest.raises(redis.ResponseError, match="MISCONF"):
+            client.set("k", "v")
+        client.config_set("rdb-key-save-delay", 0)
+        found = first_finding(doctor(server), "persistence-failing")
+        assert "terminated by signal 9" in found.evidence
+        run_fix(found)
+        until(lambda: not doctor(server).of("persistence-failing"))
+        assert client.set("k", "v")
+
+
+def test_writes_that_stayed_paused(newest: Binary, tmp_path: Path) -> None:
+    with running(newest, tmp_path) as server:
+        server.client().execute_command("CLIENT", "PAUSE", 600_000, "WRITE")
+        run_fix(first_finding(doctor(server), "server-refuses"))
+        assert server.client().set("k", "v")
+        assert not doctor(server).of("server-refuses")
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
+    with fleet(available()[0], tmp_path_factory.mktemp("cluster")) as found:
+        yield found
+
+
+class TestApplications:
+    """Application errors while the servers are healthy."""
+
+    def errors(self, *targets: Server, **access: Any) -> list[str]:
+        return [f.evidence for f in doctor(*targets, **access).of("application-errors")]
+
+    @pytest.mark.report("https://github.com/redis/ioredis/issues/101")
+    def test_keys_of_several_slots(self, cluster: Fleet) -> None:
+        client = cluster.primaries[0].client()
+        assert not self.errors(*cluster.primaries)
+        for _ in range(20):
+            with pytest.raises(redis.ResponseError, match="same slot"):
+                client.mset({"a": 1, "b": 2})
+        (said,) = self.errors(*cluster.primaries)
+        assert said.startswith("CROSSSLOT: 20 commands")
+        client.config_resetstat()
+
+    @pytest.mark.report("https://github.com/redis/ioredis/issues/1606")
+    def test_a_client_that_knows_no_clusters(self, cluster: Fleet) -> None:
+        client = cluster.primaries[0].client()
+        client.config_resetstat()
+        for key in range(300):
+            with suppress(redis.ResponseError):
+                client.set(key, 1)
+        (said,) = self.errors(*cluster.primaries)
+        assert said.startswith("MOVED: ")
+        client.config_resetstat()
+
+    def test_an_old_password(self, binary: Binary, tmp_path: Path) -> None:
+        with running(binary, tmp_path, f"requirepass {STRONG}\n") as server:
+            assert not self.errors(server, password=STRONG)
+            for _ in range(20):
+                with suppress(redis.RedisError):
+                    server.client(password="old").ping()
+            (said,) = self.errors(server, password=STRONG)
+            assert "user default, from 127.0.0.1 (ACL LOG)" in said
+
+    @pytest.mark.report("https://github.com/redis/redis/issues/3893")
+    def test_a_subscriber_that_reads_slowly(self, newest: Binary, tmp_path: Path) -> None:
+        with running(newest, tmp_path, "client-output-buffer-limit pubsub 1mb 1mb 1\n") as server:
+            with socket.socket() as subscriber:
+                subscriber.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+                subscriber.connect(("127.0.0.1", server.port))
+                subscriber.sendall(b"SUBSCRIBE news\r\n")
+                publish = partial(server.client().publish, "news", "x" * 1_000_000)
+                until(publish)
+                until(lambda: not publish())
+            found = doctor(server).only("application-errors")
+            run_fix(found)
+            limits = server.client().config_get("client-output-buffer-limit")["client-output-buffer-limit"]
+            assert "pubsub 134217728" in limits
+
+    @pytest.mark.report("https://github.com/joeferner/redis-commander/issues/97")
+    def test_keys_holds_up_all_others(self, binary: Binary, tmp_path: Path) -> None:
+        with running(binary, tmp_path) as server:
+            server.client(socket_timeout=60).eval(
+                "for i = 1, 200000 do redis.call('SET', 'key:' .. i, i) end", 0
+            )
+            server.client().execute_command("SLOWLOG", "RESET")
+            ended = threading.Event()
+            thread = threading.Thread(target=self.ask, args=(server, ended))
+            thread.start()
+            try:
+                until(lambda: doctor(server).of("slow-commands"), seconds=30)
+                run_fix(doctor(server).only("slow-commands"))
+                thread.join(60)  # its next KEYS was refused
+                assert not thread.is_alive()
+            finally:
+                ended.set()
+                thread.join()
+            server.client().execute_command("SLOWLOG", "RESET")
+            assert not doctor(server).of("slow-commands")
+
+    def ask(self, server: Server, ended: threading.Event) -> None:
+        client = server.client(socket_timeout=60)
+        with suppress(redis.ResponseError):
+            while not ended.is_set():
+                client.keys("*nothing*")

@@ -1,0 +1,145 @@
+"""Outage rules. Servers are killed, hang or refuse commands. The first finding names the cause, and its fix works."""
+
+from __future__ import annotations
+
+import os
+import signal
+import threading
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+import pytest
+import redis
+
+from redkeep.cli.findings import checked_text
+from tests.live.deployments import replicated
+from tests.live.doctor.diagnosis import doctor
+from tests.live.doctor.fixes import run_fix
+from tests.live.servers import Binary, Server, available, running, until
+
+pytestmark = pytest.mark.live
+
+
+@pytest.fixture(params=available()[-1:], ids=str)
+def binary(request: pytest.FixtureRequest) -> Binary:
+    assert isinstance(request.param, Binary)
+    return request.param
+
+
+def kill(server: Server) -> None:
+    server.process.kill()
+    server.process.wait()
+
+
+def role(server: Server) -> object:
+    return server.client().info("replication")["role"]
+
+
+@pytest.mark.report("https://github.com/OT-CONTAINER-KIT/redis-operator/issues/774")
+def test_host_down_without_sentinels(binary: Binary, tmp_path: Path) -> None:
+    with replicated(binary, tmp_path, replicas=("", "")) as (primary, first, second):
+        kill(primary)
+        until(lambda: first.client().info("replication")["master_link_status"] == "down")
+        told = doctor(first, second)
+        found = told.only("host-down")
+        assert told.findings[0] == found
+        assert found.subject == f"127.0.0.1:{primary.port}"
+        assert "connection refused. Writes: stopped." in found.evidence
+        for symptom in ("replication-broken", "not-checked"):
+            assert told.only(symptom).cause == f"host-down {found.subject}"
+        text = checked_text(told.checked)
+        assert "master_link_status" not in text
+        assert "1 error" in text, text
+        run_fix(found)
+        assert {role(first), role(second)} == {"master", "slave"}
+        until(lambda: not doctor(first, second).of("host-down"))
+
+
+@pytest.mark.report("https://github.com/redis/redis/issues/11379")
+def test_host_down_without_quorum(binary: Binary, tmp_path: Path) -> None:
+    """At first, the Sentinels have not noticed the failure. Then two of the three Sentinels fail too."""
+    with replicated(binary, tmp_path) as (primary, replica), ExitStack() as stack:
+        text = (
+            f"sentinel monitor shop 127.0.0.1 {primary.port} 2\nsentinel down-after-milliseconds shop 60000\n"
+        )
+        sentinels = [
+            stack.enter_context(running(binary, tmp_path / f"s{i}", text, sentinel=True)) for i in range(3)
+        ]
+        until(lambda: all(len(s.client().sentinel_sentinels("shop")) == 2 for s in sentinels))
+        until(lambda: all(s.client().sentinel_slaves("shop") for s in sentinels))
+        kill(primary)
+        found = doctor(replica).only("host-down")
+        assert "Writes: stopped." in found.evidence
+        assert "The Sentinels promote a replica" in found.why
+        for sentinel in sentinels[1:]:
+            sentinel.client().execute_command("SENTINEL", "SET", "shop", "down-after-milliseconds", 2000)
+            kill(sentinel)
+        sentinels[0].client().execute_command("SENTINEL", "SET", "shop", "down-after-milliseconds", 2000)
+        target = f"sentinel://127.0.0.1:{sentinels[0].port}/shop"
+        until(lambda: "1 of 3 Sentinels answer" in doctor(target).of("host-down")[0].why)
+        # NOGOODSLAVE until the Sentinel's next poll of the replica (every ten seconds) shows that the primary is down
+        state = sentinels[0].client().sentinel_slaves
+        until(lambda: all(s["master-link-down-time"] for s in state("shop")))
+        run_fix(doctor(target).only("host-down"))
+        until(lambda: role(replica) == "master", seconds=30)
+        until(lambda: all("Writes: going on" in f.evidence for f in doctor(target).of("host-down")))
+
+
+@pytest.mark.report("https://github.com/redis/redis/issues/4723")
+def test_a_primary_that_hangs(binary: Binary, tmp_path: Path) -> None:
+    with replicated(binary, tmp_path) as (primary, replica):
+        os.kill(primary.process.pid, signal.SIGSTOP)
+        try:
+            found = doctor(replica).only("host-down")
+            assert "Writes: stopped." in found.evidence
+            assert "restart the server" in found.fix
+        finally:
+            os.kill(primary.process.pid, signal.SIGCONT)
+        assert not doctor(replica).of("host-down")
+
+
+@pytest.mark.report("https://github.com/taskforcesh/bullmq/issues/265")
+def test_server_refuses_during_a_script(binary: Binary, tmp_path: Path) -> None:
+    def loop() -> None:
+        with suppress(redis.RedisError):
+            server.client(socket_timeout=60).eval("while true do end", 0)
+
+    with running(binary, tmp_path, "lua-time-limit 100\n") as server:
+        thread = threading.Thread(target=loop)
+        thread.start()
+        try:
+            until(lambda: doctor(server).of("server-refuses"))
+            found = doctor(server).only("server-refuses")
+            assert found.evidence.startswith("BUSY ")
+            run_fix(found)
+        finally:
+            with suppress(redis.RedisError):
+                server.client().execute_command("SCRIPT", "KILL")
+            thread.join()
+        assert not doctor(server).of("server-refuses")
+
+
+@pytest.mark.report("https://github.com/DandyDeveloper/charts/issues/52")
+def test_server_refuses_without_its_replicas(binary: Binary, tmp_path: Path) -> None:
+    text = "min-replicas-to-write 1\nmin-replicas-max-lag 2\n"
+    with replicated(binary, tmp_path, primary=text) as (primary, replica):
+        assert not doctor(primary).of("server-refuses")
+        kill(replica)
+        until(lambda: doctor(primary).of("server-refuses"))
+        with pytest.raises(redis.ResponseError, match="NOREPLICAS"):
+            primary.client().set("k", "v")
+        run_fix(doctor(primary).only("server-refuses"))
+        assert primary.client().set("k", "v")
+        assert not doctor(primary).of("server-refuses")
+
+
+@pytest.mark.report("https://github.com/StackExchange/StackExchange.Redis/issues/2264")
+def test_an_application_that_writes_to_a_replica(binary: Binary, tmp_path: Path) -> None:
+    with replicated(binary, tmp_path) as (primary, replica):
+        assert not doctor(replica).of("server-refuses")
+        with pytest.raises(redis.ReadOnlyError):
+            replica.client().set("k", "v")
+        found = doctor(replica).findings[0]
+        assert found.evidence.startswith("READONLY: 1 writes were refused")
+        assert f"the primary: 127.0.0.1:{primary.port}" in found.fix
+        assert not doctor(primary).of("server-refuses")

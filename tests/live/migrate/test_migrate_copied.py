@@ -1,0 +1,134 @@
+"""``redkeep migrate`` copies keys if the new deployment cannot replicate from the old server."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+from redis import Redis
+
+from redkeep.model.engine import Engine, Version
+from tests.live.migrate.test_migrate import FUNCTION, migrate
+from tests.live.servers import Binary, available, downloaded, running
+from tests.live.site import Site
+from tests.live.writer import Writer, WriteTarget, connect
+
+pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
+
+NEWEST = available()[-1]
+#: The restrictions of managed services.
+MANAGED = "".join(
+    f'rename-command {name} ""\n' for name in ("PSYNC", "SYNC", "REPLICAOF", "SLAVEOF", "CONFIG")
+)
+
+
+def fill(client: Any) -> None:
+    for i in range(300):
+        client.set(f"text:{i}", i, ex=10_000 if i % 3 else None)
+        client.hset("hash", f"field {i}", i)
+        client.xadd("events", {"number": i})
+    client.xgroup_create("events", "workers", 0)
+    client.xreadgroup("workers", "me", {"events": ">"}, count=3)
+
+
+class Application:
+    """An application that is restarted with the new settings (``moved``) after the command ends."""
+
+    def __init__(self, old: Callable[[], Any], site: Site) -> None:
+        self.old, self.site = old, site
+        self.moved = False
+
+    def __call__(self) -> Any:
+        new = WriteTarget(self.site.mode, tuple(self.site.servers), self.site.password())
+        return connect(new) if self.moved else self.old()
+
+
+def test_cluster_to_cluster(tmp_path: Path) -> None:
+    """Neither can replicate from the other. The application writes continuously."""
+    for name in ("old", "new"):
+        (tmp_path / name).mkdir()
+    theirs, site = [Site(tmp_path / name, "cluster", 3, engine=NEWEST) for name in ("old", "new")]
+    with ExitStack() as stack:
+        for one in (theirs, site):
+            one.write("replicas: 0\n")
+            stack.callback(one.destroy)
+            one.apply()
+        fill(theirs.client())
+        theirs.client().function_load(FUNCTION)
+        target = WriteTarget("cluster", tuple(theirs.servers), theirs.password(), tags=("a", "b", "c"))
+        application = Application(lambda: connect(target), site)
+        with Writer(application, target.tags, interval=0.002) as writer:
+            url = f"redis://redkeep:{theirs.password('admin')}@127.0.0.1:{theirs.port}"
+            found = migrate(site, url)
+            assert (found["phase"], found["copied"]) == ("following", True)
+            site.run("apply", "--yes").error(4, "redkeep migrate --cut-over")
+            site.run("migrate", "--finish", "--yes").error(4, "redkeep migrate --cancel")
+            writer.wait_for_writes(50)
+            assert migrate(site, "--cut-over")["keys"] > 300
+            application.moved = True
+            writer.wait_for_writes(50)
+        assert writer.lost() == []
+        site.run("migrate", "--back", "--yes", "--applications-ready").error(4, "no way back")
+        migrate(site, "--finish")
+        assert site.apply() == []
+        assert site.client().fcall("read", 1, "text:7") == b"7"
+        assert site.client().xpending("events", "workers")["pending"] == 3
+
+
+def test_a_managed_service_needs_stopped_applications(tmp_path: Path) -> None:
+    """The service allows neither replication nor configuration changes."""
+    site = Site(tmp_path, "standalone", 1, engine=NEWEST)
+    site.write()
+    try:
+        site.apply()
+        with running(available()[0], tmp_path / "old", MANAGED) as old:
+            fill(old.client())
+            with Writer(lambda: old.client(socket_timeout=20)) as writer:
+                assert migrate(site, f"127.0.0.1:{old.port}")["copied"]
+                site.run("migrate", "--cut-over", "--yes", "--applications-ready").error(
+                    4, "stop your applications"
+                )
+                writer.wait_for_writes(50)
+            found = migrate(site, "--cut-over")
+            assert (found["phase"], found["way_back"]) == ("cut-over", False)
+            assert site.admin(site.port).dbsize() == old.client().dbsize()
+        migrate(site, "--finish")
+        assert site.apply() == []
+    finally:
+        site.destroy()
+
+
+@pytest.mark.long
+def test_a_newer_redis_becomes_valkey(tmp_path: Path) -> None:
+    """Valkey cannot read its snapshots. Abandoning the migration empties the deployment and leaves the old server
+    unchanged.
+    """
+    engine = Engine("redis", Version(8, 6, 2))
+    site = Site(tmp_path, "standalone", 1, engine=next(b for b in available() if b.engine.flavor == "valkey"))
+    site.write()
+    try:
+        site.apply()
+        with running(Binary(downloaded("redis-8"), engine), tmp_path / "old", "databases 4\n") as old:
+            fill(old.client())
+            old.client().hpexpire("hash", 1_000_000, "field 7")
+            old.client(db=3).set("elsewhere", "yes")
+            application = Application(lambda: old.client(socket_timeout=20), site)
+            with Writer(application) as writer:
+                migrate(site, f"127.0.0.1:{old.port}")
+                migrate(site, "--cancel")
+                assert site.admin(site.port).dbsize() == 0
+                migrate(site, f"127.0.0.1:{old.port}")
+                migrate(site, "--cut-over")
+                application.moved = True
+                writer.wait_for_writes(50)
+            assert writer.lost() == []
+            new: Redis = site.admin(site.port)
+            assert new.httl("hash", "field 7")[0] > 0
+            new.select(3)
+            assert new.get("elsewhere") == "yes"
+        migrate(site, "--finish")
+    finally:
+        site.destroy()

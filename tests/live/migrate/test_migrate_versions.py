@@ -1,0 +1,57 @@
+"""``redkeep migrate`` from every version: streams with groups, functions, expiring fields and databases arrive."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from redkeep.model.engine import Capability, Engine, Version
+from tests.live.migrate.test_migrate import FUNCTION, migrate
+from tests.live.migrate.test_migrate_copied import fill
+from tests.live.server_sources import redis_5
+from tests.live.servers import Binary, downloaded, running
+from tests.live.site import Site
+
+pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(600)]
+
+SOURCES = ("redis-5.0", "redis-6.2", "redis-7.0", "redis-7.2", "redis-7.4", "redis-8.6", "valkey-9.0")
+
+
+def server(name: str) -> Binary:
+    flavor, _, version = name.partition("-")
+    path = redis_5() if version == "5.0" else downloaded(name)
+    return Binary(path, Engine("redis" if flavor == "redis" else "valkey", Version.parse(version)))
+
+
+@pytest.mark.parametrize("target", ["redis-8.8", "valkey-9.1"])
+@pytest.mark.parametrize("source", SOURCES)
+def test_everything_arrives(source: str, target: str, tmp_path: Path) -> None:
+    ours, theirs = server(target), server(source)
+    site = Site(tmp_path, "standalone", 1, engine=ours)
+    site.write()
+    try:
+        site.apply()
+        with running(theirs, tmp_path / "old") as old:
+            client = old.client()
+            fill(client)
+            old.client(db=3).set("elsewhere", "yes")
+            functions = theirs.engine.version >= Version(7)
+            fields = all(one.engine.supports(Capability.FIELD_TTL) for one in (ours, theirs))
+            if functions:
+                client.function_load(FUNCTION)
+            if fields:
+                client.hpexpire("hash", 1_000_000, "field 7")
+            copied = migrate(site, f"127.0.0.1:{old.port}")["copied"]
+            assert copied is not ours.engine.loads_from(theirs.engine)
+            migrate(site, "--cut-over")
+            migrate(site, "--finish")
+        new = site.admin(site.port)
+        assert new.xpending("events", "workers")["pending"] == 3
+        assert not functions or new.fcall("read", 1, "text:7") == "7"
+        assert not fields or new.httl("hash", "field 7")[0] > 0
+        new.select(3)
+        assert new.get("elsewhere") == "yes"
+        assert site.apply() == []
+    finally:
+        site.destroy()

@@ -1,0 +1,34 @@
+"""Parsing the configuration errors of several engines."""
+
+from __future__ import annotations
+
+from redkeep.run.steps.validate import rejected_setting
+
+REDIS_7 = """
+*** FATAL CONFIG FILE ERROR (Redis 7.0.15) ***
+Reading the configuration file, at line 2
+>>> 'nonsense "1"'
+Bad directive or wrong number of arguments
+"""
+VALKEY_9 = """12901:M 24 Nov 2026 17:50:37.427 * Reading config from stdin
+
+*** FATAL CONFIG FILE ERROR (Version 9.1.2) ***
+Reading the configuration file, at line 2
+>>> 'databases "abc"'
+argument couldn't be parsed into an integer
+"""
+FINE = REDIS_7.replace('nonsense "1"', "redkeep-asks-only yes")
+
+
+def test_the_setting_and_the_reason() -> None:
+    assert rejected_setting(REDIS_7) == ("nonsense", "Bad directive or wrong number of arguments")
+    assert rejected_setting(VALKEY_9) == ("databases", "argument couldn't be parsed into an integer")
+
+
+def test_no_problem_if_only_the_test_line_is_refused() -> None:
+    assert rejected_setting(FINE) is None
+
+
+def test_output_without_a_wrong_setting() -> None:
+    assert rejected_setting("") is None
+    assert rejected_setting("sh: 1: redis-server: not found") is None

@@ -1,0 +1,222 @@
+"""The loop of ``redkeep watch`` and its page, with faults of the machine on which they run."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+from functools import partial
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+
+from redkeep.model.deploymentfile import load
+from redkeep.watch import clock, history, service
+from redkeep.watch.history import path
+from redkeep.watch.incidents import Incident, Outage
+from redkeep.watch.monitor import Watch, failover_possible
+from redkeep.watch.page import StatusPage
+from redkeep.watch.probe import Probe
+from redkeep.watch.source import Changes, WatchSource
+from redkeep.watch.texts import Words
+
+
+@pytest.mark.parametrize("evicts", [False, True])
+def test_only_a_cache_may_be_full(tmp_path: Path, evicts: bool) -> None:
+    file, unused = tmp_path / "redkeep.yaml", cast("Any", None)
+    spec = load("name: shop\nmode: standalone\nhosts: [local]\n", str(file))
+    told = list[str]()
+
+    async def run() -> None:
+        watch = Watch(spec, file, approve=unused, tell=told.append)
+        probe = watch._probes[0] = Probe(0)
+        probe.limit, probe.evicts = 1000, evicts
+        for hour in range(8):
+            probe.memory = 100 * hour
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr(history, "now", partial(float, clock.now() - 3600 * (7 - hour)))
+                watch._each_minute(clock.now())
+        await asyncio.gather(*watch._tasks)
+        watch._history.close()
+
+    asyncio.run(run())
+    assert len(told) == (0 if evicts else 1)
+
+
+def test_watch_survives_a_damaged_history_and_a_clock_set_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file, signs, told = tmp_path / "redkeep.yaml", asyncio.Queue[str](), list[str]()
+    damaged = path(file, "shop")
+    damaged.parent.mkdir(parents=True)
+    damaged.write_bytes(b"not a database" * 1000)
+    spec = load("name: shop\nmode: standalone\nhosts: [local]\n", str(file))
+    page, unused = StatusPage(spec, file), cast("Any", None)
+    monkeypatch.setattr(service, "notify", signs.put_nowait)
+    monkeypatch.setattr(clock, "_offset", clock._offset + 3600)  # until the first heartbeat
+
+    async def unchanged() -> Changes:
+        return Changes()
+
+    async def run() -> None:
+        watch = Watch(spec, file, approve=unused, tell=told.append, page=page)
+        watch._probes[0] = Probe(0)
+        async with asyncio.timeout(30):
+            loop = asyncio.create_task(watch._until_changed(WatchSource("Valkey 9", "standalone", unchanged)))
+            for _ in range(2):
+                await signs.get()
+            loop.cancel()
+            state = json.loads((await page._state(None)).body)  # type: ignore[arg-type]
+            assert (state["state"], state["incidents"]) == ("ok", [])
+            assert b"redkeep_shard_writable" in (await page._metrics(None)).body  # type: ignore[arg-type]
+            page.state["looked"] -= 60
+            assert b"redkeep_shard_writable" not in (await page._metrics(None)).body  # type: ignore[arg-type]
+
+    asyncio.run(run())
+    assert len(told) == 1
+    assert "the history cannot be written" in told[0]
+
+
+@pytest.mark.parametrize("works", [False, True], ids=["still down", "works again"])
+def test_next_watch_goes_on_with_an_outage(tmp_path: Path, works: bool) -> None:
+    file, unused, now = tmp_path / "redkeep.yaml", cast("Any", None), clock.now()
+    spec = load("name: shop\nmode: standalone\nhosts: [local]\n", str(file))
+    last = history.History(file, "shop")
+    last.save(Incident(now - 30, outages=[Outage(0, now - 30, "a:1")], told=["down"]))
+    last.alive(now - 10)
+    last.close()
+
+    watch = Watch(spec, file, approve=unused, tell=print)
+    probe = watch._probes[0] = Probe(0)
+    probe.primary = "b:1"
+    outage = Outage(0, now - 3, "")
+    if not works:
+        probe.outages.append(outage)
+    watch._resume()
+    outage.ended, outage.primary_after = now, "b:1"
+    assert probe.outages == []
+    events = [event for at in (now, now + 30) for event in watch._incidents.update(at, [], {})]
+    ((incident, event),) = events
+    watch._save(incident)
+    watch._history.close()
+    assert event == "over"
+    (kept,), _ = history.read(file, "shop", 0)
+    length = 20 if works else 30
+    assert kept.ended == now - 30 + length
+    assert kept.without_writes(now + 60) == {0: pytest.approx(length)}
+
+
+STOPPED, CUT_OFF, REPLICA = "no server listens", "host: no route", "READONLY"
+
+
+@pytest.mark.parametrize(
+    ("errors", "alone", "expected"),
+    [
+        ((STOPPED, REPLICA, REPLICA), False, True),
+        ((CUT_OFF, REPLICA, REPLICA), False, True),
+        ((STOPPED, REPLICA, REPLICA), True, False),
+        ((STOPPED, STOPPED, STOPPED), False, False),
+        ((CUT_OFF, CUT_OFF, REPLICA), False, False),
+    ],
+    ids=["stopped", "cut off", "no replica in sync", "no replica runs", "1 of 3 Sentinels"],
+)
+def test_failover_is_announced_only_where_it_can_happen(
+    errors: tuple[str, ...], alone: bool, expected: bool
+) -> None:
+    probe, unused = Probe(0), cast("Any", None)
+    probe.nodes, probe.primary = ("a:1", "b:1", "c:1"), "a:1"
+    probe.alone_since = 1.0 if alone else None
+    outage = probe._outage = Outage(0, 1.0, "a:1", errors=dict(zip(probe.nodes, errors, strict=True)))
+    probe._errors = outage.errors
+    possible = failover_possible({0: probe}, WatchSource("Valkey 9", "sentinel", unused, ("a", "b", "c")))
+    assert possible == expected
+    _, text = Words().message("shop", Incident(1.0, outages=[outage], failover=possible), "down")
+    assert ("A replica should take over by itself" in text) == expected
+    assert "redkeep check" in text
+
+
+def test_failover_of_a_cluster_needs_most_of_its_primaries() -> None:
+    probes, source = {n: Probe(n) for n in (1, 2, 3)}, WatchSource("Valkey 9", "cluster", cast("Any", None))
+    for number, probe in probes.items():
+        probe.nodes, probe.primary = (f"p{number}:1", f"r{number}:1"), f"p{number}:1"
+    for number, expected in ((1, True), (2, False)):
+        probe = probes[number]
+        probe._outage = Outage(number, 1.0, probe.primary)
+        probe._errors = {probe.primary: STOPPED, f"r{number}:1": "it is a replica"}
+        assert failover_possible(probes, source) == expected
+
+
+def test_page_drops_what_a_check_found_during_an_incident(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file, unused = tmp_path / "redkeep.yaml", cast("Any", None)
+    spec = load("name: shop\nmode: standalone\nhosts: [local]\n", str(file))
+    found = {
+        "rule": "host-down",
+        "severity": "error",
+        "subject": "sz-1",
+        "evidence": "",
+        "why": "",
+        "fix": "",
+    }
+    check = tmp_path / "check"
+    check.write_text(f"#!/bin/sh\nsleep 0.5\necho '{json.dumps({'findings': [found]})}'\n")
+    check.chmod(0o755)
+    monkeypatch.setattr(sys, "executable", str(check))
+
+    async def run() -> None:
+        watch = Watch(spec, file, approve=unused, tell=print, page=(page := StatusPage(spec, file)))
+        watch._incidents.current = Incident(1.0)
+        await watch._check()
+        assert page.findings
+        page.findings = None
+        late = asyncio.create_task(watch._check())
+        await asyncio.sleep(0.1)
+        watch._incidents.current = None
+        await late
+        assert page.findings is None
+
+    asyncio.run(run())
+
+
+def test_network_of_the_watch_is_not_blamed_while_a_host_answers(tmp_path: Path) -> None:
+    file, unused, now = tmp_path / "redkeep.yaml", cast("Any", None), clock.now()
+    spec = load("name: shop\nmode: standalone\nhosts: [local]\n", str(file))
+    watch = Watch(spec, file, approve=unused, tell=print)
+    probe = watch._probes[0] = Probe(0)
+    probe.nodes = ("a:1", "b:1")
+    outage = probe._outage = Outage(0, now - 20, "a:1")
+    incident = Incident(now - 20, outages=[outage])
+    watch._mark_unreachable(incident, now)
+    assert incident.unseen
+    probe._errors = {"b:1": REPLICA}
+    watch._mark_unreachable(incident, now + 1)
+    assert incident.unseen, "the network has just come back"
+    watch._mark_unreachable(incident, now + 10)
+    assert not incident.unseen
+
+
+def test_page_drops_findings_when_a_replica_is_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    file, unused, signs = tmp_path / "redkeep.yaml", cast("Any", None), asyncio.Queue[str]()
+    spec = load("name: shop\nmode: standalone\nhosts: [local]\n", str(file))
+    monkeypatch.setattr(service, "notify", signs.put_nowait)
+
+    async def unchanged() -> Changes:
+        return Changes()
+
+    async def run() -> None:
+        watch = Watch(spec, file, approve=unused, tell=print, page=(page := StatusPage(spec, file)))
+        probe = watch._probes[0] = Probe(0)
+        probe.missing, page.findings = 1, [{"severity": "warning"}]
+        async with asyncio.timeout(30):
+            loop = asyncio.create_task(watch._until_changed(WatchSource("Valkey 9", "standalone", unchanged)))
+            await signs.get()
+            before, probe.missing = page.findings, 0
+            assert before
+            while page.findings:  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+            loop.cancel()
+        watch._history.close()
+
+    asyncio.run(run())

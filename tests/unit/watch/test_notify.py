@@ -1,0 +1,39 @@
+"""Errors for messages that could not be delivered."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+
+from redkeep.watch.notify import send
+
+
+@pytest.mark.parametrize("status", [200, 401, 500])
+def test_refused_message_has_a_reason(status: int) -> None:
+    class Refusing(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.send_response(status)
+            self.end_headers()
+
+    with HTTPServer(("127.0.0.1", 0), Refusing) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            url = f"json://127.0.0.1:{server.server_port}/secret"
+            error = asyncio.run(send(url, "shop: test", "text", "info"))
+        finally:
+            server.shutdown()
+    assert (error == "") == (status == 200)
+    assert status == 200 or str(status) in error
+    assert "secret" not in error
+
+
+def test_message_to_a_closed_port_has_a_reason() -> None:
+    assert "onnection" in asyncio.run(send("json://127.0.0.1:1", "shop: test", "text", "info"))
+
+
+def test_unusable_url_is_not_repeated() -> None:
+    assert asyncio.run(send("slack://secret", "shop: test", "text", "info")) == "Apprise cannot read this URL"
