@@ -12,17 +12,21 @@ import asyncio
 import contextlib
 import random
 import sys
+import tempfile
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 from typing import Any
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
-from tests.live.servers import available
+from tests.live.servers import available, running
+from tests.live.test_size import fill_heavy_tail
 
 from redkeep.keys.engine import Binary, CleanEngine
 from redkeep.model.events import ignore
+from redkeep.model.targets import Access
 from redkeep.sizing.measuring import (
     MemoryModel,
     cluster_extra,
@@ -31,6 +35,7 @@ from redkeep.sizing.measuring import (
     measure_shapes,
     used_memory,
 )
+from redkeep.sizing.sampling import measure_deployment
 from redkeep.sizing.shapes import Shape, parse
 
 CASES = (
@@ -107,9 +112,26 @@ async def main(scale: float, only: str) -> None:
     print(f"\nworst: {worst:.1%}; goal: 2 %")
 
 
+async def heavy_tails(scale: float) -> None:
+    """A running server whose keys have a Pareto-distributed number of elements (shape 1.2): a few keys hold most data."""
+    print("\n| keys | server | estimate | all keys | difference |\n|---|---|---|---|---|", flush=True)
+    count = round(100_000 * scale)
+    for kind, program in product(("hash", "zset", "list"), available()):
+        with tempfile.TemporaryDirectory() as folder, running(program, Path(folder), 'save ""\n') as server:
+            fill_heavy_tail(server, kind, count)
+            binary = Binary(Path(program.path), program.engine)
+            _, model = await measure_deployment(f"127.0.0.1:{server.port}", Access(), binary, ignore)
+            estimate, used = model.fixed + model.each * count, server.client().info("memory")["used_memory"]
+        sizes = f"{estimate / 2**20:.1f} MiB | {used / 2**20:.1f} MiB | {estimate / used - 1:+.1%}"
+        print(f"| {count:,} x {kind} | {program.engine} | {sizes} |", flush=True)
+
+
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--scale", type=float, default=1.0)
-    parser.add_argument("--only", default="", help="a kind, such as hash")
+    parser.add_argument("--only", default="", help="a kind, such as hash, or tails")
     options = parser.parse_args()
-    asyncio.run(main(options.scale, options.only))
+    if options.only != "tails":
+        asyncio.run(main(options.scale, options.only))
+    if options.only in ("", "tails"):
+        asyncio.run(heavy_tails(options.scale))

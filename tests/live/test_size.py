@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from tests.cli import Redkeep
-from tests.live.servers import available, running, until
+from tests.live.servers import Server, available, running, until
 
 pytestmark = pytest.mark.live
 
@@ -50,19 +50,24 @@ def test_the_examples_of_the_documentation(example: tuple[str, ...], tmp_path: P
     assert best["grows"][limit] == pytest.approx(float(times) + 0.05, abs=0.1)
 
 
-@pytest.mark.long
-def test_a_running_deployment_with_few_large_keys(tmp_path: Path) -> None:
-    """A few keys hold most of the memory, and a random sample would miss them."""
-    run, chance = Redkeep(tmp_path), random.Random(3)
+def fill_heavy_tail(server: Server, kind: str, count: int) -> None:
+    """Creates hashes, sorted sets or lists. Their numbers of elements follow a Pareto distribution with shape 1.2."""
+    chance = random.Random(kind)
+    command = {"hash": "HSET", "zset": "ZADD", "list": "RPUSH"}[kind]
+    script = f"for i = 1, ARGV[1] do redis.call('{command}', KEYS[1], i, string.format('m%015d', i)) end"
+    with server.client(socket_timeout=120) as client:
+        for first in range(0, count, 1000):
+            pipe = client.pipeline(transaction=False)
+            for i in range(first, min(count, first + 1000)):
+                pipe.eval(script, 1, f"key:{i}", int(5 * chance.paretovariate(1.2)))
+            pipe.execute()
+
+
+def test_a_few_giant_keys_count(tmp_path: Path) -> None:
     bundled = next(b for b in available() if b.engine.flavor == "valkey")
     with running(bundled, tmp_path / "server") as server, server.client() as client:
-        for first in range(0, 60_000, 1000):
-            pipe = client.pipeline(transaction=False)
-            for i in range(first, first + 1000):
-                members = min(2000, int(5 * chance.paretovariate(1.2)))
-                pipe.zadd(f"board:{i}", {f"{chance.getrandbits(64):016x}": j for j in range(members)})
-            pipe.execute()
-        told = run("size", f"127.0.0.1:{server.port}", "--json").ok().json
-        assert told["keys"] == 60_000
+        fill_heavy_tail(server, "zset", 20_000)
+        client.setrange("giant", 30_000_000, "x")
+        result = Redkeep(tmp_path)("size", f"127.0.0.1:{server.port}", "--json").ok().json
         used = client.info("memory")["used_memory_dataset"]
-        assert told["bytes_per_key"] * 60_000 == pytest.approx(used, rel=0.1)
+        assert result["bytes_per_key"] * result["keys"] == pytest.approx(used, rel=0.1)

@@ -208,6 +208,7 @@ def main(lines: "Iterator[str]") -> None:
     processes = max(1, min(4, len(os.sched_getaffinity(0)) - is_local))
     config["connections"] = max(1, config["connections"] // processes)
     pipes = []
+    multiprocessing.set_start_method("fork")  # the default of Python 3.14 needs this program in a file
     for number in range(processes):
         ours, theirs = multiprocessing.Pipe()
         multiprocessing.Process(target=work, args=(theirs, config, number), daemon=True).start()

@@ -39,7 +39,7 @@ def line_of(event: Event, *, verbose: bool) -> str | None:
 
 
 def _progress(event: Progress) -> str:
-    return f"{clean(event.what)}  {event.done:g}/{event.total:g} {event.unit}".rstrip()
+    return f"{clean(event.what)}  {event.done:.10g}/{event.total:.10g} {event.unit}".rstrip()
 
 
 class PlainView:

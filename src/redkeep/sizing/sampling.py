@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import shutil
 import tempfile
+from math import inf
 from pathlib import Path
+from statistics import fmean
 from typing import TYPE_CHECKING
 
 from redkeep.errors import UsageError
@@ -12,7 +14,7 @@ from redkeep.keys.copying import copy_keys
 from redkeep.keys.engine import Binary, LoadOptions, run_engine
 from redkeep.keys.primaries import Primaries, Primary, primaries_at_url
 from redkeep.keys.values import KeyInfo, key_infos
-from redkeep.model.events import Emit
+from redkeep.model.events import Emit, Progress
 from redkeep.model.values import Value
 from redkeep.sizing.measuring import MemoryModel, empty_engine, fit_model, sample_size, used_memory
 
@@ -20,8 +22,10 @@ if TYPE_CHECKING:
     from redkeep.model.targets import Access
     from redkeep.wire.client import Client
 
-#: Number of keys whose size is read, over all databases, and keys per SCAN.
-_SCAN_KEYS, _BATCH = 40_000, 500
+#: Maximum number of keys whose size is read, over all databases; keys that the sample is chosen from; keys per SCAN.
+_SCAN_KEYS, _CANDIDATES, _BATCH = 1_000_000, 40_000, 500
+#: Larger keys are not copied if there are others: they count with the size that the source reports.
+_LARGE_BYTES = 1 << 20
 
 
 class _Key(Value):
@@ -33,7 +37,8 @@ class _Key(Value):
 async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emit) -> tuple[int, MemoryModel]:
     """The number of keys, and their memory in that engine.
 
-    The sample is taken evenly by size from up to 40,000 keys: otherwise it would miss most of the few large ones.
+    The sample is chosen evenly by size. It still misses most of a few giant keys, so the result is corrected by the
+    difference between the mean size of all keys and that of the sample.
     """
     async with primaries_at_url(url, access) as source:
         await source.refresh()
@@ -42,7 +47,9 @@ async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emi
             raise UsageError(
                 "no keys there to measure", where=url, next="describe them: --keys 10M --value 200B"
             )
-        scanned = sorted(await _scan_keys(source, total), key=lambda k: k.head.memory)
+        candidates, mean_bytes = await _scan_keys(source, total, emit)
+        candidates.sort(key=lambda k: k.head.memory)
+        scanned = candidates[:2] + [k for k in candidates[2:] if k.head.memory <= _LARGE_BYTES]
         keys = min(sample_size(total, sum(k.head.memory for k in scanned) / len(scanned)), len(scanned) // 2)
         chosen = [scanned[int((i + 0.5) * len(scanned) / (2 * keys))] for i in range(2 * keys)]
         samples = {0: chosen[::2], keys: chosen[1::2]}
@@ -59,24 +66,37 @@ async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emi
                         ]
                         await copy_keys(source, target, node, batch)
 
-            return total, await fit_model(engine, keys, fill)
+            model = await fit_model(engine, keys, fill)
+        missed = mean_bytes - fmean(k.head.memory for k in samples[keys])
+        return total, MemoryModel(model.fixed, model.each + missed, model.sample)
 
 
-async def _scan_keys(source: Primaries, total: int) -> list[_Key]:
-    """Returns a random sample of keys: SCAN yields them in hash order."""
-    sample = []
+async def _scan_keys(source: Primaries, total: int, emit: Emit) -> tuple[list[_Key], float]:
+    """Returns random keys (SCAN yields them in hash order), and the mean MEMORY USAGE of all keys in bytes."""
+    candidates, sizes = [], list[int]()
     for database in source.databases:
         await source.select(database)
         for node in source.nodes:
-            quota = _SCAN_KEYS * node.keyspace.get(database, {}).get("keys", 0) / total
+            share = node.keyspace.get(database, {}).get("keys", 0) / total
             cursor, scanned = b"0", 0
-            while scanned < quota:
+            while scanned < _SCAN_KEYS * share:
                 cursor, keys = await node.client.call("SCAN", cursor, "COUNT", _BATCH)
-                sample += [_Key(database, node, head) for head in await key_infos(node, keys) if head]
+                infos = [info for info in await key_infos(node, keys) if info]
+                if scanned < _CANDIDATES * share:
+                    candidates += [_Key(database, node, info) for info in infos]
+                sizes += [info.memory for info in infos]
                 scanned += len(keys)
+                emit(Progress("reading sizes", len(sizes), min(total, _SCAN_KEYS), "keys"))
                 if cursor == b"0":
                     break
-    return sample
+    if total <= _SCAN_KEYS:
+        return candidates, fmean(sizes)
+    # The scan may have missed a giant key, or met one by chance. The servers' own totals limit both errors.
+    least, most = (
+        sum(int(node.info.get(field, 0)) for node in source.nodes) / total
+        for field in ("used_memory_dataset", "used_memory")
+    )
+    return candidates, min(max(fmean(sizes), least), most or inf)
 
 
 async def measure_rdb(file: Path, binary: Binary, emit: Emit) -> tuple[int, MemoryModel]:

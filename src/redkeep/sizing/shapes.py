@@ -15,8 +15,8 @@ KINDS = ("string", "hash", "set", "zset", "list", "stream")
 _OVERHEAD = 50
 #: Elements per command.
 _BATCH = 1000
-#: Expiry of sample keys: 1 January 2030, in Unix milliseconds.
-_EXPIRY_MS = 1_893_456_000_000
+#: Expiry of sample keys: 1 January 2100, in Unix milliseconds.
+_EXPIRY_MS = 4_102_444_800_000
 #: Seconds since 1970, the usual scores of sorted sets. Small ones take some bytes less.
 _SCORE = 1_800_000_000
 _VALUE = re.compile(r"(?:(?P<kind>[a-z]+):)?(?:(?P<elements>[^x]+)x)?(?P<size>[^x]+)")
