@@ -296,7 +296,7 @@ def check_identity(desired: Desired, observed: Observed, wanted: Identity) -> No
         if foreign := _foreign_path(desired, host, facts, known=host in records or released):
             units = {n.paths.unit for n in desired.on(host)}
             if not facts.identity and any(
-                unit in facts.enabled or facts.services.get(unit) for unit in units
+                unit in facts.enabled or facts.services.get(unit) == "active" for unit in units
             ):
                 raise RefusedError(
                     f"the servers of {wanted.name} on this host were released, and their passwords are not on this computer",
