@@ -104,7 +104,7 @@ def test_restore_on_new_hosts_after_all_hosts_are_lost(fresh_lab: LabFactory, tm
                 host, "systemctl stop redkeep-shop-backup-writes.timer"
             )  # it writes this file each minute
             lab.exec(host, f'cd {proved}; [ ! -e writes ] || echo "$(date +%s) 1000000000" >writes')
-        assert "never loaded" in evidence(site, "backup-unproven")
+        assert "never verified" in evidence(site, "backup-unproven")
         key = site.run("backup", "key").ok().stdout.strip()
 
         for host in old:

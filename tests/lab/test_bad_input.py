@@ -88,8 +88,8 @@ def assert_apply_finishes(site: Site) -> None:
 @pytest.mark.parametrize(
     ("ssh", "words"),
     [
-        ("root@203.0.113.9", ("no way to a11", "Network is unreachable", "check the address")),
-        ("root@198.51.100.77", ("no way to a11", "No route to host", "check the address")),
+        ("root@203.0.113.9", ("cannot reach a11", "Network is unreachable", "check the address")),
+        ("root@198.51.100.77", ("cannot reach a11", "No route to host", "check the address")),
         ("root@127.0.0.1", ("refuses SSH connections", "nothing listens", "check the port")),
         (
             "root@nowhere.invalid",
@@ -308,7 +308,7 @@ def test_a_foreign_nodes_conf_on_one_host(site: Site) -> None:
     data = f"{BASE}/6379/data"
     site.lab.exec("a12", f"mkdir -p {data} && echo theirs >{data}/nodes.conf")
     write(site, CLUSTER, THREE)
-    site.run("apply", "--yes").error(4, "did not make", f"a12: {data}/nodes.conf", "nothing was changed")
+    site.run("apply", "--yes").error(4, "did not create", f"a12: {data}/nodes.conf", "nothing was changed")
     assert_untouched(site.lab, "a11", "a13")
     assert site.lab.exec("a12", f"cat {data}/nodes.conf").stdout == "theirs\n"
 
@@ -344,7 +344,7 @@ def test_private_addresses_that_are_not_routed(site: Site) -> None:
     lines = "".join(f"  - {{name: {n}, ssh: root@{site.lab[n].public}}}\n" for n in ("a11", "b21"))
     site.run.write(f"name: {NAME}\n{PAIR}\nhosts:\n{lines}")
     site.run("apply", "--yes").error(
-        2, "no public address is known of a11", "redkeep.yaml: hosts: a11", "add public:"
+        2, "no public address is known for a11", "redkeep.yaml: hosts: a11", "add public:"
     )
     write(site, STANDALONE)
     site.run.write(site.run.file.read_text().replace("private: 10.77.0.11", "private: 10.77.0.99"))
@@ -365,7 +365,7 @@ def test_disks_that_are_full(site: Site) -> None:
     assert_untouched(lab)
 
     lab.disk.shrink("a11", "/opt", "1M")
-    advice = "free space on the host's disk, then run it again"
+    advice = "free space on the host's disk, then run the command again"
     site.run("apply", "--yes").error(1, "No space left on device", "host a11", advice)
     assert lab.exec("a11", "find /opt -type f").stdout == ""
     lab.exec("a11", "umount /opt")
@@ -376,7 +376,7 @@ def test_disks_that_are_full(site: Site) -> None:
         process.send_signal(signal.SIGCONT)
         output = process.stdout.read() if process.stdout else ""
         assert process.wait(60) == 1, output
-        assert output.splitlines()[-2:] == ["host a11", f"{advice}: it goes on where it stopped"]
+        assert output.splitlines()[-2:] == ["host a11", f"{advice} to continue"]
     lab.disk.free("a11", BASE)
     assert_apply_finishes(site)
 
@@ -413,7 +413,13 @@ def apply_paused_at(site: Site, word: str) -> Iterator[subprocess.Popen[str]]:
 def test_concurrent_killed_and_interrupted_applies(site: Site) -> None:
     write(site, CLUSTER, THREE)
     with apply_paused_at(site, "write configuration: ") as first:
-        words = "another operator is at work", "a11: ", " since ", " UTC (apply)", "wait until it ends"
+        words = (
+            "another operator is working",
+            "a11: ",
+            " since ",
+            " UTC (apply)",
+            "wait for that command to end",
+        )
         site.run("apply", "--yes").error(1, *words)
         site.run("destroy", "--yes", "--json").error(1, *words)
         first.kill()
@@ -445,7 +451,9 @@ def test_what_a_running_deployment_refuses(site: Site) -> None:
     write(site, CLUSTER, THREE)
     second = site.run.file.read_text().replace(f"name: {NAME}\n", "name: second\n")
     site.run.write(second)
-    site.run("apply", "--yes").error(4, "port 6379 is taken: redis-server", "not touched", "another port:")
+    site.run("apply", "--yes").error(
+        4, "port 6379 is taken: redis-server", "leaves it alone", "another port:"
+    )
     assert lab.exec("a11", "ls /var/lib/redkeep").stdout.split() == [NAME]
     write(site, f"{CLUSTER}\nsettings: {{nonsense: 1}}", THREE)
     words = "redis 7.0.15 refuses the setting nonsense 1: Bad directive", "settings: nonsense"
@@ -455,7 +463,7 @@ def test_what_a_running_deployment_refuses(site: Site) -> None:
     try:
         write(site, CLUSTER, THREE)
         site.run("apply", "--yes").error(
-            1, "a13 did not answer", "host a13", "start it", "redkeep apply --lost a13"
+            1, "a13 did not answer", "host a13", "start the host", "redkeep apply --lost a13"
         )
         site.run.write(site.run.file.read_text().replace(", private: 10.77.0.13", ""))
         shown = {n["name"]: n["role"] for n in site.status()["nodes"]}

@@ -73,15 +73,15 @@ def test_sentinels_that_announce_loopback_are_found(case: Case) -> None:
         found,
         "announce-loopback",
         "198.51.100.11:26379",
-        "127.0.0.1:26379 is handed out",
+        "127.0.0.1:26379 is advertised",
         "__sentinel__:hello",
     )
     watched = finding_of(
-        found, "announce-loopback", "127.0.0.1:6379 is handed out", "GET-MASTER-ADDR-BY-NAME mymaster"
+        found, "announce-loopback", "127.0.0.1:6379 is advertised", "GET-MASTER-ADDR-BY-NAME mymaster"
     )
     assert watched.subject == "198.51.100.11:6379"
     unknown = finding_of(found, "not-checked", "10.77.0.12:6379", "no route to this address")
-    assert "name that as well" in unknown.fix
+    assert "add that address" in unknown.fix
 
 
 def test_all_sentinel_mistakes_are_reported(case: Case) -> None:
@@ -95,9 +95,9 @@ def test_all_sentinel_mistakes_are_reported(case: Case) -> None:
     found = case.check(*case.shop)
     rejoin = finding_of(found, "primary-cannot-rejoin", "198.51.100.11:6379", "masterauth is not set")
     assert "198.51.100.12:6379" in rejoin.evidence
-    finding_of(found, "announce-loopback", "127.0.0.1:6379 is handed out (SENTINEL GET-MASTER-ADDR-BY-NAME")
+    finding_of(found, "announce-loopback", "127.0.0.1:6379 is advertised (SENTINEL GET-MASTER-ADDR-BY-NAME")
     finding_of(found, "announce-unroutable", "198.51.100.12:6379", "10.77.0.12:6379", "SENTINEL REPLICAS")
-    assert "198.51.100.21:6379" in finding_of(found, "weak-password", "most common ones").subject
+    assert "198.51.100.21:6379" in finding_of(found, "weak-password", "very common").subject
     for rule in ("sentinel-ghost", "protected-mode-off", "public-exposure", "maxmemory-unset", "no-password"):
         assert [f for f in found if f.rule == rule], rule
     opened = next(f for f in found if f.rule == "no-password")
@@ -112,7 +112,7 @@ def test_all_cluster_mistakes_are_reported(case: Case) -> None:
     assert {f.subject for f in unreachable} == {t.rpartition("@")[2] for t in targets}
     assert all("10.77.0." in f.evidence and "from here: " in f.evidence for f in unreachable)
     assert len([f for f in found if f.rule == "bus-exposed"]) == len(targets)
-    finding_of(found, "weak-password", "most common ones")
+    finding_of(found, "weak-password", "very common")
 
 
 def test_fix_repairs_and_then_changes_nothing(case: Case) -> None:
@@ -168,10 +168,10 @@ def test_deployment_file_of_running_servers(case: Case) -> None:
     assert case.post.password not in text
     status = run("status", CLEAR, "--json", env=secret).ok().json
     assert (status["state"], len(status["nodes"])) == ("ok", 6)
-    run("status", env=secret).error(4, "in clear text over a public address")
+    run("status", env=secret).error(4, "no TLS on a public address")
     checked = run("check", CLEAR, "--json", env=secret)
     assert {f["rule"] for f in checked.json["findings"] if f["severity"] == "error"} == {"no-password"}
-    assert "takes over the servers that run" in run("plan", env=secret).ok().text
+    assert "takes over the running servers" in run("plan", env=secret).ok().text
 
 
 def test_a_failover_works_from_outside_and_the_old_primaries_rejoin(case: Case) -> None:

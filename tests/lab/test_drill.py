@@ -87,7 +87,7 @@ def test_partition_between_two_groups_of_hosts(cluster: Site) -> None:
     halves = [primaries[0]["host"], primaries[1]["host"], successor]
     other = [h for h in SIX if h not in halves]
     cluster.run("drill", "partition", "--groups", f"{','.join(halves)}/{','.join(other)}", "--yes").error(
-        4, "would not survive partition", "neither side can go on alone"
+        4, "would not survive partition", "neither side can continue alone"
     )
 
 

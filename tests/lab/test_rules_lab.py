@@ -55,7 +55,7 @@ def test_new_deployment_is_healthy_and_lists_accepted_findings(site: Site) -> No
     assert "(Restart=always, after 1 s), and a failover begins after 5 s" in gated.evidence
     assert "ExecStartPre=/var/lib/redkeep/shop/bin/gate" in gated.why
     version = only(found, "version-end-of-life")
-    assert "the distribution's" in version.why
+    assert "from the distribution" in version.why
     assert "CVE-2025-49844" in version.why
     assert not findings_of(found, "not-checked")
 
@@ -84,7 +84,7 @@ def test_config_drift_from_the_deployment_file(site: Site) -> None:
         site.admin("a12:6385").config_set("tcp-keepalive", 8)
     found = only(findings(site), "config-drift")
     assert "tcp-keepalive is 8 (CONFIG GET), 60 in" in found.evidence
-    assert "60 by the deployment file" in found.evidence
+    assert "60 in the deployment file" in found.evidence
     assert found.fix.startswith("redkeep apply")
     site.apply()
     assert not findings_of(findings(site), "config-drift")
@@ -207,8 +207,8 @@ class TestDebiansOwnService:
             lab.disk.free("a12", folder)
         low = only(found, "disk-low")
         assert low.subject == lab["a12"].private
-        assert "0 B are free of the 300.0 MiB below /var/lib/redis" in low.evidence
-        assert "0 B are free of the 300.0 MiB" in only(found, "persistence-failing").evidence
+        assert "0 B of 300.0 MiB are free in /var/lib/redis" in low.evidence
+        assert "0 B of 300.0 MiB are free" in only(found, "persistence-failing").evidence
         found = self.look(debian, tmp_path)
         assert not findings_of(found, "disk-low")
         assert not findings_of(found, "persistence-failing")

@@ -198,7 +198,7 @@ def test_failover_from_an_old_to_a_new_server_during_a_takeover(
     assert interrupt_apply(old, subprocess.Popen.kill, step=6)  # users, three Sentinels, one replica
     found = old.site.run("status", "--allow-clear-text", "--json").json
     assert "redkeep apply was interrupted" in found["suggestions"][0]
-    old.site.run("release", "--yes").error(4, "continues an interrupted takeover")
+    old.site.run("release", "--yes").error(4, "continues the takeover")
     with lab.inside("cli"):
         eventually(lambda: old.post.client().set("before", "1"), 60)
         lab.power_cut("a11")
@@ -285,7 +285,7 @@ def test_hidden_commands_stay_hidden_and_backup_jobs_are_warned(
     run("plan", env=PASSWORD).error(4, "rename-command hides FLUSHALL, KEYS", "{deny: [flushall, keys]}")
     run.write(run.file.read_text() + "application: {deny: [flushall, keys]}\n")
     noted = " ".join(run("plan", "--json", env=PASSWORD).ok().json["applications"])
-    assert "are refused to them from now on: bgsave" in noted
+    assert "will be refused: bgsave" in noted
     assert "/var/lib/redis keeps an old copy" in noted
     run("apply", "--yes", "--applications-ready", env=PASSWORD).ok()
     with lab.inside("cli"), old.client() as client, pytest.raises(NoPermissionError):
@@ -358,11 +358,11 @@ def test_servers_that_redkeep_made_are_recognised(fresh_lab: LabFactory, tmp_pat
     run("apply", "--yes", "--applications-ready", env=PASSWORD).ok()
 
     again = ("init", "--from", target, "--allow-clear-text", "-f", "again.yaml")
-    run(*again).error(4, "Redkeep made these servers", "second-computer")
+    run(*again).error(4, "Redkeep created these servers", "second-computer")
     operated = run.file.read_text()
     run.write(first.replace("maxmemory: 67108864", "# maxmemory: no limit is set"))
     for command in (("plan",), ("apply", "--yes", "--applications-ready")):
-        run(*command, env=PASSWORD).error(4, "Redkeep operates these servers already")
+        run(*command, env=PASSWORD).error(4, "Redkeep already operates these servers")
     run.write(operated)
 
     run("release", "--yes").ok()
@@ -371,7 +371,7 @@ def test_servers_that_redkeep_made_are_recognised(fresh_lab: LabFactory, tmp_pat
     planned = run("plan").ok().stdout
     assert "a new deployment" not in planned
     assert "run without Redkeep" in planned
-    run(*again).error(4, "Redkeep made these servers")
+    run(*again).error(4, "Redkeep created these servers")
     (tmp_path / ".redkeep").rename(tmp_path / "elsewhere")  # another computer
     run("plan", env=PASSWORD).error(4, "copy the deployment file and the folder .redkeep")
     (tmp_path / "elsewhere").rename(tmp_path / ".redkeep")

@@ -36,7 +36,7 @@ def test_yes_alone_locks_no_application_out(tmp_path: Path) -> None:
             site.application().execute_command("AUTH", password)  # as libraries do without a user name
         site.write(common)
         assert site.run("plan", "--json").ok().json["applications"] == [
-            "they must send the password: redkeep url --reveal"
+            "applications must send the password: redkeep url --reveal"
         ]
         assert_needs_approval(site, "must send the password", "apply")
 
@@ -48,7 +48,7 @@ def test_yes_alone_locks_no_application_out(tmp_path: Path) -> None:
         (site.pki / "ca.key").unlink()
         record = Path(site.admin(site.port).config_get("dir")["dir"]).parents[1] / "secrets.json"
         record.write_text(json.dumps(json.loads(record.read_text()) | {"authority": {}}))
-        assert_needs_approval(site, "they need the new CA file", "apply")
+        assert_needs_approval(site, "applications need the new CA file", "apply")
         assert site.application().ping()
         assert site.apply() == []
     finally:

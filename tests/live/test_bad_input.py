@@ -97,7 +97,7 @@ FILES = {
         "redkeep.yaml:2: shard",
         "shards?",
     ),
-    "word": (f"mode: clustr\n{LOCAL}", "not a value of mode", "standalone, sentinel or cluster"),
+    "word": (f"mode: clustr\n{LOCAL}", "not a valid value for mode", "standalone, sentinel or cluster"),
     "few hosts": (
         "mode: cluster\nhosts:\n  - {name: a, ssh: root@192.0.2.1}\n",
         "too few hosts",
@@ -193,7 +193,7 @@ def test_version_that_the_source_does_not_have(here: Standalone) -> None:
     planned = here("plan", "--json")
     assert planned.status == 1, planned.transcript
     assert "preflight-engine" in [p["rule"] for p in planned.json["problems"]]
-    here("apply", "--yes").error(1, "valkey 7.2 (bundled) was asked for", "engine", "version: ")
+    here("apply", "--yes").error(1, "valkey 7.2 (bundled) was requested", "engine", "version: ")
     assert not here.base.exists()
 
 
@@ -305,7 +305,7 @@ def test_a_port_taken_by_another_redis_that_is_never_touched(here: Standalone) -
     with running(available()[-1], here.folder / "foreign", port=here.port) as other:
         other.client().set("theirs", "value")
         before = other.client().info("commandstats")
-        words = f"port {here.port} is taken", f"pid {other.process.pid}", "not touched"
+        words = f"port {here.port} is taken", f"pid {other.process.pid}", "leaves it alone"
         here("apply", "--yes").error(4, *words)
         assert here("status").status == 3
         here("destroy", "--yes").ok()
@@ -360,13 +360,13 @@ def test_foreign_data_in_the_data_folder(here: Standalone) -> None:
     data.mkdir(parents=True)
     for name in ("dump.rdb", "nodes.conf", "node.conf", "appendonlydir"):
         (data / name).write_bytes(b"theirs")
-        words = "did not make", f"local: {data / name}", "another name", "move it away"
+        words = "did not create", f"local: {data / name}", "another name", "move the data away"
         here("apply", "--yes").error(4, *words)
         assert (data / name).read_bytes() == b"theirs"
         assert [p.name for p in data.iterdir()] == [name]
         (data / name).unlink()
     (data / "dump.rdb").write_bytes(b"theirs")
-    here("plan").error(4, "did not make")
+    here("plan").error(4, "did not create")
     here("destroy", "--yes", "--delete-data").ok()
     assert (data / "dump.rdb").read_bytes() == b"theirs"
     (data / "dump.rdb").unlink()
@@ -464,7 +464,7 @@ def test_more_memory_than_there_is_on_a_running_deployment(here: Standalone) -> 
     assert planned.status == 1, planned.transcript
     assert [p["rule"] for p in planned.json["problems"]] == ["preflight-memory"]
     before = here.managed.read_text()
-    here("apply", "--yes").error(1, "maxmemory", "and it has", "write maxmemory:")
+    here("apply", "--yes").error(1, "maxmemory", "host has", "write maxmemory:")
     assert here.managed.read_text() == before
 
 
@@ -563,7 +563,7 @@ def test_unavailable_password_sources(here: Standalone) -> None:
     for value, word in (
         ("a\nb", "control character"),
         ("a\x7fb", "control character"),
-        ("", "an empty password"),
+        ("", "the password is empty"),
     ):
         told = here("apply", "--yes", env={"REDKEEP_TEST_NOT_SET": value})
         told.error(2, word, "passwords.app.env")
@@ -571,7 +571,7 @@ def test_unavailable_password_sources(here: Standalone) -> None:
     for command, word in (
         ("echo hidden; exit 3", "status 3"),
         ("no-such-program-anywhere", "status 127"),
-        ("printf ''", "an empty password"),
+        ("printf ''", "the password is empty"),
         ("printf 'a\\\\tb'", "control character"),
         ("printf '\\\\377'", "not UTF-8"),
     ):
@@ -614,11 +614,11 @@ def stopped_at(here: Standalone, word: str) -> Iterator[subprocess.Popen[str]]:
 
 def test_second_operator_before_and_after_the_first_is_killed(here: Standalone) -> None:
     with stopped_at(here, "write configuration") as first:
-        words = "another operator is at work", " since ", " UTC (apply)", "wait until it ends"
+        words = "another operator is working", " since ", " UTC (apply)", "wait for that command to end"
         here("apply", "--yes").error(1, *words)
         here("apply", "--yes", "--json").error(1, *words)
         here("destroy", "--yes").error(1, *words)
-        assert "another command changes the deployment now" in here("status").text
+        assert "another command is changing the deployment now" in here("status").text
         first.kill()
     here.applied()
     here.unchanged()

@@ -115,7 +115,7 @@ def test_interrupted_reshard_continues_on_another_computer(made: Cluster, tmp_pa
     another.write((made.run.folder / "redkeep.yaml").read_text())
     for command in ("plan", "status"):
         assert any("unfinished" in s for s in another(command, "--json").ok().json["suggestions"])
-    another("reshard", "--rebalance", "--yes").error(4, "another reshard is unfinished", "--slots 3000")
+    another("reshard", "--rebalance", "--yes").error(4, "a different reshard is unfinished", "--slots 3000")
     applied = another("apply", "--yes", "--json").ok().json
     assert (applied["steps"], applied["changed"]) == ([], True)
     assert len(made.owners()[2] - before[2]) == 3000
@@ -144,8 +144,8 @@ def test_unfinished_reshard_to_a_shard_that_was_removed(made: Cluster) -> None:
     stored.put(
         reshard={"at": "2026-01-01T00:00:00+00:00", "request": "--rebalance", "slots": {"local:1": "5-9"}}
     )
-    made.run("reshard", "--yes").error(4, "to bring slots to local:1", "--rebalance", "--abandon")
-    made.run("reshard", "--rebalance", "--yes").error(4, "to bring slots to local:1")
+    made.run("reshard", "--yes").error(4, "moves slots to local:1", "--rebalance", "--abandon")
+    made.run("reshard", "--rebalance", "--yes").error(4, "moves slots to local:1")
     made.reshard("--abandon")
     assert stored.requests == {}
     made.check()
@@ -212,7 +212,7 @@ def test_large_key_moves_together_with_small_ones(made: Cluster) -> None:
 
 def test_invalid_options_are_refused(made: Cluster) -> None:
     run = made.run
-    run("reshard", "--to", made.name(0)).error(2, "--from, --to and --slots belong together")
+    run("reshard", "--to", made.name(0)).error(2, "--from, --to and --slots must be used together")
     run("reshard", "--by", "keys").error(2, "--by and --weight are for --rebalance", "add --rebalance")
     run("reshard", "--rebalance", "--empty", made.name(0)).error(2, "cannot be combined")
     run("reshard", "--rebalance", "--by", "luck").error(2, "luck")

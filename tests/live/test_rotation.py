@@ -111,9 +111,7 @@ def test_apply_rotates_a_password_whose_source_changed(pair: Site) -> None:
         set_passwords(pair, "app-2", "admin-2")
         planned = pair.run("plan", "--json").ok().json
         notes = "\n".join(planned["notes"])
-        assert (
-            "the new password of app: what applications use now works until redkeep rotate --finish" in notes
-        )
+        assert "the new password of app: the current credentials work until redkeep rotate --finish" in notes
         assert "a change is under way (the password of admin)" in notes
         assert pair.run("url", "--reveal", "--json").ok().json["password"] == "app-1"
         applied = pair.run("apply", "--yes", "--json").ok().json
@@ -123,7 +121,7 @@ def test_apply_rotates_a_password_whose_source_changed(pair: Site) -> None:
     assert traffic.lost(pair.app("app-2")) == []
     assert pair.refuses("admin-1", user="redkeep")
     assert not pair.refuses("admin-2", user="redkeep")
-    pair.run("rotate", "app", "--yes").error(4, "names where the password of app comes from")
+    pair.run("rotate", "app", "--yes").error(4, "the password of app comes from a source")
     assert pair.rotate("--finish")["roles"] == ["app"]
     assert pair.refuses("app-1")
     assert pair.run("apply", "--yes", "--json").ok().json["changed"] is False

@@ -293,7 +293,7 @@ def test_refused_while_another_replica_cannot_sync(deployment: Deployment) -> No
     try:
         deployment.admin(first).client_kill_filter(_type="replica")
         deployment.run("switchover", "--to", candidate, *YES).error(
-            4, "nothing was changed", "without a link"
+            4, "nothing was changed", "still has no link"
         )
         assert deployment.primary() == first
     finally:

@@ -111,7 +111,7 @@ def test_a_replica_that_does_not_speak_tls(binary: Binary, pki: Pki, tmp_path: P
         text = settings(pki, b, "b").replace("tls-replication yes", "tls-replication no")
         with running(binary, b, f"{text}replicaof 127.0.0.1 {primary.port}\n", tls=True) as replica:
             look = partial(doctor, f"rediss://127.0.0.1:{replica.port}", ca=b / "ca.crt")
-            until(lambda: "takes only TLS" in str(look().of("replication-broken")))
+            until(lambda: "accepts only TLS" in str(look().of("replication-broken")))
             assert look().findings[0].rule == "replication-broken"
             run_fix(look().only("replication-broken"))
             until(
@@ -130,7 +130,7 @@ def test_sentinels_that_do_not_speak_tls(binary: Binary, pki: Pki, tmp_path: Pat
         )
         with running(binary, tmp_path / "s", watch, sentinel=True) as sentinel:
             look = partial(doctor, f"sentinel://127.0.0.1:{sentinel.port}/shop", ca=folder / "ca.crt")
-            until(lambda: "it takes only TLS" in str(look().of("failover-blocked")))
+            until(lambda: "the primary accepts only TLS" in str(look().of("failover-blocked")))
             assert look().findings[0].rule == "failover-blocked"
 
 

@@ -48,11 +48,14 @@ def measured_text(result: dict[str, Any]) -> str:
     for step in result["engine"]:
         lines.append(f"{step['load']:>12,}" + "".join(f"{step[name]:>9,.2f} ms" for name in _LATENCIES))
     if most["server_busy"] < 0.8:
-        text = f"The server worked for only {most['server_busy']:.0%} of the time, so something else sets the limit: "
-        text += "other programs, the network, or the computer that makes the load (--from HOST names another one)."
+        text = f"The server was busy only {most['server_busy']:.0%} of the time, so something else sets the limit: "
+        text += "other programs, the network, or the computer that generates the load (change it with --from HOST)."
         lines += ["", wrapped(text)]
     if late > 1:
-        text = f"{source} was busy with other programs, and sent requests up to {late:.0f} ms late: part of these latencies."
+        text = (
+            f"{source} was busy with other programs, and sent requests up to {late:.0f} ms late. The "
+            "latencies include this."
+        )
         lines += ["", wrapped(text)]
     lines += ["", *(f"{value:>16}  {name}" for name, value in _host(result["host"]) if name != "processor")]
     return "\n".join([*lines, *_install_hint(result["host"])]).rstrip()
@@ -67,7 +70,7 @@ def _host(host: dict[str, Any]) -> list[tuple[str, str]]:
 
 def _install_hint(*hosts: dict[str, Any]) -> list[str]:
     tools = {t for host in hosts for key in ("missing", "missing_between") for t in host.get(key, ())}
-    text = f"Install these there for more figures: apt-get install {' '.join(sorted(tools))}"
+    text = f"For more figures, run on that host: apt-get install {' '.join(sorted(tools))}"
     return ["", wrapped(text)] if tools else []
 
 

@@ -85,7 +85,7 @@ def _load_command(name: str) -> Any:
 app = typer.Typer(
     name="redkeep",
     cls=LazyGroup,
-    help="Deploys and operates Redis and Valkey on your servers.\n\nExample: redkeep demo",
+    help="Deploys and operates Redis and Valkey on your hosts.\n\nExample: redkeep demo",
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
     add_completion=False,

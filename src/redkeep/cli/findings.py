@@ -52,7 +52,7 @@ def checked_text(checked: CheckResult) -> str:
                 effects = ", ".join(
                     rule if count == 1 else f"{rule} ({count})" for rule, count in rules.items()
                 )
-                parts.append(wrapped(f"because of it: {effects}", f"    {'also'.ljust(_LABEL)}", _INDENT))
+                parts.append(wrapped(f"this causes: {effects}", f"    {'also'.ljust(_LABEL)}", _INDENT))
         if later:
             names = ", ".join(dict.fromkeys(f.rule for f in later))
             parts.append(wrapped(f"{_LATER[severity]}: {names}", "\n", "    "))
@@ -60,7 +60,7 @@ def checked_text(checked: CheckResult) -> str:
         f"{f.subject}: {f.evidence}" for f in report.findings if f.rule == NOT_CHECKED and not f.cause
     ]
     if unchecked and not broken:
-        parts.append(wrapped(f"Not checked (how to: --json): {'; '.join(unchecked)}", "\n", "    "))
+        parts.append(wrapped(f"Not checked (details: --json): {'; '.join(unchecked)}", "\n", "    "))
     if accepted and not broken:
         names = ", ".join(dict.fromkeys(f.rule for f in accepted))
         parts.append(wrapped(f"Accepted (why: --json): {names}", "\n", "    "))
@@ -123,12 +123,12 @@ def _merge_group(group: list[Finding]) -> Finding:
         return first
     names = listed(f.subject for f in group)
     same = all(f.fix == first.fix for f in group)
-    others = "" if all(f.evidence == first.evidence for f in group) else "; the others are alike (--json)"
+    others = "" if all(f.evidence == first.evidence for f in group) else "; the others are similar (--json)"
     return replace(
         first,
         subject=names,
         evidence=f"{first.evidence}{others}",
-        fix=first.fix if same else f"{first.fix}\n(and so on for each)",
+        fix=first.fix if same else f"{first.fix}\n(repeat for the others)",
     )
 
 
@@ -167,7 +167,7 @@ def fixed_text(fixed: FixResult) -> str:
     """Formats the check after the repairs, and the number of findings that need a manual fix."""
     lines = [checked_text(fixed.checked), ""]
     if fixed.by_apply:
-        lines.append("Redkeep made this deployment: redkeep apply brings back what the file says.")
+        lines.append("Redkeep manages this deployment: run redkeep apply to make it match the file.")
     elif fixed.steps:
         lines.append(f"{len(fixed.steps)} repair{'s' if len(fixed.steps) != 1 else ''} carried out.")
     else:
@@ -176,6 +176,6 @@ def fixed_text(fixed: FixResult) -> str:
         many = fixed.left != 1
         lines.append(
             f"{fixed.left} finding{'s are' if many else ' is'} left to fix by hand: "
-            f"see the fix that {'each' if many else 'it'} names."
+            f"see the fix under {'each' if many else 'the'} finding."
         )
     return "\n".join(lines)

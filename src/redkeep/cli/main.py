@@ -91,12 +91,12 @@ def _local_error(error: Exception) -> RedkeepError | None:
         return RedkeepError(
             "this user has no home folder",
             where=f"uid {os.geteuid()}, and HOME is not set",
-            next="set it to a folder of the user's: export HOME=/path",
+            next="set HOME to a folder that this user owns: export HOME=/path",
         )
     if not isinstance(error, OSError) or not (error.filename or error.errno in _RESOURCE_ERRORS):
         return None
     return RedkeepError(
-        f"not possible on this machine: {error.strerror or error}",
+        f"not possible on this computer: {error.strerror or error}",
         where=str(error.filename or "its disk, memory or number of open files"),
         next="check that path, its permissions and the space on its disk, then run the same command again",
     )

@@ -21,7 +21,7 @@ YesOption = Annotated[
     bool,
     typer.Option(
         "--yes",
-        help="Answer yes to questions, but not about SSH host keys, risks, or changes that applications need.",
+        help="Skip routine confirmations. Unknown SSH host keys, risks and application changes still need confirmation.",
     ),
 ]
 ReadyOption = Annotated[
@@ -35,7 +35,9 @@ ReadyOption = Annotated[
 def _access(
     user: str = typer.Option("", "--user", help="User name for the password (default: default)."),
     password_file: Path | None = typer.Option(
-        None, "--password-file", help="File whose first line is the password, or - to be asked."
+        None,
+        "--password-file",
+        help="Read the password from the first line of this file. Use - for a prompt.",
     ),
     ca: Path | None = typer.Option(None, "--ca", help="The CA that signed the servers' certificates."),
     cert: Path | None = typer.Option(
@@ -92,7 +94,7 @@ SourceArgument = Annotated[
     typer.Argument(
         metavar="SOURCE",
         readable=False,  # an unreadable path gets our own error message, with the next step
-        help="Disk on a helper host (root@HOST:/dev/vdb), mounted directory, or bundle.",
+        help="Disk on a helper host (root@HOST:/dev/vdb), mounted folder, or bundle.",
     ),
 ]
 PartitionOption = Annotated[
@@ -106,6 +108,7 @@ MountOption = Annotated[
     bool,
     typer.Option(
         "--mount",
-        help="Mount a disk or image of this computer. Only as root, on a computer that you delete afterwards.",
+        help="Allow mounting a disk or image on this computer. Needs root. Use it only on a temporary "
+        "computer that you delete afterwards.",
     ),
 ]

@@ -36,7 +36,7 @@ def out(text: str) -> None:
         raise OutputError(
             f"the result cannot be written: {error.strerror}",
             where="standard output",
-            next="make room there or send it elsewhere, then run the same command again",
+            next="free some space or send the output elsewhere, then run the same command again",
         ) from None
 
 

@@ -48,7 +48,7 @@ def extracted_text(document: dict[str, Any]) -> str:
     done = f"{d['copied_files']} copied now" if d["copied_files"] else "all of them were there already"
     lines = [
         f"{clean(d['bundle'])}: {d['files']:,} files, {size(d['bytes'])} ({done})",
-        f"all of them were read back and are the same; {d['seconds']:.1f} s",
+        f"all files were read back and verified; {d['seconds']:.1f} s",
         f"manifest.jsonl has sha256 {d['manifest_sha256']}",
     ]
     if d["problems"]:
@@ -65,7 +65,7 @@ def _unfinished(files: list[str]) -> list[str]:
     if not files:
         return []
     return [
-        "\nReading these took too long; settings and data in them are not in the result:",
+        "\nReading these files took too long, so their settings and data are not in the result:",
         *(f"  {clean(f)}" for f in files),
     ]
 
@@ -73,7 +73,7 @@ def _unfinished(files: list[str]) -> list[str]:
 def _not_taken(skipped: dict[str, Any]) -> list[str]:
     """Lists the paths that were not copied, largest first, and the command that copies them."""
     shown, count, rest = largest_entries(skipped, _MAX_LINES)
-    lines = ["\nNOT TAKEN. Lost with the disk, unless you take it or have it elsewhere:"]
+    lines = ["\nNOT TAKEN. These files are lost with the disk, unless you extract them or have a copy:"]
     if not shown:
         lines = [""]
     lines += [
@@ -105,7 +105,7 @@ def inspected_text(document: dict[str, Any]) -> str:
 
 def binary_logs_text(commands: Iterable[str]) -> str:
     lines = [f"  {clean(command)}" for command in commands if command]
-    about = "MySQL's binary logs have all changes, also to databases that were dropped. To list them:"
+    about = "MySQL's binary logs have all changes, even to databases that were dropped. To list them:"
     return "\n".join([about, *lines]) if lines else ""
 
 
@@ -116,7 +116,7 @@ def _heading(document: dict[str, Any]) -> str:
     ]
     if "files" in system:
         lines.append(
-            f"{system['files']:,} files, {size(system['bytes'])}; looked at in {document['seconds']:.1f} s"
+            f"{system['files']:,} files, {size(system['bytes'])}; scanned in {document['seconds']:.1f} s"
         )
     lines += [f"note: {clean(note)}" for note in document["notes"]]
     return "\n".join(lines)
@@ -184,7 +184,7 @@ def report_sections(document: dict[str, Any]) -> list[tuple[str, list[list[str]]
         ("PARTITIONS", [_partition_row(p) for p in d["partitions"]]),
         ("ACCOUNTS THAT LOG IN", users),
         ("PACKAGES", [installed] if packages["manager"] else []),
-        ("PROGRAMS OF NO PACKAGE: yours, or an intruder's", [[path] for path in packages["own"]]),
+        ("PROGRAMS NOT FROM A PACKAGE: yours, or an intruder's", [[path] for path in packages["own"]]),
         ("SERVICES, TIMERS AND CRON", [[s["name"], s["kind"], shorten(s["runs"])] for s in d["services"]]),
         ("SITES", [row for site in d["sites"] for row in _site_rows(site)]),
         ("APPLICATIONS", [row for a in d["applications"] for row in _application_rows(a)]),

@@ -43,7 +43,7 @@ def load_spec(file: Path) -> Spec:
     try:
         text = file.read_text(encoding="utf-8-sig")
     except FileNotFoundError:
-        hint = "write one with redkeep init, or name another with -f FILE"
+        hint = "create the file with redkeep init, or choose a different one with -f FILE"
         try:
             where = str(file.parent.resolve())
         except FileNotFoundError:
@@ -55,7 +55,7 @@ def load_spec(file: Path) -> Spec:
             "not a text file in UTF-8", where=f"{file}:{line}", next="save it as UTF-8"
         ) from None
     except OSError as error:
-        hint = "check the path and its permissions, or name another with -f FILE"
+        hint = "check the path and its permissions, or choose a different file with -f FILE"
         raise UsageError(f"cannot read {file}: {error.strerror}", where=str(file), next=hint) from None
     from redkeep.model.deploymentfile import load
 
@@ -101,7 +101,7 @@ def read_password(file: Path | None) -> str:
         if sys.stdin.isatty():
             import getpass
 
-            return getpass.getpass("password: ", sys.stderr)
+            return getpass.getpass("Password: ", sys.stderr)
         return sys.stdin.readline().rstrip("\r\n")
     try:
         lines = file.read_text(encoding="utf-8").splitlines()
@@ -123,4 +123,4 @@ def adopted_password(spec: Spec, file: Path) -> str:
         return password
     import getpass
 
-    return getpass.getpass("password (nothing, if none is needed): ", sys.stderr)
+    return getpass.getpass("Password (press Enter for none): ", sys.stderr)

@@ -153,7 +153,7 @@ def _no_terminal(approval: Approval, *, ordinary: bool) -> RefusedError:
         return RefusedError(
             "applications must be changed for this, and --yes does not approve that",
             where=clean("; ".join(approval.applications)),
-            next="once they are ready: the same command with --applications-ready --yes",
+            next="when the applications are ready, run the command again with --applications-ready --yes",
         )
     lines = [line.strip() for line in approval.detail.splitlines()]
     what, where = approval.text, "; ".join(lines)

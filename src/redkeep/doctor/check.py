@@ -104,11 +104,11 @@ def raise_unreachable(checkup: Checkup) -> None:
     cause = (
         "no server runs on this port: the same command with --ssh USER@HOST shows why"
         if "connection refused" in reason
-        else "see whether the host is on, and whether a firewall blocks this machine"
+        else "check whether the host is running, and whether a firewall blocks this computer"
     )
     if reason == SILENT:
-        cause = "its process hangs (stopped, swapping, one long command, CLIENT PAUSE): see dmesg and its log on its host"
-    hint = f"{cause}. If it has replicas, name one of them: redkeep check REPLICA:PORT says how to go on"
+        cause = "the server hangs (stopped, swapping, one long command, CLIENT PAUSE): see dmesg and its log on its host"
+    hint = f"{cause}. If it has replicas, run redkeep check REPLICA:PORT for the next steps"
     if reason.startswith(UNKNOWN_NAME):
         hint = "check the spelling of the name, or give an IP address"
     raise WireError(reason, where=where, next=hint)
@@ -176,8 +176,8 @@ async def of_file(spec: Spec, file: Path, access: Access, approve: Approve) -> A
     from redkeep.run.removed import contact_removed
 
     if access.machines:
-        hint = "its hosts are in the file, with their ssh:"
-        raise UsageError("--ssh is for what Redkeep did not deploy", where=str(file), next=hint)
+        hint = "remove --ssh: the deployment file already has the SSH logins"
+        raise UsageError("--ssh is only for servers that Redkeep did not deploy", where=str(file), next=hint)
     async with (
         open_deployment(spec, file, keep=False, approve=approve) as deployment,
         contact_removed(deployment) as former,

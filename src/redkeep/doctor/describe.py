@@ -73,7 +73,7 @@ def _refuse_managed(checkup: Checkup) -> None:
     for node, view in checkup.seen:
         if name := deployment_of(view.info.get("config_file", "")):
             raise RefusedError(
-                f"Redkeep made these servers; they belong to its deployment {name}",
+                f"Redkeep created these servers; they belong to its deployment {name}",
                 where=f"{node.name}: {view.info['config_file']}",
                 next="use the deployment file of that deployment. If it is lost, or the deployment was released: "
                 "redkeep explain second-computer",

@@ -66,7 +66,7 @@ async def repair(context: RepairContext, step: Step) -> None:
                 raise EngineError(
                     f"{_redacted(command)} no longer returns {answer}: another client is changing this node",
                     where=node.name,
-                    next="wait until it ends, then check again",
+                    next="wait until that client is done, then check again",
                 )
         try:
             await _send(context, node, client, planned.commands)
@@ -100,7 +100,7 @@ async def _send(
         if command == _REWRITE:
             context.emit(
                 Note(
-                    f"warning  {node.name}: set, but not kept in its file: {refusal}; write it there by hand"
+                    f"warning  {node.name}: set, but not saved in its configuration file: {refusal}; write it there by hand"
                 )
             )
             continue
@@ -127,7 +127,7 @@ async def _connect(context: RepairContext, node: Node) -> AsyncIterator[Client]:
             raise WireError(session.visit.detail or "no connection", where=node.name, next="check again")
         run_id = node.seen.run_id if node.seen else ""
         if session.visit.run_id and session.visit.run_id != run_id:
-            raise WireError("another server answers there now", where=node.name, next="check again")
+            raise WireError("a different server answers there now", where=node.name, next="check again")
         yield session.client
 
 
@@ -165,7 +165,10 @@ async def _roll_back(context: RepairContext, node: Node, planned: Repair, unreac
     state = "the change was reverted" if planned.undo else "the change was kept"
     hint = "is that address reachable from the other nodes? fix it by hand"
     if unreachable:
-        hint = f"{', '.join(unreachable)} does not answer: start it or let this machine through, then the same command again"
+        hint = (
+            f"{', '.join(unreachable)} does not answer: start it or let this computer connect to it, "
+            "then run the command again"
+        )
     raise EngineError(
         f"no effect within {_timeout(context, planned):.0f} s ({planned.rule}: {planned.why}); {state}",
         where=node.name,
@@ -260,6 +263,8 @@ async def _fix(source: CheckSource, approve: Approve, emit: Emit, show: Show) ->
     try:
         await converge(initial, replan, emit=emit, journal=Journal(None), done=done, actions=ACTIONS)
     except StuckError as error:  # unmanaged deployments have no journal to point to
-        error.next = "another program there undoes or ignores it: repair it by hand, as redkeep check says"
+        error.next = (
+            "another program undoes or ignores the repair: fix the problem by hand, as redkeep check says"
+        )
         raise
     return FixResult(checked, tuple(done), initial.context.case.checkup.spec is not None)

@@ -86,7 +86,7 @@ def require_program(name: str) -> ClientProgram:
     program = next(p for p in PROGRAMS if p.name == name)
     if reason := program.missing():
         raise RefusedError(
-            f"the program of {name} cannot run on this machine: {reason}",
+            f"the test program for {name} cannot run on this computer: {reason}",
             where="redkeep drill --client",
             next=f"install {', '.join(program.tools)}, or drill without --client; nothing was broken",
         )
@@ -167,14 +167,14 @@ def _run(argv: Sequence[str], folder: Path) -> None:
         raise RedkeepError(
             f"{' '.join(argv[:3])} took longer than {BUILD_TIMEOUT_S:.0f} s",
             where=str(folder),
-            next="is its registry reachable from here? what was fetched is kept; try again",
+            next="check that the package registry is reachable, then try again (downloads are kept)",
         ) from None
     if result.returncode:
         lines = [ln for ln in (result.stdout + result.stderr).splitlines() if ln.strip()]
         raise RedkeepError(
             f"{' '.join(argv[:3])} failed: {' | '.join(lines[-4:])[:400]}",
             where=str(folder),
-            next="is its registry reachable from here? nothing was broken",
+            next="check that the package registry is reachable; nothing was broken",
         )
 
 

@@ -127,7 +127,7 @@ class RunningClient:
                         else f" within {START_S:.0f} s"
                     ),
                     where=output or "no output",
-                    next="run the drill from a machine that can reach the announced addresses; no fault was caused",
+                    next="run the drill from a computer that can reach the announced addresses; no fault was caused",
                 )
             await asyncio.sleep(0.1)
 

@@ -61,7 +61,7 @@ async def demo(mode: Mode, *, emit: Emit, ready: Callable[[Demo], Awaitable[None
             encoding="utf-8",
         )
         spec = load(file.read_text(encoding="utf-8"), str(file))
-        emit(Note(f"Starting a deployment on this machine: mode {mode}, ports from {spec.port}."))
+        emit(Note(f"Starting a deployment on this computer: mode {mode}, ports from {spec.port}."))
         started = time.monotonic()
         applied = await apply(spec, file, approve=_yes, emit=ignore, base=base)
         seconds = time.monotonic() - started
@@ -94,7 +94,7 @@ async def _temporary_folder() -> AsyncIterator[Path]:
         raise RedkeepError(
             f"no folder for the demo: {error.strerror}",
             where=os.environ.get("TMPDIR", "/tmp"),
-            next="set TMPDIR to a folder with room that you may write to",
+            next="set TMPDIR to a writable folder with free space",
         ) from None
     quoted = shlex.quote(str(folder))
     pids = f"{quoted}/servers/*/data/{{supervisor,server}}.pid"

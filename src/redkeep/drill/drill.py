@@ -88,7 +88,7 @@ async def drill(
         what = ", ".join(dict.fromkeys(options.faults)) + f" of {targets[0].subject}"
         question = f"break {spec.name} on purpose: {what}{f', {options.runs} times' * (options.runs > 1)}?"
         if not await approve(Approval("ordinary", question, FAULTS[options.faults[0]])):
-            raise RefusedError("nothing was broken", next="redkeep drill asks again")
+            raise RefusedError("nothing was broken", next="run redkeep drill again and confirm")
         runs: list[DrillRun] = []
         began = datetime.now(UTC)
         try:
@@ -97,7 +97,7 @@ async def drill(
         except BaseException:
             if runs:
                 saved = _save_record(deployment, state, options, runs, began)
-                emit(Note(f"cut short; the results of {len(runs)} of the runs are in {saved.report}"))
+                emit(Note(f"stopped early; the results of {len(runs)} of the runs are in {saved.report}"))
             raise
         return _save_record(deployment, state, options, runs, began)
 

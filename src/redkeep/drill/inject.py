@@ -58,7 +58,7 @@ class PreparedFault(Value):
                 raise RefusedError(
                     output.rpartition(faults.REFUSED)[2],
                     where=host,
-                    next="nothing is broken; drill this fault on hosts that can do it",
+                    next="nothing is broken; drill this fault on hosts that support it",
                 ) from error
             raise HostError(
                 f"the fault could not be caused: {output}",
@@ -99,7 +99,7 @@ def prepare(deployment: Deployment, state: State, target: FaultTarget) -> Prepar
             raise RefusedError(
                 f"{target.fault} needs the command nft, which is not on this host",
                 where=host,
-                next="apt-get install nftables (or dnf install nftables) there",
+                next="run apt-get install nftables (or dnf install nftables) there",
             )
     return PreparedFault(deployment, by_host, name, target.hold)
 
@@ -128,14 +128,14 @@ def _fault(deployment: Deployment, state: State, target: FaultTarget, host: str,
         case "full-disk" | "slow-disk":
             node = next((n for n in desired.on(host) if not n.sentinel), None)
             if node is None:
-                hint = "name one with a server: --target"
+                hint = "use --target to choose a host that runs a server"
                 raise RefusedError("there is no data on this host", where=host, next=hint)
             if target.fault == "slow-disk":
                 units = [desired.node(n).paths.unit for n in target.nodes] if deployment.systemd else []
                 return faults.slow_disk(processes, units, node.paths.data, name=name)
             if deployment.spec.is_local and Path(node.paths.data).stat().st_dev == Path("/").stat().st_dev:
                 raise RefusedError(
-                    "the data is on the system disk of this machine, which all other programs here need, too",
+                    "the data is on the system disk of this computer, which other programs also need",
                     where=node.paths.data,
                     next="drill a full disk on hosts over SSH, or on a deployment whose data has a disk of its own",
                 )

@@ -29,7 +29,7 @@ def check_allowed(spec: Spec, file: str) -> None:
         raise RefusedError(
             "drills are refused for this deployment",
             where=f"{file}: drills: {spec.drills}",
-            next="a drill breaks it on purpose: write drills: allowed into the file, if that is what you want",
+            next="a drill causes real failures. To allow that, write drills: allowed into the deployment file",
         )
 
 
@@ -54,15 +54,15 @@ def parse_groups(text: str, hosts: Sequence[str]) -> tuple[tuple[str, ...], tupl
     elif unknown:
         problem = f"no such host: {unknown[0]}"
     elif not all(groups):
-        problem = "a group without a host"
+        problem = "a group has no host"
     elif both := set(groups[0]) & set(groups[1]):
         problem = f"in both groups: {min(both)}"
     if problem:
         raise UsageError(
             problem,
             where=f"redkeep drill partition --groups {text}",
-            next=f"two groups of hosts, as in --groups {hosts[0]}/{','.join(hosts[1:3]) or 'OTHER'}; "
-            f"there are: {', '.join(hosts)}",
+            next=f"give two groups of hosts, as in --groups {hosts[0]}/{','.join(hosts[1:3]) or 'OTHER'}; "
+            f"available: {', '.join(hosts)}",
         )
     return groups[0], groups[1]
 
@@ -117,7 +117,7 @@ def partition_target(
         tuple(rest),
     )
     if not survivable:
-        raise _unsafe_error(target, f"neither side can go on alone: {losses[0].why}; {losses[1].why}")
+        raise _unsafe_error(target, f"neither side can continue alone: {losses[0].why}; {losses[1].why}")
     return target
 
 
@@ -145,7 +145,7 @@ def _pick(kind: FaultKind, desired: Desired, observed: Observed, wanted: str | N
     raise UsageError(
         f"no such {role}: {wanted}" if wanted else f"this deployment has no {role}",
         where=f"redkeep drill {kind}",
-        next=f"there are: {available}",
+        next=f"available: {available}",
     )
 
 
@@ -164,7 +164,7 @@ def check_survivable(target: FaultTarget, desired: Desired, observed: Observed, 
     _check_memory(desired, observed)
     if target.fault in ("host-loss", "partition"):
         if len(desired.hosts) < 2:
-            raise _unsafe_error(target, "all of the deployment is on this one host")
+            raise _unsafe_error(target, "the whole deployment is on this one host")
         loss = after_loss(desired.spec, placement, target.hosts, _roles(observed))
         if not (loss.writes and loss.data):
             raise _unsafe_error(target, loss.why)
@@ -189,7 +189,7 @@ def _check_healthy(observed: Observed) -> None:
         else:
             continue
         raise RefusedError(
-            "the deployment has problems already, so no fault was caused",
+            "the deployment already has problems, so no fault was caused",
             where=f"{name}: {reason}",
             next="redkeep check names the problems; redkeep apply may repair them",
         )

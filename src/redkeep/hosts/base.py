@@ -197,8 +197,8 @@ class Host(ABC):
         subject = first if len(first) <= 100 else first[:97] + "..."
         output = result.stderr.strip()[-4000:]
         if result.expired:
-            what = f"took longer than {timeout:g} s and was ended: {subject}"
-            hint = "see what keeps the host busy, then run it again"
+            what = f"took longer than {timeout:g} s and was stopped: {subject}"
+            hint = "see what keeps the host busy, then run the command again"
         else:
             reason = output.splitlines()[-1] if output else "it printed no error"
             what = f"failed with status {result.status}: {subject}: {reason}"

@@ -40,8 +40,7 @@ def refuse_adopted(spec: Spec, file: Path) -> None:
         raise RefusedError(
             "not done: Redkeep does not operate this deployment, or not all of it (adopted: true)",
             where=str(file),
-            next="redkeep apply takes it over, or continues an interrupted takeover; redkeep status and redkeep check "
-            "work as it is",
+            next="redkeep apply starts or continues the takeover. redkeep status and redkeep check work already",
         )
 
 
@@ -101,7 +100,7 @@ def key_question(approve: Approve) -> Accept:
                 "host-key",
                 f"first contact with {subject} from now on?",
                 "\n".join(lines),
-                "check it on the host (ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub), then write "
+                "check the key on the host (ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub), then write "
                 f'fingerprint: "{fingerprint}" into the file',
             )
         )

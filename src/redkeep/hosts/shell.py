@@ -74,14 +74,14 @@ def timed_out(status: int, seconds: float, timeout: float) -> bool:
 def advice(output: str) -> str:
     """Returns the next step for a system error message."""
     if "No space left on device" in output or "Disk quota exceeded" in output:
-        return "free space on the host's disk, then run it again: it goes on where it stopped"
+        return "free space on the host's disk, then run the command again to continue"
     if "Read-only file system" in output:
         return "the host's disk is mounted read-only: look for disk errors with dmesg"
     if match := re.search(r"^(/.*) does not belong to root$", output, re.MULTILINE):
-        return f"give it back to root on that host: chown root: {shlex.quote(match[1])}"
+        return f"make root the owner on that host: chown root: {shlex.quote(match[1])}"
     if "Permission denied" in output or "Operation not permitted" in output:
         return "log in as root, or as a user that may use sudo without a password"
-    return "fix this error, then run it again: it goes on where it stopped"
+    return "fix this error, then run the command again to continue"
 
 
 def sha256(path: Path) -> str:

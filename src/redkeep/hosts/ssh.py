@@ -130,11 +130,13 @@ class SshHost(Host):
                 reader, writer = await connection.open_connection(address, port, encoding=None)
         except asyncssh.ChannelOpenError as error:
             if error.code == asyncssh.OPEN_ADMINISTRATIVELY_PROHIBITED:
-                raise NotForwarded(f"sshd of {self.name} forwards nothing (AllowTcpForwarding)") from None
+                raise NotForwarded(
+                    f"sshd of {self.name} does not allow forwarding (AllowTcpForwarding)"
+                ) from None
             kind = ConnectionRefusedError if "refused" in error.reason.lower() else OSError
             # sshd reports this for every immediate failure, whatever the cause
             vague = error.reason == "open failed"
-            reason = "no way there (no route, or refused)" if vague else error.reason
+            reason = "unreachable (no route, or refused)" if vague else error.reason
             raise kind(reason) from None
         except asyncssh.DisconnectError as error:
             raise problems.lost(self.name, self._login, error) from error

@@ -10,9 +10,9 @@ from redkeep.errors import HostUnreachable
 
 def key_changed(host: str, label: str, known: set[str], found: set[str]) -> HostUnreachable:
     return HostUnreachable(
-        f"the SSH host key of {host} has changed: an attack, or the machine was installed again",
+        f"the SSH host key of {host} has changed: the machine was reinstalled, or this is an attack",
         where=f"{label}: expected {' or '.join(sorted(known))}, offered {' and '.join(sorted(found))}",
-        next=f"compare with the cloud console; if the new key is right, correct the fingerprint in the deployment "
+        next=f"compare with the cloud console. If the new key is right, correct the fingerprint in the deployment "
         f"file, or forget the old key with: ssh-keygen -R '{label}' (also with -f .redkeep/known_hosts)",
     )
 
@@ -21,7 +21,7 @@ def key_unknown(host: str, label: str, found: str) -> HostUnreachable:
     return HostUnreachable(
         f"the SSH host key of {host} is not known, and was not accepted",
         where=f"{label}: {found}",
-        next="accept it when asked, log in once with ssh, or put it into the deployment file as fingerprint:",
+        next="accept the key when asked, log in once with ssh, or put it into the deployment file as fingerprint:",
     )
 
 
@@ -30,7 +30,7 @@ def lost(host: str, login: str, error: Exception | None) -> HostUnreachable:
     return HostUnreachable(
         f"the SSH session with {host} was lost: {reason or type(error).__name__}",
         where=f"host {host} ({login})",
-        next="check that the host is up and reachable, then run it again: it goes on where it stopped",
+        next="check that the host is up and reachable, then run the command again to continue",
     )
 
 
@@ -52,7 +52,7 @@ def login_refused(host: str, login: str) -> HostUnreachable:
     return HostUnreachable(
         f"{host} does not accept this login: it rejected all SSH keys",
         where=f"host {host} ({login})",
-        next="check the user's name, put your public key there (ssh-copy-id), or load it: ssh-add",
+        next="check the user name, copy your public key to the host (ssh-copy-id), or load your key: ssh-add",
     )
 
 
@@ -70,7 +70,9 @@ def no_session(host: str, login: str, error: Exception) -> HostUnreachable:
     match error:
         case TimeoutError():
             what = f"{host} did not answer in time"
-            advice = "start it, or allow your address on its SSH port (security group), then run this again"
+            advice = (
+                "start the host, or allow your address on its SSH port (security group), then run this again"
+            )
         case socket.gaierror():
             what = f"the name of {host} could not be resolved"
             advice = "check the ssh address in the deployment file, or the alias in ~/.ssh/config"
@@ -78,9 +80,9 @@ def no_session(host: str, login: str, error: Exception) -> HostUnreachable:
             what = f"{host} refuses SSH connections: nothing listens on that port"
             advice = "check the port, and that sshd runs there"
         case OSError():
-            what = f"no way to {host}: {os.strerror(error.errno) if error.errno else text}"
+            what = f"cannot reach {host}: {os.strerror(error.errno) if error.errno else text}"
             advice = "check the address, and your own network"
         case _:
             what = f"no SSH session with {host}: {text}"
-            advice = "try the same with: ssh -v"
+            advice = "test the login with: ssh -v"
     return HostUnreachable(what, where=f"host {host} ({login})", next=advice)

@@ -65,10 +65,8 @@ class Application(SpecModel):
     its command, a command over its category.
     """
 
-    allow: Rights = Field(default=(), description="Further commands: client|kill, slowlog.")
-    deny: Rights = Field(
-        default=(), description='Commands or categories that it does not need: flushdb, "@scripting".'
-    )
+    allow: Rights = Field(default=(), description="Additional commands to allow: client|kill, slowlog.")
+    deny: Rights = Field(default=(), description='Commands or categories to deny: flushdb, "@scripting".')
 
     @model_validator(mode="after")
     def _safe(self) -> Application:
@@ -91,7 +89,7 @@ class Application(SpecModel):
         if lost := sorted(_TEST_COMMANDS - allowed([*_DEFAULT.split(), *self._own()])):
             yield Problem(
                 ("deny",),
-                f"Redkeep tests with {', '.join(lost)} whether applications can work",
+                f"Redkeep needs {', '.join(lost)} to test whether applications can work",
                 f"add to allow: {', '.join(lost)}",
             )
 
@@ -126,5 +124,5 @@ def alternative_to(word: str) -> str:
     if word.startswith("config"):
         return "change settings in this file (below settings:), and read them with redkeep cli CONFIG GET"
     if any(not name.endswith("|help") for name in members(word) & _harmless() if name != word):
-        return "name the single commands that are needed"
+        return "list the individual commands that the application needs"
     return "run it as the administrator, with redkeep cli"

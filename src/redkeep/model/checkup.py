@@ -27,11 +27,11 @@ LoginState = Literal["none", "ok", "refused", "withheld"]
 
 
 #: ``Visit.detail`` if the server, or another program on this port, does not answer.
-SILENT = "accepts connections and says nothing"
+SILENT = "accepts connections but does not answer"
 #: Followed by a host name that cannot be resolved.
 UNKNOWN_NAME = "no address is known for the name"
 #: ``Visit.detail`` if a program answers, but not like a server.
-BREAKS_OFF, NOT_THIS_PROTOCOL = "breaks off in the middle of its answers", "not this protocol"
+BREAKS_OFF, NOT_THIS_PROTOCOL = "disconnects in the middle of its answers", "not this protocol"
 #: Start of the error that both engines send before they disconnect at `maxclients` (acceptCommonHandler in
 #: networking.c). With TLS they disconnect without an error.
 TOO_MANY_CLIENTS = "ERR max number of clients"

@@ -63,7 +63,9 @@ def ssh_target(value: str) -> str:
             "write user@host, user@host:port, or a name from ~/.ssh/config; an IPv6 address with a port in [brackets]",
         )
     if match["port"] and not 0 < int(match["port"]) < 65_536:
-        raise BadValue(f"not a port: {match['port']}", "write one from 1 to 65535, or none for the usual one")
+        raise BadValue(
+            f"not a port: {match['port']}", "write a port from 1 to 65535, or leave it out for the default"
+        )
     return value
 
 
@@ -113,7 +115,7 @@ class HostSpec(SpecModel):
         default=None, description="Address inside its network. Default: detected on the host."
     )
     public: Address | None = Field(
-        default=None, description="Address as the internet sees it; needed with clients: public."
+        default=None, description="Public IP address. Required with clients: public."
     )
     zone: Zone | None = Field(
         default=None,

@@ -69,7 +69,7 @@ def validate(value: Any) -> dict[str, str]:
     problems = [problem for name, text in value.items() if (problem := _problem(str(name), text))]
     for old, new in OLD_NAMES.items():
         if old in value and new in value:
-            problems.append(Problem((old,), f"{old} is an old name of {new}, which is there too", "keep one"))
+            problems.append(Problem((old,), f"{old} is an old name of {new}, which is also set", "keep one"))
     if problems:
         raise Conflicts(problems)
     return {OLD_NAMES.get(str(name), str(name)): str(text) for name, text in value.items()}
@@ -84,12 +84,16 @@ def _problem(name: str, value: Any) -> Problem | None:
         )
     key = owner(name)
     if key is not None:
-        hint = f"use the key {key} instead" if key else "remove it: it follows from the rest of the file"
+        hint = (
+            f"use the key {key} instead"
+            if key
+            else "remove the setting: Redkeep derives it from the rest of the file"
+        )
         return Problem((name,), f"{name} is written by Redkeep", hint)
     if name == "save" and len(str(value).split()) % 2:
         return Problem((name,), f"not pairs of seconds and changes: {value}", "write it like 3600 1 300 100")
     if isinstance(value, bool):
-        return Problem((name,), f"not a server's value: {str(value).lower()}", "write yes or no")
+        return Problem((name,), f"not a valid setting value: {str(value).lower()}", "write yes or no")
     if not isinstance(value, str | int) or any(ord(c) < 32 for c in str(value)):
         return Problem((name,), "not a word or a number on one line", "write the value as in redis.conf")
     return None

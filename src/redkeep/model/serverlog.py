@@ -35,7 +35,7 @@ _SERVER_MESSAGES = {
     r"=== (?:REDIS|VALKEY) BUG REPORT START": "CRASHED; its log has the report",
     r"(?:MASTER|PRIMARY) MODE enabled": "became a primary",
     r"Failover election won": "was elected primary",
-    r"(?:REPLICAOF|SLAVEOF) 127\.0\.0\.1:1 enabled": "accepts no writes any more: another server becomes the primary",
+    r"(?:REPLICAOF|SLAVEOF) 127\.0\.0\.1:1 enabled": "no longer accepts writes: another server becomes the primary",
     r"(?:REPLICAOF|SLAVEOF) (\S+) enabled": "became a replica of {}",
     r"Reconfiguring myself as a replica of \S+(?: \((.*?)\))?": "became a replica",
     r"(?:MASTER|PRIMARY) timeout|Connection with (?:master|primary) lost": "lost the connection to its primary",
@@ -48,7 +48,7 @@ _SERVER_MESSAGES = {
     r"\+switch-master \S+ (\S+) (\S+) (\S+) (\S+)": "Sentinels promoted {2}:{3}; the primary was {0}:{1}",
     r"\+odown master \S+ (\S+) (\S+)": "Sentinels agree that the primary {}:{} is down",
     r"Marking node ([0-9a-f]{8})\S* .*as failing": "most primaries agree that the node {} is down",
-    r"-failover-abort-(\S+)": "a failover was given up: {}",
+    r"-failover-abort-(\S+)": "a failover was aborted: {}",
     r"Bad directive|FATAL CONFIG FILE ERROR|Fatal error, can't open config": "does not start: {line}",
     r"Bad file format reading the append only file": "does not start: {line}",
 }

@@ -115,7 +115,7 @@ class Spec(SpecModel):
         description="Commands to allow or deny for the application user.",
     )
     suppress: tuple[Suppression, ...] = Field(
-        default=(), description="Findings of the doctor that are accepted."
+        default=(), description="Findings of redkeep check that you accept."
     )
     tls: Literal["auto", True, False] = Field(
         default="auto",
@@ -130,13 +130,14 @@ class Spec(SpecModel):
         default="balanced", description="Time until a primary counts as down: a preset, or milliseconds."
     )
     port: Annotated[StrictInt, Field(ge=1024, le=65535 - BUS_OFFSET)] = Field(
-        default=6379, description="The first port on each host; a host's further nodes take the next ones."
+        default=6379, description="The first port on each host. Additional nodes use the next ports."
     )
     drills: Literal["refused", "allowed"] = Field(
         default="refused", description="allowed: drills may break this deployment on purpose."
     )
     accept_risk: StrictBool = Field(
-        default=False, description="true: deploy even if the plan reports a failure that is not survived."
+        default=False,
+        description="true: deploy even if the plan reports a failure that the deployment would not survive.",
     )
     adopted: StrictBool = Field(
         default=False,

@@ -37,7 +37,7 @@ def _engine(spec: Spec) -> Iterator[Problem]:
         yield Problem(
             ("engine",),
             f"source: {engine.source} needs a path",
-            "add path: where it is, relative to this file",
+            "add path: with the location, relative to this file",
         )
     if (
         engine.source == "binary"
@@ -52,7 +52,7 @@ def _engine(spec: Spec) -> Iterator[Problem]:
     if engine.source in ("bundled", "package") and engine.path:
         yield Problem(
             ("engine", "path"),
-            f"source: {engine.source} has no path",
+            f"source: {engine.source} takes no path",
             "remove it, or write source: tarball or binary",
         )
 
@@ -66,7 +66,7 @@ def _counts(spec: Spec) -> Iterator[Problem]:
         return
     if spec.mode == "cluster" and spec.shards < 3:
         hint = "write at least 3, or mode: sentinel for one primary"
-        yield Problem(("shards",), f"a cluster needs 3 shards to elect with a majority: {spec.shards}", hint)
+        yield Problem(("shards",), f"a cluster needs 3 shards for a majority vote, not {spec.shards}", hint)
     if spec.mode != "cluster" and spec.shards > 1:
         yield Problem(
             ("shards",),
@@ -82,10 +82,10 @@ def _counts(spec: Spec) -> Iterator[Problem]:
     if spec.is_local:
         return
     if spec.replicas >= hosts:
-        what = f"too few hosts: a primary and its replicas need {spec.replicas + 1} of their own, and {_there_are(hosts)}"
+        what = f"too few hosts: a primary and its replicas need {spec.replicas + 1} hosts, but {_there_are(hosts)}"
         yield Problem(("hosts",), what, f"add hosts, or write replicas: {hosts - 1}")
     if spec.sentinels > hosts:
-        what = f"too few hosts: {spec.sentinels} Sentinels need as many hosts, and {_there_are(hosts)}"
+        what = f"too few hosts: {spec.sentinels} Sentinels need one host each, but {_there_are(hosts)}"
         fewer = f"write sentinels: {hosts}"
         if hosts < 3 and not spec.accept_risk:  # two Sentinels have no majority if one is lost
             fewer += " and accept_risk: true (when a host is lost, no replica is promoted)"
@@ -113,7 +113,7 @@ def _hosts(spec: Spec) -> Iterator[Problem]:
             yield Problem(
                 ("hosts", index),
                 what,
-                "add public: the address at which clients reach it, or write clients: private",
+                "add public: with the address that clients connect to, or write clients: private",
             )
         for key, value in (("private", host.private), ("public", host.public)):
             if value and not host.is_local and (value.startswith("127.") or value == "::1"):
@@ -142,7 +142,9 @@ def _duplicates(spec: Spec, key: str) -> Iterator[Problem]:
         earlier = first.setdefault((scope, value), index)
         if earlier != index:
             hint = (
-                "give each host its own" if key != "ssh" else "one host can run several nodes; list it once"
+                "give each host a different value"
+                if key != "ssh"
+                else "one host can run several nodes; list it once"
             )
             yield Problem(("hosts", index, key), f"{written} is already {key} of hosts[{earlier}]", hint)
 
@@ -162,7 +164,7 @@ def _ports(spec: Spec) -> Iterator[Problem]:
     for (one, _, first), (other, path, second) in combinations(ranges, 2):
         if shared := range(max(first.start, second.start), min(first.stop, second.stop)):
             what = f"two servers on port {shared.start}: {one} takes {_span(first)}, {other} takes {_span(second)}"
-            yield Problem(path, what, "write ports that lie further apart")
+            yield Problem(path, what, "write ports that are further apart")
     for name, path, taken in ranges:
         if taken.stop > 65_536:
             yield Problem(path, f"{name} takes {_span(taken)}, and ports end at 65535", "write a lower port")

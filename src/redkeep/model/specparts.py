@@ -47,7 +47,7 @@ def failover(value: Any) -> Any:
     if isinstance(value, int) and not isinstance(value, bool) and 200 <= value <= 600_000:
         return value
     raise BadValue(
-        f"not a value of failover: {shorten(value)}",
+        f"not a valid value for failover: {shorten(value)}",
         "write fast, balanced, patient, or milliseconds from 200 to 600000",
     )
 
@@ -97,7 +97,7 @@ class EngineSpec(SpecModel):
 
     flavor: Flavor = Field(description="redis or valkey.")
     source: Source = Field(
-        description="bundled: one that Redkeep downloads and copies to the hosts; package: the distribution's; tarball: "
+        description="bundled: downloaded by Redkeep and copied to the hosts; package: the distribution's; tarball: "
         "built from sources in path; binary: the server in path."
     )
     version: Annotated[Text, AfterValidator(_package_version)] | None = Field(
@@ -114,10 +114,11 @@ class SecretSource(SpecModel):
     """The source of a password: either env or command."""
 
     env: Annotated[StrictStr, AfterValidator(_variable)] | None = Field(
-        default=None, description="The environment variable that holds it."
+        default=None, description="The environment variable that holds the password."
     )
     command: Annotated[StrictStr, Field(min_length=1)] | None = Field(
-        default=None, description="A command that prints it, run by the shell on the operator's machine."
+        default=None,
+        description="A command that prints the password, run by the shell on the operator's machine.",
     )
 
     @model_validator(mode="before")
@@ -159,7 +160,7 @@ def _store(value: str) -> str:
     if _STORE.fullmatch(value):
         return value.rstrip("/") or "/"
     raise BadValue(
-        f"not a place for backups: {shorten(value)}",
+        f"not a valid backup location: {shorten(value)}",
         "write s3:https://ENDPOINT/BUCKET, sftp:USER@HOST:/PATH, or the absolute path of a directory that all hosts share",
     )
 
@@ -172,7 +173,7 @@ def _interval(value: Any) -> Any:
     match = re.fullmatch(r"([1-9]\d{0,3})([mhd])", str(value), re.ASCII)
     seconds = int(match[1]) * _INTERVAL[match[2]] if match else 0
     if not 600 <= seconds <= 7 * 86400:
-        raise BadValue(f"not an interval of backups: {shorten(value)}", "write 10m to 7d, such as 1h")
+        raise BadValue(f"not a valid backup interval: {shorten(value)}", "write 10m to 7d, such as 1h")
     return seconds
 
 

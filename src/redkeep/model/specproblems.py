@@ -78,7 +78,7 @@ def _problem(path: Path, error: Mapping[str, Any], keys_of: Mapping[str, Iterabl
             str(ctx.get("expected", "")).replace("'", "").replace("True", "true").replace("False", "false")
         )
         quoted = ", without quotes" if error["input"] in ("true", "false") and "true" in allowed else ""
-        return Problem(path, f"not a value of {name}{value}", f"write {allowed}{quoted}")
+        return Problem(path, f"not a valid value for {name}{value}", f"write {allowed}{quoted}")
     if kind in _TYPES:
         return Problem(path, f"not {_TYPES[kind]}{value}", f"write {_suggestion(path, kind, error['input'])}")
     limits = {"greater_than_equal": "at least {ge}", "less_than_equal": "at most {le}"}
@@ -111,7 +111,7 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
     if near:
         return f"did you mean {near[0]}?"
     return (
-        f"known here: {', '.join(words)}"
+        f"valid here: {', '.join(words)}"
         if len(words) <= _MAX_LISTED
         else "remove it; redkeep schema lists the valid keys"
     )

@@ -121,14 +121,14 @@ def _syntax_error(error: yaml.YAMLError, text: str, filename: str) -> SpecError:
         what = ", ".join(part for part in (error.context, error.problem) if part)
     else:  # a character that YAML forbids: the position counts bytes
         line = text.encode()[: getattr(error, "position", 0)].count(b"\n") + 1
-        what = getattr(error, "reason", "") or "a character that YAML does not allow"
+        what = getattr(error, "reason", "") or "the file contains a character that YAML does not allow"
     lines = text.splitlines() or [""]
     line = min(line, len(lines))  # an unclosed quote or bracket is reported past the last line
     shown = lines[line - 1]
     hint = (
         "indent with spaces, not with tabs"
         if "\t" in shown
-        else "check indentation, quotes and brackets on and above it"
+        else "check indentation, quotes and brackets on and above this line"
     )
     return SpecError(f"not valid YAML: {what}", where=f"{filename}:{line}", next=hint)
 
@@ -142,11 +142,11 @@ class _Builder:
 
     def value(self, node: Any, path: Path) -> Any:
         if id(node) in self.seen:
-            self.problem(path, "YAML aliases (*name) are not used here", "write the value out")
+            self.problem(path, "YAML aliases (*name) are not supported", "write the value out")
             return None
         self.seen.add(id(node))
         if node.tag not in _PLAIN_TAGS:
-            self.problem(path, f"YAML tags are not used here: {node.tag}", "remove the tag")
+            self.problem(path, f"YAML tags are not supported: {node.tag}", "remove the tag")
         if isinstance(node, yaml.MappingNode):
             return self.mapping(node, path)
         if isinstance(node, yaml.SequenceNode):

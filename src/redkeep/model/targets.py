@@ -21,7 +21,7 @@ _SCHEMES = {
 }
 _PORT, _SENTINEL_PORT = 6379, 26379
 _WHERE = "redkeep check TARGET"
-_ESCAPE = "write / as %2F, # as %23, ? as %3F, @ as %40 and % as %25 in it, or use REDKEEP_PASSWORD"
+_ESCAPE = "write / as %2F, # as %23, ? as %3F, @ as %40 and % as %25 in the password, or use REDKEEP_PASSWORD"
 _HINT = "write redis://HOST:PORT, rediss://HOST:PORT, sentinel://HOST:PORT/NAME or HOST:PORT"
 
 

@@ -88,4 +88,4 @@ def _unusable(
     for address, names in owners.items():
         if len(names) > 1:
             reason = f"{address} is an address of {listed(names)}"
-            yield from (SkippedHost(name, "host", reason, "name one of them only") for name in names)
+            yield from (SkippedHost(name, "host", reason, "name only one of these hosts") for name in names)

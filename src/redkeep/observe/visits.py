@@ -158,10 +158,13 @@ class Visitor:
     def _withheld(self, visit: Visit, address: Address, ip: str, vouched: bool) -> str:
         """Returns why the password must not be sent, or an empty string."""
         if self.remote and is_loopback(ip) and address not in self.trusted_loopback:
-            return "the password was not sent: loopback of another machine than this one"
+            return "the password was not sent: this is a loopback address on a remote host"
         everywhere = bool(self.schemes) and all(self.schemes.values())
         if not visit.tls and self.schemes.get(address, everywhere) and not self.policy.allow_clear_text:
-            return "the password was not sent: no TLS there, where TLS was named (redis://, or --allow-clear-text)"
+            return (
+                "the password was not sent: you asked for TLS, but this node has none (use redis:// or "
+                "--allow-clear-text)"
+            )
         certificate = visit.certificate
         peer = Peer(
             ip,
@@ -171,7 +174,9 @@ class Visitor:
             own_ca=self.own_ca,
         )
         if visit.tls and not peer.encrypted:
-            return "the password was not sent: its certificate is not trusted (--ca FILE names the CA)"
+            return (
+                "the password was not sent: the server's certificate is not trusted (--ca FILE names the CA)"
+            )
         return self.policy.withheld(peer)
 
     async def _connect(self, address: Address, ip: str) -> ContactResult:
@@ -229,15 +234,13 @@ def visitor_for(targets: Sequence[Target], access: Access) -> Visitor:
 def _context(access: Access) -> ssl.SSLContext:
     """Returns the TLS context, with the client certificate if one is given. Raises ``UsageError``."""
     if access.key and not access.cert:
-        raise UsageError("a key without its certificate", where=str(access.key), next="name it with --cert")
+        raise UsageError("--key needs --cert", where=str(access.key), next="add --cert FILE")
     context = tls_context(access.ca)
     if access.cert:
         try:
             context.load_cert_chain(access.cert, access.key, password="")
         except (OSError, ValueError, ssl.SSLError) as error:
             where = f"{access.cert}{f', {access.key}' if access.key else ''}"
-            hint = (
-                "a certificate and its private key without a passphrase, in PEM form, in one file or in two"
-            )
+            hint = "use a PEM certificate and its private key without a passphrase, in one or two files"
             raise UsageError(f"no usable certificate and key: {error}", where=where, next=hint) from None
     return context

@@ -33,7 +33,7 @@ def change_of_primary(desired: Desired, former: str, primary: str) -> tuple[str,
     """Returns a note in standalone mode, where applications are configured with the primary's address."""
     if desired.spec.mode != "standalone":
         return ()
-    return (f"they must write to {_address(desired.node(primary))} ({primary}), not to {former}",)
+    return (f"applications must write to {_address(desired.node(primary))} ({primary}), not to {former}",)
 
 
 def _primary_changes(desired: Desired, plan: Plan) -> Iterator[str]:
@@ -55,7 +55,7 @@ def _addresses(desired: Desired, observed: Observed) -> Iterator[str]:
         names = ("cluster-announce-client-ipv4", "cluster-announce-client-ipv6")
         before = next((view.config[n] for n in names if view.config.get(n)), recorded.get(node.host))
         if before and before != _address(node).host:
-            yield f"{node.name} is reached at {_address(node)}, and no longer at {Address(before, node.port)}"
+            yield f"{node.name} is now at {_address(node)}, no longer at {Address(before, node.port)}"
 
 
 def _all_seeds_removed(desired: Desired, observed: Observed) -> Iterator[str]:
@@ -68,7 +68,7 @@ def _all_seeds_removed(desired: Desired, observed: Observed) -> Iterator[str]:
     if leaving and not any(observed.views.get(n.name) for n in staying):
         what = "Sentinel" if sentinels else "Cluster node"
         addresses = ", ".join(str(_address(n)) for n in staying)
-        yield f"every {what} whose address they have is removed; the new ones: {addresses}"
+        yield f"every {what} that applications know is removed. New addresses: {addresses}"
 
 
 def _user(desired: Desired, observed: Observed, plan: Plan, rotating: Collection[str]) -> Iterator[str]:
@@ -81,11 +81,11 @@ def _user(desired: Desired, observed: Observed, plan: Plan, rotating: Collection
         words = revoked_rights(APP, node.acl, view.acl, view.engine)
         passwords = {word for word in words if word.startswith("#")}
         if "nopass" in words:
-            yield "they must send the password: redkeep url --reveal"
+            yield "applications must send the password: redkeep url --reveal"
         elif passwords and open_to_all(APP, node.acl):
-            yield "they must not send a password any more"
+            yield "applications must not send a password any more"
         elif passwords and "app" not in rotating:
-            yield "a password that works now is refused; the one that goes on working: redkeep url --reveal"
+            yield "a current password will be refused. Show the valid password: redkeep url --reveal"
         if rights := sorted(words - passwords - {"nopass"}):
             yield f"the user {APP} loses rights that it has on {node.name}: {' '.join(rights)}"
 

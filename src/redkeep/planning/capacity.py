@@ -83,7 +83,7 @@ def check_room(overflows: Iterable[MemoryOverflow], *, where: str, instead: str)
         raise RefusedError(
             f"the keys would not fit: {'; '.join(map(str, full))}; without eviction, writes are refused there",
             where=where,
-            next=f"maxmemory: {enough} or more, or {instead}; nothing was changed",
+            next=f"set maxmemory: {enough} or more, or {instead}; nothing was changed",
         )
 
 
@@ -95,5 +95,5 @@ def evictions(overflows: Iterable[MemoryOverflow]) -> RefusedError | None:
     return RefusedError(
         f"keys would be evicted ({evicting[0].policy}), because they do not fit: {'; '.join(map(str, evicting))}",
         where=", ".join(t.node for t in evicting),
-        next="give it a larger maxmemory; or, if those keys may go, write accept_risk: true into the deployment file",
+        next="raise maxmemory, or write accept_risk: true into the deployment file to allow the eviction",
     )

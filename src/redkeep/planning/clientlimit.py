@@ -44,5 +44,5 @@ def full_servers(nodes: Mapping[str, object]) -> Iterator[tuple[str, Unreachable
 def close_connection_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Plans closing the connections of the address that has the most, except those of the deployment's own servers."""
     for name, view in full_servers(observed.nodes):
-        why = f"it accepts no new client: {describe_top_client(view)}, which are closed; the application reconnects"
+        why = f"it accepts no new client: {describe_top_client(view)}. Redkeep closes them, and the application reconnects"
         yield desired.node(name).step("clients", "close-connections", why, address=view.holders[0][0])

@@ -281,8 +281,8 @@ def check_owner(desired: Desired, observed: Observed, wanted: Identity) -> None:
             raise RefusedError(
                 f"the folder of {wanted.name} on this host belongs to another deployment of that name",
                 where=f"{host}: {desired.hosts[host].layout.base} ({identity.id})",
-                next="choose another name in the file; or, if the deployment that .redkeep/ belongs to is gone, "
-                f"move .redkeep/{wanted.name} away: the hosts have their own",
+                next="choose another name in the file. Or, if the deployment that .redkeep/ belongs to is gone, "
+                f"move .redkeep/{wanted.name} away: the hosts have their own copy",
             )
 
 
@@ -305,9 +305,9 @@ def check_identity(desired: Desired, observed: Observed, wanted: Identity) -> No
                     "redkeep apply. Do not move the data: these servers use it",
                 )
             raise RefusedError(
-                "there is data of servers here that this deployment did not make",
+                "this host has server data that this deployment did not create",
                 where=f"{host}: {foreign}",
-                next="choose another name in the deployment file, or move it away; nothing was changed",
+                next="choose another name in the deployment file, or move the data away; nothing was changed",
             )
     if not any(observed.facts[host].set_up for host in records):
         return  # nothing runs yet, so any change is allowed
@@ -349,7 +349,7 @@ def _check_change(host: str, old: Identity, new: Identity) -> None:
         raise _unsupported(
             f"the mode changed from {old.mode} to {new.mode}",
             host,
-            "put it back, or make a new deployment and copy the data",
+            "restore the old mode, or create a new deployment and copy the data",
         )
     if old.tls != new.tls:
         # Servers with and without TLS cannot talk to each other, so a rolling restart is impossible.
@@ -358,7 +358,7 @@ def _check_change(host: str, old: Identity, new: Identity) -> None:
             host,
             "write tls: true"
             if old.tls
-            else "write tls: false (what crosses public addresses is then not encrypted), or put clients: and hosts: back "
+            else "write tls: false (traffic over public addresses is then not encrypted), or put clients: and hosts: back "
             "as they were",
         )
 

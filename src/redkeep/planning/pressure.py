@@ -41,7 +41,7 @@ def _of_server(name: str, view: NodeView) -> Iterator[Pressure]:
     saves = view.config.get("save", "") != ""
     stops = saves and view.config.get("stop-writes-on-bgsave-error", "yes") == "yes"
     if info.get("aof_last_write_status") == "err" or (info.get("rdb_last_bgsave_status") == "err" and stops):
-        yield Pressure(True, f"{name} refuses writes: it cannot save to its disk. redkeep check says more")
+        yield Pressure(True, f"{name} refuses writes: it cannot save to its disk. For details: redkeep check")
 
 
 def _evicts(view: NodeView) -> bool:

@@ -58,7 +58,7 @@ def provision(
             yield from _node(node, host, facts, after, with_restart=awaits(node))
             view = observed.nodes.get(node.name)
             if facts and running(node, host, facts) and isinstance(view, Unreachable) and locked_out(view):
-                why = "it runs with former passwords or a former CA: its files are restored, and it is restarted"
+                why = "it runs with old passwords or an old CA: its files are restored, and it is restarted"
                 yield node.step("start", "start-anew", why)
 
 
@@ -83,7 +83,9 @@ def _node(
     if facts is None or not running(node, host, facts):
         # Sentinels start after the servers, so that they discover all of them immediately.
         why = (
-            "it would not start after a reboot" if facts and started(node, host, facts) else "it does not run"
+            "it would not start after a reboot"
+            if facts and started(node, host, facts)
+            else "it is not running"
         )
         yield node.step("monitor" if node.sentinel else "start", "start", why)
 
@@ -130,7 +132,7 @@ def _host_reasons(
     host: DesiredHost, nodes: tuple[DesiredNode, ...], facts: HostFacts | None, later: tuple[RemoteFile, ...]
 ) -> list[str]:
     if facts is None:
-        return ["nothing is known of it yet"]
+        return ["its state is not known yet"]
     if not any(f.path in facts.digests for f in host.files):
         return ["the host is new"]
     reasons = []

@@ -32,8 +32,8 @@ def vote_faults(desired: Desired, views: Mapping[str, NodeView | Unreachable]) -
         unknown = {}  # an unknown address may belong to an unreachable host with no recorded address
     yield (
         "only this deployment's Sentinels vote",
-        f"unknown Sentinel {', '.join(map(str, unknown))} counts as a voter: if it is gone, redkeep apply removes it; "
-        "else find out which deployment it belongs to"
+        f"unknown Sentinel {', '.join(map(str, unknown))} counts as a voter: if it is gone, redkeep apply removes it. "
+        "Otherwise find out which deployment it belongs to"
         if unknown
         else "",
     )
@@ -44,14 +44,14 @@ def vote_faults(desired: Desired, views: Mapping[str, NodeView | Unreachable]) -
     }
     yield (
         "enough Sentinels answer for a failover",
-        f"{'; '.join(unable)}; redkeep apply starts those that are down, and removes those that are gone"
+        f"{'; '.join(unable)}. redkeep apply starts Sentinels that are down, and removes those that are gone"
         if unable
         else "",
     )
     epoch = max((epoch_of(entry) for entry in entries), default=0)
     yield (
-        "the Sentinels' epoch is possible",
-        f"epoch {epoch} did not come from failovers, and can prevent the next one; how to reset it: "
+        "the Sentinels' epoch is plausible",
+        f"epoch {epoch} did not come from failovers, and can prevent the next failover. To reset the epoch: "
         "redkeep explain sentinel-epoch"
         if epoch > HIGHEST_EPOCH
         else "",

@@ -21,7 +21,9 @@ from redkeep.planning.switchover import switchover_step
 def removal_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields the steps that remove the leaving nodes, and the final steps of any membership change."""
     for name, successor in successors(desired, observed).items():
-        yield switchover_step(desired, name, successor.name, f"it leaves, and {successor.name} stays")
+        yield switchover_step(
+            desired, name, successor.name, f"it is being removed, and {successor.name} stays"
+        )
     for node in desired.leaving:
         if not gone(node, observed):
             why = f"{'the Sentinel' if node.sentinel else 'the server'} is no longer wanted; its data is kept aside"
@@ -32,7 +34,7 @@ def removal_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     for host in desired.hosts.values():
         facts = observed.facts.get(host.name)
         if facts and facts.identity and desired.settled and not desired.on(host.name):
-            yield Step("clean", "clean-host", host.name, why="nothing of the deployment is left there")
+            yield Step("clean", "clean-host", host.name, why="the host has no nodes of this deployment left")
     yield from _tidy_steps(desired, observed)
 
 
@@ -78,7 +80,7 @@ def _forget_steps(desired: Desired, views: Mapping[str, ClusterView]) -> Iterato
                 ids |= {line.id for line in lines_at(node, view)}
         for node_id in sorted(ids - current):
             args = {"id": node_id}
-            yield Step("forget", "forget", "", node.name, why="the others still remember it", args=args)
+            yield Step("forget", "forget", "", node.name, why="other nodes still list it", args=args)
 
 
 def _reset_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
@@ -91,7 +93,7 @@ def _reset_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     for node in desired.sentinels if desired.leaving else ():
         entry = entries.get(node.name)
         if still_there or (entry and leaving & {*entry.replicas, *entry.sentinels}):
-            why = "it still remembers nodes that are gone"
+            why = "it still lists nodes that are gone"
             yield node.step("reset", "reset-sentinel", why)
 
 
@@ -111,9 +113,9 @@ def check_departure(desired: Desired, observed: Observed) -> None:
     if desired.spec.mode != "cluster":
         primary = current_primary(desired, observed) if desired.leaving else None
         if primary in unreachable and primary.host not in desired.lost:
-            error = _cannot_remove(primary.name, observed, "it is the primary, as far as the others know")
+            error = _cannot_remove(primary.name, observed, "the other nodes report it as the primary")
             if desired.spec.mode == "standalone":  # there is no failover to wait for
-                error.next = f"bring it back; if it is lost for good, redkeep apply --lost {primary.host} promotes a replica"
+                error.next = f"bring it back. If it is lost for good, redkeep apply --lost {primary.host} promotes a replica"
             raise error
         return
     views = views_of(desired, observed)
@@ -121,7 +123,7 @@ def check_departure(desired: Desired, observed: Observed) -> None:
         lines = [line for v in views.values() for line in lines_at(node, v)]
         if any(line.slots for line in lines):
             failed = any("fail" in line.flags for line in lines)
-            state = "it is down, and no replica has taken over yet" if failed else "and it serves them"
+            state = "but it is down and no replica has taken over yet" if failed else "and it serves them"
             raise _cannot_remove(node.name, observed, f"it owns hash slots, {state}")
 
 
@@ -137,7 +139,7 @@ def _cannot_remove(name: str, observed: Observed, why: str) -> RefusedError:
     return RefusedError(
         f"{name} is to be removed and does not answer; {why}",
         where=f"{name}: {reason}",
-        next="wait for the failover, or bring it back; with no replica left, its data is gone for good: redkeep status",
+        next="wait for the failover, or start the node. With no replica left, its data is gone for good: redkeep status",
     )
 
 
@@ -150,6 +152,6 @@ def left_behind(desired: Desired, observed: Observed) -> list[str]:
             base = desired.hosts[host].layout.base
             notes.append(
                 f"{host} cannot be reached ({facts.reason}), and is not in the file any more: {base} stays there, "
-                "and its servers run there, or start with it. When it can be reached again, redkeep apply stops them"
+                "and its servers may still run or start at boot. Once the host is reachable, redkeep apply stops them"
             )
     return notes

@@ -112,7 +112,7 @@ def _unsaved_role(node: DesiredNode, view: NodeView, observed: Observed) -> Iter
     role = f"{view.primary.host} {view.primary.port}" if view.primary else ""
     if saved is not None and saved != role:
         then = f"a replica of {saved.replace(' ', ':')}" if saved else "a primary"
-        why = f"after a restart it would be {then}, which it is not now"
+        why = f"after a restart it would be {then}, which is not its current role"
         yield node.step("replicate", "save-role", why)
 
 
@@ -126,7 +126,7 @@ def sentinel_address_steps(desired: Desired, observed: Observed) -> Iterator[Ste
     entries = desired.watched(observed.nodes)
     if old := next((e.address for e in entries.values() if desired.at(e.address) is None), None):
         primary = current_primary(desired, observed)
-        why = f"they watch {old}, which is no longer the address of a server"
+        why = f"the Sentinels watch {old}, which is no longer the address of a server"
         yield Step("monitor", "watch-again", "", why=why, args={"primary": primary.name})
         return
     if desired.leaving:
@@ -137,7 +137,9 @@ def sentinel_address_steps(desired: Desired, observed: Observed) -> Iterator[Ste
         remembered = [a for a in entry.replicas if a not in linked] + entry.silent
         stale = [a for a in remembered if desired.at(a) is None]
         if view is not None and stale:
-            why = f"it still remembers {', '.join(map(str, stale[:3]))}, which is no longer the address of a server"
+            why = (
+                f"it still lists {', '.join(map(str, stale[:3]))}, which is no longer the address of a server"
+            )
             yield desired.node(name).step("reset", "reset-sentinel", why)
 
 
@@ -164,7 +166,7 @@ def monitoring(desired: Desired, observed: Observed) -> Iterator[Step]:
             yield node.step("monitor", "monitor", why, primary=primary.name)
             continue
         if node.peer_password != view.peer_password:
-            why = "it logs in with another password than the deployment's"
+            why = "its login password differs from the deployment's"
             yield node.step("monitor", "set-sentinel-password", why)
         differing = {k: v for k, v in wanted.items() if not same_value(k, v, entry.settings.get(k, v))}
         if differing:

@@ -27,7 +27,7 @@ def settings(desired: Desired, observed: Observed) -> Iterator[Step]:
         temporary = sorted(creation_settings(node.settings, len(desired.servers))) if creating else []
         if view is None:
             if temporary:
-                why = "short timeouts were for the creation only"
+                why = "the short timeouts were needed only during creation"
                 yield node.step("settings", "set", why, settings=tuple(temporary))
             continue
         if reason := upgrade_reason(desired.hosts[node.host], node, view):
@@ -41,11 +41,15 @@ def settings(desired: Desired, observed: Observed) -> Iterator[Step]:
             yield node.step("certificates", "reload-tls", "it still presents an older certificate")
         live, fixed = differences(node, view)
         if live or temporary:
-            why = _changes(node, view, live) if live else "short timeouts were for the creation only"
+            why = (
+                _changes(node, view, live) if live else "the short timeouts were needed only during creation"
+            )
             yield node.step("settings", "set", why, settings=tuple(sorted({*live, *temporary})))
-        reason = f"{', '.join(fixed)} can only change at a start" if fixed else ""
+        reason = f"{', '.join(fixed)} can only change with a restart" if fixed else ""
         if outdated and node.sentinel:
-            reason = "it still presents an older certificate, and a Sentinel reads it at its start only"
+            reason = (
+                "it still presents an older certificate, and a Sentinel loads certificates only at startup"
+            )
         if not reason and desired.renew.get(node.name) == view.run_id:
             reason = "requested"
         if reason:

@@ -110,7 +110,7 @@ def check_known(desired: Desired, observed: Observed, nodes: Iterable[DesiredNod
             raise RefusedError(
                 f"{node.name} does not answer, so its role is unknown and a switchover is not possible",
                 where=f"shard {node.shard + 1}",
-                next="see redkeep status; a dead primary is replaced by the engine's own failover, then run it again",
+                next="wait until automatic failover replaces a dead primary (see redkeep status), then retry",
             )
 
 
@@ -180,7 +180,7 @@ def choose_candidate(
         raise RefusedError(
             f"no replica can take over from {primary.name}: {details}",
             where=shard,
-            next="solve that or wait, then run it again",
+            next="fix that or wait, then run the command again",
         )
     return min(eligible, key=lambda n: _preference(desired, observed, primary, n))
 
@@ -214,9 +214,9 @@ def _obstacles(
     if view.syncing:
         yield "is still copying"
     elif not view.link_up:
-        yield "has no link to it"
+        yield "has no link to the primary"
     elif int(view.info.get("master_last_io_seconds_ago", "0")) > SILENCE_LIMIT:
-        yield f"has heard nothing from it for {view.info['master_last_io_seconds_ago']} s"
+        yield f"has heard nothing from the primary for {view.info['master_last_io_seconds_ago']} s"
     behind = primary_view.offset - view.offset
     if behind > LAG_LIMIT:
         yield f"is {behind / 1024**2:.0f} MiB behind (at most {LAG_LIMIT // 1024**2})"
@@ -235,14 +235,14 @@ def _obstacles(
             if n.id == view.cluster.me.primary_id or (n.link_up and not n.flags & {"fail", "fail?"})
         ]
         if len(up) < majority(len(voters)):
-            yield f"sees {len(up)} of {len(voters)} primaries, and their majority has to vote"
+            yield f"sees {len(up)} of {len(voters)} primaries, and a majority has to vote"
 
 
 def _shard_obstacles(desired: Desired, observed: Observed, primary: DesiredNode) -> Iterator[str]:
     """Yields the reasons that prevent a switchover to any replica."""
     view = observed.views.get(primary.name)
     if view is None:
-        yield "it does not answer, and a change without loss needs its help"
+        yield "it does not answer, and a switchover without data loss needs the primary"
         return
     if view.cluster is not None:
         if view.cluster.me.migrating or view.cluster.me.importing:
@@ -324,12 +324,10 @@ def suggestions(
         if facts and node.paths.folder.rpartition("/")[2] in facts.alone:
             unreachable = [host for host in observed.hosts if host not in observed.facts]
             options = " ".join(f"--lost {host}" for host in unreachable)
-            lost = (
-                f". If they are lost for good, write others into the deployment file: redkeep apply {options}"
-            )
+            lost = f". If they are lost for good, replace them in the deployment file, then run: redkeep apply {options}"
             return (
                 f"{node.name} was the primary, and does not start: {', '.join(unreachable) or 'other hosts'} may have newer "
-                f"writes. Start them{lost if unreachable else ''}",
+                f"writes. Start those hosts{lost if unreachable else ''}",
             )
     if replica_to_promote(desired, observed):
         return (
@@ -339,11 +337,11 @@ def suggestions(
     hints = [
         f"a switchover was interrupted ({move}) before the primary changed; redkeep switchover begins it again"
         if needs_new_approval(desired, observed, move)
-        else f"a switchover was interrupted ({move}); redkeep apply goes on with it"
+        else f"a switchover was interrupted ({move}); redkeep apply continues it"
         for move in unfinished
         if nodes_exist(desired, move)
     ]
     if reason := primary_imbalance(desired, observed):
         moves = "; ".join(map(str, restoring_switchovers(desired, observed)))
-        hints.append(f"{reason}; redkeep switchover --restore spreads them again ({moves})")
+        hints.append(f"{reason}; redkeep switchover --restore spreads the primaries again ({moves})")
     return tuple(hints)

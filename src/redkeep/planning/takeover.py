@@ -129,10 +129,10 @@ def check_takeover(desired: Desired, observed: Observed) -> None:
     if not observed.adopted:
         return
     if spec.mode == "cluster":
-        hint = "it goes on as it is; redkeep check and redkeep status work with it"
+        hint = "the Cluster keeps running unchanged, and you can use redkeep check and redkeep status"
         raise _refused("a Cluster cannot be taken over yet", spec.name, hint)
     if any(n.wire.tls for n in desired.nodes):
-        raise _refused("servers cannot get TLS while they are taken over", spec.name, "write tls: false")
+        raise _refused("TLS cannot be turned on during a takeover", spec.name, "write tls: false")
     if extra := [n.name for n in desired.leaving if n.host not in desired.lost]:
         names = ", ".join(extra)
         raise _refused(
@@ -144,30 +144,32 @@ def check_takeover(desired: Desired, observed: Observed) -> None:
         view = observed.nodes[node.name]
         if isinstance(view, Unreachable):
             raise _refused(
-                f"cannot authenticate: {view.reason}", node.name, "set REDKEEP_PASSWORD to its password"
+                f"cannot authenticate: {view.reason}",
+                node.name,
+                "set REDKEEP_PASSWORD to the server's password",
             )
         if why := "; ".join(_obstacles(spec, node, view, observed.adopted[node.name].supervisor)):
-            raise _refused(why, node.name, "change that, and run it again")
+            raise _refused(why, node.name, "change that, and run the command again")
     if undecided := [name for name, open_ in _exposed_commands(desired, observed).items() if open_]:
         names = ", ".join(undecided)
         raise _refused(
             f"rename-command hides {names.upper()}, and Redkeep's servers have these commands",
             spec.name,
-            f"write application: {{deny: [{names}]}}; or, if applications may use them, {{allow: [{names}]}}",
+            f"write application: {{deny: [{names}]}}. Or, if applications may use them, {{allow: [{names}]}}",
         )
     primaries = [n.name for n in desired.servers if is_primary(observed, n)]
     if len(primaries) != 1:
         listing = ", ".join(primaries) or "none"
         raise _refused(
-            f"one server has to be the primary, and these are: {listing}",
+            f"exactly one server must be the primary, but found: {listing}",
             spec.name,
-            "Sentinels make a former primary a replica within a minute; then run it again, or see redkeep check",
+            "wait a minute until the Sentinels demote the former primary, then retry. Or see redkeep check",
         )
 
 
 def _obstacles(spec: Spec, node: DesiredNode, view: NodeView, supervisor: str) -> Iterator[str]:
     if not supervisor.endswith(".service"):
-        yield f"it is run by {supervisor or 'no service'}, and only services of systemd can be replaced"
+        yield f"it is run by {supervisor or 'no service'}, and only systemd services can be replaced"
     if not view.engine.supports(Capability.SENTINEL_ACL):
         yield f"{view.engine} is too old: 6.2 or later is needed"
     if not view.acl or not (node.sentinel or view.config):
@@ -211,13 +213,13 @@ def application_notes(desired: Desired, observed: Observed) -> Iterator[str]:
     refused = _refused_commands(desired, old)
     if refused:
         yield (
-            f"these commands, used since the servers started, are refused to them from now on: {', '.join(sorted(refused))}"
+            f"these commands were used since the servers started, and will be refused: {', '.join(sorted(refused))}"
         )
     if more := sorted(word for word in refused if not alternative_to(word)):
         yield f"to allow such a command, add to the deployment file: application: {{allow: [{', '.join(more)}]}}"
     if hidden := _exposed_commands(desired, observed):
-        yield f"they can use {', '.join(hidden).upper()} from now on, which rename-command hid"
-    yield "CONFIG, SLOWLOG and others that concern the server are refused to them, also in scripts and monitoring"
+        yield f"applications can use {', '.join(hidden).upper()} from now on, which rename-command hid"
+    yield "CONFIG, SLOWLOG and other admin commands will be refused, also in scripts and monitoring"
     for folder, data in {view.config.get("dir"): node.paths.data for node, view in old}.items():
         yield f"the data moves to {data}, and {folder} keeps an old copy: change jobs that read files there"
 
@@ -256,7 +258,7 @@ def _downtime_notes(desired: Desired, observed: Observed, node: DesiredNode) -> 
         yield f"{address} does not answer while it starts again with its data"
         return
     yield (
-        "those that ask the Sentinels follow two switchovers. Those that have the address "
+        "applications that ask the Sentinels follow two switchovers. Those that have the address "
         f"{address} in their settings cannot write while that server is replaced"
     )
     advertised = {
@@ -266,7 +268,7 @@ def _downtime_notes(desired: Desired, observed: Observed, node: DesiredNode) -> 
         for entry in view.monitored
     }
     if wrong := sorted(advertised - {address}):
-        yield f"the Sentinels send them to {address}, and no longer to {', '.join(wrong)}"
+        yield f"the Sentinels send applications to {address}, and no longer to {', '.join(wrong)}"
 
 
 def _refused(what: str, where: str, hint: str) -> RefusedError:

@@ -89,5 +89,5 @@ def check_upgrade(desired: Desired, observed: Observed) -> None:
             f"{node.engine} cannot load the data of {view.engine}: it reads snapshots up to RDB version "
             f"{node.engine.reads_rdb_of(view.engine)}, and these are of version {view.engine.rdb_version}",
             where=f"{node.name}: engine in the deployment file",
-            next="keep the engine or upgrade it; to go back, create a new deployment and copy the keys; nothing was changed",
+            next="keep or upgrade the engine. To downgrade, create a new deployment and copy the keys; nothing was changed",
         )

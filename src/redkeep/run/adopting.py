@@ -84,7 +84,7 @@ def old_nodes(lineup: Lineup, layout: Layout, hosts: Mapping[str, HostFacts | Un
             raise RefusedError(
                 f"no {node.kind} listens on port {node.port} of {node.host}, and the deployment file has one there",
                 where=node.name,
-                next="start it; or correct hosts:, port:, replicas: and sentinels: in the file",
+                next="start it, or correct hosts:, port:, replicas: and sentinels: in the file",
             )
         old.add(node.name)
     return frozenset(old)

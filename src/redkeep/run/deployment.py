@@ -158,7 +158,7 @@ class Deployment:
             or await newer_record(self.vault, self.fleet.answering, self.layout) is not None
         ):
             raise RefusedError(
-                "another command changed the passwords or certificates of this deployment meanwhile",
+                "another command changed the passwords or certificates of this deployment in the meantime",
                 where=str(self.file),
                 next="run the same command again",
             )

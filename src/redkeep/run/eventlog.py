@@ -67,7 +67,7 @@ async def _watch(deployment: Deployment, node: DesiredNode, log: EventLog) -> No
                 client.close()
             client, now = None, "silent"
         if now != before and before:
-            log.add(node.name, "answers no more" if now == "silent" else f"is {now}")
+            log.add(node.name, "stopped answering" if now == "silent" else f"is {now}")
         before = now
         await asyncio.sleep(INTERVAL)
 
@@ -89,6 +89,6 @@ async def _listen(deployment: Deployment, node: DesiredNode, log: EventLog) -> N
                         log.add(node.name, f"{channel.decode()} {text.decode(errors='replace')}"[:120])
         except (RedkeepError, OSError):
             if not silent:
-                log.add(node.name, "answers no more")
+                log.add(node.name, "stopped answering")
             silent = True
             await asyncio.sleep(0.2)

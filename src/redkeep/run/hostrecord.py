@@ -46,7 +46,7 @@ class HostRecord(Value):
         contents = SecretsFile.from_json(text, "secrets.json")
         authority = json.loads(text).get("authority", {})
         if not isinstance(authority, dict):
-            raise RefusedError("not a record of Redkeep", where="secrets.json", next="redkeep apply")
+            raise RefusedError("not a Redkeep record", where="secrets.json", next="redkeep apply")
         return cls(contents, {name: str(authority[name]) for name in AUTHORITY if name in authority})
 
     def to_json(self) -> bytes:

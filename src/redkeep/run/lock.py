@@ -82,9 +82,9 @@ def require_free(observed: Observed) -> None:
 
 def _locked_error(host: str, who: str) -> LockedError:
     return LockedError(
-        "another operator is at work on this deployment",
+        "another operator is working on this deployment",
         where=f"{host}: {who or 'holder unknown'}",
-        next="wait until it ends; its lock goes away with its session, even if it is killed",
+        next="wait for that command to end. The lock is released even if the command is killed",
     )
 
 

@@ -192,9 +192,7 @@ async def probing(
         yield result
         ended = time.monotonic()
         with contextlib.suppress(RedkeepError):
-            await until(
-                lambda: _written(load.lanes, ended), "writes did not come back", seconds=_RESUME_LIMIT
-            )
+            await until(lambda: _written(load.lanes, ended), "writes did not resume", seconds=_RESUME_LIMIT)
         await asyncio.sleep(_MARGIN)
     finally:
         await load.stop()

@@ -55,9 +55,9 @@ async def open_deployment(
         )
         if adopt is not None and not systemd:
             raise RefusedError(
-                "Redkeep did not make this deployment, and takes over services of systemd only",
+                "Redkeep did not create this deployment, and takes over only systemd services",
                 where=str(file),
-                next="run this as root on a host with systemd; redkeep status and redkeep check work as it is",
+                next="run this as root on a host with systemd. redkeep status and redkeep check work without a takeover",
             )
         layout = layout_for(spec, base=base, systemd=systemd)
         connected = sessions or await connect(spec, vault.root, key_question(approve))
@@ -103,6 +103,6 @@ def _unknown_keys(refused: list[RefusedError]) -> RefusedError:
     return RefusedError(
         f"the SSH host keys of {len(refused)} hosts are unknown, and this is not an interactive terminal",
         where="; ".join(error.where for error in refused),
-        next="check each on its host (ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub), "
+        next="check each key on its host (ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub), "
         "then write them as fingerprint: into the file",
     )

@@ -57,9 +57,9 @@ def with_backup_key(contents: SecretsFile) -> SecretsFile:
     stored, given = contents.made.get(BACKUP), os.environ.get(BACKUP_KEY_VARIABLE)
     if stored and given and given != stored:
         raise UsageError(
-            "this deployment has another key for its backups already",
+            "this deployment already has a different backup key",
             where=BACKUP_KEY_VARIABLE,
-            next=f"unset {BACKUP_KEY_VARIABLE}; or, if these hosts are new and empty: redkeep destroy, then redkeep apply",
+            next=f"unset {BACKUP_KEY_VARIABLE}. Or, if these hosts are new and empty: redkeep destroy, then redkeep apply",
         )
     key = stored or given or make_password()
     return replace(contents, made={**contents.made, BACKUP: check_secret(key, where=BACKUP_KEY_VARIABLE)})
@@ -86,7 +86,7 @@ def _from_environment(name: str, environment: Mapping[str, str], where: str) -> 
 def _from_command(command: str, where: str) -> str:
     """Returns the command's output without the final line break. Never shows the output: it may be the password."""
     where = f"{where}.command"
-    by_hand = "run the command by hand to see what it says"
+    by_hand = "run the command by hand to see its output"
     try:
         result = subprocess.run(
             ["sh", "-c", command],

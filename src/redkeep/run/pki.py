@@ -69,7 +69,7 @@ def certificate_needs_renewal(
         return "it is not a certificate"
     # A renewed CA needs new host certificates: only these show that a server has reloaded the CA file.
     if current.not_valid_after_utc != issuer.not_valid_after_utc:
-        return f"it ends on {current.not_valid_after_utc:%Y-%m-%d}, its authority on {issuer.not_valid_after_utc:%Y-%m-%d}"
+        return f"it expires on {current.not_valid_after_utc:%Y-%m-%d}, its CA on {issuer.not_valid_after_utc:%Y-%m-%d}"
     if bool(current.subject.get_attributes_for_oid(NameOID.ORGANIZATIONAL_UNIT_NAME)) != both:
         return "the servers must reload the CA file"
     wanted = {_canonical_name(name) for name in wanted_names}
@@ -78,7 +78,7 @@ def certificate_needs_renewal(
     try:
         current.verify_directly_issued_by(issuer)
     except (ValueError, TypeError, InvalidSignature):
-        return "another authority issued it"
+        return "a different CA issued it"
     return None
 
 
@@ -209,7 +209,9 @@ class Pki:
         loaded = load_pem_private_key(keys[0], None)
         if not (isinstance(loaded, ec.EllipticCurvePrivateKey) and _key_matches(certificate, keys[0])):
             raise RefusedError(
-                "not the key of this authority", where=f"{where}/ca.key", next="put the right one back"
+                "this key does not belong to the CA",
+                where=f"{where}/ca.key",
+                next="restore the correct key file",
             )
         return loaded
 

@@ -34,9 +34,9 @@ def check_adopted(deployment: Deployment, state: State) -> None:
         and not deployment.unfinished.applied(deployment.spec)
     ):
         raise RefusedError(
-            "Redkeep operates these servers already, and with another deployment file; nothing was changed",
+            "Redkeep already operates these servers with a different deployment file; nothing was changed",
             where=f"{deployment.file}: adopted: true",
-            next="use the file that was applied last; or, to change the deployment to this one, delete its line adopted:, "
+            next="use the file that was applied last. To use this file instead, delete its adopted: line, "
             "then redkeep plan",
         )
 
@@ -52,15 +52,15 @@ def require_majority(deployment: Deployment, state: State, *, migrating: bool = 
     moved = migration is not None and migration["phase"] == "moved"
     if migration and moved and deployment.spec.mode == "cluster" and not migration.get("copied"):
         raise RefusedError(
-            f"{migration['source']} still follows this deployment, whose other servers join when that has ended",
+            f"{migration['source']} still follows this deployment. The other servers join after the migration",
             where=str(deployment.file),
-            next="redkeep migrate --finish ends it; redkeep migrate --back returns to the old server",
+            next="redkeep migrate --finish ends the migration; redkeep migrate --back returns to the old server",
         )
     if migration and not moved:
         raise RefusedError(
             f"a migration from {migration['source']} is under way, and other changes have to wait",
             where=str(deployment.file),
-            next="redkeep migrate --cut-over completes the migration; redkeep migrate --cancel gives it up",
+            next="redkeep migrate --cut-over completes the migration; redkeep migrate --cancel cancels it",
         )
     hosts = state.observed.hosts
     records = identities(hosts)
@@ -70,7 +70,7 @@ def require_majority(deployment: Deployment, state: State, *, migrating: bool = 
     # records of hosts whose removal is certain are already excluded
     for name, others in removed_by(records).items():
         raise RefusedError(
-            f"hosts disagree about {name}: {' and '.join(others)} has stored that it was removed from the deployment",
+            f"hosts disagree about {name}: {' and '.join(others)} has recorded that it was removed from the deployment",
             where=f"{deployment.layout.identity} on these hosts",
             next=f"if {name} was removed and has come back: redkeep apply --remove {name}; "
             f"if not, an intruder may be on {' or '.join(others)}",
@@ -90,7 +90,7 @@ def require_majority(deployment: Deployment, state: State, *, migrating: bool = 
         )
     if deployment.unfinished.conflict:
         raise RefusedError(
-            "two computers applied different deployment files, each to a part of the hosts",
+            "two computers applied different deployment files, each to some of the hosts",
             where="; ".join(" ".join(names) for names in deployment.unfinished.conflict),
             next="keep the hosts with the data you need in the deployment file, and remove the others",
         )
@@ -129,7 +129,7 @@ def check_hosts(state: State) -> None:
     for name, facts in state.observed.facts.items():
         if state.desired.hosts[name].systemd and not facts.systemd:
             raise RefusedError(
-                "no systemd runs on this host (or we are not root there)",
+                "no systemd runs on this host (or the login is not root there)",
                 where=f"{name}: {facts.system} {facts.system_version}",
                 next="use a host with systemd, and a login that is root or may sudo without a password",
             )

@@ -27,7 +27,7 @@ class ProgressMeter:
         self._reported = now
         rate = self.done / (now - self._began)
         left = max(0, self._total - self.done) / rate if rate else 0
-        speed = f"{rate:,.0f} a second" if self._keys else f"{rate / _MIB:.1f} MiB/s"
+        speed = f"{rate:,.0f} per second" if self._keys else f"{rate / _MIB:.1f} MiB/s"
         self._report(f"  {speed}  {left:.0f} s left")
         return True
 

@@ -47,7 +47,7 @@ def begin(contents: SecretsFile, new: Mapping[str, str], where: str = "") -> Sec
             raise RefusedError(
                 f"the password of {role} was changed before, and the previous one still works",
                 where=where or f"password: {role}",
-                next=f"end that first: {command}; nothing was changed",
+                next=f"finish that change first: {command}; nothing was changed",
             )
     return replace(
         contents,
@@ -62,7 +62,7 @@ def begin_authority(contents: SecretsFile) -> SecretsFile:
         raise RefusedError(
             "the CA was changed before, and the previous one is still trusted",
             where="pki/ca.crt",
-            next="end that first: redkeep rotate --finish; nothing was changed",
+            next="finish that change first: redkeep rotate --finish; nothing was changed",
         )
     return replace(contents, phases={**contents.phases, CA: ACCEPT})
 
@@ -138,7 +138,7 @@ def rotation_lines(contents: SecretsFile) -> list[str]:
     lasting = [r for r in roles if r in ("app", CA) and contents.phases[r] == ACCEPT]
     if lasting:
         notes.append(
-            f"{describe_roles(lasting, 'new ')}: what applications use now works until redkeep rotate --finish"
+            f"{describe_roles(lasting, 'new ')}: the current credentials work until redkeep rotate --finish"
         )
     if others := sorted(set(roles) - set(lasting)):
         notes.append(

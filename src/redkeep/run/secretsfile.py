@@ -57,7 +57,7 @@ class SecretsFile(Value):
             document = json.loads(text)
             if (version := document["version"]) != _FORMAT:
                 raise RefusedError(
-                    f"a secrets file of format {version!r}; this Redkeep knows {_FORMAT}",
+                    f"the secrets file has format {version!r}, but this Redkeep reads {_FORMAT}",
                     where=where,
                     next="use the Redkeep that wrote it, or a newer one",
                 )
@@ -72,7 +72,7 @@ class SecretsFile(Value):
                 raise ValueError
         except (ValueError, KeyError, TypeError, AttributeError):
             raise RefusedError(
-                "not a secrets file of Redkeep, or a damaged one",
+                "the secrets file is damaged, or is not from Redkeep",
                 where=where,
                 next="move it aside: the next command restores it from the hosts",
             ) from None

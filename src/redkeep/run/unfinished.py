@@ -124,7 +124,7 @@ class Unfinished:
             raise RefusedError(
                 "the hosts' record of an unfinished reshard cannot be read",
                 where="unfinished.json",
-                next="redkeep reshard --abandon forgets it; moved slots stay where they are",
+                next="redkeep reshard --abandon discards the record; moved slots stay where they are",
             ) from None
 
     async def put_reshard(self, goal: ReshardGoal) -> None:
@@ -167,10 +167,10 @@ def unfinished_lines(unfinished: Unfinished, observed: Observed) -> tuple[str, .
     """Returns messages about interrupted commands. ``planning/switchover.py`` reports switchovers."""
     lines = []
     if left := restarts_left(unfinished, observed):
-        lines.append(f"a restart was interrupted before {', '.join(left)}; redkeep apply goes on with it")
+        lines.append(f"a restart was interrupted before {', '.join(left)}; redkeep apply continues it")
     if reshard := unfinished.requests.get("reshard"):
         request = reshard.get("request", "") if isinstance(reshard, dict) else ""
-        lines.append(f"a reshard is unfinished (redkeep reshard {request}); redkeep apply goes on with it")
+        lines.append(f"a reshard is unfinished (redkeep reshard {request}); redkeep apply continues it")
     if restore := unfinished.requests.get("restore"):
         name = restore.get("id", "") if isinstance(restore, dict) else ""
         lines.append(
@@ -180,9 +180,9 @@ def unfinished_lines(unfinished: Unfinished, observed: Observed) -> tuple[str, .
         source, phase = migration["source"], migration["phase"]
         if phase in ("cut-over", "back"):
             lines.append(
-                f"redkeep migrate --{phase} was interrupted, and perhaps no server accepts writes: run it again"
+                f"redkeep migrate --{phase} was interrupted, and perhaps no server accepts writes: run the command again"
             )
         else:
             option = "--finish" if phase == "moved" else "--cut-over"
-            lines.append(f"the migration from {source} has not ended; to go on: redkeep migrate {option}")
+            lines.append(f"the migration from {source} is unfinished. To continue: redkeep migrate {option}")
     return tuple(lines)

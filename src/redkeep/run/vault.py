@@ -40,7 +40,9 @@ class Vault:
 
     def __init__(self, deployment_file: Path, name: str) -> None:
         if not _NAME.fullmatch(name):  # validated before; this guards the path itself
-            raise UsageError(f"not a deployment's name: {name!r}", next="letters, digits, dots and dashes")
+            raise UsageError(
+                f"not a valid deployment name: {name!r}", next="use only letters, digits, dots and dashes"
+            )
         self.root = deployment_file.absolute().parent / FOLDER
         self.folder = self.root / name
         self.name = name
@@ -80,7 +82,7 @@ class Vault:
             old = self.contents()
             if old is not None and old.deployment_id != contents.deployment_id:
                 raise RefusedError(
-                    "the hosts belong to another deployment than this folder",
+                    "the hosts and this folder belong to different deployments",
                     where=f"{self.path}: {old.deployment_id}; hosts: {contents.deployment_id}",
                     next="use the folder that belongs to these hosts, or another name for this deployment",
                 )
@@ -169,7 +171,9 @@ class Vault:
     def _inside(self, name: str) -> Path:
         """Returns the file's path. The name may contain a host name, and must not escape the folder."""
         if ".." in Path(name).parts or Path(name).is_absolute():
-            raise UsageError(f"not a name for a file: {name!r}", next="letters, digits, dots and dashes")
+            raise UsageError(
+                f"not a valid file name: {name!r}", next="use only letters, digits, dots and dashes"
+            )
         return self.folder / name
 
     def _secure(self, path: Path, mode: int) -> None:
@@ -182,7 +186,9 @@ class Vault:
         allowed_uid = path.parent.stat().st_uid if os.geteuid() == 0 else os.geteuid()
         if status.st_uid not in (os.geteuid(), allowed_uid):
             what = "the folder with the passwords belongs to another user"
-            raise RefusedError(what, where=str(path), next="run as its owner, or move it away")
+            raise RefusedError(
+                what, where=str(path), next="run Redkeep as the folder's owner, or move the folder away"
+            )
         if not stat.S_IMODE(status.st_mode) & 0o077:
             return
         path.chmod(mode)
@@ -190,7 +196,7 @@ class Vault:
             raise RefusedError(
                 "others can read the passwords, and this file system has no permissions",
                 where=str(path),
-                next="move the deployment file to a file system that does (on WSL: below your home folder)",
+                next="move the deployment file to a file system with permissions (on WSL: below your home folder)",
             )
         old_mode = stat.S_IMODE(status.st_mode)
         self.notes.append(f"{path} could be read by others (mode {old_mode:o}); now {mode:o}")

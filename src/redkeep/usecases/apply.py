@@ -172,9 +172,9 @@ async def _ensure_primary(deployment: Deployment, state: State, approve: Approve
     if node is None:
         return
     risk = RefusedError(
-        f"no server accepts writes, and {', '.join(missing)} cannot be reached: {node.name} is to be the primary",
+        f"no server accepts writes, and {', '.join(missing)} cannot be reached: {node.name} would become the primary",
         where="writes that only the missing servers have would be lost",
-        next="start them; or write accept_risk: true into the deployment file, and apply again",
+        next="start the missing servers, or write accept_risk: true into the deployment file, and apply again",
     )
     await confirm_risk(approve, risk, deployment.spec)
     async with deployment.locked("apply"):
@@ -213,11 +213,15 @@ async def run_plan(
                 continue
             if not all(c.ok for c in checks):
                 if deployment.rotating:
-                    emit(Note("old and new passwords and certificates both work; run it again to continue"))
+                    emit(
+                        Note(
+                            "old and new passwords and certificates both work; run the command again to continue"
+                        )
+                    )
                 break
             if not deployment.next_passwords():
                 break
-            emit(Note("all nodes are ready; next step of the change of passwords or the CA"))
+            emit(Note("all nodes are ready for the next step of the password or CA change"))
         if deployment.renew:
             await deployment.unfinished.put("restart", None)
     return done, state, checks
@@ -329,7 +333,7 @@ def _check_removals(deployment: Deployment, state: State) -> None:
     raise RefusedError(
         f"another computer added {names}, and the deployment file here does not name them",
         where=f"{deployment.file}: is it an older copy?" + (f" ({reached})" if reached else ""),
-        next="to keep them, get the current file; to remove them: redkeep apply "
+        next="to keep them, get the current file. To remove them: redkeep apply "
         + " ".join(f"--remove {host}" for host in hosts),
     )
 
@@ -346,7 +350,7 @@ def _fence_lost_hosts(deployment: Deployment, state: State, emit: Emit) -> None:
     contents, role = deployment.contents, "replication"
     if lost and role not in contents.phases and role not in contents.given:
         deployment.take(begin(contents, {role: make_password()}))
-        emit(Note(f"the password for replication changes, since {', '.join(lost)} may only be cut off"))
+        emit(Note(f"the replication password changes, since {', '.join(lost)} may still be running"))
 
 
 async def _clean_returned(
@@ -401,7 +405,7 @@ async def _confirm_plan(
         if risk:
             await confirm_risk(approve, risk, spec)
     if state.tls.clear_text and not state.observed.adopted:  # an adopted deployment already used clear text
-        text = "this goes in clear text over public addresses: " + "; ".join(state.tls.clear_text)
+        text = "this traffic goes in clear text over public addresses: " + "; ".join(state.tls.clear_text)
         await confirm_risk(approve, RefusedError(text), spec, "clear-text")
     check_firewall(state.desired, state.observed.hosts, state.addresses)
     findings = await run_preflight(deployment, state, plan)
@@ -418,7 +422,7 @@ async def _confirm_plan(
 
 async def confirm_risk(approve: Approve, risk: RefusedError, spec: Spec, kind: Kind = "risk") -> None:
     """Raises ``risk`` if it is not accepted."""
-    hint = "write accept_risk: true into the deployment file, if you can live with that"
+    hint = "write accept_risk: true into the deployment file to accept this risk"
     if not spec.accept_risk and not await approve(Approval(kind, "continue anyway?", str(risk), hint)):
         risk.next = risk.next or hint
         raise risk

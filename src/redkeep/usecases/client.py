@@ -53,9 +53,9 @@ async def client(
     """Returns the settings for the running deployment. Raises ``UsageError`` before the first apply."""
     if spec.mode == "sentinel" and (spec.auth, spec.sentinel_auth) == ("password", "none"):
         raise RefusedError(
-            "these settings send the password to the Sentinels too, and yours take none (sentinel_auth: none)",
+            "these settings send the password to the Sentinels too, but yours have no password (sentinel_auth: none)",
             where=str(file),
-            next="use them together with sentinel_auth: password, when all applications send it; then redkeep apply",
+            next="once all applications send the password, set sentinel_auth: password, then run redkeep apply",
         )
     urls = await url(spec, file, approve=approve, reveal=reveal)
     facts = ClientFacts(

@@ -77,7 +77,7 @@ async def destroy(
         if unreached:
             question += f"; not reached, and left as it is: {', '.join(unreached)}"
         approval = Approval("ordinary", question, "applications lose their connections at once")
-        await confirm(approve, approval, where=str(file), next="redkeep destroy asks again")
+        await confirm(approve, approval, where=str(file), next="run redkeep destroy again")
         stamp = f"{datetime.now(UTC):%Y%m%d-%H%M%S}"
         aside = "" if delete_data else f"{deployment.layout.base}.destroyed-{stamp}"
         async with deployment.locked("destroy", hosts):
@@ -102,7 +102,7 @@ def _deployed_hosts(deployment: Deployment, state: State) -> list[str]:
             raise RefusedError(
                 f"{deployment.spec.name} on this host is not the deployment that this folder's secrets belong to",
                 where=f"{host}: {deployment.layout.base} ({identity.id})",
-                next=f"if the one that {deployment.vault.folder} belongs to is gone, move that folder away and try again",
+                next=f"if the deployment of {deployment.vault.folder} is gone, move that folder away and try again",
             )
     return [
         host

@@ -42,10 +42,8 @@ def parse_host(text: str, index: int) -> dict[str, str]:
     for part in rest:
         key, _, value = part.partition("=")
         if key not in _HOST_KEYS or not value:
-            hint = (
-                f"write NAME=user@address, then any of {', '.join(f'{k}=...' for k in _HOST_KEYS)}, by commas"
-            )
-            raise UsageError(f"not a part of a host: {part}", where=f"--host {text}", next=hint)
+            hint = f"write NAME=user@address, then any of {', '.join(f'{k}=...' for k in _HOST_KEYS)}, separated by commas"
+            raise UsageError(f"not a valid host option: {part}", where=f"--host {text}", next=hint)
         host[key] = value
     return host
 
@@ -84,8 +82,8 @@ def write(text: str, file: Path, *, force: bool = False) -> Spec:
         with file.open("w" if force else "x", encoding="utf-8") as stream:
             stream.write(text)
     except FileExistsError:
-        hint = "write another with -f FILE, or replace it with --force"
-        raise RefusedError(f"{file.name} is already there", where=str(file), next=hint) from None
+        hint = "choose another file with -f FILE, or overwrite it with --force"
+        raise RefusedError(f"{file.name} already exists", where=str(file), next=hint) from None
     except OSError as error:
         raise UsageError(
             f"cannot write {file}: {error.strerror}", where=str(file), next="choose another -f FILE"

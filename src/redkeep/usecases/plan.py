@@ -193,12 +193,12 @@ def application_impact(deployment: Deployment, state: State, plan: Plan) -> tupl
     authorities = _authorities(state)
     if CA in rotating or not authorities or any(a.public_key() == b.public_key() for a, b in authorities):
         return lines  # a single host with another CA was restored from an old copy; applications are fine
-    return (*lines, f"they need the new CA file: {deployment.vault.folder / 'pki/ca.crt'}")
+    return (*lines, f"applications need the new CA file: {deployment.vault.folder / 'pki/ca.crt'}")
 
 
 def require_room(state: State, file: Path) -> None:
     """Raises ``RefusedError`` if the keys would not fit into fewer or smaller servers."""
-    instead = "more shards" if state.desired.spec.mode == "cluster" else "leave it as it was"
+    instead = "add more shards" if state.desired.spec.mode == "cluster" else "undo the edit"
     check_room(memory_overflows(state.desired, state.observed), where=str(file), instead=instead)
 
 
@@ -252,7 +252,7 @@ def _ca_renewal_notes(deployment: Deployment, state: State) -> list[str]:
         if old != new and old.public_key() == new.public_key():
             path = deployment.vault.folder / "pki/ca.crt"
             return [
-                f"the CA file is renewed: give applications the new {path}; the former one ends on "
+                f"the CA file is renewed: give applications the new {path}. The old CA expires on "
                 f"{old.not_valid_after_utc:%Y-%m-%d}"
             ]
     return []
@@ -262,7 +262,7 @@ def _backup_note(spec: Spec, engine: Engine) -> str:
     if spec.stores_writes(engine):
         return "backup: servers keep an append-only file, and its new part is stored each minute"
     why = f"persistence: {spec.persistence}" if not spec.aof else f"{engine} cannot store single writes"
-    return f"backup: snapshots only ({why}). Losing all hosts loses the writes since the last one"
+    return f"backup: snapshots only ({why}). Losing all hosts loses the writes since the last snapshot"
 
 
 def _port_notes(state: State) -> list[str]:
@@ -285,6 +285,6 @@ def _kernel_notes(state: State) -> list[str]:
             and "vm.overcommit_memory:read-only" in facts.kernel
         ):
             notes.append(
-                f"{name}: vm.overcommit_memory is 0 and cannot be set from inside; a snapshot may fail when memory is short"
+                f"{name}: vm.overcommit_memory is 0 and cannot be set from here; a snapshot may fail when memory is short"
             )
     return notes

@@ -71,9 +71,9 @@ def _engine_mismatch(deployment: Deployment) -> Iterator[Finding]:
         rule="preflight-engine",
         severity="error",
         subject="engine",
-        evidence=f"{want} was asked for, and this source has {engine}",
+        evidence=f"{want} was requested, but this source has {engine}",
         why="Redkeep installs exactly the version: and flavor: of the file",
-        fix=f"write flavor: {engine.flavor} and version: {engine.version} (or none), or take another source",
+        fix=f"write flavor: {engine.flavor} and version: {engine.version} (or none), or use another source",
     )
 
 

@@ -28,7 +28,7 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
     async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
         if not deployment.systemd:
             hint = "redkeep destroy stops the servers, and keeps their data"
-            raise RefusedError("these servers are not services of systemd", where=str(file), next=hint)
+            raise RefusedError("these servers are not systemd services", where=str(file), next=hint)
         state = await deployment.look()
         if not _was_interrupted(state):
             state = await observe_for_change(deployment)
@@ -48,7 +48,7 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
             "The servers keep running, and applications notice nothing. Without Redkeep's scripts, a server that is stopped "
             "does not switch over first, and a former primary does not ask the others before it starts",
         )
-        await confirm(approve, approval, where=str(file), next="redkeep release asks again")
+        await confirm(approve, approval, where=str(file), next="run redkeep release again")
         async with deployment.locked("release"):
             await asyncio.gather(
                 *(deployment.fleet.call(n, "CONFIG", "REWRITE") for n in state.desired.servers)

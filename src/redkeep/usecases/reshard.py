@@ -201,7 +201,7 @@ async def _converge(
                 await converge(first, observe, emit=emit, journal=journal, done=[], actions=ACTIONS)
             except NodeUnreachable as error:
                 error.next = (
-                    "once it is back, or a replica has taken over, redkeep reshard goes on where it stopped"
+                    "once the server is back or a replica has taken over, run redkeep reshard to continue"
                 )
                 raise
             seconds = time.monotonic() - started
@@ -236,9 +236,9 @@ async def _goal(
     if unfinished is not None and (str(request) in ("", unfinished.request) or _plan(state, unfinished, ())):
         if str(request) not in ("", unfinished.request):
             raise RefusedError(
-                "another reshard is unfinished, and this is a different one",
+                "a different reshard is unfinished",
                 where=f"since {unfinished.at}: redkeep reshard {unfinished.request}",
-                next="redkeep reshard goes on with it; --abandon leaves the slots where they are now and forgets it",
+                next="run redkeep reshard to continue it, or add --abandon to leave the slots where they are now",
             )
         return unfinished, True
     if not str(request):
@@ -252,9 +252,9 @@ def _require_targets(state: State, unfinished: ReshardGoal) -> None:
     gone = unfinished.slots.keys() - {n.name for n in state.desired.servers}
     if gone:
         raise RefusedError(
-            f"an unfinished reshard was to bring slots to {', '.join(sorted(gone))}, which are no longer in this deployment",
+            f"an unfinished reshard moves slots to {', '.join(sorted(gone))}, which are no longer in this deployment",
             where=f"since {unfinished.at}: redkeep reshard {unfinished.request}",
-            next="redkeep reshard --abandon forgets it and repairs open slots; then start a new reshard",
+            next="run redkeep reshard --abandon to cancel it and repair open slots, then start a new reshard",
         )
 
 
@@ -264,7 +264,7 @@ def _require_unchanged(deployment: Deployment, stored: Mapping[str, Any]) -> Non
         raise RefusedError(
             "another command started or ended in the meantime",
             where=deployment.spec.name,
-            next="run it again",
+            next="run the command again",
         )
 
 
@@ -295,7 +295,7 @@ def _shard(name: str, state: State) -> str:
         raise EngineError(
             f"it is unknown which shard {name} belongs to",
             where=name,
-            next="redkeep status; is it running?",
+            next="check with redkeep status that the node is running",
         )
     return primary.name
 
@@ -331,7 +331,9 @@ async def _check_memory(proposed: ReshardPreview, state: State, spec: Spec, appr
     )
     where = f"redkeep reshard {proposed.request}"
     check_room(
-        shortages, where=where, instead="another target, or fewer slots (--abandon gives this request up)"
+        shortages,
+        where=where,
+        instead="choose another target or fewer slots (--abandon cancels this request)",
     )
     if risk := evictions(shortages):
         await confirm_risk(approve, risk, spec)
@@ -346,7 +348,7 @@ async def _wait_until_healthy(deployment: Deployment, emit: Emit) -> State:
             raise EngineError(
                 problem[0],
                 where=problem[1],
-                next="redkeep check tells what to do about it; where nothing runs yet, redkeep apply",
+                next="run redkeep check for advice, or redkeep apply if nothing is deployed yet",
             )
         if not notified:
             emit(Note(f"waiting: {problem[0]} ({problem[1]})"))

@@ -59,7 +59,7 @@ async def restart(
         show(replace(proposed, notes=()))
         count = len(list(plan))
         approval = question(f"carry out {steps_of(count)}?", applications=proposed.applications)
-        await confirm(approve, approval, next="run it again")
+        await confirm(approve, approval, next="run the command again")
         names, request = tuple(deployment.renew), (stored if left else {}) | dict(deployment.renew)
         done, _, checks = await run_plan(deployment, approve, emit, command="restart", restarts=request)
         return RestartResult(names, time.monotonic() - started, tuple(done), tuple(checks))
@@ -73,7 +73,7 @@ async def _require_applied(deployment: Deployment) -> State:
         raise RefusedError(
             f"the deployment differs from its file: {len(left)} steps are needed first",
             where=str(deployment.file),
-            next="redkeep apply, then restart",
+            next="run redkeep apply, then restart",
         )
     return state
 

@@ -65,9 +65,7 @@ async def rotate(
         if unfinished:
             roles, phases = unfinished, deployment.contents.phases
             ending = phases.get("app") in (END, DONE) or phases.get(CA) in (USE, END, DONE)
-            approval = Approval(
-                "ordinary", f"go on with the change of {describe_roles(roles)} that was interrupted?"
-            )
+            approval = Approval("ordinary", f"continue the interrupted change of {describe_roles(roles)}?")
         else:
             roles, ending = _roles(deployment, wanted, emit, end=end, tls=state.tls.on), end
             left = len(list(whole_plan(state.desired, state.observed)))
@@ -75,7 +73,7 @@ async def rotate(
                 raise RefusedError(
                     f"the deployment differs from its file: {left} steps are needed first",
                     where=str(file),
-                    next="redkeep apply, then rotate",
+                    next="run redkeep apply, then rotate",
                 )
             deployment.take(_new_contents(deployment.contents, roles, end=end))
             if not roles:
@@ -83,7 +81,7 @@ async def rotate(
             approval = (
                 _finish_question(roles) if end else _start_question(roles, sentinels=spec.mode == "sentinel")
             )
-        await confirm(approve, approval, next="run it again")
+        await confirm(approve, approval, next="run the command again")
         done, _, checks = await run_plan(deployment, approve, emit, command="rotate")
         kept = waiting_roles(deployment.contents)
         if unfinished and not end:
@@ -93,7 +91,7 @@ async def rotate(
             ]:
                 emit(
                     Note(
-                        f"this was the change that was interrupted; run it again for {describe_roles(others)}"
+                        f"only the interrupted change was finished. Run the command again for {describe_roles(others)}"
                     )
                 )
         return RotateResult(
@@ -123,21 +121,24 @@ def _roles(
         raise UsageError(
             "rotate which password?",
             where="redkeep rotate",
-            next=f"after a break-in: redkeep rotate {ALL}; else one of {', '.join(KNOWN)}",
+            next=f"after a break-in: redkeep rotate {ALL}. Otherwise choose one of {', '.join(KNOWN)}",
         )
     open_to_all = deployment.secrets.app is None
     roles = []
     for role in (*ROLES, CA) if everything else dict.fromkeys(wanted):
         if role in deployment.contents.given:
-            text = f"the deployment file names where the password of {role} comes from"
-            hint = "give it another value there, then redkeep apply"
+            text = f"the password of {role} comes from a source set in the deployment file"
+            hint = "change the password at that source, then run redkeep apply"
         elif role == "app" and open_to_all:
             text, hint = (
                 "the application needs no password (auth: none)",
-                "auth: password in the deployment file",
+                "set auth: password in the deployment file",
             )
         elif role == CA and not tls:
-            text, hint = "the deployment has no CA, because TLS is off", "tls: true in the deployment file"
+            text, hint = (
+                "the deployment has no CA, because TLS is off",
+                "set tls: true in the deployment file",
+            )
         else:
             roles.append(role)
             continue
@@ -169,7 +170,7 @@ def _finish_question(roles: Sequence[str]) -> Approval:
     return question(
         f"end {describe_roles(roles, 'old ')}?",
         "Connections to servers that are open now stay open.",
-        applications=[f"without {new} they cannot connect any more"],
+        applications=[f"without {new}, applications cannot connect any more"],
     )
 
 

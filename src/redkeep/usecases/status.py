@@ -136,7 +136,7 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
             nodes,
             problems,
             (
-                *([f"another command changes the deployment now: {operator}"] if operator else ()),
+                *([f"another command is changing the deployment now: {operator}"] if operator else ()),
                 *rotation_lines(deployment.contents),
                 *(
                     [f"the deployment file was changed since the last apply: redkeep plan ({left})"]
@@ -177,7 +177,7 @@ def _expiring_certificates(observed: Observed) -> Iterator[str]:
                 certificates = x509.load_pem_x509_certificates(facts.certificates.encode())
                 end = min(c.not_valid_after_utc for c in certificates)
                 if end - datetime.now(UTC) < _EXPIRY_WARNING:
-                    yield f"{name}: a certificate ends on {end:%Y-%m-%d}; redkeep apply replaces it"
+                    yield f"{name}: a certificate expires on {end:%Y-%m-%d}; redkeep apply replaces it"
 
 
 def _steps_left(state: State) -> str:

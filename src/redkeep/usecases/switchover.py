@@ -161,11 +161,11 @@ def _targets(
             emit(
                 Note(
                     f"an earlier switchover was interrupted after {move.replica} became the primary. It is finished, and "
-                    f"nothing else moves. To move on from there: redkeep switchover {move.replica}"
+                    f"nothing else moves. To switch over again: redkeep switchover {move.replica}"
                 )
             )
         else:
-            emit(Note(f"a switchover is left to do: {move}"))
+            emit(Note(f"a switchover is unfinished: {move}"))
     if request.resume:
         return unfinished, unfinished
     busy = {m.shard for m in unfinished}
@@ -267,7 +267,7 @@ def _primary(state: State, shard: int) -> DesiredNode:
         raise RefusedError(
             "the shard does not have exactly one reachable primary, so a switchover without loss is impossible",
             where=f"shard {shard + 1}",
-            next="see redkeep status; a dead primary is replaced by the engine's own failover",
+            next="wait until automatic failover replaces a dead primary (see redkeep status)",
         )
     return primary
 
@@ -287,7 +287,7 @@ async def _confirm(desired: Desired, moves: Sequence[PrimaryChange], approve: Ap
     if not changes:
         detail += ". Clients find the new primary by themselves"
     approval = question(f"{text}: continue?", detail, applications=changes)
-    await confirm(approve, approval, next="redkeep switchover asks again")
+    await confirm(approve, approval, next="run redkeep switchover again")
 
 
 async def _converge(
@@ -330,7 +330,7 @@ async def _converge(
     except RefusedError:
         await deployment.unfinished.put_switchover(())  # nothing was changed: the next request is a new one
         raise
-    return SwitchoverResult(tuple(moved), "" if moved else "it was done meanwhile")
+    return SwitchoverResult(tuple(moved), "" if moved else "it was done in the meantime")
 
 
 async def _run_and_measure(

@@ -97,7 +97,7 @@ def application_lines(deployment: Deployment, state: State) -> tuple[str, ...]:
         url = redis_url(servers[0].address, user=APP, password=password or None, tls=tls)
         lines.append(f"URL: {url}")
     if password:
-        lines.append("user default, or none; the password: redkeep url --reveal")
+        lines.append("user: default (or leave it empty). Show the password: redkeep url --reveal")
     if tls:
         lines.append(f"TLS, with the CA file {deployment.vault.folder / 'pki/ca.crt'}")
     return tuple(lines)

@@ -239,7 +239,9 @@ def _unreachable(where: str, error: BaseException) -> NodeUnreachable:
         )
     if isinstance(error, ForeignListener):
         return NodeUnreachable(
-            str(error), where=where, next="as root, ss -ltnp shows the program: end it, then redkeep apply"
+            str(error),
+            where=where,
+            next="find the program with ss -ltnp as root, stop it, then run redkeep apply",
         )
     if isinstance(error, ConnectionRefusedError):
         failure = NodeUnreachable(

@@ -111,7 +111,7 @@ async def _ping(client: Client, visit: Visit) -> ContactResult:
         # A hung server answers neither command. A fake server may answer only PING.
         reason = BREAKS_OFF if client.was_answered else SILENT
         if visit.tls and not timed_out:
-            reason = f"{error.what}, after the TLS handshake: it may ask for a client's certificate (--cert, --key)"
+            reason = f"{error.what}, after the TLS handshake: the server may require a client certificate (--cert, --key)"
         return ContactResult(replace(visit, detail=reason if timed_out or visit.tls else error.what))
     except WireError as error:
         return ContactResult(replace(visit, detail=error.what))

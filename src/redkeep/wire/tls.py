@@ -123,4 +123,4 @@ def tls_context(ca: Path | None) -> ssl.SSLContext:
     try:
         return client_context(ca.read_bytes())
     except (OSError, ValueError, ssl.SSLError) as error:
-        raise UsageError(f"no usable CA file: {error}", where=str(ca), next="a file in PEM form") from None
+        raise UsageError(f"no usable CA file: {error}", where=str(ca), next="use a PEM file") from None

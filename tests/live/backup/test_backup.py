@@ -181,7 +181,7 @@ def test_backup_fails_if_the_store_is_down(site: Site, store: Store) -> None:
 
 def test_wrong_key_and_damaged_receipt_are_reported(site: Site, store: Store) -> None:
     other = {"REDKEEP_BACKUP_KEY": "another-key"}
-    site.run("backup", "list", env=other).error(2, "another key", "unset REDKEEP_BACKUP_KEY")
+    site.run("backup", "list", env=other).error(2, "different backup key", "unset REDKEEP_BACKUP_KEY")
     receipt = next(store.bucket.rglob(f"{site.name}/*/*[0-9].json.bin"))
     content = receipt.read_bytes()
     receipt.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))

@@ -148,14 +148,14 @@ def test_usage_errors(run: Redkeep, tmp_path: Path) -> None:
     run("check").error(2, "no redkeep.yaml here")
     run("check", "http://127.0.0.1").error(2, "not a target", "redis://HOST:PORT")
     run("check", f"127.0.0.1:{nowhere}").error(1, "refused", str(nowhere))
-    run("check", "127.0.0.1", "-f", "redkeep.yaml").error(2, "both a target and a deployment file are named")
+    run("check", "127.0.0.1", "-f", "redkeep.yaml").error(
+        2, "a target and a deployment file cannot be combined"
+    )
     run("check", "127.0.0.1", "--watch", "1", "--json").error(2, "--watch")
     run("check", "127.0.0.1", "--password-file", str(tmp_path / "none")).error(2, "cannot read the password")
     run("check", "127.0.0.1", "--ca", str(tmp_path / "none")).error(2, "no usable CA file")
     run("check", "127.0.0.1", "--cert", str(tmp_path / "none")).error(2, "no usable certificate and key")
-    run("check", "127.0.0.1", "--key", str(tmp_path / "none")).error(
-        2, "a key without its certificate", "--cert"
-    )
+    run("check", "127.0.0.1", "--key", str(tmp_path / "none")).error(2, "--key needs --cert", "--cert")
     run.write("mode: standalone\nhosts: [local]\n")
     run("check").error(2, "does not exist yet", "redkeep apply")
 
@@ -172,7 +172,7 @@ def test_servers_that_ask_for_a_certificate(run: Redkeep, tmp_path: Path) -> Non
         running(encrypted[0], tmp_path / "r", f"{text}replicaof 127.0.0.1 {primary.port}\n", tls=True),
     ):
         target, ca = f"rediss://127.0.0.1:{primary.port}", ("--ca", str(folder / "ca.crt"))
-        run("check", target, *ca).error(1, "a client's certificate (--cert, --key)", str(primary.port))
+        run("check", target, *ca).error(1, "a client certificate (--cert, --key)", str(primary.port))
         shown = (*ca, "--cert", str(folder / "host.crt"), "--key", str(folder / "host.key"))
         until(lambda: run("check", target, *shown, "--json").json["nodes"] == {"servers": 2, "sentinels": 0})
         both = folder / "both.pem"

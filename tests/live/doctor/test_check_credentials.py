@@ -122,7 +122,7 @@ def test_rediss_url_never_falls_back_to_clear_text(scheme: str) -> None:
     """A man in the middle could impersonate the server without TLS."""
     with fake_server(WANTS_A_PASSWORD) as rogue:
         target = f"{scheme}://:{PASSWORD}@127.0.0.1:{rogue.port}"
-        with pytest.raises(RefusedError, match="no TLS there"):
+        with pytest.raises(RefusedError, match="this node has none"):
             doctor(target)
         assert PASSWORD.encode() not in rogue.received_bytes
         with pytest.raises(Exception, match="password"):

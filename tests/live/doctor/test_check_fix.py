@@ -154,7 +154,7 @@ def test_fix_without_a_config_file_says_that_it_does_not_last(any_binary: Binary
         (tmp_path / "a/server.conf").mkdir()  # cannot be rewritten
         operator = Operator()
         assert "keepalive-off" not in rules(operator.fix(server))
-        assert any("set, but not kept in its file" in str(e) for e in operator.events)
+        assert any("set, but not saved in its configuration file" in str(e) for e in operator.events)
         (tmp_path / "a/server.conf").rmdir()
 
 
@@ -284,7 +284,7 @@ def test_fix_leaves_settings_of_the_deployment_file_to_apply(tmp_path: Path) -> 
             client.config_set("tcp-keepalive", 0)
         told = run("check", "--fix")
         assert "keepalive-off" in told.stdout
-        assert "redkeep apply brings back what the file says" in told.stdout
+        assert "redkeep apply to make it match the file" in told.stdout
         document = run("check", "--fix", "--json").json
         assert document["fix"]["next"] == "redkeep apply"
         assert not document["fix"]["changed"]

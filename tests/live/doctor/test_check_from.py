@@ -221,7 +221,7 @@ def test_unusable_remote_host(option: str, binary: Binary, tmp_path: Path) -> No
         ):
             target = f"{NEAR}:{server.port}"
             for login, words in (
-                ("root@10.99.0.3", "no way to 10.99.0.3"),
+                ("root@10.99.0.3", "cannot reach 10.99.0.3"),
                 ("root@nowhere.invalid", "could not be resolved"),
                 (f"root@{FAR}:1", "nothing listens on that port"),
             ):
@@ -255,7 +255,8 @@ def test_sshd_without_port_forwarding(binary: Binary, tmp_path: Path) -> None:
             target = f"{NEAR}:{server.port}"
             told = app.findings("not-checked", target, "--from", "app")
             assert any(
-                "from app: sshd of app forwards nothing (AllowTcpForwarding)" in f["evidence"] for f in told
+                "from app: sshd of app does not allow forwarding (AllowTcpForwarding)" in f["evidence"]
+                for f in told
             )
             assert not app.findings("announce-unroutable", target, "--from", "app")
 

@@ -170,4 +170,4 @@ def test_timeout_of_a_silent_node_is_waited_for_once(tmp_path: Path) -> None:
         started = time.monotonic()
         found = doctor(server, f"127.0.0.1:{silent.port}")
         assert time.monotonic() - started < 5
-        assert any("says nothing" in f.evidence for f in found.of("not-checked")), found.summary
+        assert any("but does not answer" in f.evidence for f in found.of("not-checked")), found.summary

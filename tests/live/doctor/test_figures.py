@@ -69,7 +69,7 @@ def test_by_address_and_in_chinese(sentinel: DrillSite) -> None:
 
 def test_what_cannot_be_computed_is_refused(sentinel: DrillSite, tmp_path: Path) -> None:
     run = sentinel.run
-    run("explain", "bind", "redkeep.yaml").error(2, "nothing is computed on the page 'bind'", "election")
+    run("explain", "bind", "redkeep.yaml").error(2, "the page 'bind' has no figures", "election")
     run("explain", "slots", "missing.yaml").error(2, "no missing.yaml here")
     run("explain", "slots", "redkeep.yaml", "-f", "redkeep.yaml").error(2, "two files are named")
     run("explain", "slots", "127.0.0.1:1").error(1, "refused")

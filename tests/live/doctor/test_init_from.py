@@ -51,7 +51,7 @@ def test_a_primary_with_a_replica_and_a_password(binary: Binary, run: Redkeep, t
         assert (found.maxmemory, found.eviction, found.tls) == (64 * 1024**2, "allkeys-lru", False)
         assert (found.persistence, found.appendfsync) == ("aof", "always")
         assert found.engine.flavor == binary.engine.flavor
-        run("init", "--from", target).error(4, "already there", "--force")
+        run("init", "--from", target).error(4, "already exists", "--force")
 
         status = run("status", "--json").ok().json
         assert status["state"] == "ok"

@@ -94,6 +94,6 @@ def test_another_server_at_the_same_address_is_left_alone(tmp_path: Path) -> Non
             server.process.wait(5)
             stack.enter_context(running(available()[0], tmp_path / "b", UNTOUCHED, port=server.port))
 
-        with pytest.raises(WireError, match="another server answers there now"):
+        with pytest.raises(WireError, match="a different server answers there now"):
             run_repair(server, SET, before=replaced)
         assert keepalive(server) == "77"

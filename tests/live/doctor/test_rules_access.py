@@ -127,7 +127,7 @@ def test_no_password_as_seen_from_elsewhere(binary: Binary, tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize(
-    ("password", "words"), [("foobared", "most common"), ("x7Kq", "4 characters"), ("ababababababab", "few")]
+    ("password", "words"), [("foobared", "very common"), ("x7Kq", "4 characters"), ("ababababababab", "few")]
 )
 def test_weak_password(binary: Binary, tmp_path: Path, password: str, words: str) -> None:
     with running(binary, tmp_path, f"requirepass {password}\n") as server:
@@ -208,9 +208,7 @@ def test_public_exposure(binary: Binary, tmp_path: Path) -> None:
             target = f"{PUBLIC}:{server.port}"
             told = doctor(target, password=STRONG)
             assert "without TLS" in told.only("public-exposure").evidence
-            withheld = [
-                f for f in told.of("not-checked") if "in clear text over a public address" in f.evidence
-            ]
+            withheld = [f for f in told.of("not-checked") if "no TLS on a public address" in f.evidence]
             assert withheld
             assert server.client(password=STRONG).execute_command("ACL", "LOG") == []
             server.client(password=STRONG).config_set("bind", "127.0.0.1")
@@ -344,7 +342,7 @@ def test_tls_of_an_address_that_only_the_doctor_was_given(binary: Binary, tmp_pa
 
 @with_tls
 @pytest.mark.parametrize(
-    ("left", "severity", "words"), [(15, "warning", "ends on"), (-10, "error", "ended on")]
+    ("left", "severity", "words"), [(15, "warning", "expires on"), (-10, "error", "expired on")]
 )
 def test_certificate_expiring(binary: Binary, tmp_path: Path, left: int, severity: str, words: str) -> None:
     """``left`` is the number of days until expiry."""

@@ -98,7 +98,7 @@ def test_slots_unbalanced(cluster: Fleet) -> None:
     finding = doctor(cluster.replica).only("slots-unbalanced")
     assert finding.severity == "info"
     assert re.search(rf"127\.0\.0\.1:{b.port} 66\d\d", finding.evidence)
-    assert "the average of those that serve any is 5461" in finding.evidence
+    assert "the average of primaries with slots is 5461" in finding.evidence
     assert "--cluster rebalance" in finding.fix
     move(cluster, b, c, range(11_000, 12_200))
     assert not doctor(cluster.replica).of("slots-unbalanced")
@@ -255,7 +255,7 @@ def test_foreign_node_that_the_file_does_not_name(any_binary: Binary, tmp_path: 
         (found,) = (f for f in findings_with_file(own) if f.rule == "foreign-node")
         assert found.severity == "error"
         assert found.subject == f"127.0.0.1:{stranger.port} ({my_id(stranger)[:8]})"
-        assert "and not in the deployment file" in found.evidence
+        assert "but not in the deployment file" in found.evidence
         assert f"CLUSTER FORGET {my_id(stranger)}" in found.fix
         run_fix(found)
         assert "foreign-node" not in {f.rule for f in findings_with_file(own)}

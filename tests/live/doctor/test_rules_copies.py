@@ -77,7 +77,7 @@ def test_resync_loop_of_a_short_timeout(binary: Binary, tmp_path: Path) -> None:
         fill(primary, 60)
         follow = f"replicaof 127.0.0.1 {primary.port}\nrepl-timeout 2\n"
         with running(binary, tmp_path / "b", follow) as replica:
-            until(lambda: "full copies end unfinished" in str(doctor(replica).of("resync-loop")))
+            until(lambda: "full syncs are aborted" in str(doctor(replica).of("resync-loop")))
             run_fix(doctor(replica).only("resync-loop"))
             until(lambda: linked(replica), seconds=40)
             assert not doctor(replica).of("resync-loop")

@@ -67,7 +67,10 @@ def test_logins(binary: Binary, tmp_path: Path) -> None:
         assert f"127.0.0.1:{replica.port}, the next primary: it asks for a password" in found.evidence
         assert f"-p {primary.port} CONFIG SET masterauth " in found.fix
         primary.client(**login).config_set("masterauth", OTHER)
-        assert "it takes another password" in doctor(primary, **login).only("primary-cannot-rejoin").evidence
+        assert (
+            "it expects a different password"
+            in doctor(primary, **login).only("primary-cannot-rejoin").evidence
+        )
         primary.client(**login).config_set("masterauth", STRONG)
         healthy = doctor(primary, **login)
         assert not healthy.of("primary-cannot-rejoin")
@@ -76,12 +79,12 @@ def test_logins(binary: Binary, tmp_path: Path) -> None:
         replica.client(**login).config_set("masterauth", OTHER)
         found = doctor(primary, **login).only("replication-auth")
         assert found.subject == f"127.0.0.1:{replica.port}"
-        assert "it takes another password (ACL LIST); the present link still works" in found.evidence
+        assert "it expects a different password (ACL LIST); the current link still works" in found.evidence
         primary.client(**login).execute_command("CLIENT", "KILL", "TYPE", "replica")
         until(lambda: replica.client(**login).info("replication")["master_link_status"] == "down")
         told = doctor(primary, replica, **login)
         assert "the link is down" in told.only("replication-auth").evidence
-        assert "it takes another password" in told.only("replication-broken").evidence
+        assert "it expects a different password" in told.only("replication-broken").evidence
         assert OTHER not in str(told.findings)
         assert STRONG not in str(told.findings)
         replica.client(**login).config_set("masterauth", STRONG)
@@ -149,7 +152,7 @@ def test_replication_not_persisted_where_the_file_names_another(any_binary: Bina
         replica.client().execute_command("REPLICAOF", "127.0.0.1", other.port)
         wait_for_link(replica)
         found = doctor(replica).only("replication-not-persisted")
-        assert f"its file says replicaof 127.0.0.1 {primary.port}, and it follows" in found.evidence
+        assert f"its file says replicaof 127.0.0.1 {primary.port}, but it follows" in found.evidence
         replica.client().config_rewrite()
         assert not doctor(replica).of("replication-not-persisted")
 
@@ -265,7 +268,7 @@ def test_quorum_too_low_and_too_high(shop: Shop) -> None:
         assert found.severity == "warning"
         assert found.subject == "shop"
         assert f"quorum {quorum} at" in found.evidence
-        assert "there are 3 Sentinels, and 2 are their majority" in found.evidence
+        assert "there are 3 Sentinels, and a majority is 2" in found.evidence
         run_fix(found)
         assert not doctor(sentinels[0]).of(rule)
 
@@ -352,7 +355,7 @@ def test_quorum_unreachable(any_binary: Binary, tmp_path: Path) -> None:
             for server in others:
                 server.process.send_signal(signal.SIGCONT)
         assert found.severity == "error"
-        assert "1 of 3 Sentinels are up, quorum 2, majority 2; down for it: " in found.evidence
+        assert "1 of 3 Sentinels are up, quorum 2, majority 2; seen as down: " in found.evidence
         assert f"-p {first.port} SENTINEL CKQUORUM shop" in found.fix
         until(lambda: not doctor(first).of("quorum-unreachable"))
 

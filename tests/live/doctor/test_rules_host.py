@@ -80,7 +80,7 @@ def test_version_end_of_life(tmp_path: Path) -> None:
         found = doctor(server).only("version-end-of-life")
         assert found.severity == "info"
         assert "redis-server 5:7.0." in found.why
-        assert "is the distribution's" in found.why
+        assert "comes from the distribution" in found.why
 
 
 def test_version_of_a_maintained_line(tmp_path: Path) -> None:

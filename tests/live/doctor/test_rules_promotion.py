@@ -108,7 +108,7 @@ def test_sentinels_with_a_copied_file(binary: Binary, tmp_path: Path) -> None:
             stack.enter_context(running(binary, tmp_path / name, copied, sentinel=True)) for name in "ab"
         )
         found = doctor(first, second).only("quorum-unreachable")
-        assert "they have the same ID" in found.evidence
+        assert "have the same ID" in found.evidence
         run_fix(found)
         second.process.wait(20)
         assert "myid" not in (second.folder / "sentinel.conf").read_text()

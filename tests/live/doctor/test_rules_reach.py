@@ -260,8 +260,8 @@ def test_a_node_that_hangs(binary: Binary, tmp_path: Path) -> None:
             told = doctor(one)
             found = told.only("announce-unroutable")
             assert f"127.0.0.1:{other.port}" in found.subject
-            assert "from here: it accepts connections and says nothing" in found.evidence
-            assert "look at its process" in found.fix
+            assert "from here: it accepts connections but does not answer" in found.evidence
+            assert "check the server process" in found.fix
             assert not told.of("signs-of-intrusion")
         finally:
             other.process.send_signal(signal.SIGCONT)

@@ -178,7 +178,7 @@ def test_two_deployments_whose_sentinels_use_the_same_name(any_binary: Binary, t
 def test_writes_continue_while_the_only_replica_restarts(any_binary: Binary, tmp_path: Path) -> None:
     with replicated(any_binary, tmp_path) as (primary, replica):
         found = doctor(primary).only("write-safety")
-        assert "stops all writes whenever it restarts" in found.fix
+        assert "stops all writes whenever the replica restarts" in found.fix
         if commands(found):
             run_fix(found)
         kill(replica)

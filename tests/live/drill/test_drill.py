@@ -214,7 +214,7 @@ def test_drills_that_are_always_refused(sentinel: DrillSite, cluster: DrillSite)
     sentinel.run("drill", "host-loss", "--yes").error(
         4, "would not survive host-loss of local", "this one host"
     )
-    sentinel.run("drill", "full-disk", "--yes").error(4, "the system disk of this machine")
+    sentinel.run("drill", "full-disk", "--yes").error(4, "the system disk of this computer")
     cluster.run("drill", "sentinel-kill", "--yes").error(2, "this deployment has no sentinel")
     later = cluster.run("drill", "replica-kill", "sentinel-kill", "--yes")
     later.error(2, "this deployment has no sentinel")
@@ -243,7 +243,7 @@ def test_a_nearly_full_or_broken_deployment_is_not_drilled(sentinel: DrillSite) 
     pid = int(_server_pid(sentinel, replica))
     os.kill(pid, signal.SIGSTOP)
     try:
-        sentinel.run("drill", "replica-kill", "--yes").error(4, "has problems already", f"local:{replica}")
+        sentinel.run("drill", "replica-kill", "--yes").error(4, "already has problems", f"local:{replica}")
     finally:
         os.kill(pid, signal.SIGCONT)
     until(lambda: _healthy(sentinel), seconds=30)
@@ -320,5 +320,5 @@ def test_a_library_that_cannot_run_here_breaks_nothing(sentinel: DrillSite) -> N
     sentinel.run("drill", "replica-kill", "--client", "letuce", "--yes").error(2, "did you mean lettuce?")
     empty = {"PATH": str(sentinel.folder)}
     sentinel.run("drill", "replica-kill", "--client", "lettuce", "--yes", env=empty).error(
-        4, "cannot run on this machine: not installed: java, mvn, javac", "nothing was broken"
+        4, "cannot run on this computer: not installed: java, mvn, javac", "nothing was broken"
     )

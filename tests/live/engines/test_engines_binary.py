@@ -43,7 +43,7 @@ async def test_a_server_and_its_cli_beside_it(host: LocalHost, tmp_path: Path) -
     assert found.cli == str(cli)
     wrong = EngineRequest("redis", "binary", path=str(server))
     assert await engines.find(host, facts, wrong) is None
-    with pytest.raises(EngineError, match="redis was asked for, and this is valkey"):
+    with pytest.raises(EngineError, match="redis was requested, but this is valkey"):
         await engines.install(host, facts, wrong, print)
 
 
@@ -59,7 +59,7 @@ async def test_version_must_match_the_pinned_one(host: LocalHost) -> None:
     assert await engines.find(host, facts, fitting) is not None
     other = EngineRequest("valkey", "binary", version="8.0", path=bundled.server)
     assert await engines.find(host, facts, other) is None
-    with pytest.raises(EngineError, match=r"version 8\.0 was asked for"):
+    with pytest.raises(EngineError, match=r"version 8\.0 was requested"):
         await engines.install(host, facts, other, print)
 
 

@@ -96,9 +96,9 @@ def test_init_and_its_refusal(tmp_path: Path) -> None:
     again = redkeep("init", "--mode", "cluster", "--host", "local", cwd=tmp_path)
     assert (again.returncode, again.stdout) == (4, "")
     assert again.stderr.splitlines() == [
-        "redkeep.yaml is already there",
+        "redkeep.yaml already exists",
         "redkeep.yaml",
-        "write another with -f FILE, or replace it with --force",
+        "choose another file with -f FILE, or overwrite it with --force",
     ]
     assert redkeep("init", "--mode", "cluster", "--host", "local", "--force", cwd=tmp_path).returncode == 0
 
@@ -185,7 +185,7 @@ def test_load_spec(tmp_path: Path) -> None:
     assert missing.stderr.splitlines() == [
         "no redkeep.yaml here",
         str(tmp_path),
-        "write one with redkeep init, or name another with -f FILE",
+        "create the file with redkeep init, or choose a different one with -f FILE",
     ]
     file = tmp_path / "redkeep.yaml"
     file.write_text("mode: clutser\nhosts: [local]\n")
@@ -374,7 +374,7 @@ def test_a_folder_for_passwords_that_cannot_be_used(kind: str, tmp_path: Path) -
     done = redkeep("status", cwd=tmp_path)
     assert done.returncode == 1
     what, where, next = done.stderr.splitlines()
-    assert "not possible on this machine" in what
+    assert "not possible on this computer" in what
     assert str(folder) in where
     assert "permissions" in next
 

@@ -44,7 +44,7 @@ def test_damaged_drill_records_are_skipped(run: Redkeep) -> None:
 def test_missing_report_directory(run: Redkeep) -> None:
     place = run.folder / "nowhere" / "drill.html"
     run("drill", "primary-kill", "--html", str(place), "--yes").error(
-        2, "could not be written there", str(place), "nothing was broken"
+        2, "cannot be written to this path", str(place), "nothing was broken"
     )
 
 

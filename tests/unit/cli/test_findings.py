@@ -14,7 +14,7 @@ def finding(subject: str, *, fix: str = "do it", evidence: str = "seen") -> Find
 def test_equal_findings_of_several_nodes_are_merged() -> None:
     (one,) = merge_findings([finding(f"n{i}", fix=f"do {i}") for i in range(8)])
     assert one.subject == "n0, n1, n2, n3, n4, n5 and 2 more"
-    assert one.fix == "do 0\n(and so on for each)"
+    assert one.fix == "do 0\n(repeat for the others)"
     assert [
         f.subject for f in merge_findings([finding("a"), finding("b", evidence="else"), finding("c")])
     ] == [
@@ -25,14 +25,14 @@ def test_equal_findings_of_several_nodes_are_merged() -> None:
 
 def test_similar_findings_of_several_nodes_are_merged() -> None:
     (one,) = merge_findings([finding(f"n{i}", evidence=f"announces 127.0.0.{i}") for i in range(6)])
-    assert one.evidence == "announces 127.0.0.0; the others are alike (--json)"
+    assert one.evidence == "announces 127.0.0.0; the others are similar (--json)"
 
 
 def test_consequences_are_listed_below_their_cause() -> None:
     cause = Finding("host-down", "error", "a", "a does not answer", "why", "fix")
     follower = Finding("replication-broken", "error", "b", "link down", "why", "fix", "host-down a")
     text = checked_text(_checked(cause, follower, _found("keepalive-off", "0")))
-    assert "also  because of it: replication-broken" in text
+    assert "also  this causes: replication-broken" in text
     assert "link down" not in text
     assert "Not urgent (details: --json): keepalive-off" in text
     assert "1 error, 1 warning." in text

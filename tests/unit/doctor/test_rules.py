@@ -200,7 +200,7 @@ def test_restart_policy_of_a_container_is_unknown() -> None:
     def told(supervisor: str) -> list[str]:
         one = replace(node(6379), process=ProcessFacts(pid=1, supervisor=supervisor))
         every = run_rules(checkup(one)).report.findings
-        return [f.why for f in every if f.evidence.startswith("what starts the server again")]
+        return [f.why for f in every if f.evidence.startswith("the server's restart policy")]
 
     (why,) = told("container")
     assert all(rule in why for rule in ("restart-rollback", "empty-restart-wipe", "not-supervised"))

@@ -94,11 +94,11 @@ def test_every_difference_once() -> None:
     }
     forgotten, disputed = sorted(by_rule["slots-disputed"], key=lambda f: f.subject, reverse=True)
     assert disputed.subject == "slot 0"
-    assert "192.0.2.2:7001 owns them for 192.0.2.1:7100," in disputed.evidence
+    assert "192.0.2.2:7001 owns them according to 192.0.2.1:7100," in disputed.evidence
     assert "and 24 more" in disputed.evidence  # 30 of them, six named
     assert forgotten.subject == "slots 1147-1474"
-    assert "192.0.2.8:7007, 192.0.2.9:7008 owns them for" in forgotten.evidence
-    assert "no node owns them for 192.0.2.11:7150" in forgotten.evidence
+    assert "192.0.2.8:7007, 192.0.2.9:7008 owns them according to" in forgotten.evidence
+    assert "no node owns them according to 192.0.2.11:7150" in forgotten.evidence
     assert by_rule["node-failing"][0].subject == "192.0.2.6:7005, 192.0.2.7:7006"
     forgotten = next(f for f in by_rule["node-stale"] if "not known to" in f.evidence)
     assert forgotten.subject == "192.0.2.8:7007, 192.0.2.9:7008, 192.0.2.11:7190"

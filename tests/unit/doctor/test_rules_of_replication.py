@@ -29,8 +29,8 @@ def server(config: dict[str, str], **more: object) -> Node:
         ("", "", ""),
         ("secret", "secret", ""),
         ("secret", "", "it asks for a password"),
-        ("secret", "other", "it takes another password"),
-        ("", "other", "an AUTH is an error"),
+        ("secret", "other", "it expects a different password"),
+        ("", "other", "AUTH is an error"),
     ],
 )
 def test_login_before_acl(required: str, password: str, words: str) -> None:
@@ -47,7 +47,7 @@ def test_no_finding_from_unknown_settings() -> None:
     ("login", "words"),
     [
         (ReplicaLogin("copy", "secret"), ""),
-        (ReplicaLogin("copy", "other"), "it takes another password (ACL LIST)"),
+        (ReplicaLogin("copy", "other"), "it expects a different password (ACL LIST)"),
         (ReplicaLogin("nobody", "secret"), "it has no user nobody"),
         (ReplicaLogin("off", "secret"), "it has switched off the user off"),
         (ReplicaLogin("", "secret"), "its default user has no password"),

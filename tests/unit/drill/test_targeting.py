@@ -30,9 +30,9 @@ def test_groups(text: str, groups: tuple[tuple[str, ...], tuple[str, ...]]) -> N
     [
         ("h0/h9", "no such host: h9"),
         ("h0,h1/h1", "in both groups: h1"),
-        ("h0/", "a group without a host"),
-        ("/", "a group without a host"),
-        ("h0,h1,h2,h3", "a group without a host"),
+        ("h0/", "a group has no host"),
+        ("/", "a group has no host"),
+        ("h0,h1,h2,h3", "a group has no host"),
         ("h0/h1/h2", "more than two groups"),
     ],
 )

@@ -25,10 +25,10 @@ def parse_application(text: str) -> Application:
         ('deny: ["@scriptin"]', "not a command: @scriptin", "did you mean @scripting?"),
         ("allow: [config]", "refused: with config|get", "change settings in this file"),
         ("allow: [replicaof]", "refused: with replicaof", "run it as the administrator"),
-        ("allow: [client]", "refused: with client|pause", "name the single commands"),
-        ('allow: ["@dangerous"]', "refused", "name the single commands"),
+        ("allow: [client]", "refused: with client|pause", "list the individual commands"),
+        ('allow: ["@dangerous"]', "refused", "list the individual commands"),
         ("allow: [keys], deny: [keys]", "keys is in deny too", "keep one"),
-        ('deny: ["@write"]', "Redkeep tests with del, set", "add to allow: del, set"),
+        ('deny: ["@write"]', "Redkeep needs del, set", "add to allow: del, set"),
     ],
 )
 def test_refused(text: str, what: str, next: str) -> None:

@@ -27,7 +27,7 @@ def test_servers() -> None:
     assert [e.text for e in found] == [
         "started (version 9.1.2)",
         "started (version 7.0.15), after it was killed or its host failed",
-        "accepts no writes any more: another server becomes the primary",
+        "no longer accepts writes: another server becomes the primary",
         "is stopped on request",
         "started (version 7.0.15)",
         "Sentinels promoted 10.0.0.2:6380; the primary was 10.0.0.1:6379",

@@ -174,7 +174,7 @@ def test_decisions_are_kept_when_hosts_fail_leave_or_join() -> None:
         plan = addresses(later, facts, REDIS, before)
         assert [its.announce for its in plan.hosts.values()] == [h["public"] for h in hosts]
         assert decide_tls(later, plan, REDIS, before).on
-    assert "leave out public:" in plan.simpler
+    assert "remove public:" in plan.simpler
     private = tuple({k: v for k, v in h.items() if k != "public"} for h in TWO_NETWORKS[:2])
     assert addresses(spec_of(private, "sentinel"), facts, REDIS, before).way == "private"
 
@@ -213,7 +213,7 @@ def test_a_cluster_keeps_public_addresses_when_its_engine_changes() -> None:
     before = addresses(spec, None, REDIS)
     kept = addresses(spec, None, VALKEY, stored(before, "public"))
     assert kept.hosts == before.hosts
-    assert "as they did when it was made" in kept.why
+    assert "unchanged since the first apply" in kept.why
     apart = addresses(spec, None, VALKEY)
     again = addresses(spec, None, VALKEY, stored(apart, "public"))
     assert (apart.way, again) == ("client-address", apart)
@@ -222,7 +222,7 @@ def test_a_cluster_keeps_public_addresses_when_its_engine_changes() -> None:
 def test_reason_for_the_announced_address() -> None:
     assert "NAT (hairpin)" in addresses(spec_of(ONE_NETWORK, clients="public"), None, REDIS).why
     assert (
-        "redis 7.0.15 has no separate one"
+        "redis 7.0.15 has no separate address"
         in addresses(spec_of(ONE_NETWORK, clients="public"), None, REDIS).why
     )
     inside = addresses(spec_of(TWO_NETWORKS, "sentinel"), None, REDIS).why
@@ -275,9 +275,9 @@ def test_unknown_address_must_be_in_the_file(facts: dict[str, HostFacts | Unreac
     with pytest.raises(SpecError) as caught:
         addresses(spec_of(({"name": "h1"},), "standalone"), facts)
     assert str(caught.value).split("\n") == [
-        "the private address of h1 is not known: it could not be found on the host",
+        "the private address of h1 could not be found on the host",
         "hosts: h1",
-        "add private: its address inside the network",
+        "add private: with the host's address inside its network",
     ]
 
 
@@ -290,7 +290,7 @@ def test_an_address_that_the_host_does_not_have_is_refused() -> None:
 def test_several_networks_need_public_addresses() -> None:
     hosts = (host(1), host(2, "tencent", 1, public=None, ssh="ops@bastion.example"))
     with pytest.raises(
-        SpecError, match="no public address is known of h2, and the others use public addresses"
+        SpecError, match="no public address is known for h2, and the other hosts use public addresses"
     ) as caught:
         addresses(spec_of(hosts, "standalone", replicas=1))
     assert "network:" in caught.value.next
@@ -301,7 +301,7 @@ def test_networks_without_a_name_come_from_the_discovered_address() -> None:
     spec = spec_of(({"name": "a"}, {"name": "b"}), "standalone", replicas=1)
     near = {"a": facts_of("10.1.0.1", outgoing="10.1.0.1"), "b": facts_of("10.1.7.1", outgoing="10.1.7.1")}
     assert addresses(spec, near).way == "private"
-    with pytest.raises(SpecError, match="no public address is known of a, b,"):
+    with pytest.raises(SpecError, match="no public address is known for a, b,"):
         addresses(spec, near | {"b": facts_of("10.2.0.1", outgoing="10.2.0.1")})
 
 

@@ -52,8 +52,8 @@ def test_differing_settings_and_their_sources() -> None:
         {"timeout": "5", "hz": "10"}, {"timeout": ("0",), "hz": ("10",)}, {"timeout": "0", "hz": "20"}
     )
     assert found == [
-        "hz is 10 (CONFIG GET), 20 by the deployment file",
-        "timeout is 5 (CONFIG GET), 0 in /etc/redis.conf, 0 by the deployment file",
+        "hz is 10 (CONFIG GET), 20 in the deployment file",
+        "timeout is 5 (CONFIG GET), 0 in /etc/redis.conf, 0 in the deployment file",
     ]
 
 

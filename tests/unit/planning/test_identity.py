@@ -137,9 +137,9 @@ def test_the_folder_of_another_deployment() -> None:
 def test_data_that_redkeep_did_not_write_is_refused() -> None:
     paths = desired_of(SETUP, UP).on("h1")[0].paths
     for changes, reason in (
-        ({"foreign": (f"{paths.data}/dump.rdb",)}, "did not make"),
+        ({"foreign": (f"{paths.data}/dump.rdb",)}, "did not create"),
         ({"identity": "", "present": frozenset({paths.own})}, "were released"),  # their services run
-        ({"identity": "not ours", "present": frozenset({paths.own})}, "did not make"),
+        ({"identity": "not ours", "present": frozenset({paths.own})}, "did not create"),
     ):
         with pytest.raises(RefusedError, match=reason) as raised:
             check(SETUP.spec, replace(observation(**changes), nodes={}))

@@ -57,7 +57,7 @@ def test_a_bare_host() -> None:
 def test_a_host_of_which_nothing_is_known_yet() -> None:
     observed = Observed({"h1": Unreachable("no route")}, {})
     found = {s.id: s.why for s in provision(DESIRED, observed) if s.host == "h1"}
-    assert found["prepare-host:h1"] == "nothing is known of it yet"
+    assert found["prepare-host:h1"] == "its state is not known yet"
     assert {"write-files:h1:6379", "start:h1:6379"} <= set(found)
 
 
@@ -85,10 +85,10 @@ LAYOUT = DESIRED.hosts["h1"].layout
         ({"digests": {**DIGESTS, "/somebody/else": OTHER}}, [], ""),
         ({"present": PRESENT - {NODE.paths.data}}, ["prepare-host:h1"], "folders of new nodes"),
         ({"present": PRESENT - {NODE.paths.own}}, ["write-files:h1:6379"], "the node is new"),
-        ({"services": {**SERVICES, NODE.paths.unit: "inactive"}}, ["start:h1:6379"], "does not run"),
-        ({"services": {**SERVICES, NODE.paths.unit: "failed"}}, ["start:h1:6379"], "does not run"),
+        ({"services": {**SERVICES, NODE.paths.unit: "inactive"}}, ["start:h1:6379"], "is not running"),
+        ({"services": {**SERVICES, NODE.paths.unit: "failed"}}, ["start:h1:6379"], "is not running"),
         ({"services": {**SERVICES, NODE.paths.unit: "activating"}}, [], ""),
-        ({"services": {}}, ["start:h1:6379", "start:h1:26379"], "does not run"),
+        ({"services": {}}, ["start:h1:6379", "start:h1:26379"], "is not running"),
         ({"enabled": frozenset()}, ["start:h1:6379", "start:h1:26379"], "not start after a reboot"),
         (
             {"kernel": {"transparent_hugepage": "always"}},

@@ -78,11 +78,11 @@ def test_replica_with_the_most_data_is_chosen(setup: Setup) -> None:
 @pytest.mark.parametrize(
     ("change", "reason"),
     [
-        ({"link_up": False}, "has no link to it"),
+        ({"link_up": False}, "has no link to the primary"),
         ({"syncing": True, "link_up": False}, "is still copying"),
         ({"info": {"loading": "1"}}, "is still loading its data"),
         ({"config": {"replica-priority": "0"}}, "must not be promoted (replica-priority 0)"),
-        ({"info": {"master_last_io_seconds_ago": "40"}}, "has heard nothing from it for 40 s"),
+        ({"info": {"master_last_io_seconds_ago": "40"}}, "has heard nothing from the primary for 40 s"),
         (
             {"engine": Engine("valkey", Version(9, 1))},
             "runs valkey 9.1.0, from which redis 7.0.15 could not copy",
@@ -208,7 +208,7 @@ def test_interrupted_switchover_is_suggested_again() -> None:
     desired, observed = desired_of(PLAIN, UP["standalone"]), observation(PLAIN)
     for replica, way_on in (
         (TWO, "before the primary changed; redkeep switchover begins it again"),
-        (ONE, "redkeep apply goes on with it"),
+        (ONE, "redkeep apply continues it"),
     ):
         (line,) = suggestions(desired, observed, [PrimaryChange(0, ONE, replica)])
         assert line.startswith("a switchover was interrupted (h")

@@ -103,6 +103,6 @@ def test_jobs_learn_of_refused_commands_and_of_the_other_folder() -> None:
         "config": {"dir": "/var/lib/redis"},
     }
     text = " ".join(application_notes(*before_takeover(two=used)))
-    assert "are refused to them from now on: bgsave to allow" in text
+    assert "will be refused: bgsave to allow" in text
     assert "{allow: [bgsave]}" in text
     assert "/var/lib/redis keeps an old copy" in text

@@ -94,7 +94,7 @@ def test_nothing_is_issued_twice(pki: Pki, tmp_path: Path) -> None:
     [
         (0, NAMES, None),
         (19, NAMES, None),
-        (21, NAMES, f"it ends on {NOW + VALID:%Y-%m-%d}, its authority on"),
+        (21, NAMES, f"it expires on {NOW + VALID:%Y-%m-%d}, its CA on"),
         (0, (*NAMES, "198.51.100.9"), "its names differ: 198.51.100.9"),
         (0, NAMES[1:], "its names differ: 10.0.0.11"),
         (0, ("SZ-1.example", "0:0:0:0:0:0:0:1", *NAMES[:2], "127.0.0.1", "localhost"), None),
@@ -113,7 +113,7 @@ def test_another_authority_and_no_certificate(pki: Pki, tmp_path: Path) -> None:
     (tmp_path / "b").mkdir()
     other = Pki(Vault(tmp_path / "b" / "redkeep.yaml", "shop"))
     why = certificate_needs_renewal(issued.certificate, NAMES, other.authority(NOW))
-    assert why == "another authority issued it"
+    assert why == "a different CA issued it"
     assert certificate_needs_renewal(b"nonsense", NAMES, pki.authority(NOW)) == "it is not a certificate"
 
 
@@ -182,7 +182,7 @@ def test_an_interruption_between_certificate_and_key(pki: Pki, tmp_path: Path) -
     with pytest.raises(RefusedError, match="is gone"):
         pki.certificate("sz-3", NAMES, NOW)
     (folder / "ca.key").write_bytes(other.key)
-    with pytest.raises(RefusedError, match="not the key"):
+    with pytest.raises(RefusedError, match="does not belong to the CA"):
         pki.certificate("sz-3", NAMES, NOW)
 
 

@@ -175,8 +175,8 @@ def test_passwords_from_environment_and_command(vault: Vault) -> None:
     [
         ({"env": "APP_PW"}, "the environment variable APP_PW is not set"),
         ({"command": "echo hidden; echo hidden >&2; exit 3"}, "the command ended with status 3"),
-        ({"command": "true"}, "an empty password"),
-        ({"command": "printf 'hidden\\nhidden'"}, "a password with a line break"),
+        ({"command": "true"}, "the password is empty"),
+        ({"command": "printf 'hidden\\nhidden'"}, "the password contains a line break"),
         ({"command": "printf '\\377'"}, "not UTF-8"),
     ],
 )
@@ -200,7 +200,7 @@ def test_nothing_shows_its_passwords(vault: Vault) -> None:
 
 def test_secrets_of_another_deployment_are_refused(vault: Vault) -> None:
     vault.ensure()
-    with pytest.raises(RefusedError, match="another deployment"):
+    with pytest.raises(RefusedError, match="different deployments"):
         vault.adopt(SecretsFile.fresh("shop"))
     elsewhere = Vault(vault.root.parent / "elsewhere" / "redkeep.yaml", "shop")
     elsewhere.root.parent.mkdir()

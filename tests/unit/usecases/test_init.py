@@ -86,7 +86,7 @@ def test_invalid_answers() -> None:
 
 @pytest.mark.parametrize("text", ["a=b,c", "a=b,colour=red", "a=b,zone="])
 def test_not_a_host(text: str) -> None:
-    with pytest.raises(UsageError, match="not a part of a host"):
+    with pytest.raises(UsageError, match="not a valid host option"):
         parse_host(text, 1)
 
 
@@ -94,7 +94,7 @@ def test_writes_once(tmp_path: Path) -> None:
     file = tmp_path / "redkeep.yaml"
     text = render(Answers(mode="cluster", hosts=hosts("local")))
     write(text, file)
-    with pytest.raises(RefusedError, match="already there"):
+    with pytest.raises(RefusedError, match="already exists"):
         write(text, file)
     write(text.replace("mode: cluster   ", "mode: standalone"), file, force=True)
     assert load(file.read_text()).mode == "standalone"

@@ -46,8 +46,8 @@ def check(
         None,
         "--from",
         metavar="HOST",
-        help="Test from this host whether the servers can be reached: user@host, SSH alias, host of the file, "
-        "or here. Repeatable.",
+        help="Test whether the servers are reachable from this host. Give user@host, an SSH alias, "
+        "a host name from the deployment file, or 'here' for this computer. Repeatable.",
     ),
     ssh: list[str] | None = typer.Option(
         None, "--ssh", metavar="LOGIN", help="Also check this host over SSH: user@host. Repeatable."
@@ -68,7 +68,7 @@ def check(
 ) -> int:
     """Find what is wrong with a Redis or Valkey deployment.
 
-    Works with any deployment, also one that Redkeep did not create. Changes
+    Works with any deployment, even one that Redkeep did not create. Changes
     nothing without --fix. Exit status 3: there are errors.
 
     Example: redkeep check redis://10.0.0.5:6379
@@ -76,7 +76,7 @@ def check(
 
     conflict = ""
     if targets and file is not None:
-        conflict = "both a target and a deployment file are named"
+        conflict = "a target and a deployment file cannot be combined"
     elif watch and (fix or json):
         conflict = f"{'--fix' if fix else '--json'} and --watch cannot be combined"
     if conflict:

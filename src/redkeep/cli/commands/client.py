@@ -24,8 +24,8 @@ def client(
 ) -> None:
     """Print settings for an application's client library.
 
-    With these settings the application follows a failover. Without NAME: the
-    list of libraries.
+    With these settings the application follows a failover. Without NAME, it
+    lists the libraries.
 
     Example: redkeep client spring-boot
     """

@@ -20,9 +20,9 @@ def demo(
     once: bool = typer.Option(False, "--once", help="Clean up and exit after the measurement."),
     json: JsonOption = False,
 ) -> None:
-    """Try Redkeep on this machine: watch a failover.
+    """Try Redkeep on this computer: watch a failover.
 
-    Starts servers on this machine, kills a primary, and shows what a client saw.
+    Starts servers on this computer, kills a primary, and shows what a client saw.
 
     Example: redkeep demo
     """

@@ -32,7 +32,7 @@ def destroy(
         out_json(result.as_json())
     else:
         for host, kept in sorted(result.kept.items()):
-            out(f"{host}: taken down" + (f"; its data is in {kept}" if kept else ""))
+            out(f"{host}: servers removed" + (f"; its data is in {kept}" if kept else ""))
         for host, folders in sorted(result.earlier.items()):
             out(f"{host}: data that was set aside earlier is still in {', '.join(folders)}")
         for host, reason in sorted(result.unreached.items()):

@@ -23,8 +23,8 @@ def drill(
     faults: list[str] | None = typer.Argument(
         None,
         metavar="FAULT...",
-        help=f"{', '.join(FAULTS)}. Several faults are caused one after the other. Or alert, to test that the "
-        "messages of redkeep watch arrive.",
+        help=f"{', '.join(FAULTS)}. Several faults run one after the other. 'alert' causes no fault: it tests that "
+        "messages from redkeep watch arrive.",
     ),
     target: str | None = typer.Option(
         None, "--target", help="Node, host or shard: sz-1:6379, sz-1, 'shard 2'."
@@ -41,7 +41,8 @@ def drill(
         None,
         "--groups",
         metavar="HOSTS[/HOSTS]",
-        help="Groups of hosts to separate: sz-1,sz-2/gz-1. With one group: from all others.",
+        help="Hosts to separate in a partition, with / between two groups: sz-1,sz-2/gz-1. A single "
+        "group is cut off from all other hosts.",
         show_default=False,
     ),
     client: str | None = typer.Option(
@@ -100,9 +101,9 @@ def drill(
         )
     if html is not None and not (html.parent.is_dir() and os.access(html.parent, os.W_OK)):
         raise UsageError(
-            "the report could not be written there",
+            "the report cannot be written to this path",
             where=f"--html {html}",
-            next=f"make the folder {html.parent}, or name another place; nothing was broken",
+            next=f"create the folder {html.parent}, or choose a different path; nothing was broken",
         )
     request = use_case.DrillOptions(kinds, target, runs, hold, rate, keep, groups, client)
     before = use_case.history(spec, file)

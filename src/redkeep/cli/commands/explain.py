@@ -44,7 +44,8 @@ def explain(
     about: str | None = typer.Argument(
         None,
         metavar="[FILE|ADDRESS]",
-        help="Deployment for the figures of slots, gossip, election, quorum, consistency and consistent-hashing. "
+        help="Deployment (URL or file) to use in the figures on the pages slots, gossip, election, "
+        "quorum, consistency and consistent-hashing. "
         "Default: redkeep.yaml, if it exists.",
         show_default=False,
     ),
@@ -55,10 +56,10 @@ def explain(
 ) -> None:
     """Explain a finding, or how the engine behaves.
 
-    Some pages show figures of your own deployment. Without RULE: the list of
+    Some pages show figures of your own deployment. Without RULE, it lists the
     pages.
 
-    Example: redkeep explain gate
+    Example: redkeep explain weak-password
     """
     from redkeep.doctor.explain import language, page, pages
     from redkeep.doctor.figures import TOPICS

@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 
 _MODES = {
     "standalone": "one server. If it fails, Redis is down until it is back",
-    "sentinel": "replicas with automatic failover; at least 3 servers",
-    "cluster": "for data too large for one server; at least 3 servers, and\n"
+    "sentinel": "replicas with automatic failover; at least 3 hosts",
+    "cluster": "for data too large for one server; at least 3 hosts, and\n"
     "              client libraries that support Redis Cluster",
 }
 
@@ -41,7 +41,8 @@ def init(
     ),
     host: list[str] | None = typer.Option(
         None,
-        help="Server, as you type it after ssh, or local. Long form: NAME=root@address,public=IP,private=IP,"
+        help="Host to deploy to: user@address, an SSH alias, or 'local' for this computer. Long form: "
+        "NAME=root@address,public=IP,private=IP,"
         "zone=CLOUD/ZONE. Repeatable.",
     ),
     mode: str | None = typer.Option(None, help="standalone, sentinel or cluster."),
@@ -68,7 +69,7 @@ def init(
 
     if from_:
         if host or mode:
-            hint = "leave them out"
+            hint = "remove --host and --mode"
             raise UsageError(
                 "--from cannot be combined with --host or --mode", where="redkeep init", next=hint
             )
@@ -92,7 +93,7 @@ def _show_result(spec: Spec, file: Path, *, json: bool, next: str) -> None:
             {"file": str(file), "name": spec.name, "mode": spec.mode, "hosts": [h.name for h in spec.hosts]}
         )
     else:
-        out(f"wrote {file}; read it over, then: {next}")
+        out(f"wrote {file}; review it, then run: {next}")
         if not (spec.adopted or spec.is_local or spec.allow_from):
             out(
                 wrapped(
@@ -112,8 +113,8 @@ def _ask_missing(mode: str | None, host: list[str] | None, clients: str) -> tupl
             next="redkeep init --mode sentinel --host root@10.0.0.1 --host root@10.0.0.2 ...",
         )
     if not host:
-        err("Which servers? What you type after ssh, separated by spaces:")
-        err("root@203.0.113.11 root@203.0.113.12 ...; or local for this machine.")
+        err("Which hosts? Enter their SSH logins, separated by spaces:")
+        err("root@203.0.113.11 root@203.0.113.12 ...; or local for this computer.")
         host = _ask("Servers").split()
     if not mode:
         err("\nWhich mode?")
@@ -123,7 +124,7 @@ def _ask_missing(mode: str | None, host: list[str] | None, clients: str) -> tupl
         mode = _ask("Mode", default=suggestion, choices=tuple(_MODES))
     if host != ["local"] and clients == "private":
         err("\nWhere are the applications?")
-        err("  private     in the private network of these servers")
+        err("  private     in the private network of these hosts")
         err("  public      anywhere else: they connect to public addresses, with TLS")
         clients = _ask("Applications", default="private", choices=("private", "public"))
     if clients == "public":
@@ -142,7 +143,7 @@ def _with_public_addresses(hosts: list[str]) -> list[str]:
         if len(addresses) == len(missing):
             public = dict(zip(missing, addresses, strict=True))
             return [f"{h},public={public[h]}" if h in public else h for h in hosts]
-        err(f"These are {len(addresses)} addresses for {len(missing)} servers.")
+        err(f"You entered {len(addresses)} addresses for {len(missing)} hosts.")
     return hosts
 
 

@@ -67,7 +67,9 @@ def _text(result: EventLog, hours: float, last: int) -> str:
         else:
             rows.append((event, [event.subject]))
     parts = (
-        [f"The last {last} of {len(rows)} lines; all: redkeep log --last 0"] if 0 < last < len(rows) else []
+        [f"The last {last} of {len(rows)} lines. To see all: redkeep log --last 0"]
+        if 0 < last < len(rows)
+        else []
     )
     for day, group in itertools.groupby(rows[-last:], lambda row: row[0].time.astimezone().date()):
         lines = [

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 def plan(
     everything: bool = typer.Option(
-        False, "--all", help="Show every step, address and rule, also where nothing changes."
+        False, "--all", help="Show every step, address and rule, even where nothing changes."
     ),
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
@@ -49,7 +49,7 @@ def plan_text(planned: PlanReport, *, asked: bool = True, everything: bool = Fal
     steps = list(planned.plan)
     taken_over = any(s.action == "take-over" for s in steps)
     state = "a new deployment" if planned.shards else "" if steps or planned.old_servers else "nothing to do"
-    state = "Redkeep takes over the servers that run" if taken_over else state
+    state = "Redkeep takes over the running servers" if taken_over else state
     parts = [f"{planned.spec.name}: {planned.spec.mode}" + (f", {state}" if state else "")]
     if any(f.rule == "plan-silent" for f in planned.problems) and not steps:
         parts = [f"{planned.spec.name}: nothing to do on the nodes that answer"]
@@ -155,7 +155,7 @@ def _rules(planned: PlanReport) -> str:
         first, _, last = rule.ports.partition("-")
         ports.update(range(int(first), int(last or first) + 1))
         sources[rule.source.removesuffix("/32")] = None
-    rows = [["port", "what for", "from"]]
+    rows = [["port", "purpose", "from"]]
     for why, (ports, sources) in merged.items():
         ordered = sorted(ports)
         contiguous = ordered[-1] - ordered[0] == len(ordered) - 1

@@ -8,9 +8,10 @@ from redkeep.cli.session import load_spec, run
 
 
 def release(yes: YesOption = False, file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
-    """Stop managing a deployment, and leave its services running.
+    """Stop managing a deployment, but keep it running.
 
-    No server restarts, and applications are not affected.
+    Servers are not restarted, and applications are not affected. From then on,
+    you manage the services yourself.
 
     Example: redkeep release
     """
@@ -24,6 +25,6 @@ def release(yes: YesOption = False, file: FileOption = DEFAULT_FILE, json: JsonO
         out_json({"services": services})
         return
     folder = f"/var/lib/redkeep/{spec.name}"
-    out(f"{spec.name} is yours. Its services, on their hosts:\n{bullets(services)}\n")
+    out(f"Redkeep no longer manages {spec.name}. These services keep running:\n{bullets(services)}\n")
     out(f"Settings: {folder}/PORT/data/node.conf, and sentinel-PORT/data/sentinel.conf")
     out("Your copy of the passwords: .redkeep, beside the deployment file")

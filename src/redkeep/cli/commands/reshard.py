@@ -38,7 +38,8 @@ def reshard(
     ),
     max_latency: str = typer.Option("5ms", help="Target p99 latency of clients while keys move."),
     max_pause: str = typer.Option(
-        "", help="Longest pause of a shard. Below 200ms, keys move in small batches, which is slower."
+        "",
+        help="Maximum time that a shard may pause during a move. Below 200ms, keys move in slower, small batches.",
     ),
     probe: bool = typer.Option(
         False, "--probe", help="Write during the change, and measure the longest pause of writes."
@@ -60,10 +61,12 @@ def reshard(
     if sum((explicit, rebalance, bool(empty), abandon)) > 1:
         raise _usage_error(
             "these options cannot be combined",
-            "--from, --to and --slots, or --rebalance, or --empty, or --abandon",
+            "use one of: --from with --to and --slots, --rebalance, --empty, --abandon",
         )
     if explicit and not (names and to and slots):
-        raise _usage_error("--from, --to and --slots belong together", "--from NAME,... --to NAME --slots N")
+        raise _usage_error(
+            "--from, --to and --slots must be used together", "--from NAME,... --to NAME --slots N"
+        )
     weights = dict(map(_weight, weight or []))
     spec = load_spec(file)
     from redkeep.usecases.reshard import ReshardRequest
@@ -91,7 +94,7 @@ def reshard(
 def _weight(text: str) -> tuple[str, float]:
     name, _, number = text.rpartition("=")
     if not name or not re.fullmatch(r"\d{1,6}(\.\d{1,6})?", number):
-        raise _usage_error(f"not a weight: {text}", "--weight NAME=2, or 0.5, or 0 to empty it")
+        raise _usage_error(f"not a weight: {text}", "--weight NAME=2, or 0.5, or 0 to empty the shard")
     return name, float(number)
 
 
@@ -113,7 +116,7 @@ _METHODS = {"atomic": "by the engine, as a whole", "migrate": "key by key"}
 def _proposed_text(proposal: ReshardPreview) -> str:
     parts = []
     if proposal.resumed:
-        parts.append(f"{proposal.name}: going on with redkeep reshard {clean(proposal.request)}")
+        parts.append(f"{proposal.name}: resuming redkeep reshard {clean(proposal.request)}")
     if proposal.open:
         parts.append(
             f"{proposal.name}: {len(proposal.open)} hash slots are in the middle of a move; they are repaired first"
@@ -154,7 +157,8 @@ def _text(result: ReshardResult) -> str:
         )
     if traffic.doubles:
         lines.append(
-            f"{traffic.doubles} keys existed on both sides: the owner's value stayed, both are in {traffic.saved}"
+            f"{traffic.doubles} keys existed on both sides: the owner's value was kept, and both values "
+            f"are saved in {traffic.saved}"
         )
     lines += [f"check failed: {clean(c.failure)}" for c in result.checks if not c.ok]
     return "\n".join(lines)

@@ -57,11 +57,14 @@ def _text(result: RotateResult) -> str:
             else "There is nothing to finish."
         )
     if result.finished:
-        return f"not accepted any more: {result.names}"
+        return f"no longer accepted: {result.names}"
     lines = [f"replaced in {result.seconds:.1f} s: {result.names}"]
     if result.waiting:
         lines.append("Now give all applications:")
         lines += ["  - the new password: redkeep url --reveal"] if "app" in result.waiting else []
         lines += [f"  - the new CA file: {result.ca}"] if result.ca else []
-        lines += ["Until then the old ones work. When all have them:", "  redkeep rotate --finish"]
+        lines += [
+            "Until then the old ones work. When all applications are updated:",
+            "  redkeep rotate --finish",
+        ]
     return "\n".join(lines)

@@ -61,7 +61,7 @@ _HOST_PREFIX = "host: "
 
 def _text(result: Status) -> str:
     if all(n.link == "not started" for n in result.nodes) and not result.problems:
-        text = f"{result.name} does not run. To create or start it: redkeep apply"
+        text = f"{result.name} is not running. To create or start it: redkeep apply"
         return f"{text}\n{bullets(result.suggestions)}" if result.suggestions else text
     unreachable = list(
         dict.fromkeys(

@@ -23,7 +23,7 @@ def switchover(
         None, "--to", metavar="NODE|HOST", help="Replica that becomes the primary."
     ),
     restore: bool = typer.Option(
-        False, "--restore", help="Distribute the primaries over the hosts as planned again."
+        False, "--restore", help="Move the primaries back to their planned hosts, such as after a failover."
     ),
     probe: bool = typer.Option(
         False, "--probe", help="Write during the change, and measure the longest pause of writes."
@@ -44,7 +44,7 @@ def switchover(
         raise UsageError(
             "--restore cannot be combined with a shard or --to",
             where="redkeep switchover",
-            next="leave the others out",
+            next="use --restore alone",
         )
     spec = load_spec(file)
     from redkeep.usecases.switchover import SwitchoverRequest

@@ -38,7 +38,7 @@ def _text(result: Urls) -> str:
     from urllib.parse import quote
 
     lines = []
-    for role, title in (("primary", "Primary"), ("replica", "Replicas"), ("no answer", "Do not answer")):
+    for role, title in (("primary", "Primary"), ("replica", "Replicas"), ("no answer", "Not answering")):
         urls = [url for url, url_role in zip(result.urls, result.roles, strict=True) if url_role == role]
         if urls:
             lines.append("Primaries" if role == "primary" and len(urls) > 1 else title)
@@ -56,7 +56,7 @@ def _text(result: Urls) -> str:
     if first:
         client = ["redis-cli", *(["--cacert", result.ca] if result.tls else []), "-u", first]
         lines += ["Try it", f"  {shlex.join([*client, 'PING'])}"]
-    lines += ["Settings with which your application follows a failover", "  redkeep client"]
+    lines += ["Settings that let your application follow a failover", "  redkeep client"]
     if not result.revealed and result.password is not None:
         lines = ["PASSWORD stands for the password: redkeep url --reveal", "", *lines]
     return "\n".join(lines)

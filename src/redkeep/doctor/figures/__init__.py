@@ -62,7 +62,7 @@ def check_topic(topic: str) -> None:
     """Raises ``UsageError`` for a page that has nothing to compute."""
     if topic not in TOPICS:
         raise UsageError(
-            f"nothing is computed on the page {topic!r}",
+            f"the page {topic!r} has no figures",
             where="redkeep explain",
             next=f"redkeep explain {topic}; these have figures: {', '.join(TOPICS)}",
         )
@@ -119,7 +119,7 @@ def _shape_of(checkup: Checkup, name: str) -> DeploymentShape:
         raise RedkeepError(
             "no server answered, so there is nothing to compute from",
             where=name,
-            next="redkeep check tells why",
+            next="redkeep check shows why",
         )
     return shape
 

@@ -50,7 +50,7 @@ def _replica(checkup: Checkup, node: Node, view: NodeView, ip: str) -> Repairs:
     announced = configured or (line.host if line else "")
     if not announced or announced == ip or not is_unusable(checkup, Address(announced, port), node):
         if announcing_peers(checkup, node):
-            why = f"it announces its address {ip} as a replica, as the others do"
+            why = f"announce {ip} as its replica address, as the others do"
             commands, keeps = config_set(node, ("replica-announce-ip", ip))
             yield Repair("announce-differs", node.name, why, commands, keeps)
         yield from _reconnect(node, view, primary, Address(configured, port))
@@ -69,7 +69,7 @@ def _replica(checkup: Checkup, node: Node, view: NodeView, ip: str) -> Repairs:
     yield Repair(
         rule_of(Address(announced, port)),
         node.name,
-        f"it announces {ip} and not {announced}, which others cannot use",
+        f"announce {ip} instead of {announced}, which others cannot use",
         (*commands, _RECONNECT) if primary else commands,
         keeps,
         settled=settled,
@@ -85,9 +85,9 @@ def _reconnect(node: Node, view: NodeView, primary: Node | None, wanted: Address
         yield Repair(
             "announce-differs",
             node.name,
-            f"it connects to {primary.name} again, and announces {wanted.host}",
+            f"reconnect to {primary.name} and announce {wanted.host}",
             (_RECONNECT,),
-            "the setting is there already",
+            "the setting is already in place",
             settled=LinkUp(node.name, primary.name, wanted),
         )
 
@@ -111,7 +111,7 @@ def sentinels(case: RepairInput) -> Repairs:
         yield Repair(
             rule_of(address),
             node.name,
-            f"it tells the others {ip} and not {address.host}, which they cannot use",
+            f"announce {ip} instead of {address.host}, which other nodes cannot use",
             (("SENTINEL", "CONFIG", "SET", "announce-ip", ip),),
             IN_SENTINELS_FILE,
             settled=AddressListed(Address(ip, address.port), listing) if listing else None,
@@ -160,7 +160,7 @@ def _cluster_node(checkup: Checkup, cluster: Cluster, node_id: str, ip: str, cli
     yield Repair(
         rule_of(bad),
         node.name,
-        f"it is handed out as {ip} and not {bad.host}, which clients cannot use",
+        f"advertise {ip} instead of {bad.host}, which clients cannot use",
         commands,
         keeps,
         stage="settings" if client_only else "in-turn",

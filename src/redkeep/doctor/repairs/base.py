@@ -157,7 +157,7 @@ def config_set(node: Node, *pairs: tuple[str, Word]) -> tuple[tuple[ServerComman
         return (*commands, ("CONFIG", "REWRITE")), f"CONFIG REWRITE writes it into {file}"
     return (
         commands,
-        "until the next restart only: the server runs without a file, so write it where it is started",
+        "until the next restart only: the server has no configuration file, so add the setting to its start command",
     )
 
 
@@ -244,7 +244,7 @@ class MachineRepair(Value):
     shown: str
     #: the SSH login that the user gave; empty for this machine
     login: str = ""
-    keeps: str = "a file below /etc sets it again at every start"
+    keeps: str = "a file in /etc sets it again at every boot"
 
     @property
     def script(self) -> str:

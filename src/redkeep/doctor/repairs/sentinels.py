@@ -47,7 +47,7 @@ def sentinel_ghost(case: RepairInput) -> Repairs:
             yield Repair(
                 "sentinel-ghost",
                 node.name,
-                f"it forgets {addresses}, and rediscovers the running nodes",
+                f"forget {addresses} and rediscover the running nodes",
                 (("SENTINEL", "RESET", entry.name),),
                 IN_SENTINELS_FILE,
                 stage="in-turn",
@@ -202,7 +202,7 @@ def _remonitor(
     return Repair(
         rule_of(entry.address),
         node.name,
-        f"it watches {correct} and not {entry.address}, which it hands out to clients",
+        f"watch {correct} instead of {entry.address}, and advertise it to clients",
         watch(correct),
         IN_SENTINELS_FILE,
         stage="in-turn",

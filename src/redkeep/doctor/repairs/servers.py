@@ -37,7 +37,7 @@ def primary_cannot_rejoin(case: RepairInput) -> Repairs:
         if match := _accepted_login(case, known, successors):
             secret, accepted = match
             commands, keeps = config_set(primary, *_login_settings(login, accepted, secret))
-            why = "it can log in to the next primary, as its replicas do to it"
+            why = "let it log in to the next primary, with the login that its replicas use"
             yield Repair("primary-cannot-rejoin", primary.name, why, commands, keeps)
 
 
@@ -77,14 +77,14 @@ def replication_auth(case: RepairInput) -> Repairs:
             secret, accepted = match
             commands, keeps = config_set(node, *_login_settings(login, accepted, secret))
             settled = None if view.cluster else LinkUp(node.name, primary.name)
-            why = f"it can log in to its primary {primary.name}"
+            why = f"let it log in to its primary {primary.name}"
             yield Repair("replication-auth", node.name, why, commands, keeps, settled=settled)
     for sentinel, entry, other, _ in refused_sentinels(case.checkup) if case.given else ():
         visit = case.checkup.visit(other)
         # SENTINEL SET auth-pass is for the user default
         if case.given and not case.given.user and visit and visit.login == "ok" and case.trusts(sentinel):
             command: ServerCommand = ("SENTINEL", "SET", entry.name, "auth-pass", Secret("given"))
-            why = f"it can log in to the servers of {entry.name}"
+            why = f"let it log in to the servers of {entry.name}"
             yield Repair("replication-auth", sentinel.name, why, (command,), IN_SENTINELS_FILE)
 
 
@@ -96,7 +96,7 @@ def replication_not_persisted(case: RepairInput) -> Repairs:
             continue
         written = process.settings.keys() & {"replicaof", "slaveof"}
         if process.config_file and not written and case.trusts(primary) and not any(differences(node)):
-            why = f"after a restart it follows {view.primary} again"
+            why = f"keep it a replica of {view.primary} after a restart"
             keeps = f"CONFIG REWRITE writes it into {process.config_file}"
             yield Repair("replication-not-persisted", node.name, why, (("CONFIG", "REWRITE"),), keeps)
 
@@ -124,7 +124,7 @@ def _cancel_move(cluster: Cluster, slot: int, source_id: str, target: Node, view
         return
     stable: tuple[ServerCommand, ...] = (("CLUSTER", "SETSLOT", str(slot), "STABLE"),)
     count: ServerCommand = ("CLUSTER", "COUNTKEYSINSLOT", str(slot))
-    why = f"slot {slot} stays with {source.name}: {target.name} has no key of it"
+    why = f"slot {slot} stays with {source.name}: {target.name} has no keys in this slot"
     if goes_to is not None:
         guards = ((count, str(keys)),)
         yield Repair("slots-open", source.name, why, stable, IN_NODES_CONF, stage="slots", guards=guards)
@@ -155,5 +155,5 @@ def node_stale(case: RepairInput) -> Repairs:
                 continue
             for node, _ in lines:
                 command: ServerCommand = ("CLUSTER", "FORGET", node_id)
-                why = f"all forget {node_id[:12]}, which is gone"
+                why = f"make all nodes forget {node_id[:12]}, which is gone"
                 yield Repair("node-stale", node.name, why, (command,), IN_NODES_CONF, stage="remove")

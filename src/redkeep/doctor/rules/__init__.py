@@ -142,9 +142,9 @@ def _run_rule(rule: Rule, checkup: Checkup) -> list[Issue]:
     try:
         return list(rule.check(checkup))
     except (ValueError, ArithmeticError, LookupError, TypeError, AttributeError) as error:
-        evidence = f"unexpected reply of a server ({type(error).__name__}: {str(error)[:80]})"
-        why = f"These rules did not look there: {rule.id}."
-        fix = "if the server is healthy, please report this as a bug of Redkeep"
+        evidence = f"unexpected reply from a server ({type(error).__name__}: {str(error)[:80]})"
+        why = f"These rules were skipped: {rule.id}."
+        fix = "if the server is healthy, please report this as a bug in Redkeep"
         return [Issue("deployment", evidence, fix, why, severity="info", rule=NOT_CHECKED)]
 
 

@@ -73,7 +73,8 @@ def locked_by_protected_mode(node: Node) -> bool:
 
 
 _OPEN_SENTINEL = (
-    "Anyone who reaches this port can start failovers, and send clients to another primary (SENTINEL MONITOR): they give it "
+    "Anyone who reaches this port can start failovers, and send clients to another primary "
+    "(SENTINEL MONITOR): clients send it "
     "their password and their writes."
 )
 
@@ -85,20 +86,20 @@ def _at(node: Node) -> str:
 
 def _password_fix(checkup: Checkup, node: Node) -> str | tuple[str, ...]:
     if checkup.spec is not None:
-        return "write auth: password into the deployment file, then redkeep apply"
+        return "write auth: password into the deployment file, then run redkeep apply"
     if node.seen and node.seen.role == "sentinel":
         lines = "requirepass PASSWORD"
         if node.seen.engine.supports(Capability.SENTINEL_ACL):
             lines += " and sentinel sentinel-pass PASSWORD"
         return (
-            f"let only clients and the other Sentinels reach port {node.address.port} (security group); or in "
-            f"{file_of(node)} of all of them at once: {lines}, a restart, and the clients' password for Sentinels"
+            f"let only clients and the other Sentinels reach port {node.address.port} (security group). Or add {lines} to "
+            f"{file_of(node)} on all Sentinels at once, restart them, and set the Sentinel password in the clients"
         )
     visits = [checkup.visit(n) for n, _ in checkup.servers]
     if not all(visit and visit.allows_anonymous for visit in visits):
         return (
-            "give it the password that the other servers have, as masterauth and as requirepass, when the applications, "
-            "replicas and Sentinels that use it send one"
+            "first make sure that its applications, replicas and Sentinels send a password. Then set masterauth and "
+            "requirepass to the password of the other servers"
         )
     return new_password(checkup, is_open=True)
 
@@ -112,11 +113,11 @@ def weak_password(checkup: Checkup) -> Iterator[Issue]:
 
 def _weak_password_fix(checkup: Checkup, reason: str) -> str | tuple[str, ...]:
     if checkup.spec:
-        return "write another source for it into the deployment file (passwords:), then redkeep apply"
-    if reason.startswith("of user") or any(locked_by_protected_mode(n) for n, _ in checkup.servers):
+        return "point passwords: in the deployment file to a stronger password, then run redkeep apply"
+    if reason.startswith("user ") or any(locked_by_protected_mode(n) for n, _ in checkup.servers):
         return (
-            "on every server: ACL SETUSER NAME >NEW-PASSWORD, which adds one; then in the applications; then ACL SETUSER "
-            "NAME <OLD-PASSWORD"
+            "add a new password on every server: ACL SETUSER NAME >NEW-PASSWORD. Switch the applications to it. "
+            "Then remove the old password: ACL SETUSER NAME <OLD-PASSWORD"
         )
     return new_password(checkup)
 
@@ -133,7 +134,7 @@ def _weakness(checkup: Checkup, node: Node) -> str:
         for user in users(view.acl if view else ())
         if user.on and any(digest in COMMON_DIGESTS for digest in user.digests)
     ]
-    return f"of user {listed(common)} it is one of the most common ones (ACL LIST)" if common else ""
+    return f"user {listed(common)} has a very common password (ACL LIST)" if common else ""
 
 
 @rule("protected-mode-off", "warning", needs=("config",))
@@ -154,8 +155,9 @@ def protected_mode_off(checkup: Checkup) -> Iterator[Issue]:
             evidence = "and no password is set"
             if checkup.spec is None:
                 fix = (
-                    "set a password first, as no-password says, and check again: until then protected mode refuses every "
-                    "client of another host"
+                    "set a password first (see no-password), then check again. Without a password, protected "
+                    "mode refuses every "
+                    "remote client"
                 )
         elif open_to_all:
             evidence = f"bind {node.setting('bind') or '(all)'}, and the host has a public address"
@@ -210,8 +212,8 @@ def dangerous_commands(checkup: Checkup) -> Iterator[Issue]:
         if view.engine.version.major < 6:
             evidence, fix = (
                 f"all clients may run {commands} (COMMAND INFO)",
-                f"in its file: rename-command, for each of {commands}; "
-                "where Sentinels watch it, not for CONFIG and REPLICAOF",
+                f"add rename-command for each of {commands} to the configuration file. "
+                "If Sentinels watch this server, do not rename CONFIG and REPLICAOF",
             )
         else:
             names = listed(user.name for user in accounts)
@@ -230,7 +232,7 @@ def _revoke_fix(
     shared = [user.name for user in accounts if user.name in sentinel_users(checkup, node)]
     revoked = [c for c in allowed if not (shared and c == "replicaof")]
     needed = f"Sentinels log in as {listed(shared)} and need REPLICAOF"
-    advice = f"{needed}: give them a user of their own (redkeep explain dangerous-commands)"
+    advice = f"{needed}: give them their own user (redkeep explain dangerous-commands)"
     if not revoked:
         return (advice,), needed
     rights = [r for c in revoked for r in ((f"-{c}", "+config|rewrite") if c == "config" else (f"-{c}",))]
@@ -266,7 +268,7 @@ def tls_mismatch(checkup: Checkup) -> Iterator[Issue]:
                 f"{setting}: {evidence} (CONFIG GET)",
                 "write TLS settings into the files of all nodes and restart them together: redkeep explain bus-exposed"
                 if setting == "tls-cluster"
-                else "first a tls-port with certificates on each of them, then tls-replication yes",
+                else "set tls-port and certificates on every server, then set tls-replication yes",
                 why="Servers with TLS and servers without it cannot connect to each other: replication or the Cluster fails "
                 "between them.",
             )
@@ -285,11 +287,11 @@ def tls_mismatch(checkup: Checkup) -> Iterator[Issue]:
             given = address in handed_out or checkup.spec is not None
             if not given and owner and owner.name in elsewhere:
                 continue  # clients use a different address than this check
-            usage = "it is handed out as" if given else "it was asked as"
+            usage = "the server is advertised as" if given else "the server was contacted as"
             yield Issue(
                 owner.name if owner else str(address),
-                f"its certificate names {listed(certificate.names) or 'nothing'}, and {usage} {address.host}",
-                f"issue its certificate with {address.host} as subjectAltName, then CONFIG SET tls-cert-file again",
+                f"its certificate names {listed(certificate.names) or 'nothing'}, but {usage} {address.host}",
+                f"issue a certificate with {address.host} as subjectAltName, then run CONFIG SET tls-cert-file again",
                 why="Clients that verify names refuse this server, for example after a redirection. If you switch the "
                 "verification off, any other server can pretend to be this one.",
             )
@@ -305,8 +307,8 @@ def _mixed_tls(checkup: Checkup) -> Iterator[Issue]:
         yield Issue(
             "deployment",
             f"TLS on {listed(by_tls[True])}; clear text on {listed(by_tls[False])}",
-            "give all of them a tls-port with certificates of one CA; close the plain port (port 0) only when all "
-            "applications, replicas and Sentinels use the other one, and never in a Cluster",
+            "set tls-port and certificates from one CA on every server. Close the plain port (port 0) only when all "
+            "applications, replicas and Sentinels use the TLS port, and never in a Cluster",
             why="A client uses TLS for all nodes or for none. It fails when a failover or a redirection sends it to a node "
             "that differs.",
         )
@@ -341,10 +343,10 @@ def certificate_expiring(checkup: Checkup) -> Iterator[Issue]:
         when = f"{certificate.not_after:%Y-%m-%d %H:%M} UTC"
         yield Issue(
             node.name if node else str(address),
-            f"its certificate {'ended' if ended else 'ends'} on {when}, issued by {certificate.issuer}",
+            f"its certificate {'expired' if ended else 'expires'} on {when}, issued by {certificate.issuer}",
             "redkeep apply renews it"
             if checkup.spec
-            else "issue a new one, put it in place of the old files, and load it without a restart: "
+            else "issue a new certificate, replace the old files, and load it without a restart: "
             + (
                 cli(checkup, node, "CONFIG", "SET", "tls-cert-file", "FILE")
                 if node

@@ -37,7 +37,7 @@ def announce_loopback(checkup: Checkup) -> Iterator[Issue]:
         owner = _owner(checkup, announced)
         yield Issue(
             owner.name if owner else str(address),
-            f"{address} is handed out ({_sources(announced)})",
+            f"{address} is advertised ({_sources(announced)})",
             announce_fix(checkup, "announce-loopback", owner),
         )
 
@@ -62,7 +62,7 @@ def announce_unroutable(checkup: Checkup) -> Iterator[Issue]:
             inside = ": it exists only inside Docker on that host" if docker else ""
             accepted = ""
             if limited and not connects:
-                accepted = "allow_from limits who may connect, and may exclude this machine"
+                accepted = "allow_from limits who may connect, and may exclude this computer"
             yield Issue(
                 owner.name if owner else str(address),
                 f"{address} ({_sources(announced) or 'announced'}), from {listed(places)}: {problem}",
@@ -79,7 +79,7 @@ def _address_fix(checkup: Checkup, address: Address, owner: Node | None, connect
     if owner is None or owner.seen is None:
         if not connects:  # the host may only be off, with a correct address
             return f"{start_advice(checkup, [address])}; if it runs, open port {address.port} of {address.host} to clients"
-        return f"see which server is at {address}, and where the right one is now", explain_command(
+        return f"check which server is at {address}, and where the expected server is now", explain_command(
             "announce-unroutable"
         )
     return (
@@ -91,11 +91,11 @@ def _address_fix(checkup: Checkup, address: Address, owner: Node | None, connect
 def _hang_fix(checkup: Checkup, address: Address) -> Fix:
     node = checkup.at(address)
     return (
-        "look at its process on its host (stopped, swapping, a full disk, one long command)",
+        "check the server process (stopped, swapping, a full disk, one long command)",
         cli(checkup, node, "PING")
         if node
         else Command(f"redis-cli -h {address.host} -p {address.port} PING"),
-        "if it still hangs, promote a replica and then restart it",
+        "if it still hangs, promote a replica and then restart this server",
     )
 
 
@@ -109,7 +109,7 @@ def _address_problem(
     if visit.silent:
         return f"it {SILENT}"
     if visit.ping.startswith("DENIED"):
-        return "protected mode refuses clients of other hosts"
+        return "protected mode refuses remote clients"
     answering = checkup.by_id(visit.run_id) if visit.run_id else None
     if answering is None or answering.seen is None:
         return _unknown_server(checkup, address, announced, visit)
@@ -154,7 +154,7 @@ def announce_differs(checkup: Checkup) -> Iterator[Issue]:
                 fix = "fix replication-auth first: after a disconnect, this replica could not authenticate again"
             yield Issue(
                 node.name,
-                f"replica-announce-ip is {configured}, and {primary.name} lists {listed(listed_there) or 'no address'} "
+                f"replica-announce-ip is {configured}, but {primary.name} lists {listed(listed_there) or 'no address'} "
                 "(INFO replication)",
                 fix,
                 why="The setting has no effect before the next connection to the primary. Until then, Sentinels and clients "
@@ -168,9 +168,10 @@ def _unannounced(checkup: Checkup) -> Iterator[Issue]:
         if announcing := announcing_peers(checkup, node):
             yield Issue(
                 node.name,
-                f"replica-announce-ip is empty, and set on {listed(announcing)} (CONFIG GET)",
+                f"replica-announce-ip is empty here, but set on {listed(announcing)} (CONFIG GET)",
                 announce_fix(checkup, "announce-differs", node),
-                why="As a replica it is known by the address that a NAT shows, which a failover can change. Then clients "
+                why="As a replica, this server is listed under its NAT address, which can change in a "
+                "failover. Then clients "
                 "and Sentinels are sent to a wrong address.",
             )
 
@@ -199,12 +200,12 @@ def _cluster_differs(checkup: Checkup) -> Iterator[Issue]:
             owner.name if owner else node_id,
             f"{evidence} (CLUSTER NODES){wanted}",
             (
-                "nodes with an old address cannot reach this one: open its bus port to them. Where one node has several "
+                "nodes with an old address cannot reach this node: open its bus port to them. If a node has several "
                 "addresses, announce one that all others reach",
                 explain_command("announce-differs"),
             ),
             about=(*addresses, *([owner] if owner else [])),
-            why="Nodes have different addresses for this one, and send clients to them. Nodes with a wrong address do not "
+            why="Nodes have different addresses for this node, and send clients there. Nodes with a wrong address do not "
             "notice if it fails or comes back.",
         )
 
@@ -218,7 +219,7 @@ def announce_shared(checkup: Checkup) -> Iterator[Issue]:
             owners[handout.address][owner.name] = None
     for address, names in owners.items():
         if len(names) > 1:
-            yield _shared(address, listed(names), "handed out for each of them")
+            yield _shared(address, listed(names), "advertised for each of these nodes")
     for node, view in checkup.servers:
         for address, count in Counter(line.address for line in view.replicas).items():
             if count > 1 and len(owners[address]) < 2:
@@ -233,6 +234,6 @@ def _shared(address: Address, subject: str, evidence: str) -> Issue:
     return Issue(
         subject,
         f"{address}: {evidence}",
-        "give each its own address and port: cluster-announce-ip and -port, replica-announce-ip and -port, or "
+        "give each node its own address and port: cluster-announce-ip and -port, replica-announce-ip and -port, or "
         "sentinel announce-ip and announce-port, as the NAT or the containers publish them",
     )

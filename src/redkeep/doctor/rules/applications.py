@@ -38,8 +38,8 @@ def application_errors(checkup: Checkup) -> Iterator[Issue]:
             yield _error_issue(
                 node,
                 f"MOVED: {count} of {commands} commands were sent to the wrong server",
-                "An application uses a client that does not know Clusters: it gets this error for most of its keys.",
-                "switch its client library to its Cluster mode (RedisCluster, ClusterClient, redis-cli -c)",
+                "An application uses a client without Cluster support, and gets this error for most of its keys.",
+                "switch the client library to Cluster mode (RedisCluster, ClusterClient, redis-cli -c)",
             )
         if cut := number(view.info.get("client_output_buffer_limit_disconnections")):
             yield from _slow_readers(checkup, node, view, cut)
@@ -72,8 +72,9 @@ def _slow_readers(checkup: Checkup, node: Node, view: NodeView, count: int) -> I
     larger = max(128, number(limit) * 4 // 1024**2)
     yield Issue(
         node.name,
-        f"{count} clients were cut off, since they read too slowly (client_output_buffer_limit_disconnections of INFO); "
-        f"the limit of subscribers is {number(limit) // 1024**2} MiB",
+        f"{count} clients were disconnected because they read too slowly "
+        "(client_output_buffer_limit_disconnections of INFO); "
+        f"the limit for subscribers is {number(limit) // 1024**2} MiB",
         (
             "raise the output buffer limit for subscribers, and find out why the application reads slowly:",
             cli(
@@ -111,7 +112,7 @@ _BLOCKED_S = 1.0
 
 #: Alternatives to commands whose run time grows with the number of keys or elements.
 _ALTERNATIVES = {
-    "KEYS": "SCAN, which takes a part at a time",
+    "KEYS": "SCAN, which reads keys in batches",
     "SMEMBERS": "SSCAN",
     "HGETALL": "HSCAN, or HMGET with the fields that are needed",
     "DEL": "UNLINK, which frees the memory in the background",
@@ -131,7 +132,7 @@ def slow_commands(checkup: Checkup) -> Iterator[Issue]:
             continue
         yield Issue(
             node.name,
-            f"{name} held up all other clients for {total:.1f} s in the last {duration(_RECENT_S)}: {len(calls)} "
+            f"{name} blocked all other clients for {total:.1f} s in the last {duration(_RECENT_S)}: {len(calls)} "
             f"time{'s' if len(calls) > 1 else ''}, up to {max(c.seconds for c in calls) * 1000:.0f} ms, from "
             f"{listed(dict.fromkeys(c.host for c in calls))} (SLOWLOG GET)",
             _slow_command_fix(checkup, node, name),
@@ -156,7 +157,8 @@ def data_flushed(checkup: Checkup) -> Iterator[Issue]:
         )
         yield Issue(
             node.name,
-            f"all keys were deleted, {by}; {details.flushes} times since it started (INFO commandstats, CLIENT LIST, "
+            f"all keys were deleted, {by}; {details.flushes} times since the server started (INFO "
+            "commandstats, CLIENT LIST, "
             "SLOWLOG)",
             _flush_fix(checkup, node),
             severity="info" if view.keys else "error",
@@ -166,13 +168,13 @@ def data_flushed(checkup: Checkup) -> Iterator[Issue]:
 def _flush_fix(checkup: Checkup, node: Node) -> Fix:
     if checkup.spec:
         return (
-            "if they are needed, restore a backup (redkeep restore). To deny flushes to applications: application: {deny: "
-            "[flushall, flushdb]} in the deployment file, then redkeep apply",
+            "if you need the keys, restore a backup (redkeep restore). To deny flushes to applications: application: {deny: "
+            "[flushall, flushdb]} in the deployment file, then run redkeep apply",
             Command("redkeep backup list"),
         )
     return (
-        "if they are needed, do not restart the server; redkeep explain data-flushed shows how they come back. To refuse it "
-        "to applications from now on:",
+        "if you need the keys, do not restart the server: redkeep explain data-flushed shows how to recover them. "
+        "To deny flushes to applications from now on:",
         cli(checkup, node, "ACL", "SETUSER", "default", "-flushall", "-flushdb"),
         save_users(checkup, node),
     )
@@ -181,9 +183,9 @@ def _flush_fix(checkup: Checkup, node: Node) -> Fix:
 def _slow_command_fix(checkup: Checkup, node: Node, name: str) -> Fix:
     better = _ALTERNATIVES.get(name, "smaller portions of the data")
     if name != "KEYS" or checkup.spec:
-        return f"let the application use {better}"
+        return f"change the application to use {better}"
     return (
-        f"let the application use {better}. To refuse {name} until then:",
+        f"change the application to use {better}. To refuse {name} until then:",
         cli(checkup, node, "ACL", "SETUSER", "default", "-keys"),
         save_users(checkup, node),
     )
@@ -233,9 +235,9 @@ def _allow_fix(checkup: Checkup, node: Node, denial: AclLogEntry, commands: list
     words = ", ".join(f'"{word}"' for word in dict.fromkeys((*current.allow, *commands)))
     denied = [word for word in commands if word in current.deny]
     return (
-        "if the application needs it, write into the deployment file, and run redkeep apply:",
+        "if the application needs this access, add this to the deployment file, and run redkeep apply:",
         f"application: {{allow: [{words}]}}",
-        *([f"and take {', '.join(denied)} out of deny:"] if denied else []),
+        *([f"and remove {', '.join(denied)} from deny:"] if denied else []),
     )
 
 

@@ -54,7 +54,7 @@ def _not_created(checkup: Checkup, nodes: list[tuple[Node, NodeView]]) -> Issue:
     full = [f"{n} ({v.keys} keys)" for n, v in nodes if v.keys]
     fix: Fix
     if len(nodes) < _MIN_PRIMARIES:
-        fix = f"name all nodes, and this prints the command that joins them: redkeep check {' '.join(addresses)} OTHER ..."
+        fix = f"name all nodes to get the command that joins them: redkeep check {' '.join(addresses)} OTHER ..."
     elif full:
         fix = (
             f"first save the data of {listed(full)}: only empty nodes can be joined",
@@ -64,7 +64,7 @@ def _not_created(checkup: Checkup, nodes: list[tuple[Node, NodeView]]) -> Issue:
         replicas = len(nodes) // _MIN_PRIMARIES - 1
         more = ("--cluster-replicas", str(replicas)) if replicas else ()
         fix = (
-            "join them (it shows its plan and asks):",
+            "join them (the command shows its plan and asks first):",
             cluster_cli(checkup, first, "create", *addresses[1:], *more),
         )
     return Issue(
@@ -91,7 +91,7 @@ def _with_owner_down(cluster: Cluster) -> dict[str, list[int]]:
 def _cover_fix(checkup: Checkup, cluster: Cluster) -> Fix:
     """``--cluster fix`` gives a slot to the primary that has its keys. It does not search other servers for them."""
     if len(clusters(checkup)) > 1:
-        return "first see which nodes belong together, as foreign-node says: they may have the keys of these slots"
+        return "first check which nodes belong together (see foreign-node): they may have the keys of these slots"
     down = [
         i
         for i, lines in cluster.lines.items()
@@ -99,8 +99,8 @@ def _cover_fix(checkup: Checkup, cluster: Cluster) -> Fix:
     ]
     if down:
         return (
-            f"first start {listed(cluster.name(i) for i in down)}, which may have the keys of these slots: once others own "
-            "them, it deletes them when it comes back"
+            f"first start {listed(cluster.name(i) for i in down)}, which may have the keys of these slots. If the slots get "
+            "a new owner first, the old owner deletes these keys when it returns"
         )
     # servers with keys that are neither a primary here nor the replica of one
     holders = []
@@ -110,11 +110,14 @@ def _cover_fix(checkup: Checkup, cluster: Cluster) -> Fix:
             holders.append(f"{node} ({view.keys} keys)")
     if holders:
         return (
-            f"first save the data of {listed(holders)}: they may be the keys of these slots, and no primary of this Cluster "
+            f"first save the data of {listed(holders)}: it may contain the keys of these slots, and no "
+            "primary of this Cluster "
             "has them",
             explain_command("slots-uncovered"),
         )
-    return "a primary that has keys of a slot gets it:", cluster_cli(checkup, cluster.members[0][0], "fix")
+    return "assign each slot to the primary that has its keys:", cluster_cli(
+        checkup, cluster.members[0][0], "fix"
+    )
 
 
 def _owner_down_fix(checkup: Checkup, cluster: Cluster, owner: str) -> Fix:
@@ -170,18 +173,19 @@ def slots_disputed(checkup: Checkup) -> Iterator[Issue]:
     for cluster in clusters(checkup):
         for slots, holders in _disputes(cluster):
             evidence = "; ".join(
-                f"{listed(cluster.name(o) for o in owners) if any(owners) else 'no node'} owns them for {listed(nodes)}"
+                f"{listed(cluster.name(o) for o in owners) if any(owners) else 'no node'} owns them "
+                f"according to {listed(nodes)}"
                 for owners, nodes in holders
             )
             yield Issue(
                 slots_text(slots),
                 f"{evidence} (CLUSTER NODES)",
                 (
-                    "see which of them has the keys, since the other one's are deleted when they agree again:",
+                    "check which node has the keys, because the other node deletes its keys when the conflict ends:",
                     cluster_cli(
                         checkup, cluster.members[0][0], "call", "CLUSTER", "COUNTKEYSINSLOT", str(slots[0])
                     ),
-                    "then open the bus between them; if it stays:",
+                    "then open the bus between the nodes. If the conflict remains:",
                     explain_command("slots-disputed"),
                 ),
             )
@@ -233,11 +237,12 @@ def _epoch_fix(checkup: Checkup, cluster: Cluster, nodes: list[Node]) -> Fix:
     )
     if slots := contested_slots(cluster, first) + contested_slots(cluster, last):
         return (
-            f"first save the keys of {slots} slots that another node claims, too: one side deletes its own when they are "
+            f"first save the keys of {slots} slots that another node claims, too: one side deletes its "
+            "keys when the nodes are "
             "connected",
             explain_command("slots-disputed"),
         )
-    return "open the bus ports between them, and introduce them again:", meet(
+    return "open the bus ports between the nodes, and introduce them again:", meet(
         checkup, cluster, nodes[0], last
     )
 
@@ -264,12 +269,15 @@ def slots_unbalanced(checkup: Checkup) -> Iterator[Issue]:
             command = cluster_cli(checkup, cluster.members[0][0], "rebalance", *empty)
             # do not move keys to a primary without a replica
             fix = (
-                (f"first give {listed(unreplicated)} a replica; without it, among the others:", command)
+                (
+                    f"first give {listed(unreplicated)} a replica. To rebalance only the other primaries:",
+                    command,
+                )
                 if unreplicated
                 else command
             )
             yield Issue(
                 listed(outliers),
-                f"slots: {evidence}; the average of those that serve any is {average:.0f} (CLUSTER NODES)",
+                f"slots: {evidence}; the average of primaries with slots is {average:.0f} (CLUSTER NODES)",
                 Command("redkeep reshard --rebalance") if checkup.spec else fix,
             )

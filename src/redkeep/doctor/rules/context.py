@@ -42,7 +42,7 @@ def accepted_reason(rule: str, spec: Spec | None) -> str:
     no_password = f"{file} says auth: none, with allow_from" if spec.auth == "none" else ""
     limited = f"{file} limits who may connect (allow_from)" if spec.allow_from else risk
     clear_text = f"{file} says tls: false" if spec.tls is False else limited
-    here = f"{file} says hosts: [local], and apply does not change this machine" if spec.is_local else ""
+    here = f"{file} says hosts: [local], and apply does not change this computer" if spec.is_local else ""
     return {
         "colocated-replica": one_host,
         "host-majority": f"{file} has two hosts" if len(spec.hosts) == 2 else one_host,

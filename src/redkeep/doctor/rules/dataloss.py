@@ -56,7 +56,11 @@ def meet_risk(node: Node) -> str:
         return "it could not be asked"
     if others := len(view.cluster.nodes) - 1:
         return f"it knows {others} other nodes, and both Clusters would become one"
-    return f"it has {view.keys} keys, and deletes those whose slots others own" if view.keys else ""
+    return (
+        f"it has {view.keys} keys, and would delete the keys in slots that other nodes own"
+        if view.keys
+        else ""
+    )
 
 
 def contested_slots(cluster: Cluster, node_id: str) -> int:

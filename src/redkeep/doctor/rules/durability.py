@@ -61,13 +61,13 @@ def _restart_issues(checkup: Checkup, persists: Callable[[Node], bool], template
 
 
 def _restart_fix(checkup: Checkup, nodes: list[Node]) -> tuple[str, ...]:
-    delay = "RestartSec=60 in its unit, where Sentinel or Cluster promotes a replica meanwhile"
+    delay = "set RestartSec=60 in its unit, so that Sentinel or Cluster (if used) can promote a replica first"
     if checkup.spec is not None:
-        return (f"persistence: aof in the deployment file, then redkeep apply; or {delay}",)
+        return (f"set persistence: aof in the deployment file, then run redkeep apply. Or {delay}",)
     disks = {n.name: n.process.disk for n in nodes if n.process and n.process.disk}
     full = [n.name for n in nodes if n.seen and n.name in disks and disks[n.name].free < 2 * n.seen.memory]
     if full:
-        return (f"{delay}; or appendonly yes, when there is room on the disk of {listed(full)}",)
+        return (f"{delay}. Or set appendonly yes when there is space on the disk of {listed(full)}",)
     return (*(_enable_aof(checkup, n) for n in nodes), f"or {delay}")
 
 
@@ -145,7 +145,7 @@ def write_safety(checkup: Checkup) -> Iterator[Issue]:
         yield Issue(
             listed(nodes),
             evidence,
-            (*_safety_fix(checkup, nodes), "for single writes: WAIT 1 100 after them"),
+            (*_safety_fix(checkup, nodes), "to protect a single write, send WAIT 1 100 after it"),
             why="Replicas get a write some milliseconds after it was confirmed. If the primary fails in between, the write "
             f"is lost. A primary that is cut off from the others confirms writes {cut_off}, and all of them are lost.",
         )
@@ -167,12 +167,13 @@ def _safety_fix(checkup: Checkup, nodes: list[Node]) -> tuple[str, ...]:
     groups = [[node, *(n for n, _ in checkup.replicas_of(node))] for node in nodes]
     if min(map(len, groups)) < _MIN_SHARD_SIZE:
         return (
-            "nothing to set with one replica: min-replicas-to-write 1 stops all writes whenever it restarts, and after a "
+            "nothing to set with one replica: min-replicas-to-write 1 stops all writes whenever the "
+            "replica restarts, and after a "
             "failover until the old primary is back. With a second replica it is safe",
         )
     if checkup.spec:
         return (
-            "if that matters more than writes while replicas are down: settings: {min-replicas-to-write: 1} in the "
+            "if writes may stop while replicas are down, set settings: {min-replicas-to-write: 1} in the "
             "deployment file",
         )
     servers = [node for group in groups for node in group]
@@ -248,14 +249,16 @@ def _drift_origin(node: Node, diffs: list[Difference], edited: datetime | None) 
 def _drift_fix(checkup: Checkup, nodes: list[Node], drift: _Drift) -> str:
     """Returns advice but no command, because the difference may be intended."""
     if checkup.spec:
-        return "redkeep apply sets it as the deployment file says; to keep what runs, write it there first"
+        return "redkeep apply restores the values of the deployment file. To keep the running values, add them there first"
     view = nodes[0].seen
     if drift.edited and view and set(drift.names) <= immutable_settings(view.engine):
-        return "only a start reads these: restart it, replicas first and never a primary before a failover"
-    keep = "CONFIG REWRITE keeps what runs"
+        return "these settings need a restart. Restart replicas first, and a primary only after a failover"
+    keep = "CONFIG REWRITE saves the running values"
     if set(drift.names) & _PERSISTENCE:
         keep += ", even if that means weaker persistence: compare appendonly and save first"
-    return f"decide which is right. {keep}; CONFIG SET restores a value from the file, on {listed(nodes)}"
+    return (
+        f"decide which value is right. {keep}; CONFIG SET restores a value from the file, on {listed(nodes)}"
+    )
 
 
 _PERSISTENCE = frozenset({"appendonly", "save"})
@@ -278,9 +281,10 @@ def backup_overdue(checkup: Checkup) -> Iterator[Issue]:
         old = f"the newest verified backup is {duration(age)} old"
         yield Issue(
             "deployment",
-            f"{old if checkup.backup.snapshot else 'none is verified yet'}; the file wants one every {duration(interval)}",
+            f"{old if checkup.backup.snapshot else 'no backup is verified yet'}; the file requires one "
+            f"every {duration(interval)}",
             (
-                "Take one now; if it fails, it says why:",
+                "Take a backup now. If it fails, the command shows why:",
                 Command(f"redkeep backup now -f {shlex.quote(checkup.target)}"),
             ),
         )
@@ -295,7 +299,7 @@ def backup_overdue(checkup: Checkup) -> Iterator[Issue]:
 def backup_unproven(checkup: Checkup) -> Iterator[Issue]:
     since = checkup.backup.unproved if checkup.backup else None
     if since is not None and (age := checkup.time.timestamp() - since) > _MAX_UNVERIFIED_S:
-        evidence = f"the writes that were stored in the last {duration(age)} were never loaded to prove them"
+        evidence = f"the writes stored in the last {duration(age)} were never verified by loading them"
         yield Issue("deployment", evidence, f"see the log on the hosts: journalctl -u {_unit(checkup)}")
 
 

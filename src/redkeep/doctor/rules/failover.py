@@ -38,7 +38,7 @@ def primary_cannot_rejoin(checkup: Checkup) -> Iterator[Issue]:
         if all(
             successor is primary for primary, successor in pairs
         ):  # its replicas usually have the same settings
-            refusing = "its replicas could not be asked, and it would refuse this itself"
+            refusing = "its replicas could not be asked, but the server itself would refuse this login"
         yield Issue(
             listed(primaries),
             f"{login_words} (CONFIG GET masterauth); {refusing}: {reason}",
@@ -59,7 +59,7 @@ def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> str | tuple[
     if checkup.spec or any(not n.setting("port") for n in nodes):
         return set_on_each(checkup, nodes, "masterauth", "PASSWORD")
     return (
-        "give it the password of its primary (here from REDISCLI_AUTH):",
+        "give the server the password of its primary (read from REDISCLI_AUTH):",
         *(
             Command(
                 f'{cli(checkup, node, "CONFIG", "SET", "masterauth")} "$REDISCLI_AUTH" && '
@@ -81,10 +81,10 @@ def replication_broken(checkup: Checkup) -> Iterator[Issue]:
         # the primary has accepted it, and sends nothing yet (repl-diskless-sync-delay)
         waits = any(ln.address.port == port and ln.state in ("wait_bgsave", "send_bulk") for ln in lines)
         if view.syncing or waits:
-            evidence = "a full copy is being made"
+            evidence = "a full sync is running"
             fix = (
-                f"wait, and look at master_sync_left_bytes: {cli(checkup, node, 'INFO', 'replication')}; if it begins again "
-                "and again, the primary's client-output-buffer-limit for replicas or repl-timeout is too small"
+                f"wait, and watch master_sync_left_bytes: {cli(checkup, node, 'INFO', 'replication')}. If the sync keeps "
+                "restarting, the primary's client-output-buffer-limit for replicas or repl-timeout is too small"
             )
         else:
             evidence, fix = f"its primary {view.primary}: {_primary_state(checkup, node, view)}", ""
@@ -112,7 +112,7 @@ def _primary_state(checkup: Checkup, node: Node, view: NodeView) -> str:
         primary_visit = checkup.visit(primary)
         if primary_visit and node.setting("tls-replication") == ("no" if primary_visit.tls else "yes"):
             only, off = ("only TLS", "no") if primary_visit.tls else ("no TLS", "yes")
-            return f"it takes {only} there, and tls-replication is {off}"
+            return f"it accepts {only} there, but tls-replication is {off}"
         return "it is up, but the link is down: check that the replica can reach its port, and read the log"
     visit = checkup.visits.get(view.primary) if view.primary else None
     if visit is None or visit.outcome == "untried":
@@ -143,11 +143,11 @@ def _link_fix(checkup: Checkup, node: Node) -> Fix:
         return "fix replication-auth; the replica then reconnects within a second"
     if primary is not None and primary.seen is not None:
         return (
-            f"let {node.host} through to {address}, and read the replica's log; if copies begin again and again, the "
+            f"allow {node.host} to connect to {address}, and read the replica's log. If the sync keeps restarting, the "
             "primary's client-output-buffer-limit for replicas is too small"
         )
     return (
-        f"start the server at {address}, or let {node.host} through to it; if it is gone for good, promote the replica with "
+        f"start the server at {address}, or allow {node.host} to connect. If it is gone for good, promote the replica with "
         "the highest master_repl_offset (INFO replication)"
     )
 
@@ -161,7 +161,7 @@ def replication_auth(checkup: Checkup) -> Iterator[Issue]:
             continue
         if reason := _login_error(checkup, node):
             state = (
-                "the present link still works, but it cannot be opened again"
+                "the current link still works, but a reconnect would fail"
                 if view.link_up
                 else "the link is down"
             )
@@ -211,10 +211,10 @@ def _sentinel_auth_issues(checkup: Checkup) -> Iterator[Issue]:
         by_name = {sentinel.name: sentinel for sentinel, _, _ in refusals}
         yield Issue(
             listed(by_name),
-            f"these Sentinels cannot log in to {listed(other for _, other, _ in refusals)}: no good answer for "
+            f"these Sentinels cannot log in to {listed(other for _, other, _ in refusals)}: no valid reply for "
             f"{max(seconds for _, _, seconds in refusals)} s (last-ok-ping-reply of SENTINEL MASTER {name})",
             (
-                "tell them the password of the servers (here from REDISCLI_AUTH; a user of its own needs auth-user):",
+                "give the Sentinels the servers' password (read from REDISCLI_AUTH; a named user also needs auth-user):",
                 *(
                     Command(
                         f'{cli(checkup, sentinel, "SENTINEL", "SET", name, "auth-pass")} "$REDISCLI_AUTH"'
@@ -256,7 +256,8 @@ def failover_blocked(checkup: Checkup) -> Iterator[Issue]:
         if missing:
             yield Issue(
                 listed(nodes),
-                f"no command {listed(c.upper() for c in missing)} (COMMAND INFO): renamed, and the Sentinels were not told",
+                f"no command {listed(c.upper() for c in missing)} (COMMAND INFO): renamed, and the "
+                "Sentinels still use the old name",
                 rename_fix(checkup, nodes, missing),
                 about=tuple(nodes),
             )
@@ -266,7 +267,7 @@ def failover_blocked(checkup: Checkup) -> Iterator[Issue]:
         yield Issue(
             name,
             f"{listed(tilted)}: TILT mode (INFO sentinel)",
-            "wait 30 s and check again. If it comes back: let chrony set the clock (timedatectl), and see whether the "
+            "wait 30 s and check again. If TILT returns, sync the clock with chrony (timedatectl), and check whether the "
             "host is overloaded (uptime)",
             why="Their clock jumped, or they were blocked for two seconds or longer. They start no failover for 30 s.",
         )
@@ -309,7 +310,7 @@ def _add_replica(checkup: Checkup, primary: Node, down: bool) -> str:
     if down:
         return "start the replica again; if it is gone for good, add another one"
     if checkup.spec is not None:
-        return "write replicas: 1 (or more) into the deployment file, then redkeep apply"
+        return "write replicas: 1 (or more) into the deployment file, then run redkeep apply"
     view = primary.seen
     if view and view.cluster:
         return (
@@ -337,7 +338,7 @@ def no_eligible_replica(checkup: Checkup) -> Iterator[Issue]:
         ]
         yield Issue(
             primary.name,
-            f"every replica is barred from promotion: {evidence}",
+            f"no replica can be promoted: {evidence}",
             set_and_save(checkup, linked[0][0], linked[0][1].setting, linked[0][1].value)
             if linked
             else "fix the link first (see replication-broken)",
@@ -358,7 +359,7 @@ def replication_not_persisted(checkup: Checkup) -> Iterator[Issue]:
         if written and " ".join(written[-1].split()) == running:
             continue
         if written:
-            grouped[f"its file says replicaof {written[-1]}, and it follows {view.primary}"].append(node)
+            grouped[f"its file says replicaof {written[-1]}, but it follows {view.primary}"].append(node)
         elif process.config_file:
             grouped["its file has no replicaof"].append(node)
         elif not process.supervisor:  # a supervisor may start it with --replicaof
@@ -370,5 +371,5 @@ def replication_not_persisted(checkup: Checkup) -> Iterator[Issue]:
             f"{evidence} ({files or 'INFO server: config_file'}), role slave (INFO replication)",
             cli(checkup, nodes[0], "CONFIG", "REWRITE") + same_on(nodes[1:])
             if files
-            else "give it a file of its own that it may write, start it with that, then REPLICAOF and CONFIG REWRITE",
+            else "start the server with its own writable configuration file, then run REPLICAOF and CONFIG REWRITE",
         )

@@ -69,7 +69,7 @@ def explain_command(topic: str) -> Command:
 def set_and_save(checkup: Checkup, node: Node, name: str, value: str) -> str:
     """Returns a fix that changes a setting at run time and in the file. In Redkeep deployments, ``apply`` does that."""
     if node.seen is not None and not node.seen.config:
-        return f"{name} {value} where this server is configured (this user may not use CONFIG)"
+        return f"set {name} {value} in this server's configuration (this user may not use CONFIG)"
     if checkup.spec is not None:
         return f"redkeep apply sets it again; by hand: {cli(checkup, node, 'CONFIG', 'SET', name, value)}"
     line = f"{cli(checkup, node, 'CONFIG', 'SET', name, value)} && {cli(checkup, node, 'CONFIG', 'REWRITE')}"
@@ -95,7 +95,7 @@ def save_users(checkup: Checkup, node: Node) -> Command:
 
 def same_on(others: Sequence[Node]) -> str:
     """``; the same on b, c``, or nothing."""
-    return f"; the same on {listed(others)}" if others else ""
+    return f"; do the same on {listed(others)}" if others else ""
 
 
 def on_host(checkup: Checkup, node: Node, command: str) -> Command:
@@ -148,7 +148,7 @@ def start_advice(checkup: Checkup, addresses: Iterable[Address]) -> str:
             (stopped if visit and visit.outcome == "refused" else other).append(address)
     parts = []
     if off:
-        parts.append(f"switch host {listed(off)} on, or let this machine through to it")
+        parts.append(f"switch host {listed(off)} on, or let this computer connect to it")
     if unknown:
         parts.append(
             f"correct the name {listed(unknown)}, or add it to DNS or /etc/hosts of every host; an IP address works as well"
@@ -157,11 +157,11 @@ def start_advice(checkup: Checkup, addresses: Iterable[Address]) -> str:
         known = all(any(h == a.host and v.seen for h, v in checkup.hosts.items()) for a in stopped)
         bind = "" if known else " (if it runs, add this address to its bind setting)"
         parts.append(
-            f"start the server at {listed(stopped)}: its host is up, and nothing listens there{bind}"
+            f"start the server at {listed(stopped)}: its host is up, but nothing listens there{bind}"
         )
     if hanging:
         parts.append(
-            f"restart the server at {listed(hanging)}: it accepts connections and answers nothing. Its log and "
+            f"restart the server at {listed(hanging)}: it accepts connections but does not reply. Its log and "
             "dmesg may say why"
         )
     if other:
@@ -176,12 +176,12 @@ def announce_fix(checkup: Checkup, rule: str, owner: Node | None) -> tuple[str, 
     if checkup.spec is not None:
         return "check private: and public: in the deployment file, then:", Command("redkeep apply")
     if owner is not None and reachable_address(checkup, owner):
-        return "let it announce another address, which is reverted if its peers lose contact:", fix_command(
+        return "announce a different address. The change is reverted if its peers lose contact:", fix_command(
             checkup
         )
-    return "redkeep check with the address that clients shall use can change this; by hand:", explain_command(
-        rule
-    )
+    return (
+        "to fix this automatically, run redkeep check with the address that clients should use. By hand:"
+    ), explain_command(rule)
 
 
 def fix_command(checkup: Checkup) -> Command:
@@ -213,7 +213,8 @@ def new_password(checkup: Checkup, is_open: bool = False) -> tuple[str, ...]:
     servers, sentinels = [n for n, _ in checkup.servers], [n for n, _ in checkup.sentinels]
     if any(v.engine.version.major < 6 for _, v in checkup.servers):
         return (
-            "all at once: requirepass and masterauth of every server, auth-pass of the Sentinels, the applications",
+            "change all at once: requirepass and masterauth on every server, auth-pass on the "
+            "Sentinels, and the applications",
         )
     client = loop_cli(checkup, servers)
     with_aclfile = [n for n in servers if n.setting("aclfile")]
@@ -233,7 +234,9 @@ def new_password(checkup: Checkup, is_open: bool = False) -> tuple[str, ...]:
         for name in dict.fromkeys(e.name for _, v in checkup.sentinels for e in v.monitored):
             prefix = f"{sentinel} SENTINEL SET {shlex.quote(name)}"
             lines += shell_loop(sentinels, f"{prefix} auth-user default; {prefix} auth-pass $NEW")
-    lines.append("give the applications this password, with the user name default; when all of them have it:")
+    lines.append(
+        "give the applications this password, with the user name default. When all applications use it:"
+    )
     # use a single connection: the next one would need the new password
     last = "ACL SETUSER default resetpass >%s\\n"
     lines += shell_loop(with_aclfile, f"printf '{last}ACL SAVE\\n' $NEW | {client}")

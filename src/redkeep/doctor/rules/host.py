@@ -102,7 +102,7 @@ def swapping(checkup: Checkup) -> Iterator[Issue]:
             yield Issue(
                 machine.name,
                 f"swapped out: {shown} (VmSwap in /proc/PID/status); vm.swappiness {swappiness}",
-                "more memory for the host, or fewer servers on it; then sysctl -w vm.swappiness=1",
+                "add memory to the host or run fewer servers on it, then run sysctl -w vm.swappiness=1",
             )
 
 
@@ -148,8 +148,8 @@ def file_limit(checkup: Checkup) -> Iterator[Issue]:
         yield Issue(
             listed(nodes),
             f"{files} open files allowed (/proc/PID/limits), so maxclients is {lowered} (CONFIG GET) instead of {asked}",
-            f"LimitNOFILE={asked + _RESERVED_FDS} or more in {unit} (systemctl edit), or ulimit -n before its start; "
-            "then restart it, replicas first",
+            f"set LimitNOFILE={asked + _RESERVED_FDS} or more in {unit} (systemctl edit), or raise ulimit -n, "
+            "then restart the servers, replicas first",
         )
 
 
@@ -160,7 +160,7 @@ def clocks(checkup: Checkup) -> Iterator[Issue]:
         yield Issue(
             skew.fast,
             f"{skew} (date on both)",
-            f"timedatectl set-ntp true (or chrony) on {skew.fast} and {skew.slow}, and look at timedatectl",
+            f"run timedatectl set-ntp true (or chrony) on {skew.fast} and {skew.slow}, then check timedatectl",
         )
 
 
@@ -178,10 +178,10 @@ def disk_low(checkup: Checkup) -> Iterator[Issue]:
             if disk.free < needed:
                 yield Issue(
                     machine.name,
-                    f"{human(disk.free)} are free of the {human(disk.size)} below {disk.folder}; the next snapshots or "
+                    f"{human(disk.free)} of {human(disk.size)} are free in {disk.folder}; the next snapshots or "
                     f"rewrites of {listed(n for n, _, _ in users)} may take {human(needed)}",
                     (
-                        "take a larger disk, or remove what is not the servers' own (they need dump.rdb, appendonlydir and "
+                        "use a larger disk, or delete other files (the servers need dump.rdb, appendonlydir and "
                         "nodes.conf). The largest files:",
                         Command(f"du -xah {shlex.quote(disk.folder)} | sort -h | tail"),
                     ),
@@ -202,24 +202,24 @@ def not_supervised(checkup: Checkup) -> Iterator[Issue]:
         elif process.starts_at_boot is False:
             evidence = f"{process.supervisor} is not enabled (systemctl is-enabled)"
         elif process.supervisor == "bin/supervise":
-            evidence = "bin/supervise restarts it after a crash, and nothing starts it after a reboot"
+            evidence = "bin/supervise restarts it after a crash, but nothing starts it after a reboot"
             host = checkup.hosts.get(node.host)
             no_systemd = host and host.seen and not host.seen.systemd
-            accepted = "the host has no systemd that may be used" if no_systemd else ""
+            accepted = "the host has no usable systemd" if no_systemd else ""
         else:
             continue
-        gap = "with RestartSec= above the time of a failover, so that no old primary comes back first"
-        fix = f"a systemd unit for it: Restart=always, {gap}; then systemctl enable --now UNIT"
+        gap = "with RestartSec= longer than a failover, so that an old primary does not return too early"
+        fix = f"create a systemd unit: Restart=always, {gap}. Then run systemctl enable --now UNIT"
         if checkup.spec:
             fix = Command("redkeep apply")
         elif (unit := process.supervisor).endswith(".service"):
-            fix = f"systemctl edit {unit}: [Service] Restart=always, {gap}; then systemctl enable {unit}"
+            fix = f"systemctl edit {unit}: [Service] Restart=always, {gap}. Then run systemctl enable {unit}"
         groups[evidence, accepted, fix].append(node)
     for (evidence, accepted, fix), nodes in groups.items():
         yield Issue(
             listed(nodes),
             evidence,
-            "redkeep apply on a host with systemd" if accepted else fix,
+            "run redkeep apply on a host with systemd" if accepted else fix,
             accepted=accepted,
         )
 
@@ -265,39 +265,42 @@ def _after_patches(
     ended = end_of_distribution(facts.system, facts.system_version) if facts else None
     if facts and ended and ended <= checkup.time.date():
         distribution = f"{facts.system} {facts.system_version} ended on {ended}"
-        return {**problems, f"and so has its distribution: {distribution}": None}, ""
+        return {**problems, f"the distribution is no longer supported: {distribution}": None}, ""
     if package.fixes is None:
         return (
             problems,
-            f"{package.name} {package.version} is the distribution's, which backports security fixes",
+            f"{package.name} {package.version} comes from the distribution, which backports security fixes",
         )
     open_flaws = {p: f for p, f in problems.items() if f and f.id not in package.fixes}
     if open_flaws:
         return {
-            f"{p}, and not in the changelog of {package.name} {package.version}": f
+            f"{p}, but is not in the changelog of {package.name} {package.version}": f
             for p, f in open_flaws.items()
         }, ""
     named = [f.id for f in problems.values() if f]
     proof = f", and its changelog names {listed(named)}" if named else ""
-    return problems, f"{package.name} {package.version} is the distribution's, which sends fixes{proof}"
+    return (
+        problems,
+        f"{package.name} {package.version} comes from the distribution, which provides fixes{proof}",
+    )
 
 
 def _upgrade_fix(engine: Engine, package: Package | None) -> str:
-    order = "replicas first, then a switchover, the old primary last; keep a snapshot from before"
+    order = "replicas first, then a switchover, the old primary last. Take a snapshot before you start"
     if package and is_distro_package(package):
         return (
-            f"apt-get install --only-upgrade {package.name} (or dnf update), which restarts the server at once: on the "
-            "replicas' hosts first, then a switchover, then on the old primary's; keep a snapshot from before"
+            f"apt-get install --only-upgrade {package.name} (or dnf update) restarts the server at once. Take a snapshot, "
+            "upgrade the replicas' hosts, do a switchover, then upgrade the old primary's host"
         )
     newer = (
-        "a maintained line of Valkey or Redis"
+        "a maintained release series of Valkey or Redis"
         if engine.flavor == "redis"
-        else "the last release of a maintained line"
+        else "the latest release of a maintained series"
     )
     meanwhile = (
         "for users that need no scripts: ACL SETUSER NAME -@scripting"
         if engine.version.major >= 6
-        else "where no script is needed: rename-command, in its file, for EVAL and EVALSHA"
+        else "if you need no scripts, disable EVAL and EVALSHA with rename-command"
     )
     return f"upgrade to {newer}: {order}. Until then, {meanwhile}"
 

@@ -47,7 +47,7 @@ _FIX = (
 def signs_of_intrusion(checkup: Checkup) -> Iterator[Issue]:
     for node, view in checkup.servers:
         unknown = [name for name in node.details.modules if name.lower() not in _MODULES]
-        module = f"module {listed(unknown)} is loaded (MODULE LIST), which no known vendor ships; a module runs any code"
+        module = f"module {listed(unknown)} is loaded (MODULE LIST), which no known vendor ships; a module can run any code"
         signs = [*_in_data(node), *_in_settings(node), *([module] if unknown else [])]
         for evidence in (*signs, *_unknown_peers(checkup, node, view)):
             yield Issue(node.name, evidence, _FIX)
@@ -75,7 +75,7 @@ def _in_settings(node: Node) -> Iterator[str]:
     # the server was started by hand in the folder of its program, where a dump.rdb is harmless
     harmless = program.rpartition("/")[0] == folder.rstrip("/") != "" and file.endswith(".rdb")
     if _FOLDERS.fullmatch(folder) and not harmless:
-        yield f"dir is {folder} (CONFIG GET), where snapshots become something that the system runs or trusts"
+        yield f"dir is {folder} (CONFIG GET), where the system may run or trust a snapshot file"
     if _FILES.fullmatch(file):
         yield f"dbfilename is {file} (CONFIG GET), which is not a snapshot name"
 

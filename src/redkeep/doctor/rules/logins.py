@@ -77,12 +77,12 @@ def refusal(node: Node, login: ReplicaLogin) -> str:
     if required is None or login.user not in ("", "default") or required == login.password:
         return ""
     if not required:
-        return "no password is set there, and an AUTH is an error then (CONFIG GET requirepass)"
+        return "no password is set there, so AUTH is an error (CONFIG GET requirepass)"
     return f"{_password_error(login)} (CONFIG GET requirepass)"
 
 
 def _password_error(login: ReplicaLogin) -> str:
-    return "it takes another password" if login.password else "it asks for a password"
+    return "it expects a different password" if login.password else "it asks for a password"
 
 
 def _acl_refusal(account: AclUser | None, login: ReplicaLogin, name: str) -> str:
@@ -91,7 +91,7 @@ def _acl_refusal(account: AclUser | None, login: ReplicaLogin, name: str) -> str
         return f"it has {state} user {name} (ACL LIST)"
     if account.nopass:
         if login.password and not login.user:
-            return "its default user has no password, and an AUTH is an error then (ACL LIST)"
+            return "its default user has no password, so AUTH is an error (ACL LIST)"
     elif not login.password or sha256(login.password.encode()).hexdigest() not in account.digests:
         return f"{_password_error(login)} (ACL LIST)"
     missing = [command for command in _REPLICA_COMMANDS if not permitted(account, command)]

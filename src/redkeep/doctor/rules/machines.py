@@ -50,7 +50,7 @@ def machines(checkup: Checkup) -> Iterator[Machine]:
             facts[id(host.seen)] = host.seen
     for key, hosts in names.items():
         nodes = tuple(n for n in checkup.nodes if n.host in hosts)
-        name = "this machine" if checkup.hosts[hosts[0]].here else hosts[0]
+        name = "this computer" if checkup.hosts[hosts[0]].here else hosts[0]
         yield Machine(name, facts[key], nodes, checkup.hosts[hosts[0]].login)
 
 

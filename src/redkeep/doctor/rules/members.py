@@ -41,7 +41,7 @@ def node_failing(checkup: Checkup) -> Iterator[Issue]:
             yield Issue(
                 listed(cluster.name(i) for i in ids),
                 f"{evidence} (CLUSTER NODES)" + (f"; {listed(up)} answered here" if up else ""),
-                "open its bus port to all nodes: it is up, and the others cannot reach it"
+                "open its bus port to all nodes: it is up, but the others cannot reach it"
                 if up
                 else (
                     f"{start_advice(checkup, _addresses(cluster, ids))}. It joins again by itself, with its slots and data. "
@@ -60,11 +60,11 @@ def _forget_fix(checkup: Checkup, cluster: Cluster, ids: list[str]) -> tuple[str
     """Returns CLUSTER FORGET commands for all nodes, or the reason why that is unsafe."""
     if reason := next((f"{cluster.name(i)}: {r}" for i in ids if (r := forget_risk(cluster, i))), ""):
         return (
-            f"the others must not forget it ({reason}); start it first. If that cannot be:",
+            f"the other nodes must not forget this node ({reason}). Start it first. If that is not possible:",
             explain_command("node-failing"),
         )
     command = partial(cluster_cli, checkup, cluster.members[0][0], "call", "CLUSTER", "FORGET")
-    return "if it is gone for good, let all others forget it:", *map(command, ids[:_MAX_FORGET])
+    return "if it is gone for good, make all other nodes forget it:", *map(command, ids[:_MAX_FORGET])
 
 
 @rule("node-stale", "warning", needs=("cluster",))
@@ -113,7 +113,7 @@ def _partly_listed(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
             f"not known to {listed(holders)}, known to others of {total} (CLUSTER NODES)",
             _meet_fix(checkup, cluster, first, alive[0]) if alive else _forget_fix(checkup, cluster, ids),
             about=tuple(_addresses(cluster, ids)),
-            why="Nodes tell each other of all nodes that they know, so this one will come back to all of them. Until then, "
+            why="Nodes share their node lists, so this node will reappear on all of them. Until then, "
             "some nodes send no client there, and do not notice if it fails.",
         )
 
@@ -121,7 +121,8 @@ def _partly_listed(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
 def _meet_fix(checkup: Checkup, cluster: Cluster, node: Node, other: str) -> Fix:
     if slots := contested_slots(cluster, other):
         return (
-            f"first save the keys of {slots} slots that it claims and others own: one side deletes its own when they meet",
+            f"first save the keys of {slots} slots that both this node and others claim: one side "
+            "deletes its keys when they meet",
             explain_command("slots-disputed"),
         )
     return meet(checkup, cluster, node, other)
@@ -143,7 +144,7 @@ def _duplicate_ids(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
                 listed(nodes),
                 f"the same node ID {node_id[:12]} (CLUSTER NODES) with different run IDs (INFO server)",
                 _duplicate_id_fix(checkup, cluster, node_id, nodes),
-                why="One has a nodes.conf that was copied from the other. The Cluster regards both as one node: clients are "
+                why="One server has a copy of the other's nodes.conf. The Cluster regards both as one node: clients are "
                 "sent to one or the other, and each has its own data.",
             )
 
@@ -154,7 +155,7 @@ def _duplicate_id_fix(checkup: Checkup, cluster: Cluster, node_id: str, nodes: l
     empty = [n for n in nodes if n.seen and not n.seen.keys and n.seen.role == "primary"]
     if len(with_keys) + len(empty) < len(nodes) or len(with_keys) > 1:
         keys = listed(f"{n} has {n.seen.keys} keys" for n in nodes if n.seen)
-        return f"{keys}: delete nothing, and first see which of them clients use", explain_command(
+        return f"{keys}: delete nothing, and first check which server clients use", explain_command(
             "foreign-node"
         )
     original = with_keys[0] if with_keys else empty[0]
@@ -182,9 +183,9 @@ def _not_in_file(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
     for holders, ids in by_group(foreign).items():
         yield Issue(
             listed(cluster.name(i) for i in ids),
-            f"known to {listed(holders)} (CLUSTER NODES), and not in the deployment file",
+            f"known to {listed(holders)} (CLUSTER NODES), but not in the deployment file",
             (
-                "if they belong here, write them into the file; else close the bus between them, and then:",
+                "if these nodes belong here, add them to the file. Otherwise block the Cluster bus to them, then:",
                 *_forget_fix(checkup, cluster, ids),
             ),
             why="Two Clusters whose nodes know each other become one: hash slots and replicas of one go to the other.",
@@ -234,7 +235,7 @@ def _join_fix(checkup: Checkup, main: Cluster, node: Node) -> Fix:
         return f"do not let them meet: {reason}", explain_command("foreign-node")
     if checkup.spec:
         return "redkeep apply lets it join again"
-    return "if it is one of yours:", meet(checkup, main, node, main.members[0][1].my_id)
+    return "if this node is yours:", meet(checkup, main, node, main.members[0][1].my_id)
 
 
 @rule("bus-unreachable", "error", needs=("cluster",))

@@ -43,9 +43,9 @@ def memory_full(checkup: Checkup) -> Iterator[Issue]:
             severity=None if full else "warning",
             why=(
                 "All writes that need memory are refused: OOM command not allowed when used memory > 'maxmemory'. Reads and "
-                "DEL go on."
+                "DEL still work."
                 if full
-                else "When it is full, all writes that need memory are refused (OOM command not allowed)."
+                else "When memory is full, all writes that need memory are refused (OOM command not allowed)."
             ),
         )
 
@@ -94,7 +94,7 @@ def evicting_jobs(checkup: Checkup) -> Iterator[Issue]:
         yield Issue(
             node.name,
             f"{evicted} keys evicted since its start, maxmemory-policy {policy} (INFO); keys of "
-            f"{listed(node.details.queues)} are in there (SCAN)",
+            f"{listed(node.details.queues)} are on this server (SCAN)",
             (
                 "with noeviction no job is lost, but writes are refused when memory is full: give the cache a server of its "
                 "own, or raise maxmemory",
@@ -127,8 +127,10 @@ def oom_killed(checkup: Checkup) -> Iterator[Issue]:
         limited = bool(_maxmemory(node, view))
         yield Issue(
             node.name,
-            f"the kernel killed it {duration(ago)} ago, because the host had no memory left (dmesg); it was started again",
-            "it has a limit now (maxmemory); see which other programs on the host take memory: ps aux --sort=-rss | head"
+            f"the kernel killed the server {duration(ago)} ago, because the host had no memory left "
+            "(dmesg); it was started again",
+            "the server now has a limit (maxmemory). Check which other programs on the host take "
+            "memory: ps aux --sort=-rss | head"
             if limited
             else "write maxmemory into the deployment file, then: redkeep apply"
             if checkup.spec
@@ -150,7 +152,7 @@ def maxmemory_unset(checkup: Checkup) -> Iterator[Issue]:
         yield Issue(
             listed(nodes),
             f"maxmemory 0 ({source}); up to {human(used)} in use (INFO memory)",
-            "write maxmemory into the deployment file, then redkeep apply"
+            "write maxmemory into the deployment file, then run redkeep apply"
             if checkup.spec
             else _set_limit(checkup, nodes, _available_bytes(checkup, nodes)),
         )
@@ -166,11 +168,13 @@ def _set_limit(checkup: Checkup, nodes: list[Node], limit: int) -> str | tuple[s
     if limit < used * _HEADROOM:
         room = f"there is room for {human(limit)}" if limit > 0 else "there is no room for it"
         return (
-            f"a host with more memory, or less data: {human(used)} are used, and {room}. A limit near what is used "
+            f"add memory to the host, or store less data: {human(used)} are used, and {room}. A limit near current usage "
             "refuses writes or evicts keys",
         )
     if checkup.spec:
-        return f"write maxmemory: {limit // 1024**2}MiB or less into the deployment file, then redkeep apply"
+        return (
+            f"write maxmemory: {limit // 1024**2}MiB or less into the deployment file, then run redkeep apply"
+        )
     return set_on_each(checkup, nodes, "maxmemory", f"{limit // 1024**2}mb")
 
 
@@ -191,7 +195,7 @@ def maxmemory_over_host(checkup: Checkup) -> Iterator[Issue]:
         limited = [n for n, limit in limits if limit]
         yield Issue(
             machine.name,
-            f"maxmemory of {len(limits)} server{'s' * (len(limits) != 1)} together {human(total)} (CONFIG GET); the "
+            f"maxmemory of {len(limits)} server{'s' * (len(limits) != 1)} adds up to {human(total)} (CONFIG GET); the "
             f"host has {human(machine.facts.memory)} (/proc/meminfo), of which a quarter is for forks and buffers",
             _set_limit(checkup, limited, int(machine.facts.memory * MEMORY_SHARE / max(1, len(limited)))),
         )

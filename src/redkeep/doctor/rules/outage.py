@@ -59,13 +59,14 @@ def _bind_issue(checkup: Checkup, node: Node, bound: str) -> Issue:
     address, local = checkup.ip_of(node), f"redis-cli -h {bound} -p {node.address.port}"
     return Issue(
         node.name,
-        f"{node.name} does not answer: it runs, and listens on {bound} alone (ss -ltn)",
+        f"{node.name} does not answer: it runs, but listens only on {bound} (ss -ltn)",
         (
-            "let it listen on this address as well. It needs a password then (requirepass), or it refuses remote clients:",
+            "make the server listen on this address too. It then needs a password (requirepass), or it "
+            "refuses remote clients:",
             on_host(checkup, node, f'{local} CONFIG SET bind "{bound} {address}" && {local} CONFIG REWRITE'),
         ),
         about=(node,),
-        why="Only programs on its own host reach it: no replica, no Sentinel and no application elsewhere.",
+        why="Only programs on its own host can connect. Remote replicas, Sentinels and applications cannot.",
     )
 
 
@@ -161,7 +162,7 @@ def _down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) ->
                 *(reset or (explain_command("host-down"),)),
             ),
             about=tuple(nodes),
-            why=f"There is one {what} less. The next failure may stop all writes.",
+            why=f"One {what} is missing. The next failure may stop all writes.",
         )
     down_seconds = [number(v.info.get("master_link_down_since_seconds"), -1) for _, v in shard.replicas]
     since = (
@@ -219,12 +220,12 @@ def _sentinel_outage(checkup: Checkup, shard: _DownShard, addresses: list[Addres
         )
     if up < needed:
         return (
-            f"No failover begins by itself: {up} of {voters} Sentinels answer, and {needed} must agree.",
+            f"Automatic failover is not possible: {up} of {voters} Sentinels answer, and {needed} must agree.",
             (
                 f"{_start_advice(checkup, addresses)}. If the primary stays off, this Sentinel can promote a replica "
-                "without the others. If the primary still runs, there are two primaries then:",
+                "without the others. If the primary still runs, you will have two primaries:",
                 by_hand,
-                "If it answers NOGOODSLAVE, repeat it after ten seconds: it has to ask the replicas first",
+                "If the reply is NOGOODSLAVE, retry after ten seconds: the Sentinel has to ask the replicas first",
             ),
         )
     if entry.name in in_tilt(checkup):
@@ -249,7 +250,7 @@ def _sentinel_outage(checkup: Checkup, shard: _DownShard, addresses: list[Addres
         )
     after = duration(number(entry.settings.get("down-after-milliseconds"), 30_000) / 1000)
     return (
-        f"The Sentinels promote a replica when it has not answered for {after}. Applications that ask the Sentinels follow.",
+        f"The Sentinels promote a replica when the primary is down for {after}. Applications that use Sentinel follow.",
         (
             f"wait {after} and check again. If writes are still stopped then, this promotes a replica by hand:",
             by_hand,
@@ -273,7 +274,7 @@ def _standalone_outage(checkup: Checkup, shard: _DownShard, addresses: list[Addr
         )
     if checkup.spec and (node := checkup.at(addresses[0])):
         return (
-            "There are no Sentinels, so no replica is promoted by itself. Writes stay stopped until the server is back.",
+            "There are no Sentinels, so no replica is promoted automatically. Writes stay stopped until the server is back.",
             _replace_host_fix(checkup, node.host, addresses),
         )
     newest = max(candidates, key=lambda pair: pair[1].offset)[0]
@@ -282,17 +283,17 @@ def _standalone_outage(checkup: Checkup, shard: _DownShard, addresses: list[Addr
     best = (
         ", which has the newest data"
         if others
-        else f". If it has more replicas, first compare them (redkeep check {newest.address} OTHER)"
+        else f". If there are more replicas, first compare them (redkeep check {newest.address} OTHER)"
     )
     return (
-        "There are no Sentinels, so no replica is promoted by itself. Writes stay stopped until the server is "
+        "There are no Sentinels, so no replica is promoted automatically. Writes stay stopped until the server is "
         "back or you promote a replica.",
         (
             f"{_start_advice(checkup, addresses)}. If that takes too long, promote {newest}{best}:",
             cli(checkup, newest, "REPLICAOF", "NO", "ONE"),
             *(cli(checkup, node, "REPLICAOF", host, port) for node in others),
             f"then give the applications {newest.address}. Before the old server starts again, write "
-            f"replicaof {host} {port} into its configuration file: else there are two primaries",
+            f"replicaof {host} {port} into its configuration file, or you will have two primaries",
         ),
     )
 
@@ -308,7 +309,7 @@ def _cluster_outage(checkup: Checkup, shard: _DownShard, addresses: list[Address
     ]
     if up * 2 <= len(voters):
         return (
-            f"No failover can be voted: {up} of {len(voters)} primaries answer, and more than half must. Applications get "
+            f"No majority for a failover: {up} of {len(voters)} primaries answer, and more than half must. Applications get "
             "CLUSTERDOWN for all keys.",
             (
                 f"{_start_advice(checkup, addresses)}. If it is gone for good:",
@@ -317,7 +318,7 @@ def _cluster_outage(checkup: Checkup, shard: _DownShard, addresses: list[Address
         )
     if not candidates:
         return (
-            "It has no replica that could be promoted. Its keys cannot be read or written until it is back; with "
+            "This primary has no replica that could be promoted. Its keys cannot be read or written until it is back; with "
             "cluster-require-full-coverage yes, no key can.",
             (
                 f"{_start_advice(checkup, addresses)}. If its disk is lost:",
@@ -337,7 +338,7 @@ def _cluster_outage(checkup: Checkup, shard: _DownShard, addresses: list[Address
             ),
         )
     return (
-        f"The Cluster promotes its replica when it has not answered for {timeout}. Applications follow by themselves.",
+        f"The Cluster promotes the replica when the primary is down for {timeout}. Applications follow automatically.",
         (
             f"wait {timeout} and check again. If writes are still stopped then, promote {newest} by hand:",
             by_hand,
@@ -381,12 +382,12 @@ def deployment_degraded(checkup: Checkup) -> Iterator[Issue]:
             ("this repairs it:", Command("redkeep apply")),
             severity=None if broken else "warning",
             about=tuple(nodes),
-            why="The deployment is not as its file says.",
+            why="The deployment does not match its file.",
         )
     for name, addresses in checkup.returned.items():
         yield Issue(
             name,
-            "it is not in the deployment file any more, and its old servers run",
+            "the host is no longer in the deployment file, but its old servers still run",
             ("this stops them, and keeps their data:", Command("redkeep apply")),
             about=(name, *addresses),
             why="Applications with old addresses may write there, and its Sentinel may vote.",
@@ -398,5 +399,6 @@ def deployment_degraded(checkup: Checkup) -> Iterator[Issue]:
                 host.name,
                 host.reason,
                 host.next,
-                why="Redkeep cannot log in to this host. Its servers go on, but Redkeep cannot change or repair them.",
+                why="Redkeep cannot log in to this host. Its servers keep running, but Redkeep cannot change "
+                "or repair them.",
             )

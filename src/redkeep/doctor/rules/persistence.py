@@ -30,12 +30,12 @@ def disk_slow(checkup: Checkup) -> Iterator[Issue]:
             node.name,
             f"its disk was too slow {delayed} times in {duration(uptime)}: it waited more than 2 s for an fsync "
             "(aof_delayed_fsync of INFO persistence)",
-            "a faster disk. Until then, write appendfsync: no into the deployment file (if the host fails, up to 30 s are "
-            "missing), and run redkeep apply"
+            "use a faster disk. Until then, write appendfsync: no into the deployment file (if the host fails, up to 30 s "
+            "of writes are lost), and run redkeep apply"
             if checkup.spec
             else (
-                "a faster disk, or one of its own. Until then, do not wait for it (if the host fails, up to 30 s are "
-                "missing):",
+                "use a faster or dedicated disk. Until then, do not wait for fsync (if the host fails, up to 30 s "
+                "of writes are lost):",
                 set_and_save(checkup, node, "appendfsync", "no"),
             ),
         )
@@ -55,7 +55,7 @@ def persistence_failing(checkup: Checkup) -> Iterator[Issue]:
             bool(node.setting("save")) and node.setting("stop-writes-on-bgsave-error") != "no"
         )
         consequence = (
-            "Writes are refused until it works again (MISCONF)."
+            "Writes are refused until saving works again (MISCONF)."
             if refusing
             else "No application notices it before the next restart."
         )
@@ -65,7 +65,7 @@ def persistence_failing(checkup: Checkup) -> Iterator[Issue]:
             node.name,
             "; ".join(failed),
             _persistence_fix(checkup, node),
-            why=f"What was written since then is in memory only, and is lost if the server ends. {consequence}",
+            why=f"Newer writes are only in memory, and are lost if the server stops. {consequence}",
         )
 
 
@@ -81,7 +81,7 @@ def _failures(checkup: Checkup, node: Node, view: NodeView) -> Iterator[str]:
             if info.get(field) == "err":
                 yield f"{field}:err (INFO persistence)"
     if disk := _full_disk(node):
-        yield f"{human(disk.free)} are free of the {human(disk.size)} below {disk.folder}"
+        yield f"{human(disk.free)} of {human(disk.size)} are free in {disk.folder}"
 
 
 def _full_disk(node: Node) -> Disk | None:
@@ -128,7 +128,7 @@ def _restart_with_data(
 
 def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
     if suspicious_file(node):
-        return "let it write nothing there: see signs-of-intrusion first"
+        return "do not let the server write there: see signs-of-intrusion first"
     written = (node.process.settings or {}).get("dir", ()) if node.process else ()
     # a server cannot report a ``dir`` that was removed, so fall back to the last ``dir`` line in its file
     folder, reason = node.setting("dir") or next(iter(written[::-1]), "its dir"), _reason(node)
@@ -138,31 +138,32 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
     save = cli(checkup, node, "BGREWRITEAOF" if append_only else "BGSAVE")
     chown = f"chown -R $(ps -o user= -p {node.process.pid if node.process else 'PID'}): {path}"
     if reason == "Permission denied" and own:
-        return "let its user write into its folder:", on_host(checkup, node, chown), save
+        return "let the server's user write to the data folder:", on_host(checkup, node, chown), save
     supervisor = node.process.supervisor if node.process else ""
     unit = supervisor if supervisor.endswith(".service") and not append_only else ""
     if reason == "No such file or directory" and own and unit:
         return (
-            "its folder was removed while it ran. Make it again, and restart the server with the data that it has:",
+            "the data folder was removed while the server ran. Create it again, and restart the server "
+            "with its current data:",
             *_restart_with_data(checkup, node, unit, folder, f"mkdir -p {path} && {chown}"),
         )
     if reason in ("Permission denied", "No such file or directory"):
         return _new_folder_fix(checkup, node, folder, chown)
     if reason == "Read-only file system" and unit:
         return (
-            f"{unit} may not write to {folder} (ProtectSystem). Allow it, and restart the server with the data that it has:",
+            f"{unit} may not write to {folder} (ProtectSystem). Allow it, and restart the server with its current data:",
             *_restart_with_data(checkup, node, unit, folder, allow_write_command(unit, folder)),
         )
     if reason in ("Is a directory", "File exists", "Directory not empty"):
         file = shlex.quote(f"{folder}/{node.setting('dbfilename') or 'dump.rdb'}")
         return (
-            "a folder has the name of its snapshot; put it aside:",
+            "a folder has the same name as the snapshot file. Move the folder away:",
             on_host(checkup, node, f"mv {file} {file}.old"),
             save,
         )
     if reason.startswith("terminated by signal"):
         return (
-            "the process that wrote it was killed, usually by the kernel when memory ran out. Make room for it:",
+            "the saving process was killed, usually by the kernel when memory ran out. Free some memory:",
             on_host(checkup, node, "free -m; ps -eo rss,args --sort=-rss | head"),
             save,
         )
@@ -172,7 +173,7 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
     if reason == "No space left on device":
         here = shlex.quote(folder)
         return (
-            f"make room below {folder}. Leftovers of interrupted saves may go; then see the largest files:",
+            f"free space in {folder}. This deletes leftovers of interrupted saves and lists the largest files:",
             on_host(
                 checkup,
                 node,
@@ -182,7 +183,7 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
         )
     log = node.setting("logfile") or "the server's log"
     return (
-        f"{log} names the reason: no room below {folder} (df {folder}), no permission there, or no memory for a fork "
+        f"{log} names the reason: no space in {folder} (df {folder}), no permission there, or no memory for a fork "
         "(vm.overcommit_memory). To accept writes until it is fixed, in memory only:",
         cli(checkup, node, "CONFIG", "SET", "stop-writes-on-bgsave-error", "no"),
         "when it is fixed:",
@@ -197,13 +198,13 @@ def _new_folder_fix(checkup: Checkup, node: Node, folder: str, chown: str) -> Fi
     file = shlex.quote(f"{folder if own else DEFAULT_DATA_DIR}/{node.setting('dbfilename') or 'dump.rdb'}")
     change = ([] if own else [f"dir {DEFAULT_DATA_DIR}"]) + (["appendonly no"] if append_only else [])
     return (
-        "its folder was removed while it ran, and it finds a new one only when it starts"
+        "the data folder was removed while the server ran, and a new folder needs a restart"
         if own
-        else f"its data folder is {folder}, which belongs to the system; give it one of its own",
+        else f"its data folder is {folder}, which belongs to the system. Give the server its own folder",
         "accept writes again, and save a copy:",
         cli(checkup, node, "CONFIG", "SET", "stop-writes-on-bgsave-error", "no"),
         on_host(checkup, node, f"mkdir -p {path} && {cli(checkup, node)} --rdb {file} && {chown} {file}"),
         (f"write {' and '.join(change)} into its configuration file, " if change else "")
-        + "then restart it without saving (SHUTDOWN NOSAVE), at a time without writes: it loads this copy"
+        + "then restart the server without saving (SHUTDOWN NOSAVE), at a time without writes: it loads this copy"
         + (". Afterwards: CONFIG SET appendonly yes, and the same in the file" if append_only else ""),
     )

@@ -43,14 +43,14 @@ def colocated_replica(checkup: Checkup) -> Iterator[Issue]:
 
 def _colocation_fix(checkup: Checkup, what: str, primary: Node) -> Fix:
     if checkup.spec is not None:
-        return f"add a host{' in another zone' if what == 'zone' else ''} to the deployment file, then redkeep apply"
+        return f"add a host{' in another zone' if what == 'zone' else ''} to the deployment file, then run redkeep apply"
     view = primary.seen
     if view and view.cluster:
-        return f"add a new replica in another {what}, and only then retire this one:", explain_command(
+        return f"add a new replica in another {what}, and only then retire the old replica:", explain_command(
             "no-replica"
         )
     host, port = primary.address.host, primary.address.port
-    return f"start a replica in another {what} (REPLICAOF {host} {port}, CONFIG REWRITE), and retire this one"
+    return f"start a replica in another {what} (REPLICAOF {host} {port}, CONFIG REWRITE), then retire the old replica"
 
 
 @rule("host-majority", "warning", needs=("cluster",))
@@ -91,7 +91,7 @@ def _majority_fix(
                     f"promote replicas elsewhere, one at a time, until no {what} has half of the primaries:",
                     cli(checkup, replica, "CLUSTER", "FAILOVER"),
                 )
-    return f"have primaries in three {what}s: add one with a replica of each, and promote it there (CLUSTER FAILOVER)"
+    return f"spread primaries over three {what}s: add a {what} with replicas, and promote them there (CLUSTER FAILOVER)"
 
 
 @rule("failover-slow", "warning", needs=("config", "cluster", "sentinel"))

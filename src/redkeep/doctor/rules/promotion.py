@@ -81,10 +81,10 @@ def _stale_link(view: NodeView, allowed_ms: int) -> Ineligible | None:
         return None
     seconds = number(since)
     if seconds < 0:
-        return Ineligible("it never had a copy (master_link_down_since_seconds -1)")
+        return Ineligible("it never completed a sync (master_link_down_since_seconds -1)")
     if seconds * 1000 <= allowed_ms:
         return None
-    return Ineligible(f"its link is down for {seconds} s, and {allowed_ms // 1000} s are allowed")
+    return Ineligible(f"its link has been down for {seconds} s, and the limit is {allowed_ms // 1000} s")
 
 
 #: Commands in the transaction that a Sentinel sends to change a server's role (sentinelSendReplicaOf in sentinel.c).
@@ -128,15 +128,16 @@ def isolated_sentinels(checkup: Checkup) -> Iterator[Issue]:
     for (name, primary), sentinels in grouped.items():
         other = by_name[primary]
         visit = checkup.visit(other)
-        fix = f"let the hosts of these Sentinels through to {other.address} (firewall, bind)"
+        fix = f"allow the hosts of these Sentinels to connect to {other.address} (firewall, bind)"
         if visit and visit.tls and not all((v := checkup.visit(s)) and v.tls for s in sentinels):
             fix = (
-                "it takes only TLS. Write two lines into the files of the Sentinels, and restart them: tls-replication yes; "
+                "the primary accepts only TLS. Add two lines to the Sentinels' files, and restart them: "
+                "tls-replication yes; "
                 "tls-ca-cert-file with the CA of the servers"
             )
         yield Issue(
             name,
-            f"{listed(sentinels)} regard the primary {other} as down (SENTINEL MASTER {name}), and it answers here",
+            f"{listed(sentinels)} regard the primary {other} as down (SENTINEL MASTER {name}), but it answers here",
             fix,
             about=(other, *sentinels),
             why="Sentinels that cannot reach a healthy primary start needless failovers, or their votes are missing when a "
@@ -175,7 +176,7 @@ def rename_fix(checkup: Checkup, nodes: list[Node], missing: Sequence[str]) -> F
     files = [n.seen.info.get("config_file") or "its configuration file" for n in nodes if n.seen]
     return (
         f"remove the lines rename-command {listed(n.upper() for n in missing)} from {listed(files)}, and restart the "
-        "servers, replicas first. To keep the application from these commands, take them from its user: redkeep explain "
+        "servers, replicas first. To deny these commands to the application, remove them from its user: redkeep explain "
         "dangerous-commands"
     )
 
@@ -213,7 +214,7 @@ def obstacle(
         return Obstacle(
             f"{node} lost its link too long ago: {reason.evidence}",
             (
-                "what was written after that is lost if you promote it. To do so, raise the Sentinel's limit temporarily:",
+                "later writes are lost if you promote this replica. To do so, raise the Sentinel's limit temporarily:",
                 cli(checkup, sentinel, *option, str(seconds * 1000)),
                 by_hand,
                 Command(f"sleep {_INFO_SECONDS}"),

@@ -36,9 +36,9 @@ def server_refuses(checkup: Checkup) -> Iterator[Issue]:
 
 #: Error prefixes in replies to PING (``processCommand`` in server.c).
 _MEANING = {
-    "BUSY": "A script or function runs and does not end. Until then no other client gets an answer.",
-    "DENIED": "It has no password, and in protected mode it answers only programs on its own host: no replica and no "
-    "application elsewhere.",
+    "BUSY": "A script or function is still running. Until it ends, no other client gets an answer.",
+    "DENIED": "The server has no password, so protected mode allows only local clients. Remote replicas and "
+    "applications are refused.",
     "LOADING": "The server has started and reads its data from disk. Applications get this error until that is done.",
     "MASTERDOWN": "This replica has lost its primary, and replica-serve-stale-data is no. Applications that read here get "
     "this error.",
@@ -58,7 +58,7 @@ def _refusal_fix(checkup: Checkup, node: Node, reply: str) -> Fix:
             cli(checkup, node, "CONFIG", "SET", "replica-serve-stale-data", "yes"),
         )
     return (
-        "end it. If it has written data, the server refuses that (UNKILLABLE): redkeep explain server-refuses",
+        "stop the script. If it has written data, the server refuses that (UNKILLABLE): redkeep explain server-refuses",
         cli(checkup, node, "FUNCTION" if "FUNCTION KILL" in reply else "SCRIPT", "KILL"),
     )
 
@@ -70,7 +70,7 @@ def _first_password(checkup: Checkup, node: Node) -> Fix:
     pipe = "printf 'CONFIG SET requirepass %s\\nCONFIG REWRITE\\n' $NEW | "
     replicas = [cli(checkup, n, "CONFIG", "SET", "masterauth") for n, _ in checkup.replicas_of(node)]
     return (
-        "give it a password, and tell its replicas and applications:",
+        "set a password on the server, and give it to its replicas and applications:",
         Command("NEW=$(openssl rand -hex 16); echo $NEW"),
         Command(pipe + on_host(checkup, node, f"redis-cli -h 127.0.0.1 -p {node.address.port}")),
         *(Command(f"{line} $NEW") for line in replicas),
@@ -90,7 +90,7 @@ def _paused(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issue]:
             node.name,
             f"CLIENT PAUSE: {what} wait for {duration(left / 1000)} more (INFO clients)",
             (
-                "a person or a tool has paused them. If nothing needs that any more:",
+                "a person or a tool has paused the clients. If the pause is no longer needed:",
                 cli(checkup, node, "CLIENT", "UNPAUSE"),
             ),
             why="Applications get no error and no answer until their timeout.",
@@ -108,11 +108,12 @@ def _readonly_errors(checkup: Checkup, node: Node, view: NodeView) -> Iterator[I
     yield Issue(
         node.name,
         f"READONLY: {count} writes were refused, since this is a replica of {address} (INFO errorstats)",
-        f"let the applications ask the Sentinels for {entry.name}: they name the primary, after a failover too"
+        f"let the applications ask the Sentinels for {entry.name}: they always return the current primary"
         if entry
         else (
-            f"give the applications the address of the primary: {address}. Only if this server shall be the primary instead "
-            "(a stranger can make an open server a replica):",
+            f"give the applications the address of the primary: {address}. Only if this server should "
+            "be the primary instead "
+            "(an attacker can make an open server a replica):",
             cli(checkup, node, "REPLICAOF", "NO", "ONE"),
         ),
         severity="warning" if entry else None,
@@ -150,7 +151,7 @@ def maxclients_reached(checkup: Checkup) -> Iterator[Issue]:
         yield Issue(
             node.name,
             describe_top_client(node.view) if node.view.holders else reply,
-            ("this closes them, and the application connects again:", Command("redkeep apply"))
+            ("this closes the connections, and the application reconnects:", Command("redkeep apply"))
             if checkup.spec
             else (
                 "see which client holds most connections, and close those:",

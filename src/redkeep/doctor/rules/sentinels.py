@@ -96,8 +96,8 @@ def quorum_fix(checkup: Checkup, group: SentinelGroup, nodes: list[Node]) -> tup
         return _APPLY_FIX
     if group.down:
         return (
-            f"first start {listed(group.down)}, or let the Sentinels forget what is gone for good (sentinel-ghost); then "
-            "check again: a majority is counted from all that they list",
+            f"first start {listed(group.down)}, or remove Sentinels that are gone for good (sentinel-ghost), then "
+            "check again: the majority is counted from all listed Sentinels",
         )
     wanted = str(group.majority)
     if checkup.spec is not None:
@@ -134,7 +134,7 @@ def sentinels_too_few(checkup: Checkup) -> Iterator[Issue]:
             f"run three Sentinels on three independent hosts, each with: sentinel monitor {entry.name} "
             f"{entry.address.host} {entry.address.port} 2"
             if checkup.spec is None
-            else "write sentinels: 3 and at least three hosts into the deployment file, then redkeep apply",
+            else "write sentinels: 3 and at least three hosts into the deployment file, then run redkeep apply",
         )
 
 
@@ -158,7 +158,7 @@ def _quorum(checkup: Checkup, wrong: Callable[[int, int], bool]) -> Iterator[Iss
         yield Issue(
             listed(group.name for group, _ in members),
             f"quorum {quorum} at {listed(n for _, nodes in members for n in nodes)} (SENTINEL MASTER); there are {count} "
-            f"Sentinels, and {majority(count)} are their majority",
+            f"Sentinels, and a majority is {majority(count)}",
             tuple(line for group, nodes in members for line in quorum_fix(checkup, group, nodes)),
         )
 
@@ -170,20 +170,20 @@ def quorum_unreachable(checkup: Checkup) -> Iterator[Issue]:
         for node, entry in group.entries:
             up, voters, needed = votes(entry)
             if up < needed:
-                missing = f"; down for it: {listed(down)}" if (down := entry.silent) else ""
+                missing = f"; seen as down: {listed(down)}" if (down := entry.silent) else ""
                 evidence = f"{up} of {voters} Sentinels are up, quorum {entry.quorum}, majority {majority(voters)}{missing}"
                 grouped[group.name, evidence].append(node)
     clones = _clones(checkup)
     if clones:
         yield Issue(
             listed(clones),
-            "they have the same ID (SENTINEL MYID): their file was copied, with its line sentinel myid",
+            "these Sentinels have the same ID (SENTINEL MYID): their file was copied, including the sentinel myid line",
             (
-                "let all but one get an ID of their own:",
+                "give all but one Sentinel a new ID:",
                 *(line for node in clones[1:] for line in _new_id(checkup, node)),
             ),
             about=tuple(clones),
-            why="Each counts the others as itself, so there is never a majority, and no failover can happen.",
+            why="Each Sentinel mistakes the others for itself, so there is never a majority, and no failover can happen.",
         )
     for (name, evidence), nodes in grouped.items():
         if {n.name for n in nodes} <= {n.name for n in clones}:
@@ -194,8 +194,8 @@ def quorum_unreachable(checkup: Checkup) -> Iterator[Issue]:
             _APPLY_FIX
             if checkup.spec is not None
             else (
-                "start the missing Sentinels and open their port between their hosts. For each that is gone for good start "
-                "another one with the same line sentinel monitor. Then see whether a failover is possible:",
+                "start the missing Sentinels and open their port between their hosts. Replace any that is gone for good, "
+                "using the same sentinel monitor line. Then check whether a failover is possible:",
                 cli(checkup, nodes[0], "SENTINEL", "CKQUORUM", name),
             ),
         )
@@ -235,7 +235,8 @@ def sentinel_epoch(checkup: Checkup) -> Iterator[Issue]:
                 group.name,
                 f"config-epoch {epoch} (SENTINEL MASTER {group.name}, which shows the highest ones as negative)",
                 (
-                    "let no application PUBLISH to __sentinel__:hello; then stop all Sentinels, remove the epochs from "
+                    "stop applications from sending PUBLISH to __sentinel__:hello. Then stop all Sentinels, "
+                    "remove the epochs from "
                     "their files, and start them. The commands are in:",
                     Command("redkeep explain sentinel-epoch"),
                 ),
@@ -250,9 +251,9 @@ def sentinels_disagree(checkup: Checkup) -> Iterator[Issue]:
             parts = [listed(node for node, _ in g.entries) for g in all_groups if g.name == name]
             yield Issue(
                 name,
-                f"{count} groups of Sentinels use this name, each for a primary of its own: {'; '.join(parts)}",
-                "if they are two deployments: give each client the Sentinels of one. If they shall be one: look which "
-                "primary has the data (INFO keyspace) before any Sentinel is told of it",
+                f"{count} groups of Sentinels use this name, each for a different primary: {'; '.join(parts)}",
+                "if these are two deployments, give each client only one group of Sentinels. To merge them, check which "
+                "primary has the data (INFO keyspace) before you reconfigure any Sentinel",
                 severity="warning",
                 why="A client that has Sentinels of both groups sometimes uses one primary, and sometimes the other.",
             )
@@ -309,8 +310,8 @@ def _primary_advice(checkup: Checkup, group: SentinelGroup) -> str:
     if len(primaries) > 1:
         sizes = ", ".join(f"{n} has {n.seen.keys} keys" for n in primaries if n.seen)
         return (
-            f"{sizes}. Find out which of them the applications write to, and save what only the other has, before a "
-            f"Sentinel is told anything: redkeep explain sentinels-disagree"
+            f"{sizes}. Find out which primary the applications write to. Save the data that only the other has before you "
+            f"reconfigure a Sentinel: redkeep explain sentinels-disagree"
         )
     newest, entry = max(group.entries, key=lambda e: e[1].config_epoch)
     return (
@@ -340,7 +341,7 @@ def sentinel_ghost(checkup: Checkup) -> Iterator[Issue]:
 def _stale_entry_fix(checkup: Checkup, name: str, kind: str, address: Address, sentinels: list[str]) -> Fix:
     if checkup.spec is not None:
         return (
-            "this starts it if it belongs to the deployment, and else removes it from their lists:",
+            "this starts the node if it belongs to the deployment, and otherwise removes it from the Sentinels' lists:",
             Command("redkeep apply"),
         )
     entries = [e for n, v in checkup.sentinels if n.name in sentinels for e in v.monitored if e.name == name]
@@ -351,7 +352,9 @@ def _stale_entry_fix(checkup: Checkup, name: str, kind: str, address: Address, s
             "sentinel-ghost"
         )
     if reason := next((r for e in entries if (r := reset_risk(checkup, e))), ""):
-        return f"not now, since SENTINEL RESET forgets more than this one: {reason}; fix that first"
+        return (
+            f"do not run SENTINEL RESET yet, because it also removes other entries: {reason}. Fix that first"
+        )
     return reset_fix(checkup, name, sentinels)
 
 

@@ -38,7 +38,7 @@ def _upgrade_fix(checkup: Checkup, nodes: list[Node], engine: Engine, newer: Eng
     oldest = oldest_that_reads(engine.flavor, newer.rdb_version) if engine.flavor == newer.flavor else None
     wanted = f"{engine.flavor.capitalize()} {oldest} or newer" if oldest else newer.name
     where = (
-        "in the deployment file, then redkeep apply"
+        "in the deployment file, then run redkeep apply"
         if checkup.spec
         else "on its host, and start it with the same configuration file"
     )
@@ -83,7 +83,8 @@ def resync_loop(checkup: Checkup) -> Iterator[Issue]:
                 subject,
                 f"it cannot write the copy to its disk, which is full or not writable: {disk_error[1]} (its log)",
                 (
-                    f"make room below {folder} on {nodes[0].host} (df -h {folder}), or let it write there. To copy without "
+                    f"free space in {folder} on {nodes[0].host} (df -h {folder}), or make the folder writable. "
+                    "To sync without "
                     "its disk until then:",
                     cli(checkup, nodes[0], "CONFIG", "SET", "repl-diskless-load", "swapdb"),
                 ),
@@ -93,8 +94,8 @@ def resync_loop(checkup: Checkup) -> Iterator[Issue]:
             seconds = max(number(n.setting("repl-timeout"), 60) for n in (primary, *nodes))
             fix = set_on_each(checkup, (primary, *nodes), "repl-timeout", str(max(seconds * 5, _TIMEOUT_S)))
             evidence = (
-                f"full copies end unfinished after repl-timeout, {seconds} s (its log); "
-                f"{syncs} were begun (sync_full)"
+                f"full syncs are aborted after repl-timeout, {seconds} s (its log); "
+                f"{syncs} were started (sync_full)"
             )
             yield Issue(subject, evidence, ("give the full sync more time:", *fix), about=about)
         elif (primary_error and primary_error.re is _BUFFER_OVERRUN) or (
@@ -106,7 +107,7 @@ def resync_loop(checkup: Checkup) -> Iterator[Issue]:
             index = next((i for i, word in enumerate(words) if word in ("slave", "replica")), -1)
             limit = number(words[index + 1]) if index >= 0 else 256 * 1024**2
             evidence = (
-                f"{syncs} full copies were begun (sync_full), and the last was cut off: client-output-buffer-limit is "
+                f"{syncs} full syncs were started (sync_full), and the last was cut off: client-output-buffer-limit is "
                 f"{human(limit)}"
             )
             yield Issue(subject, evidence, _larger_buffers(checkup, primary, view, limit), about=about)
@@ -174,7 +175,10 @@ def replication_lag(checkup: Checkup) -> Iterator[Issue]:
                 continue
             name = replica.name if replica else str(line.address)
             # do not suggest min-replicas-to-write: the primary would refuse all writes while the replica lags
-            advice = "find what holds it up: processor and disk of its host, the network between the two, slow commands"
+            advice = (
+                "find the cause of the lag: the replica's CPU or disk, the network to the primaryrk "
+                "between the two, slow commands"
+            )
             fix = (f"{advice}:", cli(checkup, replica, "SLOWLOG", "GET", "10")) if replica else (advice,)
             yield Issue(
                 name,
@@ -223,11 +227,14 @@ def backlog_too_small(checkup: Checkup) -> Iterator[Issue]:
 
 def _backlog_fix(checkup: Checkup, nodes: list[Node], wanted: int) -> str | tuple[str, ...]:
     if checkup.spec is not None:
-        return f"repl-backlog-size: {wanted} below settings: in the deployment file, then redkeep apply, for {listed(nodes)}"
+        return (
+            f"set repl-backlog-size: {wanted} under settings: in the deployment file, then run redkeep "
+            f"apply, for {listed(nodes)}"
+        )
     if wanted > LARGEST_BACKLOG:
         return (
-            f"repl-backlog-size {wanted} on {listed(nodes)}, when their hosts have {human(wanted)} more than maxmemory "
-            "for each of them"
+            f"set repl-backlog-size {wanted} on {listed(nodes)}, if their hosts have {human(wanted)} of spare memory "
+            "per server beyond maxmemory"
         )
     return set_on_each(checkup, nodes, "repl-backlog-size", str(wanted))
 

@@ -17,7 +17,7 @@ NOT_CHECKED = "not-checked"
 _NEEDS: dict[Need, tuple[str, str]] = {
     "config": (
         "CONFIG GET",
-        "use a user with +config|get, or ask the provider which of these it takes care of",
+        "use a user with +config|get, or ask the provider which of these settings it manages",
     ),
     "acl": ("ACL LIST", "use a user with +acl|list"),
     "cluster": ("CLUSTER NODES", "use a user with +cluster|nodes +cluster|info +cluster|slots"),
@@ -28,20 +28,23 @@ _NEEDS: dict[Need, tuple[str, str]] = {
         "use a user with +scan +strlen +getrange, and all keys: %R~*",
     ),
     "latency": ("LATENCY LATEST", "use a user with +latency|latest"),
-    "vantage": ("connections from where clients are", "run it there, or name a host with --from USER@HOST"),
-    "host": ("the host", "name its login with --ssh USER@HOST, or run it there"),
+    "vantage": (
+        "connections from where clients are",
+        "run the check there, or name a host with --from USER@HOST",
+    ),
+    "host": ("the host", "name its login with --ssh USER@HOST, or run the check there"),
     "process": (
         "the server's process",
-        "name the login of its host with --ssh USER@HOST, or run it there as root",
+        "name the login of its host with --ssh USER@HOST, or run the check there as root",
     ),
     "restart": (
-        "what starts the server again",
-        "look yourself: docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' CONTAINER; always and unless-stopped "
-        "start it at once, no and on-failure may leave it down",
+        "the server's restart policy",
+        "check by hand: docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' CONTAINER; always and unless-stopped "
+        "restart the server at once, no and on-failure may leave it down",
     ),
     "file": (
         "the server's configuration file",
-        "name the login of its host with --ssh USER@HOST (root, or sudo without a password), or run it there as root",
+        "name the login of its host with --ssh USER@HOST (root, or sudo without a password), or run the check there as root",
     ),
 }
 
@@ -54,7 +57,7 @@ def unchecked(checkup: Checkup, rules: Iterable[Rule]) -> Iterator[Finding]:
             "info",
             "deployment",
             f"nodes list {checkup.unasked} more addresses; only {len(checkup.visits)} were asked",
-            "No deployment is that large: a node lists false addresses. No rule looked at the rest.",
+            "No deployment is that large: a node lists false addresses. The remaining addresses were not checked.",
             "see what the nodes list: CLUSTER NODES, INFO replication, SENTINEL REPLICAS",
         )
     all_rules = list(rules)
@@ -72,7 +75,7 @@ def unchecked(checkup: Checkup, rules: Iterable[Rule]) -> Iterator[Finding]:
                 "info",
                 listed(nodes),
                 f"{what}: {reason}",
-                f"These rules did not look there: {', '.join(skipped)}.",
+                f"These rules were skipped: {', '.join(skipped)}.",
                 fix,
                 about=frozenset(nodes),
             )
@@ -89,7 +92,7 @@ def _unusable_hosts(checkup: Checkup, rules: list[Rule]) -> Iterator[Finding]:
             "info",
             host.name,
             f"{what}: {host.reason}",
-            f"These rules did not look there: {', '.join(ids)}.",
+            f"These rules were skipped: {', '.join(ids)}.",
             host.next,
         )
 
@@ -108,7 +111,7 @@ def _unreachable_nodes(checkup: Checkup) -> Iterator[Finding]:
             "info",
             listed(nodes),
             reason,
-            "These nodes are only known from what others report. No rule looked at them.",
+            "These nodes are only known from what others report. They were not checked.",
             _advice(reason),
             about=frozenset(nodes),
         )
@@ -120,10 +123,10 @@ def _advice(reason: str) -> str:
     if reason.startswith(("NOAUTH", "WRONGPASS", "ERR invalid password", "no password")):
         return "give the password: redis://:PASSWORD@HOST, REDKEEP_PASSWORD, or --password-file"
     if "max number of clients" in reason:
-        return "make room first (maxclients-reached)"
+        return "free some connections first (maxclients-reached)"
     return (
-        "start them, or let this machine through to them; if they are reachable at another address, "
-        "name that as well: redkeep check FIRST OTHER ..."
+        "start these nodes, or let this computer connect to them. If they are reachable at another address, "
+        "add that address: redkeep check FIRST OTHER ..."
     )
 
 
@@ -166,7 +169,7 @@ def _refused(node: Node, need: Need) -> str:
 def _missing_on_host(checkup: Checkup, node: Node, need: Need) -> str:
     host = checkup.hosts.get(node.host)
     if host is None:
-        return "no access: it is not this machine, and --ssh does not name it"
+        return "no access: it is not this computer, and --ssh does not name it"
     if isinstance(host.facts, Unreachable):
         return host.facts.reason
     if need == "process" and node.seen and node.process is None:

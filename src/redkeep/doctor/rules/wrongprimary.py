@@ -29,10 +29,10 @@ def wrong_primary(checkup: Checkup) -> Iterator[Issue]:
         names = [n.name for n, _ in checkup.primaries]
         yield Issue(
             listed(names),
-            f"{len(names)} primaries (INFO replication), where the deployment file has one",
+            f"{len(names)} primaries (INFO replication), but the deployment file has one",
             (
-                f"{_key_counts(n for n, _ in checkup.primaries)}: see which one clients use, "
-                "and save what only the others have",
+                f"{_key_counts(n for n, _ in checkup.primaries)}: check which primary clients use, "
+                "and save the data that only the others have",
                 explain_command("wrong-primary"),
             ),
             why="Clients may write to either. One of them loses all its writes when it becomes a replica of the other.",
@@ -62,10 +62,11 @@ def _primaries_among_replicas(checkup: Checkup) -> Iterator[Issue]:
         primary = by_name[shard.rpartition(" at ")[2]]
         yield Issue(
             name,
-            f"role master (INFO replication), and {listed(sentinels)} list it as a replica of {shard} (SENTINEL REPLICAS)",
+            f"role master (INFO replication), but {listed(sentinels)} list it as a replica of {shard} (SENTINEL REPLICAS)",
             _replicaof_fix(checkup, node, primary),
-            why="Clients may write to it, and all these writes are lost when it becomes a replica again. Sentinels make it "
-            "one within some seconds. If it stays a primary, it refuses their commands.",
+            why="Clients may write to this server. These writes are lost when it becomes a replica again. "
+            "Sentinels normally "
+            "demote it within seconds. If it stays a primary, it is refusing their commands.",
         )
 
 
@@ -105,7 +106,7 @@ def _sentinel_mismatch(
         return None
     return (
         expected,
-        f"follows {view.primary} (INFO replication), and Sentinels watch {address} ({expected.name})",
+        f"follows {view.primary} (INFO replication), but Sentinels watch {address} ({expected.name})",
     )
 
 
@@ -115,16 +116,16 @@ def _replicaof_fix(checkup: Checkup, node: Node, wanted: Node | None) -> Fix:
         loop = [n for n, v in checkup.replicas if _primary_mismatch(checkup, n, v)]
         newest = max(loop, key=lambda n: n.seen.offset if n.seen else 0)
         if not any(replicaof_risk(other, newest) for other in loop if other is not newest):
-            return "make the one with the newest data the primary:", cli(
+            return "make the server with the newest data the primary:", cli(
                 checkup, newest, "REPLICAOF", "NO", "ONE"
             )
         return (
-            f"{_key_counts(loop)}: choose the one with the newest data as primary, and save a copy of the others",
+            f"{_key_counts(loop)}: choose the server with the newest data as primary, and save a copy of the others",
             explain_command("wrong-primary"),
         )
     if lost := replicaof_risk(node, wanted):
         return (
-            f"first see which data to keep: {lost}, and following replaces everything that {node} has",
+            f"first decide which data to keep: {lost}, and replication replaces all data on {node}",
             explain_command("wrong-primary"),
         )
     if wanted.seen and wanted.seen.cluster:
@@ -149,7 +150,7 @@ def address_changed(checkup: Checkup) -> Iterator[Issue]:
         node, old = moved[0]
         yield Issue(
             listed(n for n, _ in moved),
-            f"{node.address} answers, and the Cluster still looks for this node at {old} (CLUSTER NODES)",
+            f"{node.address} answers, but the Cluster still looks for this node at {old} (CLUSTER NODES)",
             _meet_fix(checkup, cluster, node),
             about=(
                 *(n for n, _ in moved),
@@ -227,8 +228,8 @@ def _new_address_fix(
         if visit and not visit.allows_anonymous:
             lines.append(Command(f'{sentinel("SET", entry.name, "auth-pass")} "$REDISCLI_AUTH"'))
     others = sum(len(e.watched_sentinels) for _, e in watching[:1]) + 1 - len(watching) if watching else 0
-    more = f" ({others} more Sentinels need the same: name them as well)" if others > 0 else ""
-    return f"tell them the new address{more}:", *lines
+    more = f" ({others} more Sentinels need the same: add them to redkeep check)" if others > 0 else ""
+    return f"point these nodes to the new address{more}:", *lines
 
 
 def _old_address(checkup: Checkup, node: Node, view: ClusterView) -> Address | None:
@@ -244,7 +245,7 @@ def _meet_fix(checkup: Checkup, cluster: Cluster, first: Node) -> Fix:
     missing = [cluster.name(i) for i in cluster.lines if i not in cluster.ids]
     if missing:
         return (
-            f"name all nodes at their new addresses, and this prints the commands: redkeep check {first.address} "
+            f"name all nodes at their new addresses to get the commands: redkeep check {first.address} "
             f"NEW_ADDRESS:PORT ... ({len(missing)} are missing)"
         )
     client = f"{loop_cli(checkup, [first])} CLUSTER MEET"

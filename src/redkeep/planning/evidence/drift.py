@@ -40,7 +40,7 @@ class Difference(Value):
         if self.file is not None:
             text += f", {_shorten(self.file)} in {file}"
         if self.wanted is not None:
-            text += f", {_shorten(self.wanted)} by the deployment file"
+            text += f", {_shorten(self.wanted)} in the deployment file"
         return text
 
 

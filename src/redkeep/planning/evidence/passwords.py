@@ -29,7 +29,7 @@ COMMON_DIGESTS = frozenset(hashlib.sha256(word.encode()).hexdigest() for word in
 def weakness(password: str) -> str:
     """Returns why the password is weak, as the end of a sentence. Empty if no weakness is known."""
     if password.lower() in COMMON:
-        return "one of the most common ones"
+        return "very common"
     if len(password) < SHORTEST:
         return f"only {len(password)} characters long"
     if len(set(password)) < 5:

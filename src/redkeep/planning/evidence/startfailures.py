@@ -44,7 +44,7 @@ def start_failure(log: ServerLog) -> StartFailure:
                 return StartFailure(
                     _one_line(match[0]),
                     "correct this option in docker-compose.yml, or after the image's name in docker run, and create the "
-                    "container again; its volume keeps the data",
+                    "container again. Its volume keeps the data",
                 )
             groups = tuple(group or "" for group in match.groups())
             if not all(map(_SAFE.fullmatch, groups)):  # applications can write any text into the log
@@ -66,7 +66,7 @@ def start_failure(log: ServerLog) -> StartFailure:
     if result == "timeout" and log.properties.get("Type") == "notify":
         return StartFailure(
             "it never told systemd that it is ready (Type=notify, and supervised is not systemd)",
-            "let it tell systemd:",
+            "make the server notify systemd:",
             (f"echo 'supervised systemd' >> {shlex.quote(log.config_file)}", restart(log)),
         )
     last = next((line for line in reversed((*log.lines, *log.journal)) if line.strip()), "its log is empty")
@@ -217,27 +217,27 @@ _CAUSES: tuple[tuple[str, str, Callable[[ServerLog, Groups], tuple[str, ...]]], 
     (
         r"most hosts do not answer, and may have elected another primary",  # planning/hostfiles/hooks/gate.sh
         "start the other hosts, and this server starts by itself. If they are lost for good, redkeep status shows what to "
-        "type. To let it look again at once:",
+        "type. To retry now:",
         lambda log, groups: (),
     ),
     (
         r"Can't open the log file: .*",
-        "let it write its log there:",
+        "give the server write access to its log:",
         _log_file,
     ),
     (
         r">>> 'dir .*'\n.*",
-        "give it access to this folder (or correct dir, if the path is wrong):",
+        "give the server access to this folder (or correct dir, if the path is wrong):",
         lambda log, groups: _chown(log, _folder(log), make=True),
     ),
     (
         r"at line (\d+)\n>>> '(\S*).*'\n.*",
-        "correct this line of its configuration file (or comment it out, if a command for that follows):",
+        "correct this line of its configuration file (any command shown here comments it out):",
         _comment_out,
     ),
     (
         r"can't open config file '(.*)': Permission denied",
-        "let its user read the file:",
+        "let the server's user read the file:",
         lambda log, groups: _chown(log, log.config_file),
     ),
     (
@@ -258,7 +258,7 @@ _CAUSES: tuple[tuple[str, str, Callable[[ServerLog, Groups], tuple[str, ...]]], 
     ),
     (
         r".*: Read-only file system.*",
-        "systemd keeps it from writing there (ProtectSystem). Allow its data folder:",
+        "systemd keeps the server from writing there (ProtectSystem). Allow its data folder:",
         _let_write,
     ),
     (
@@ -268,22 +268,22 @@ _CAUSES: tuple[tuple[str, str, Callable[[ServerLog, Groups], tuple[str, ...]]], 
     ),
     (
         r"Unrecoverable error: corrupted cluster config file.*",
-        "its nodes.conf is damaged. Keep a copy, and start with the intact lines; it learns the rest from the Cluster:",
+        "its nodes.conf is damaged. Keep a copy, and start with the intact lines. The node gets the rest from the Cluster:",
         _repair_nodes,
     ),
     (
         r"Can't resolve (?:instance|master) hostname.*",
-        "a Sentinel takes IP addresses only, unless it is told otherwise:",
+        "by default, a Sentinel accepts only IP addresses. Allow host names:",
         lambda log, groups: (f"sed -i '1i sentinel resolve-hostnames yes' {shlex.quote(log.config_file)}",),
     ),
     (
         r".*:(\d{4,5}): bind: Permission denied",
-        "SELinux does not let it use this port. Allow it:",
+        "SELinux does not let the server use this port. Allow the port:",
         lambda log, groups: (f"semanage port -a -t redis_port_t -p tcp {groups[0]}",),
     ),
     (
         r".*: Permission denied.*",
-        "let its user write into its data folder, and set the SELinux label if needed:",
+        "let the server's user write into its data folder, and set the SELinux label if needed:",
         lambda log, groups: (*_chown(log, _folder(log)), *_label(_folder(log))),
     ),
     (
@@ -293,7 +293,7 @@ _CAUSES: tuple[tuple[str, str, Callable[[ServerLog, Groups], tuple[str, ...]]], 
     ),
     (
         r".*:(\d+): bind: Address already in use",
-        "another program has this port. See which one, and stop it:",
+        "another program uses this port. Find the program and stop it:",
         lambda log, groups: (f"ss -ltnp 'sport = :{groups[0]}'",),
     ),
     (
@@ -303,13 +303,13 @@ _CAUSES: tuple[tuple[str, str, Callable[[ServerLog, Groups], tuple[str, ...]]], 
     ),
     (
         r"(?:Wrong signature|Short read or OOM|Internal error in RDB|Fatal error) .*(?:DB|RDB).*",
-        "its snapshot is damaged. If it has a replica, promote that. Else see what can be saved: redkeep explain "
+        "its snapshot is damaged. Promote a replica if there is one. Otherwise see what can be saved: redkeep explain "
         "start-failed",
         lambda log, groups: (),
     ),
     (
         r"Can't load module from (\S+?):.*",
-        "its file loads a module that is not there. To start without it:",
+        "its configuration loads a missing module. To start without the module:",
         lambda log, groups: (
             f"sed -i '\\|^ *loadmodule  *{groups[0]}|s/^/# /' {shlex.quote(log.config_file)}",
         ),

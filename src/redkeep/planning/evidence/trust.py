@@ -47,7 +47,9 @@ class PasswordPolicy(Value):
         if not self._belongs(peer):
             return "the password was not sent: this address was discovered, not given by you (--trust-discovered)"
         if not peer.encrypted and is_public(peer.address) and not self.allow_clear_text:
-            return "the password was not sent: in clear text over a public address (rediss://, or --allow-clear-text)"
+            return (
+                "the password was not sent: no TLS on a public address (use rediss:// or --allow-clear-text)"
+            )
         return ""
 
     def _belongs(self, peer: Peer) -> bool:

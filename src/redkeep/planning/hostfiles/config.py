@@ -1,5 +1,6 @@
 """Settings of servers and Sentinels, as values and as the text of their files.
 
+Two files, node.conf and managed.conf, replace the usual valkey.conf or redis.conf.
 A server is started as ``SERVER data/node.conf --include conf/managed.conf``: the managed file is ours and read
 last, node.conf is the server's own (MEASURED on Redis 7.0 and Valkey 9.1: this survives CONFIG REWRITE and
 failovers). A Sentinel owns its file: it is seeded once and changed by SENTINEL commands.

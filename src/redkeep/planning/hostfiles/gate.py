@@ -60,7 +60,7 @@ class GateSettings:
 
     def __post_init__(self) -> None:
         if self.tls and not self.cli:
-            raise ValueError("the gate needs the engine's command-line client where TLS is on")
+            raise ValueError("the gate needs the engine's command-line client when TLS is on")
 
 
 def gate_env(settings: GateSettings) -> str:

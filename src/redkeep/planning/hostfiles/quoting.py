@@ -24,12 +24,14 @@ def check_secret(value: str, *, where: str = "") -> str:
     the server keeps as a C string.
     """
     if not value:
-        raise UsageError("an empty password", where=where, next="leave the key out and Redkeep makes one")
+        raise UsageError(
+            "the password is empty", where=where, next="remove the key, and Redkeep generates a password"
+        )
     if _CONTROL.search(value):
         raise UsageError(
-            "a password with a line break or another control character",
+            "the password contains a line break or another control character",
             where=where,
-            next="configuration files cannot hold it: choose one of printable characters; blanks and quotes are fine",
+            next="use only printable characters (spaces and quotes are fine)",
         )
     return value
 
@@ -42,7 +44,7 @@ def quote(value: str) -> str:
     """
     if _CONTROL.search(value):
         raise UsageError(
-            "a setting with a line break or another control character", next="write it on one line"
+            "a setting contains a line break or another control character", next="write it on one line"
         )
     return '"' + "".join(map(_QUOTED.__getitem__, value.encode())) + '"'
 
@@ -57,9 +59,7 @@ _QUOTED = tuple(
 def acl_word(value: str) -> str:
     """Validates one word of an aclfile (a user name or rule). The format cannot quote a space."""
     if not value or _NOT_AN_ACL_WORD.search(value):
-        raise UsageError(
-            f"not a word of an ACL rule: {value!r}", next="no blanks or control characters there"
-        )
+        raise UsageError(f"not a word of an ACL rule: {value!r}", next="remove spaces and control characters")
     return value
 
 

@@ -162,7 +162,7 @@ def addresses(
         and not _all_direct(detected)
     ):
         simpler = (
-            "all hosts are in one network now. If all applications are in it, too, leave out public: of the hosts: then "
+            "all hosts are in one network now. If all applications are there too, remove public: from the hosts: then "
             "servers announce private addresses"
         )
     return AddressPlan(plan, mode, why, tuple(_crossings(spec, plan, mode)), notes, simpler)
@@ -188,18 +188,18 @@ def decide_tls(
         raise SpecError(
             f"tls: true, and {engine} was built without TLS",
             where=f"engine: source: {spec.engine.source}",
-            next="take the distribution's package or a tarball, or write tls: false",
+            next="use the distribution's package or a tarball, or write tls: false",
         )
     if spec.tls is True:
-        return TlsDecision(True, "the file says so")
+        return TlsDecision(True, "set in the deployment file")
     if spec.tls is False:
-        return TlsDecision(False, "the file says so", crossing)
+        return TlsDecision(False, "set in the deployment file", crossing)
     if decided and decided.tls:
-        return TlsDecision(True, "as when the deployment was made")
+        return TlsDecision(True, "unchanged since the first apply")
     if not crossing:
         return TlsDecision(False, "nothing crosses public addresses")
     if decided and (decided.public or decided.clients == "public"):
-        return TlsDecision(False, "as when the deployment was made", crossing)
+        return TlsDecision(False, "unchanged since the first apply", crossing)
     if engine.tls:
         return TlsDecision(True, f"crosses public addresses: {'; '.join(crossing)}")
     return TlsDecision(False, f"{engine} was built without TLS", crossing)
@@ -221,7 +221,7 @@ def _choose_mode(
     outside = spec.clients == "public"
     public = decided is not None and decided.public and any(addrs.public for addrs in detected.values())
     if decided and public and not several and decided.clients == spec.clients == "private":
-        return "public", "servers announce public addresses, as they did when the deployment was made"
+        return "public", "servers announce public addresses, unchanged since the first apply"
     if not several and not outside:
         return "private", "private, because applications and servers are in one network"
     if several:
@@ -236,13 +236,13 @@ def _choose_mode(
     if separate and not public:
         return (
             "client-address",
-            f"servers talk privately, and {engine} tells clients a public address of its own",
+            f"servers use private addresses, and {engine} announces a separate public address to clients",
         )
     if _all_direct(detected) or spec.nodes_total + spec.sentinels == 1:
         return "public", "applications are outside: servers announce their public addresses"
-    lacks = f", as {engine} has no separate one for clients" if spec.mode == "cluster" and engine else ""
+    lacks = f", as {engine} has no separate address for clients" if spec.mode == "cluster" and engine else ""
     if separate:
-        lacks = ", as they did when it was made"
+        lacks = ", unchanged since the first apply"
     why = f"applications are outside: servers announce public addresses, to each other as well{lacks}"
     return "hairpin", f"{why}; hosts reach each other through their provider's NAT (hairpin)"
 
@@ -258,21 +258,23 @@ def _require(spec: Spec, detected: Mapping[str, DetectedAddresses], way: Address
     ]
     if inside:
         raise SpecError(
-            f"the private address of {listed(inside, 4)} is not known: it could not be found on the host",
+            f"the private address of {listed(inside, 4)} could not be found on the host",
             where=f"hosts: {listed(inside, 4)}",
-            next="add private: its address inside the network",
+            next="add private: with the host's address inside its network",
         )
     outside = [host for host, addrs in detected.items() if not addrs.public and way != "private"]
     if outside:
-        reason = "applications are outside" if spec.clients == "public" else "the others use public addresses"
+        reason = (
+            "applications are outside" if spec.clients == "public" else "the other hosts use public addresses"
+        )
         logins = {host: spec.host(host).ssh_host for host in outside}
         guess = ", ".join(f"{host}: {ssh}" for host, ssh in logins.items() if ssh not in (host, "local"))
         raise SpecError(
-            f"no public address is known of {listed(outside, 4)}, and {reason}",
+            f"no public address is known for {listed(outside, 4)}, and {reason}",
             where=f"hosts: {listed(outside, 4)}",
-            next="add public: the address at which it is reached from there"
+            next="add public: with the host's public address"
             + (f" (ssh uses {guess})" if guess else "")
-            + "; or, if private addresses are routed between all hosts, write the same network: for all of them, "
+            + ". Or, if private addresses are routed between all hosts, write the same network: for all of them, "
             "and no public:",
         )
 
@@ -322,7 +324,7 @@ def _crossings(spec: Spec, hosts: Mapping[str, HostAddresses], way: AddressMode)
 
 
 def _between_servers(spec: Spec, hosts: Mapping[str, HostAddresses]) -> Iterator[PublicTraffic]:
-    traffic = {"cluster": "the Cluster bus and replication", "sentinel": "replication and what Sentinels say"}
+    traffic = {"cluster": "the Cluster bus and replication", "sentinel": "replication and Sentinel messages"}
     what = traffic.get(spec.mode, "replication")
     if spec.nodes_total + spec.sentinels < 2:
         return

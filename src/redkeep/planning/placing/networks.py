@@ -59,13 +59,11 @@ def detect_addresses(host: HostSpec, facts: HostFacts | None, before: str = "") 
             raise SpecError(
                 f"{private} is not an address of {host.name}",
                 where=f"hosts: {host.name}: private",
-                next=f"it has {', '.join(facts.addresses)}: write one of these, or leave private out",
+                next=f"the host has {', '.join(facts.addresses)}: write one of these, or leave private out",
             )
         if not private and (private := _internal_address(facts, before)):
             source = (
-                "the source of its default route"
-                if private == facts.outgoing
-                else "the only private one it has"
+                "the source of its default route" if private == facts.outgoing else "its only private address"
             )
             note = f"{host.name}: address {private} was found on the host, {source}"
     on_interfaces = [a for a in facts.addresses if _usable(a) and not is_private(a)] if facts else []

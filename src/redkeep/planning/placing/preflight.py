@@ -102,10 +102,10 @@ def _port_conflict(node: PlacedNode, port: int, listener: Listener) -> Finding:
         subject=f"{node.host}:{port}",
         evidence=f"port {port} is taken: {listener.process or 'an unknown program'}{pid} "
         f"listens on {listener.address}",
-        why="another Redis or Valkey is there, which is not this deployment's and is not touched"
+        why="that Redis or Valkey server is not part of this deployment, so Redkeep leaves it alone"
         if redis
-        else f"{node.name} is to listen there{'' if port == node.port else ' for the Cluster bus'}",
-        fix=f"write another {key}: in the deployment file",
+        else f"{node.name} needs this port{'' if port == node.port else ' for the Cluster bus'}",
+        fix=f"write a different {key}: in the deployment file",
     )
 
 
@@ -130,10 +130,10 @@ def _ephemeral_ports(
         rule="preflight-outgoing-ports",
         severity="warning",
         subject=host,
-        evidence=f"port {shared[0]}{bus} is one of those that outgoing connections get there ({first} to {last})"
+        evidence=f"port {shared[0]}{bus} is in the host's range for outgoing connections ({first} to {last})"
         + (f"; so are {len(shared) - 1} more" if shared[1:] else ""),
         why="the server cannot start while an outgoing connection uses its port",
-        fix=f"keep them free there: sysctl -w net.ipv4.ip_local_reserved_ports={every}, the same line in /etc/sysctl.d, "
+        fix=f"reserve the ports: sysctl -w net.ipv4.ip_local_reserved_ports={every}, and add the setting to /etc/sysctl.d, "
         "or write another port: in the deployment file",
     )
 
@@ -153,10 +153,10 @@ def _memory(spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostFac
         rule="preflight-memory",
         severity=severity,
         subject=host,
-        evidence=f"{servers} x maxmemory {_size(spec.maxmemory or 0)} = {_size(wanted)}, and it has {_size(facts.memory)}",
-        why="snapshots and full synchronisations fork, and every page written meanwhile is copied; buffers come on top. "
+        evidence=f"{servers} x maxmemory {_size(spec.maxmemory or 0)} = {_size(wanted)}, host has {_size(facts.memory)}",
+        why="snapshots and full synchronisations fork, and every page written meanwhile is copied. Buffers need memory too. "
         "When memory runs out, the kernel kills the server",
-        fix=f"write maxmemory: {fitting}MiB or less, or take hosts with more memory",
+        fix=f"write maxmemory: {fitting}MiB or less, or use hosts with more memory",
     )
 
 
@@ -183,7 +183,7 @@ def _disk(
         "a server refuses writes"
         if copies
         else "server software and logs need room",
-        fix="free some space, take a larger disk, or write a smaller maxmemory",
+        fix="free some space, use a larger disk, or write a smaller maxmemory",
     )
 
 
@@ -196,9 +196,7 @@ class Skew(Value):
     unsure: float
 
     def __str__(self) -> str:
-        return (
-            f"its clock is {self.apart:.1f} s ahead of that of {self.slow} (give or take {self.unsure:.1f} s)"
-        )
+        return f"its clock is {self.apart:.1f} s ahead of {self.slow} (give or take {self.unsure:.1f} s)"
 
 
 def clock_skew(known: Mapping[str, HostFacts]) -> Skew | None:
@@ -229,9 +227,9 @@ def _clocks(known: Mapping[str, HostFacts]) -> Iterator[Finding]:
 def _kernel(host: str, facts: HostFacts) -> Iterator[Finding]:
     """Reports bad kernel settings that ``apply`` cannot change: without root, without systemd, or in a container."""
     reasons = {
-        "vm.overcommit_memory": "a fork fails when half of the memory is in use, so no snapshot and no full synchronisation",
-        "net.core.somaxconn": "many clients that connect at once, as after a failover, are turned away",
-        "transparent_hugepage": "every write during a snapshot copies 2 MiB: pauses, and memory that runs out",
+        "vm.overcommit_memory": "a fork fails when half the memory is in use, so snapshots and full synchronisations fail",
+        "net.core.somaxconn": "connections are refused when many clients connect at once, such as after a failover",
+        "transparent_hugepage": "every write during a snapshot copies 2 MiB, which causes pauses and can use up the memory",
     }
     for name, value, wanted in kernel_deviations(facts):
         if facts.root and facts.systemd and f"{name}:read-only" not in facts.kernel:
@@ -270,7 +268,7 @@ def _bundled(spec: Spec, host: str, facts: HostFacts) -> Iterator[Finding]:
     """Reports a host whose architecture or C library cannot run the bundled server."""
     if spec.engine.source != "bundled":
         return
-    fix = "write engine: {source: package} (or tarball) to run what is made for that system"
+    fix = "write engine: {source: package} (or tarball) to run a server built for that system"
     if facts.architecture != _ARCHITECTURE:
         evidence = f"{host} is {facts.architecture}, and the bundled server here is for {_ARCHITECTURE}"
         why = "a binary for one architecture does not start on another"

@@ -111,8 +111,8 @@ def _unrouted(probes: list[Probe]) -> Finding:
         evidence=f"{listed(p.source for p in probes)} cannot reach {address}, ports {', '.join(map(str, ports))}: "
         f"{_outcome(probes[0])}",
         why="hosts of one network talk to each other by private addresses, and this host's address is unreachable",
-        fix=f"if {target} is in another network than these, give each side its own network: and a public: address; "
-        "else let its security group and firewall accept these ports from the hosts in its network",
+        fix=f"if {target} is in a different network, give each side its own network: and a public: address. "
+        "Otherwise let its security group and firewall accept these ports from the hosts in its network",
     )
 
 
@@ -123,10 +123,10 @@ def _closed(plan: AddressPlan, probes: list[Probe]) -> Finding:
     allow = [cidr(a) for source in sources[:_MAX_NAMED] for a in plan.seen_as(source, first.target)]
     reasons = {
         "bus": "without the bus port (port + 10000) the nodes never become one Cluster",
-        "sentinel": "Sentinels that cannot hear each other never agree on a failover",
+        "sentinel": "Sentinels that cannot reach each other never agree on a failover",
     }
     more = len(sources) - _MAX_NAMED
-    rest = f", and {more} more, as the plan lists them" if more > 0 else ""
+    rest = f", and {more} more (see the plan)" if more > 0 else ""
     return Finding(
         rule="preflight-port-closed",
         severity="error",
@@ -143,15 +143,13 @@ def _closed_to_clients(spec: Spec, probes: list[Probe]) -> Finding:
     limited = bool(spec.allow_from)
     severity: Severity = "warning" if limited else "error"
     anywhere = "::/0" if ":" in first.address else "0.0.0.0/0"
-    why = "applications are outside, and this is the address that they are told"
+    why = "applications are outside, and the servers announce this address to them"
     return Finding(
         rule="preflight-client-closed",
         severity=severity,
         subject=f"{first.target}:{first.port}",
         evidence=f"this machine cannot reach {first.address} port {first.port}: {_outcome(first)}",
-        why=f"{why}; as allow_from limits them, it matters only if this machine is among them"
-        if limited
-        else why,
+        why=f"{why}. This matters only if allow_from includes this machine" if limited else why,
         fix=_rule_hint(first.target, first.port, spec.allow_from or (anywhere,)),
     )
 

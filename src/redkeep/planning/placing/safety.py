@@ -38,7 +38,7 @@ def vulnerable_engine(spec: Spec, engine: Engine, *, tls: bool) -> RefusedError 
             return RefusedError(
                 f"{engine}: {flaw.what} ({flaw.id})",
                 where="engine: source: bundled",
-                next=f"take flavor: valkey, source: package, or a tarball of {newer}",
+                next=f"use flavor: valkey, source: package, or a tarball of {newer}",
             )
     return None
 
@@ -60,7 +60,7 @@ def check_firewall(desired: Desired, facts: Mapping[str, HostFacts | Unreachable
         what = "allow_from" if spec.allow_from else "the Cluster bus, which has no password,"
         if not host.systemd:
             raise RefusedError(
-                f"{what} needs a firewall on this machine, and only root can set one up, and only with systemd",
+                f"{what} needs a firewall on this machine, which requires root and systemd",
                 where=f"host {name}",
                 next="run it as root on a machine with systemd, or leave private: and public: out of the file",
             )
@@ -91,6 +91,6 @@ def check_passwordless(spec: Spec, plan: AddressPlan) -> None:
         raise RefusedError(
             "auth: none is for private addresses only, and servers would answer on public ones",
             where=", ".join(f"{host} ({address})" for host, address in list(exposed.items())[:4]),
-            next="write auth: password; or, where private addresses are routed between all hosts, give all of them "
+            next="write auth: password. Or, if private addresses are routed between all hosts, give all of them "
             "the same network:",
         )

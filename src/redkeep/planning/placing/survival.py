@@ -126,7 +126,7 @@ class _Fleet:
         """Returns the outcome when every shard still has a copy, but some need a failover."""
         if self.mode == "standalone":
             successor = waiting[0].replicas[0]
-            why = f"standalone promotes no replica by itself; {successor} has the data, writes wait {back}"
+            why = f"standalone has no automatic failover: {successor} has the data, writes wait {back}"
             return Survival(loss, False, True, why)
         which = self._names(waiting) if self.mode == "cluster" else "the primary"
         votes = f"{left} of {self.voters} {'Sentinels' if self.mode == 'sentinel' else 'primaries'} are left"
@@ -208,7 +208,7 @@ def _refused_sharing(placement: Placement) -> RefusedError | None:
         hosts = {n.host for n in shard}
         if len(shard) > 1 and len(hosts) == 1:
             what = f"a primary and all its replicas are on one host: {', '.join(n.name for n in shard)}"
-            hint = "add a host, and let a replica on it take the place of one of these"
+            hint = "add a host, and move one replica to it"
             return RefusedError(what, where=f"host {shard[0].host}", next=hint)
     return None
 

@@ -27,12 +27,12 @@ async def install(
         raise EngineError(
             f"no server program at {path}",
             where=where,
-            next="correct path: under engine:, or put an executable server there, on every host",
+            next="correct path: under engine:, or install the server at that path on every host",
         )
     check_engine(host, want, installed.engine, note)
     if not fits(want, installed.engine):
         raise EngineError(
-            f"{path} is {installed.engine}, and version {want.version} was asked for",
+            f"{path} is {installed.engine}, but version {want.version} was requested",
             where=where,
             next="correct version: or path: under engine:",
         )

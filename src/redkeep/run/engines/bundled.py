@@ -37,7 +37,7 @@ async def install(
     if program is None:
         offers = [str(p) for p in _servers(want, facts.architecture)]
         raise EngineError(
-            f"{want} was asked for, and for {facts.architecture} there is "
+            f"{want} was requested, but for {facts.architecture} there is "
             + (f"only {', '.join(offers)}" if offers else "none"),
             where=where,
             next=alternatives(want),
@@ -73,7 +73,7 @@ async def on_this_machine(note: Note) -> Installed:
         raise EngineError(
             "there is no ready-made server for this computer",
             where=f"{os.uname().sysname} on {os.uname().machine}",
-            next="install redis-server or valkey-server, and name it with --server PATH",
+            next="install redis-server or valkey-server, and pass it with --server PATH",
         )
     return _installed(program, str(await prebuilt.fetch(program, note)))
 

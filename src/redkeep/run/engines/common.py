@@ -83,7 +83,7 @@ async def _identify(host: Host, word: str, guard: str) -> Installed | None:
     try:
         banner = Engine.from_banner(lines[0])
     except EngineError as error:
-        advice = "name the server itself, redis-server or valkey-server"
+        advice = "give the path of redis-server or valkey-server itself"
         raise EngineError(error.what, where=f"{word} on host {host.name}", next=advice) from None
     engine = Engine(banner.flavor, banner.version, tls="tls=yes" in lines)
     server = next(line.removeprefix("server=") for line in lines if line.startswith("server="))
@@ -97,9 +97,9 @@ def check_engine(host: Host, want: EngineRequest, engine: Engine, note: Note | N
     where = f"host {host.name}"
     if engine.flavor != want.flavor:
         raise EngineError(
-            f"{want.flavor} was asked for, and this is {engine}",
+            f"{want.flavor} was requested, but this is {engine}",
             where=where,
-            next=f"write flavor: {engine.flavor} under engine:, or name another source",
+            next=f"write flavor: {engine.flavor} under engine:, or choose another source",
         )
     reason = engine.refusal(from_source=want.source == "tarball")
     if reason:
@@ -134,13 +134,13 @@ def matches(pin: str, version: str) -> bool:
 def alternatives(want: EngineRequest) -> str:
     """Returns a hint that lists the other sources."""
     if want.source == "tarball":
-        return "take the sources of a newer release"
+        return "use the sources of a newer release"
     hints = {
         "package": "source: package",
         "bundled": "source: bundled",
         "tarball": "source: tarball with path: to its sources",
         "binary": "source: binary with path: to a server",
     }
-    return "other ways, under engine: " + ", or ".join(
+    return "alternatives under engine: " + ", or ".join(
         hint for kind, hint in hints.items() if kind != want.source
     )

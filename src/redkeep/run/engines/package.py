@@ -64,7 +64,7 @@ async def install(
         installed = await identify(host, f"/usr/bin/{want.flavor}-server")
     if installed is None:
         raise EngineError(
-            f"the package is installed, and there is no /usr/bin/{want.flavor}-server",
+            f"the package is installed, but there is no /usr/bin/{want.flavor}-server",
             where=where(host, facts),
             next=alternatives(want),
         )
@@ -103,7 +103,7 @@ async def _install(
         raise EngineError(
             f"{want.flavor} runs as the distribution's own instance, which installing {version} would restart",
             where=where(host, facts),
-            next="leave version: out to use the installed one, stop that instance, or take source: tarball",
+            next="leave version: out to use the installed version, stop that instance, or use source: tarball",
         )
     packages = tool.packages(want.flavor)
     note(f"installing {packages[0]} {version}")
@@ -128,7 +128,7 @@ async def _run_installation(host: Host, facts: HostFacts, script: str, subject: 
         raise EngineError(
             f"{subject} could not be installed: {(errors or lines or ['no reason given'])[-1]}",
             where=where(host, facts),
-            next="solve this and run it again" + (f"; {otherwise}" if otherwise else ""),
+            next="fix this and run the command again" + (f"; {otherwise}" if otherwise else ""),
         )
 
 

@@ -36,7 +36,7 @@ _BUILD_LIMIT = 3600.0
 #: The script's exit status by the stage that failed.
 _STAGES = {
     71: "the build failed",
-    72: "the server was built and does not work",
+    72: "the server was built but does not work",
 }
 
 #: Matches the lines of build output that explain a failure.
@@ -116,7 +116,7 @@ async def install(
     check_engine(host, want, sources.engine, note)
     if not fits(want, sources.engine):
         raise EngineError(
-            f"the sources are {sources.engine}, and version {want.version} was asked for",
+            f"the sources are {sources.engine}, but version {want.version} was requested",
             where=str(sources.path),
             next="correct version: or path: under engine:",
         )
@@ -172,7 +172,7 @@ async def _build(
     raise EngineError(
         f"{sources.engine}: {stage}: {_last_error(result.stdout or result.stderr)}",
         where=f"host {host.name}, whole log: {base}/{sources.name}.log",
-        next="solve this and run it again; " + alternatives(EngineRequest(want.flavor, "tarball")),
+        next="fix this and run the command again; " + alternatives(EngineRequest(want.flavor, "tarball")),
     )
 
 

@@ -65,7 +65,7 @@ async def prepare(host: Host, facts: HostFacts, sources: Sources, note: Note, as
         raise EngineError(
             f"{sources.engine} cannot be built there: {what} is missing",
             where=where(host, facts),
-            next=f"install it: {command}; or take source: package or bundled, which need no compiler",
+            next=f"install it: {command}; or use source: package or bundled, which need no compiler",
         )
     if not detected.get("openssl"):
         note(f"{host.name} has no OpenSSL headers: {sources.engine} is built without TLS")
@@ -85,7 +85,7 @@ async def _detect(
         raise EngineError(
             f"the compiler is too old for {sources.engine}: {detected['version']}; it needs C11 atomics, gcc 4.9 or later",
             where=where(host, facts),
-            next="install gcc 5 or later as cc; or take source: package or bundled, which need no compiler",
+            next="install gcc 5 or later as cc; or use source: package or bundled, which need no compiler",
         )
     # without c11: a compiler without the C library's headers
     return detected, [

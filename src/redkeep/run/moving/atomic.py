@@ -84,7 +84,7 @@ async def move_atomically(
             raise EngineError(
                 f"{source.name} could not migrate its slots: {job.why or job.state}",
                 where=f"{source.name} to {target.name}, {' '.join(_STATUS_COMMANDS[direction == 'in'])} on {initiator.name}",
-                next="run it again; with --max-pause 10ms it moves key by key instead",
+                next="run the command again. Add --max-pause 10ms to move key by key instead",
             )
 
 
@@ -111,8 +111,8 @@ async def until_idle(source: MoveNode, *, seconds: float) -> None:
             raise EngineError(
                 "another slot migration is still running there",
                 where=f"{source.name}: CLUSTER GETSLOTMIGRATIONS, or CLUSTER MIGRATION STATUS ALL",
-                next="wait for its end, or end it with CLUSTER CANCELSLOTMIGRATIONS or CLUSTER MIGRATION CANCEL ALL; "
-                "then run it again",
+                next="wait, or cancel it with CLUSTER CANCELSLOTMIGRATIONS or CLUSTER MIGRATION CANCEL ALL, "
+                "then run the command again",
             )
         await asyncio.sleep(_POLL)
 

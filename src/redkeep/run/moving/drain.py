@@ -35,11 +35,11 @@ _MAX_FAILURES = 5
 _MAX_CONNECTIONS, _RTT_PER_CONNECTION = 8, 0.005
 
 _HINTS = {
-    "OOM": "the target is full: raise maxmemory there, or move less",
+    "OOM": "the target is full: raise maxmemory there, or move fewer slots",
     "NOAUTH": "redkeep apply repairs the passwords",
     "WRONGPASS": "redkeep apply repairs the passwords",
     "NOPERM": "redkeep apply repairs the users",
-    "MOVED": "the target does not expect these slots any more; run it again",
+    "MOVED": "the target does not expect these slots any more; run the command again",
     "ERR DUMP payload version": "the target is an older version than the source and cannot read its values",
 }
 
@@ -74,7 +74,7 @@ class Drain:
                 raise EngineError(
                     f"{before} keys could not be moved",
                     where=self.transfer.source.name,
-                    next="redkeep check says more",
+                    next="run redkeep check for details",
                 )
 
     async def _move_batches(self, left: Mapping[int, int]) -> None:
@@ -179,12 +179,14 @@ class Drain:
                 self.fleet, self.transfer.target, seconds=_TARGET_LIMIT
             ):
                 raise EngineError(
-                    f"{self.transfer.target.name} does not take keys any more ({message})",
+                    f"{self.transfer.target.name} no longer accepts keys ({message})",
                     where=f"from {self.transfer.source.name}",
-                    next="repair that server, then run it again: it continues",
+                    next="repair that server, then run the command again to continue",
                 )
         else:
-            hint = next((h for prefix, h in _HINTS.items() if message.startswith(prefix)), "run it again")
+            hint = next(
+                (h for prefix, h in _HINTS.items() if message.startswith(prefix)), "run the command again"
+            )
             raise EngineError(
                 f"{self.transfer.target.name} refuses keys: {message[:200]}",
                 where=f"hash slot {slot}, from {self.transfer.source.name}",
@@ -202,7 +204,7 @@ class Drain:
             raise EngineError(
                 f"hash slot {slot} changed its owner meanwhile",
                 where=source.name,
-                next="run it again: it looks for the owners, and continues",
+                next="run the command again to continue with the new owners",
             )
         if not self.owner_is_source:
             await duplicates.save(self.traffic, both, stays=target, goes=source)

@@ -35,7 +35,7 @@ async def save(traffic: MoveState, keys: Sequence[bytes], *, stays: MoveNode, go
         raise EngineError(
             f"{len(keys)} keys exist on both sides, and there is no folder to save their values in",
             where=f"{stays.name} and {goes.name}",
-            next="redkeep reshard settles them",
+            next="run redkeep reshard to resolve the duplicates",
         )
     commands = [(word, key) for key in keys for word in ("DUMP", "PTTL")]
     kept, given_up = await _asking(stays, commands), await _asking(goes, commands)

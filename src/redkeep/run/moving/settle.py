@@ -65,9 +65,9 @@ async def settle(context: Context, slots: Sequence[int]) -> None:
         if lost:
             slot, reason = min(lost.items())
             raise EngineError(
-                f"hash slot {slot} cannot be settled: {reason}",
+                f"hash slot {slot} cannot be repaired: {reason}",
                 where=f"hash slots {ranges_text(lost)}",
-                next="bring that node back, then run it again; redkeep check shows the differences",
+                next="bring that node back, then run the command again. redkeep check shows the differences",
             )
 
 
@@ -166,9 +166,9 @@ async def _clear_marks(cluster: _Primaries, home: str, slots: Sequence[int]) -> 
             kept = {slot for slot, count in (await peer.counts(slots)).items() if count}
             if kept:
                 raise EngineError(
-                    f"keys of hash slots {ranges_text(kept)} came back while they were settled",
+                    f"keys of hash slots {ranges_text(kept)} came back while the slots were being repaired",
                     where=name,
-                    next="run it again",
+                    next="run the command again",
                 )
             owner = [("CLUSTER", "SETSLOT", s, "NODE", cluster.ends[home].id) for s in slots]
             others += [c for s, c in zip(slots, owner, strict=True) if cluster.owns(name, s)]
@@ -184,9 +184,9 @@ async def _wait_for_agreement(ends: Mapping[str, MoveNode], slots: Sequence[int]
             return
         if asyncio.get_running_loop().time() > deadline:
             raise EngineError(
-                f"{len(open_)} hash slots are still not settled after {_AGREE_LIMIT:.0f} s",
+                f"{len(open_)} hash slots are still not repaired after {_AGREE_LIMIT:.0f} s",
                 where=f"hash slots {ranges_text(open_)}",
-                next="can the nodes reach each other? redkeep check; then run it again",
+                next="use redkeep check to see whether the nodes reach each other, then run the command again",
             )
         await asyncio.sleep(0.05)
 

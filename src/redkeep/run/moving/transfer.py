@@ -101,7 +101,7 @@ class Transfer:
             raise EngineError(
                 f"{sum(left.values())} keys of {len(left)} hash slots are still there",
                 where=self.source.name,
-                next="run it again: it continues",
+                next="run the command again to continue",
             )
         owner = [("CLUSTER", "SETSLOT", slot, "NODE", self.target.id) for slot in slots]
         for start in range(0, len(owner), ASSIGN_BATCH):
@@ -150,7 +150,7 @@ async def until_ok(target: MoveNode) -> None:
             raise EngineError(
                 f"{target.name} reports that the Cluster is down, and would refuse every key",
                 where=target.node.host,
-                next="redkeep status, then redkeep check, say what is wrong",
+                next="run redkeep status, then redkeep check, to find the cause",
             )
         await asyncio.sleep(0.02)
 

@@ -91,7 +91,7 @@ async def fetch(program: Program, note: Callable[[str], None]) -> Path:
     raise EngineError(
         f"{program} could not be downloaded: {(errors or ['no reason given'])[-1]}",
         where=os.environ.get("REDKEEP_MIRROR") or "conda-forge",
-        next=f"run it again; where conda-forge is slow, use a mirror: {_MIRRORS}",
+        next=f"run the command again. If conda-forge is slow, use a mirror: {_MIRRORS}",
     )
 
 

@@ -33,7 +33,7 @@ async def close_connections(context: Context, step: Step) -> None:
             f"{len(left)} connections of {address} could not be closed: "
             + (reason[-1] if reason else "the host's kernel does not support it (ss -K)"),
             where=f"{node.host}: {node.name}",
-            next=f"stop the application on {address}: its connections end with it; or as root: ss -K '{condition}'",
+            next=f"stop the application on {address} to close its connections, or run as root: ss -K '{condition}'",
         )
     context.note(f"{node.name}: {len(wanted)} connections of {address} are closed")
 
@@ -81,7 +81,7 @@ async def _node_ports(
             raise EngineError(
                 f"servers of {host} may be connected from {address} too, and cannot be distinguished from its clients",
                 where=f"{node.host}: {node.name}",
-                next=f"stop the application on {address}: its connections end with it",
+                next=f"stop the application on {address} to close its connections",
             )
         return {c.port for c in from_nodes}
 

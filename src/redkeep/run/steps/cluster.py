@@ -143,7 +143,7 @@ async def replicate(context: Context, step: Step) -> None:
     no_copy = EngineError(
         f"{node.name} has no copy of {primary.name} yet",
         where=f"{node.host} to {primary.announced}",
-        next="can that address be reached from there? then apply again",
+        next="check that the replica can reach that address, then apply again",
     )
     await until(linked, seconds=SYNC_LIMIT, failure=no_copy)
 

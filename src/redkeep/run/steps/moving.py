@@ -174,7 +174,7 @@ async def _copy_functions(source: MoveNode, target: MoveNode) -> bool:
         raise EngineError(
             f"{target.name} cannot load the functions of {source.name}: {error.what}",
             where=f"FUNCTION LIST on {source.name}",
-            next="delete unused functions (FUNCTION DELETE), or load them there yourself; then run it again",
+            next="delete unused functions (FUNCTION DELETE), or load them on the target, then run the command again",
         ) from error
     return True
 

@@ -114,7 +114,9 @@ async def wait_until_ready(context: Context, node: DesiredNode, *, limit: float 
     def failure() -> RedkeepError:
         where = f"{node.host}: {node.paths.folder}"
         if held:
-            return EngineError(f"{node.name} is held back: {held}", where=where, next="redkeep explain gate")
+            return EngineError(
+                f"{node.name} is waiting to start: {held}", where=where, next="redkeep explain gate"
+            )
         return EngineError(
             f"{node.name} does not answer {limit:.0f} s after its start ({last})",
             where=where,

@@ -66,7 +66,7 @@ async def _wait_until_removable(context: Context, node: DesiredNode) -> None:
     keys_left = EngineError(
         f"{node.name} owns no hash slots any more, and still has keys",
         where=node.host,
-        next="redkeep reshard brings keys to the owners of their slots; then apply again",
+        next="run redkeep reshard to move the keys to the owners of their slots, then apply again",
     )
     await until(partial(_is_empty, context, node), seconds=EMPTY_LIMIT, failure=keys_left)
     for other in context.desired.servers:
@@ -141,7 +141,7 @@ async def reset_sentinel(context: Context, step: Step) -> None:
     not_found = EngineError(
         f"{node.name} was reset, and has not found all Sentinels and replicas again",
         where=node.host,
-        next="redkeep check shows which ones it cannot reach; then apply again",
+        next="run redkeep check to see which nodes it cannot reach, then apply again",
     )
     await until(rediscovered, seconds=DISCOVERY_LIMIT, failure=not_found, poll=0.1)
 

@@ -43,7 +43,7 @@ async def promote(context: Context, step: Step) -> None:
         failure = EngineError(
             "no server accepts writes, and the Sentinels promote no replica",
             where="SENTINEL FAILOVER",
-            next="redkeep check shows the reason; then apply again",
+            next="run redkeep check to find the reason, then apply again",
         )
         try:
             await until(has_primary, seconds=limit, failure=failure, poll=0.2)
@@ -130,7 +130,7 @@ async def watch_again(context: Context, step: Step) -> None:
     epoch = max(await asyncio.gather(*(_epoch(context, node) for node in nodes))) + _EPOCH_MARGIN
     if epoch > HIGHEST_EPOCH:
         raise EngineError(
-            f"the Sentinels' epoch {epoch} did not come from failovers, and they accept no other address with it",
+            f"the Sentinels' epoch {epoch} did not come from failovers, and keeps them from accepting a new address",
             where=", ".join(n.name for n in nodes),
             next="redkeep explain sentinel-epoch",
         )

@@ -135,14 +135,14 @@ async def _save_at_shutdown(context: Context, node: DesiredNode) -> bool:
         raise RefusedError(
             f"{node.name} has no persistence, and there is not enough disk space to save its data for the restart",
             where=f"{node.host}: {facts.disk_free // 1024**2} MiB free, {view.memory // 1024**2} MiB of data",
-            next="make room, or give it a replica; nothing was changed",
+            next="free disk space, or give the server a replica; nothing was changed",
         )
     await context.fleet.call(node, "CONFIG", "SET", "save", SAVE_AT_SHUTDOWN)
     return True
 
 
 def _error(what: str, node: DesiredNode) -> RedkeepError:
-    return EngineError(what, where=node.host, next="fix what redkeep status shows, and run it again")
+    return EngineError(what, where=node.host, next="fix what redkeep status shows, and run the command again")
 
 
 ACTIONS = {"restart": restart}

@@ -84,9 +84,9 @@ async def sentinel_switchover(context: Context, old: DesiredNode, new: DesiredNo
             await _unpause(context, old)
     if promoted != new:
         raise EngineError(
-            f"the Sentinels promoted {promoted.name}, not {new.name}; nothing was lost by it",
+            f"the Sentinels promoted {promoted.name}, not {new.name}; no data was lost",
             where=context.desired.spec.name,
-            next="run it again to switch over to the requested replica",
+            next="run the command again to switch over to the requested replica",
         )
 
 
@@ -109,7 +109,7 @@ async def _fence_and_fail_over(
         await sentinel.call("SENTINEL", "FAILOVER", context.desired.spec.name)
     except RedkeepError as error:
         context.note(
-            f"{error.where}: {error.what}. The Sentinels go on by themselves, in about half a minute"
+            f"{error.where}: {error.what}. The Sentinels continue automatically in about half a minute"
         )
 
 
@@ -208,7 +208,7 @@ async def _choose_sentinel(context: Context, old: DesiredNode) -> DesiredNode:
         if "_down" not in flags:
             return sentinel
         problems.append(f"{sentinel.name}: reports the primary as down")
-    raise _refused(old, "no Sentinel has a quorum for it: " + "; ".join(problems))
+    raise _refused(old, "no Sentinel has a quorum for a failover: " + "; ".join(problems))
 
 
 async def _flags(context: Context, sentinel: DesiredNode) -> str:
@@ -230,7 +230,7 @@ async def _wait_until_promotable(context: Context, sentinel: DesiredNode, new: D
     await until(
         ready,
         seconds=PROMOTABLE_LIMIT,
-        failure=_refused(new, f"{sentinel.name} does not see {new.name} as the one to promote"),
+        failure=_refused(new, f"{sentinel.name} does not see {new.name} as the replica to promote"),
         poll=0.05,
     )
 
@@ -268,7 +268,7 @@ async def _pause_until_synced(context: Context, old: DesiredNode, new: DesiredNo
             # check the deadline first: once the pause has expired, equal offsets prove nothing
             if asyncio.get_running_loop().time() > deadline:
                 lag = max(0, *(primary_offset - offset for offset in offsets))
-                raise _refused(old, f"its replicas did not catch up in time, {lag} bytes are lacking")
+                raise _refused(old, f"its replicas did not catch up in time and are {lag} bytes behind")
             if all(offset >= primary_offset for offset in offsets):
                 return
             await asyncio.sleep(POLL)
@@ -292,8 +292,8 @@ async def _replicas(context: Context, old: DesiredNode, new: DesiredNode) -> lis
         names = ", ".join(n.name for n, link in reachable() if link != "connected")
         return _refused(
             old,
-            f"{names} is still without a link to it, and would be promoted if {new.name} died; "
-            "wait for its copy, or stop that server if it cannot get one",
+            f"{names} still has no link to the primary, and would be promoted if {new.name} died. "
+            "Wait until that replica is in sync, or stop it",
         )
 
     def reachable() -> list[tuple[DesiredNode, str]]:
@@ -302,7 +302,7 @@ async def _replicas(context: Context, old: DesiredNode, new: DesiredNode) -> lis
     await until(linked, seconds=PROMOTABLE_LIMIT, failure=failure, poll=0.05)
     replicas = [n for n, _ in reachable()]
     if new not in replicas:
-        raise _refused(old, f"{new.name} has no link to it")
+        raise _refused(old, f"{new.name} has no link to the primary")
     return replicas
 
 
@@ -347,7 +347,7 @@ async def _wait_for_promotion(context: Context, old: DesiredNode) -> DesiredNode
     raise EngineError(
         f"no server accepts writes: the Sentinels promoted no replica within {PROMOTION_LIMIT:.0f} s",
         where=context.desired.spec.name,
-        next="redkeep check shows the reason; redkeep apply then continues",
+        next="run redkeep check to find the reason, then redkeep apply to continue",
     )
 
 
@@ -396,5 +396,7 @@ async def _first_matching(
 
 def _refused(old: DesiredNode, why: str) -> RefusedError:
     return RefusedError(
-        f"nothing was changed: {why}", where=old.name, next="look at redkeep status, then run it again"
+        f"nothing was changed: {why}",
+        where=old.name,
+        next="look at redkeep status, then run the command again",
     )

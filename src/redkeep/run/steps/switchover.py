@@ -99,7 +99,7 @@ async def _cluster_failover(context: Context, old: DesiredNode, new: DesiredNode
         failure=RefusedError(
             f"{new.name} was not elected within {VOTE_LIMIT:.0f} s; {old.name} is still the primary",
             where=f"shard {old.shard + 1}",
-            next="check with redkeep status that most primaries are up and connected, then run it again",
+            next="check with redkeep status that most primaries are up and connected, then run the command again",
         ),
         poll=POLL,
     )
@@ -131,7 +131,7 @@ async def _wait_for_voters(context: Context, old: DesiredNode) -> None:
     wait = blocked - oldest + 1
     if wait > 0:
         context.note(
-            f"{old.name} has been primary for a moment only; waiting {wait:.0f} s until the others vote on it again"
+            f"{old.name} has just become primary; waiting {wait:.0f} s until the other primaries can vote again"
         )
         await asyncio.sleep(wait)
 
@@ -155,14 +155,14 @@ async def _failover_to(context: Context, old: DesiredNode, new: DesiredNode) -> 
         undecided = EngineError(
             f"{old.name} is still switching over to {new.name} after {FOLLOW_LIMIT:.0f} s",
             where=f"shard {old.shard + 1}",
-            next="FAILOVER ABORT on the primary ends that; then run it again",
+            next="run FAILOVER ABORT on the primary, then run the command again",
         )
         await until(settled, seconds=FOLLOW_LIMIT, failure=undecided, poll=POLL)
     if not await _is_primary(context, new):
         raise RefusedError(
             f"{new.name} did not catch up within {CATCH_UP_MS} ms; {old.name} is still the primary",
             where=f"shard {old.shard + 1}",
-            next="wait until there are fewer writes, then run it again",
+            next="wait until there are fewer writes, then run the command again",
         )
     # The new primary first: its file still makes it a replica, and it may restart at any moment.
     for node in (new, old):
@@ -242,7 +242,7 @@ def _replicas_error(old: DesiredNode, new: DesiredNode) -> RedkeepError:
     return EngineError(
         f"{new.name} is the primary now, but not all replicas follow it after {FOLLOW_LIMIT:.0f} s",
         where=f"shard {old.shard + 1}",
-        next="look at redkeep status; run it again to finish",
+        next="see redkeep status, then run the command again to finish",
     )
 
 

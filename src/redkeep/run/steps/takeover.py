@@ -83,7 +83,7 @@ async def add_users(context: Context, step: Step) -> None:
                     raise EngineError(
                         f"{' '.join(command[:2])} failed: {answer.what}",
                         where=node.name,
-                        next="its user must be able to write its configuration file and the folder of it; then apply again",
+                        next="give the server's user write access to its configuration file and folder, then apply again",
                     )
 
 
@@ -136,7 +136,7 @@ async def take_over(context: Context, step: Step) -> None:
     context.fleet.logins.pop(node.name, None)
     await wait_until_ready(context, node)
     not_linked = EngineError(
-        f"{node.name} runs, but is not in sync", where=node.host, next="see redkeep check; then apply again"
+        f"{node.name} runs, but is not in sync", where=node.host, next="see redkeep check, then apply again"
     )
     await until(lambda: is_linked(context, node), seconds=SYNC_LIMIT, failure=not_linked)
     await wait_for_others(context, node)
@@ -168,8 +168,8 @@ async def _copy_data_script(context: Context, node: DesiredNode, view: NodeView)
     if facts.disk_free < 2 * view.memory:
         raise RefusedError(
             "there is not enough disk space for its data",
-            where=f"{node.host}: {facts.disk_free // 1024**2} MiB free, {view.memory // 1024**2} MiB of data, twice",
-            next="make room, and apply again",
+            where=f"{node.host}: {facts.disk_free // 1024**2} MiB free, {view.memory // 1024**2} MiB of data, needed twice",
+            next="free disk space, and apply again",
         )
     if context.desired.sentinels and (await role_of(context, node))[:1] == [b"master"]:
         raise EngineError(

@@ -8,8 +8,8 @@ from redkeep.cli.commands.rescue import databases, disk, rebuild, redis
 
 rescue = typer.Typer(
     name="rescue",
-    help="Recover data from the disk of a lost or hacked server.\n\nNothing on the disk is executed. "
-    "Name a copy: mounting a disk may write to it.\n\n"
+    help="Recover data from the disk of a lost or hacked host.\n\nNothing on the disk is executed. "
+    "Use a copy of the disk, because mounting may write to it.\n\n"
     "Example: redkeep rescue inspect root@203.0.113.9:/dev/vdb",
     rich_markup_mode=None,
     pretty_exceptions_enable=False,

@@ -21,12 +21,15 @@ def command(kind: str, name: str) -> Callable[..., int]:
 
     def dump(
         source: SourceArgument,
-        out: Annotated[Path, typer.Option("--out", metavar="DIRECTORY", help="New directory for the dumps.")],
+        out: Annotated[Path, typer.Option("--out", metavar="FOLDER", help="New folder for the dumps.")],
         datadir: str = typer.Option(
-            "", "--datadir", metavar="PATH", help="Path of the data directory on the disk."
+            "", "--datadir", metavar="PATH", help="Path of the data folder on the disk."
         ),
         server: str = typer.Option(
-            "", "--server", metavar="DIRECTORY", help="Unpacked server to use instead of an installed one."
+            "",
+            "--server",
+            metavar="FOLDER",
+            help="Unpacked database server to use instead of an installed one.",
         ),
         patience: float = typer.Option(
             300,
@@ -35,7 +38,7 @@ def command(kind: str, name: str) -> Callable[..., int]:
             metavar="SECONDS",
             help="Give up after this many seconds without progress.",
         ),
-        again: bool = typer.Option(False, "--again", help="Repeat dumps that exist already."),
+        again: bool = typer.Option(False, "--again", help="Repeat dumps that already exist."),
         partition: PartitionOption = "",
         mount: MountOption = False,
         json: JsonOption = False,
@@ -73,7 +76,7 @@ def _text(d: dict[str, Any]) -> str:
     parts.append(_list("LEFT OUT", d["left_out"]))
     parts.append(_list("READ BEFORE YOU LOAD: an intruder may have left something there", d["look_at"]))
     parts.append(binary_logs_text([d.get("binary_logs", "")]))
-    lines = [f"{clean(d['out'])} has the dumps, and all of this in rescue.json."]
+    lines = [f"{clean(d['out'])} has the dumps, and this report in rescue.json."]
     if any(schema["dump"] for schema in d["schemas"]):
         lines += [
             "Load each file of data/, then compare on that server:",
@@ -81,7 +84,7 @@ def _text(d: dict[str, Any]) -> str:
             f"  {d['verify']}",
         ]
     if any(schema["uncertain_dump"] for schema in d["schemas"]):
-        lines.append("Tables in uncertain/ are not exact: look at them before you load them.")
+        lines.append("Tables in uncertain/ are not exact: check them before you load them.")
     parts.append("\n".join(lines))
     return paragraphs(parts)
 
@@ -98,7 +101,7 @@ def _heading(d: dict[str, Any]) -> str:
         + f"; {size(original['bytes'])}; {d['seconds']:.1f} s"
     )
     reasons = dict.fromkeys(attempt["why"] for attempt in d["refused"])
-    lines += [f"  it did not start at a lower recovery level: {clean(why)}" for why in reasons]
+    lines += [f"  the server did not start at a lower recovery level: {clean(why)}" for why in reasons]
     exact = f"all {total} tables are exact" if total else "no table was found"
     if d["complete"]:
         lines.append(f"COMPLETE: {exact}")

@@ -41,7 +41,7 @@ def inspect(
 
 def extract(
     source: SourceArgument,
-    bundle: Annotated[Path, typer.Argument(metavar="BUNDLE", help="New directory, not on that disk.")],
+    bundle: Annotated[Path, typer.Argument(metavar="BUNDLE", help="New folder, outside the source disk.")],
     only: list[str] | None = typer.Option(None, "--only", help="Copy only this path. Repeatable."),
     also: list[str] | None = typer.Option(None, "--also", help="Also copy this path. Repeatable."),
     partition: PartitionOption = "",
@@ -50,9 +50,10 @@ def extract(
 ) -> int:
     """Copy data and configuration from the disk into a bundle.
 
-    Every file is hashed and verified. Run it again to continue, or to verify.
+    A bundle is a folder with the copied files and their checksums. Run the
+    command again to resume the copy or to verify the bundle.
 
-    Exit status 3: a disk of the server is not here, so its data is missing.
+    Exit status 3: another disk of the old host was not found, so its data is missing.
 
     Example: redkeep rescue extract /mnt/old bundle
     """
@@ -76,15 +77,15 @@ def extract(
 
 
 def tar(
-    bundle: Annotated[Path, typer.Argument(metavar="BUNDLE", help="Made by redkeep rescue extract.")],
+    bundle: Annotated[Path, typer.Argument(metavar="BUNDLE", help="Folder from redkeep rescue extract.")],
     paths: Annotated[
-        list[str], typer.Argument(metavar="PATH...", help="Files and directories, as on the old server.")
+        list[str], typer.Argument(metavar="PATH...", help="Paths of files and folders on the old host.")
     ],
 ) -> int:
-    """Write files of a bundle as a tar archive, for a new host.
+    """Write files from a bundle to standard output as tar.
 
-    Links, modes and owners are restored. Links to places that you do not name are left out. Exit status 1:
-    something was left out.
+    Use it to copy files to a new host. Links, permissions and owners are kept, except links that point outside
+    the given paths. Exit status 1: something was left out.
 
     Example: redkeep rescue tar bundle /var/www/blog | ssh root@203.0.113.20 tar -x -C /
     """
@@ -92,7 +93,7 @@ def tar(
 
     if sys.stdout.isatty():
         hint = "add > files.tar, or | ssh HOST tar -x -C /"
-        raise UsageError("the archive is not for a terminal", where="standard output", next=hint)
+        raise UsageError("cannot write a tar archive to a terminal", where="standard output", next=hint)
     skipped = write_tar(bundle, paths, sys.stdout.buffer)
     for line in skipped:
         err(f"left out: {clean(line)}")

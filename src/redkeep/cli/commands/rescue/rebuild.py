@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 
 def plan(
     source: Annotated[
-        Path, typer.Argument(metavar="BUNDLE", readable=False, help="Bundle, directory, device or image.")
+        Path, typer.Argument(metavar="BUNDLE", readable=False, help="Bundle, folder, device or image.")
     ],
-    out: Path = typer.Option(Path("rebuild"), "--out", help="Directory for the files."),
+    out: Path = typer.Option(Path("rebuild"), "--out", help="Folder for the files."),
     host: list[str] | None = typer.Option(
         None, "--host", help="New host, as for init: NAME=user@address,... Repeatable."
     ),
@@ -62,9 +62,9 @@ def plan(
 
 def runbook(
     cloud: str = typer.Option("", "--cloud", help="tencent or alibaba. Required."),
-    region: str = typer.Option("", "--region", help="Region of the server, such as ap-guangzhou."),
-    zone: str = typer.Option("", "--zone", help="Zone of the server. Default: the commands find it."),
-    instance: str = typer.Option("", "--instance", help="ID of the server."),
+    region: str = typer.Option("", "--region", help="Region of the host, such as ap-guangzhou."),
+    zone: str = typer.Option("", "--zone", help="Zone of the host. Default: the commands find it."),
+    instance: str = typer.Option("", "--instance", help="Instance ID of the host."),
     disk: str = typer.Option("", "--disk", help="ID of the disk. Default: the system disk."),
     lang: str | None = typer.Option(None, help="en or zh. Default: the language of your terminal."),
     json: JsonOption = False,
@@ -96,9 +96,9 @@ def _planned_text(document: dict[str, Any]) -> str:
         if instance["undecided"]:
             lines.append("  STOP: choose the data first (REBUILD.md, section 4):")
             lines += [f"    {clean(path)}" for path in instance["undecided"]]
-    lines.append(f"Lines of nginx to look at: {len(d['look_at'])}. Secrets to replace: {len(d['rotate'])}.")
+    lines.append(f"nginx lines to review: {len(d['look_at'])}. Secrets to replace: {len(d['rotate'])}.")
     if d["not_finished"]:
-        lines.append("Reading these took too long; settings and data in them are not in the plan:")
+        lines.append("Reading these files took too long, so their settings and data are not in the plan:")
         lines += [f"  {clean(file)}" for file in d["not_finished"]]
     return paragraphs([missing_data_text(d), "\n".join(lines)])
 

@@ -36,16 +36,16 @@ def redis(
         typer.Argument(
             metavar="SOURCE",
             readable=False,
-            help="Directory, device, image, bundle, RDB file or append-only file.",
+            help="Folder, device, image, bundle, RDB file or append-only file.",
         ),
     ],
     data: str = typer.Argument(
         "",
         metavar="[PATH]",
-        help="Path of the Redis data on the disk, if there are several: file, manifest or directory.",
+        help="Path of the Redis data on the disk, if there are several: file, manifest or folder.",
     ),
     work: Path | None = typer.Option(
-        None, "--work", help="Directory for the copy and the result.", show_default="./rescued-redis-SOURCE"
+        None, "--work", help="Folder for the copy and the result.", show_default="./rescued-redis-SOURCE"
     ),
     server: Path | None = typer.Option(
         None, "--server", help="Server program to read the data with. Default: the bundled Valkey."
@@ -59,7 +59,8 @@ def redis(
         None,
         "--flush",
         metavar="N",
-        help="Cut before the flush with this number in the list that the command prints; 0: keep all flushes.",
+        help="Recover the data as it was before flush N. This command lists the flushes by number. Use "
+        "0 to replay all flushes.",
         min=0,
         show_default=False,
     ),
@@ -81,7 +82,7 @@ def redis(
         None, "--db", metavar="N", help="Only the database with this number. Repeatable.", min=0
     ),
     replace: bool = typer.Option(
-        False, "--replace", help="Overwrite keys that exist with another value. Default: keep them."
+        False, "--replace", help="Overwrite keys that exist with a different value. Default: keep them."
     ),
     access: Access = FROM_OPTIONS,
     partition: PartitionOption = "",
@@ -90,8 +91,8 @@ def redis(
 ) -> int:
     """Recover Redis data, and copy it into a deployment.
 
-    A clean engine without network access reads a copy of the data. Run it again
-    after an interruption: it copies the keys that are missing.
+    A temporary server without network access reads a copy of the data. After an
+    interruption, run the command again to copy the missing keys.
 
     Example: redkeep rescue redis /mnt/old --into redkeep.yaml
     """
@@ -169,7 +170,7 @@ def _contents(d: dict[str, Any]) -> str:
             f"  database {number}: {database['keys']:,} keys, {database['expiring']:,} with an expiry"
         )
     if d["expired_at_load"]:
-        lines.append(f"  {d['expired_at_load']:,} keys had expired since, and were not loaded")
+        lines.append(f"  {d['expired_at_load']:,} keys had already expired and were not loaded")
     if d["scripts"]:
         state = "loaded, as asked" if d["scripts_loaded"] else "not loaded"
         lines.append(f"  {d['scripts']:,} functions and scripts in scripts.jsonl, {state}")
@@ -190,12 +191,16 @@ def _losses(d: dict[str, Any]) -> str:
 def _intruders(d: dict[str, Any]) -> str:
     lines = []
     if d["intruder_count"]:
-        state = "left out" if d["intruders_left_out"] else "STILL IN IT; --without-intruders leaves them out"
+        state = (
+            "left out"
+            if d["intruders_left_out"]
+            else "STILL IN THE RESULT; --without-intruders leaves them out"
+        )
         lines = [f"Keys of an intruder: {d['intruder_count']:,} ({state}; values in intruders.jsonl):"]
         lines += map(_suspect, d["intruders"][:_MAX_LINES])
     if d["look_at_count"]:
         lines.append(
-            f"Look at these keys ({d['look_at_count']:,}): the application's, or an intruder's? They are in the result; "
+            f"Check whether an intruder wrote these keys ({d['look_at_count']:,}). They are in the result; "
             "intruders.jsonl has their values:"
         )
         lines += map(_suspect, d["look_at"][:_MAX_LINES])
@@ -216,27 +221,29 @@ def _into(d: dict[str, Any]) -> str:
         f"  {into['copied_now']:,} written in this run ({into['method']})",
     ]
     if into["replaced"]:
-        lines.append(f"  {into['replaced']:,} that were there with another value were replaced")
+        lines.append(f"  {into['replaced']:,} existing keys with a different value were replaced")
     if into["expired_meanwhile"]:
         lines.append(f"  {into['expired_meanwhile']:,} expired meanwhile")
     if into["field_expiry_lost"]:
-        lines.append("  fields of hashes do not expire there: that server does not support it")
+        lines.append("  hash fields will not expire: the target does not support field expiry")
     if into["pending_entries_lost"]:
         lines.append(
-            f"  {into['pending_entries_lost']:,} pending entries of streams, deleted there, could not be made again"
+            f"  {into['pending_entries_lost']:,} pending entries for deleted stream messages could not be recreated"
         )
     for function in into.get("functions", []):
         lines.append(f"  functions {clean(function['library'])}: {clean(function['refused']) or 'loaded'}")
     if into["conflict_count"]:
         lines.append(
-            f"NOT COPIED: {into['conflict_count']:,} keys are there with another value (conflicts.jsonl; --replace "
+            f"NOT COPIED: {into['conflict_count']:,} keys already exist with a different value (conflicts.jsonl; --replace "
             "replaces them):"
         )
         lines += [
             f"  {clean(c['key'][:80])} in database {c['database']}" for c in into["conflicts"][:_MAX_LINES]
         ]
     if into["differing_count"]:
-        lines.append(f"DIFFERENT: {into['differing_count']:,} keys; does an application write there already?")
+        lines.append(
+            f"DIFFERENT: {into['differing_count']:,} keys; is an application already writing to the target?"
+        )
         lines += [
             f"  {clean(c['key'][:80])} in database {c['database']}: {c['difference']}"
             for c in into["differing"][:_MAX_LINES]
