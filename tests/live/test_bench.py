@@ -20,7 +20,7 @@ import redkeep.bench
 from tests.cli import Redkeep
 from tests.live.doctor.test_check_from import remote_host
 from tests.live.netns import in_public_network, needs_network
-from tests.live.servers import Binary, Server, available, running
+from tests.live.servers import Binary, Server, available, running, until
 
 pytestmark = pytest.mark.live
 
@@ -45,6 +45,18 @@ def test_server_with_keys_is_refused_by_default(binary: Binary, tmp_path: Path) 
     assert "<svg" in page
     assert "http" not in page, "it must open offline"
     assert "secret" not in page + json.dumps(found)
+
+
+@pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGKILL])
+def test_interrupted_run_leaves_no_keys_or_connections(ending: int, binary: Binary, tmp_path: Path) -> None:
+    with running(binary, tmp_path / "server") as server, server.client(db=3) as client:
+        command = Redkeep(tmp_path).argv("bench", f"redis://127.0.0.1:{server.port}/3")
+        with subprocess.Popen(command, cwd=tmp_path) as process:
+            until(lambda: "cmdstat_get" in client.info("commandstats"), seconds=60)
+            databases = set(client.info("keyspace"))
+            process.send_signal(ending)
+        assert databases == {"db3"}
+        until(lambda: not client.dbsize() and len(client.client_list()) == 1, seconds=60)
 
 
 def test_one_second_stall_is_reported(binary: Binary, tmp_path: Path) -> None:

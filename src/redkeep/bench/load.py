@@ -16,6 +16,7 @@ import os
 import random
 import resource
 import select
+import signal
 import socket
 import ssl
 import sys
@@ -62,6 +63,8 @@ def connect(config: "dict[str, Any]") -> Any:
         call(
             connection, "AUTH", *([config["user"]] if config["user"] != "default" else []), config["password"]
         )
+    if config.get("database"):
+        call(connection, "SELECT", config["database"])
     return connection
 
 
@@ -171,12 +174,13 @@ class Worker:
         return answered, busy / (now - began), latencies, late
 
 
-def work(pipe: Any, config: "dict[str, Any]", number: int) -> None:
+def work(pipe: Any, config: "dict[str, Any]", number: int, parent: int) -> None:
     try:
         worker = Worker(config, number)
         pipe.send(None)
-        while True:
-            pipe.send(worker.measure(*pipe.recv()))
+        while os.getppid() == parent:  # a killed parent cannot stop its workers
+            if pipe.poll(1):
+                pipe.send(worker.measure(*pipe.recv()))
     except (OSError, ssl.SSLError) as error:
         pipe.send(str(error))
     except (EOFError, KeyboardInterrupt):
@@ -201,9 +205,6 @@ def main(lines: "Iterator[str]") -> None:
     control = connect(config)
     is_local = control.getpeername()[0] == control.getsockname()[0]
     keys = [f"{config['prefix']}{number}" for number in range(KEYS)]
-    for first in range(0, KEYS, 1000):  # so that each read finds its key
-        batch = keys[first : first + 1000]
-        call(control, "MSET", *(word for key in batch for word in (key, "x" * config["value"])))
     # Use up to four CPUs, but leave one for a local server.
     processes = max(1, min(4, len(os.sched_getaffinity(0)) - is_local))
     config["connections"] = max(1, config["connections"] // processes)
@@ -211,9 +212,15 @@ def main(lines: "Iterator[str]") -> None:
     multiprocessing.set_start_method("fork")  # the default of Python 3.14 needs this program in a file
     for number in range(processes):
         ours, theirs = multiprocessing.Pipe()
-        multiprocessing.Process(target=work, args=(theirs, config, number), daemon=True).start()
+        multiprocessing.Process(target=work, args=(theirs, config, number, os.getpid()), daemon=True).start()
+        theirs.close()
         pipes.append(ours)
+    for ending in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(ending, signal.default_int_handler)
     try:
+        for first in range(0, KEYS, 1000):  # so that each read finds its key
+            batch = keys[first : first + 1000]
+            call(control, "MSET", *(word for key in batch for word in (key, "x" * config["value"])))
         receive_all(pipes)
         print("{}", flush=True)
         for line in lines:
@@ -238,8 +245,10 @@ def main(lines: "Iterator[str]") -> None:
                 report["generator_late_p99_ms"] = percentile(late, 0.99)
             print(json.dumps(report), flush=True)
     finally:
-        for first in range(0, KEYS, 1000):
-            call(control, "DEL", *keys[first : first + 1000])
+        for worker in multiprocessing.active_children():
+            worker.terminate()
+            worker.join()
+        call(control, "DEL", *keys)  # one command, because this process may be killed soon
 
 
 if __name__ == "__main__":

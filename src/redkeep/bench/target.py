@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 import secrets
 import shlex
 import sys
@@ -85,6 +86,8 @@ class BenchTarget:
         if "error" in reply:
             what = f"the load from {self.source} stopped: {reply['error']}"
             hint = f"install Python 3 on {self.source}, and allow it to reach this port in the security group"
+            if reply["error"].split(" ")[0].isupper():  # an error code of the server, such as NOPERM or OOM
+                hint = "name a server with free memory, and a user that may run GET, SET, MSET, DEL and INFO"
             raise WireError(what, where=self.address, next=hint)
         return reply
 
@@ -171,6 +174,7 @@ async def _connect_server(
             "port": address.port,
             "user": credentials[0] or "default",
             "password": credentials[1],
+            "database": int(match[1]) if (match := re.search(r"://[^/]+/(\d+)$", url)) else 0,
             "tls": bool(node.client.certificate),
             "ca": access.ca.read_text() if access.ca else "",
             "prefix": f"redkeep-bench:{{{tag}}}:",

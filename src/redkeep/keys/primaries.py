@@ -303,7 +303,8 @@ async def _node(client: Client, name: str) -> Primary:
 def _login_error(what: str, name: str) -> LoginError:
     hint = "redis://USER:PASSWORD@HOST, the variable REDKEEP_PASSWORD, or --password-file"
     if what.startswith("NOPERM"):
-        hint = "use an account that may read and write all keys and run INFO: --user"
+        hint = "name a user that may access all keys and run INFO: --user"
+        return LoginError(f"the user lacks a permission: {what}", where=name, next=hint)
     return LoginError(f"authentication failed: {what}", where=name, next=hint)
 
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import codecs
 import csv
 import json
+import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
@@ -39,19 +41,47 @@ def catalogue(files: Iterable[Path]) -> list[ServerType]:
     places: dict[tuple[str, str], str] = {}
     for file in (SHIPPED, *files):
         try:
-            text = file.read_text(encoding="utf-8-sig")
+            text = _decode(file.read_bytes())
             is_json = text.lstrip().startswith(("{", "["))
-            records = rows(json.loads(text), file.stem) if is_json else csv.DictReader(text.splitlines())
+            delimiter = max(",;\t", key=text.partition("\n")[0].count)
+            records = (
+                rows(json.loads(text), file.stem)
+                if is_json
+                else csv.DictReader(text.splitlines(), delimiter=delimiter, restkey="")
+            )
             for number, row in enumerate(records, 1 if is_json else 2):
-                key = (row.get("provider") or "", row.get("type") or "")
-                cells = {k: v.strip() for k, v in row.items() if isinstance(k, str) and v and v.strip()}
+                if any(row.pop("", "") or ""):
+                    raise ValueError(f"line {number} has more values than the first line has names")
+                cells = {k.strip().lower(): str(v).strip() for k, v in row.items() if v and str(v).strip()}
+                if not "".join(cells.values()).isprintable():
+                    raise ValueError(f"entry {number} contains control characters")
+                if not cells:
+                    continue
+                key = (cells.get("provider", ""), cells.get("type", ""))
                 merged.setdefault(key, {}).update(cells)
                 places[key] = f"{file}:{number}"
-        except (OSError, ValueError, csv.Error) as error:
+        except (OSError, ValueError, csv.Error, RecursionError) as error:
             raise UsageError(
                 f"cannot read the types: {error}", where=str(file), next="check the file"
             ) from None
     return [_parse_row(row, places[key]) for key, row in merged.items() if row.get("for_sale") != "no"]
+
+
+def _decode(data: bytes) -> str:
+    """Also accepts UTF-16, which PowerShell writes, and GBK, which Excel writes on Chinese Windows."""
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return data.decode("utf-16")
+    try:
+        return data.decode("utf-8-sig")
+    except UnicodeDecodeError:
+        return data.decode("gbk")
+
+
+def _number(text: str) -> float:
+    """Parses ``1.5`` or ``300,000``. Raises ``ValueError``."""
+    if not re.fullmatch(r"\d{1,12}(,\d{3}){0,3}(\.\d+)?", text):
+        raise ValueError(text)
+    return float(text.replace(",", ""))
 
 
 def _parse_row(row: Mapping[str, str], where: str) -> ServerType:
@@ -59,18 +89,18 @@ def _parse_row(row: Mapping[str, str], where: str) -> ServerType:
         return ServerType(
             row["provider"],
             row["type"],
-            int(row["vcpu"]),
-            int(float(row["memory_gib"]) * 2**30),
-            float(row.get("packets_per_second", 0)),
-            float(row.get("bandwidth_gbps", 0)),
+            int(_number(row["vcpu"])),
+            int(_number(row["memory_gib"]) * 2**30),
+            _number(row.get("packets_per_second", "0")),
+            _number(row.get("bandwidth_gbps", "0")),
             row.get("currency", ""),
-            float(row["price_month"]) if "price_month" in row else None,
-            float(row.get("operations_per_second", 0)),
+            _number(row["price_month"]) if "price_month" in row else None,
+            _number(row.get("operations_per_second", "0")),
         )
     except KeyError as error:
         hint = "needed for a new type: provider,type,vcpu,memory_gib"
         raise UsageError(f"no {error.args[0]} for this type", where=where, next=hint) from None
     except ValueError as error:
         raise UsageError(
-            f"not a number: {error}", where=where, next="correct it, or leave it empty"
+            f"not a number: {error}", where=where, next="write it like 1500 or 1.5, or leave it empty"
         ) from None

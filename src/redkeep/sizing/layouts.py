@@ -18,8 +18,10 @@ _MIB = 1 << 20
 THREAD_OPS = 80_000
 #: Bytes per second at which a snapshot is written and sent.
 SNAPSHOT_RATE = 100e6
-#: ``client-output-buffer-limit`` of a replica. Above it, the replica is disconnected and synchronizes again.
-_REPLICA_BUFFER = 256 * _MIB
+#: Default hard and soft ``client-output-buffer-limit`` of a replica. Above it, a full synchronization starts again.
+_HARD_BUFFER, _SOFT_BUFFER = 256 * _MIB, 64 * _MIB
+#: Default ``maxclients``, and assumed bytes for the query and reply buffers of one connection.
+_MAX_CLIENTS, _CLIENT_BYTES = 10_000, 40 << 10
 #: Allocator overhead, as a fraction of the data.
 _FRAGMENTATION = 0.1
 #: Fraction of a host's memory reserved by the kernel, and bytes used by system services.
@@ -35,7 +37,7 @@ _MAX_OPTIONS = 3
 
 class Demand(Value):
     """``data``: memory use in a standalone server. ``cluster``: extra memory in a Cluster, per shard and per key.
-    ``reads``, ``writes``: per second. ``size``: value bytes per operation.
+    ``reads``, ``writes``: per second. ``size``: value bytes per operation. ``connections``: per primary; 0 if unknown.
     """
 
     keys: int
@@ -44,18 +46,18 @@ class Demand(Value):
     reads: float
     writes: float
     size: float
+    connections: int = 0
 
     def node(self, shards: int, *, cluster: bool) -> int:
-        """Bytes of data in one server. A key is always in one shard."""
+        """Bytes of data in the fullest server. A key or a hash slot cannot be split over shards."""
         extra = self.cluster if cluster else MemoryModel(0, 0, 0)
-        return round(
-            self.data.fixed + extra.fixed + (self.data.each + extra.each) * math.ceil(self.keys / shards)
-        )
+        even = (self.data.each + extra.each) * math.ceil(self.keys / shards)
+        return round(self.data.fixed + extra.fixed + even + self.data.largest_slot * (1 - 1 / shards))
 
 
 class ServerLayout(Value):
     """``servers`` hosts of one type. ``memory``: one host's memory use by purpose. ``limits``: for each resource, the
-    factor by which the demand can grow, smallest first.
+    factor by which the demand can grow, smallest first. ``settings``: server settings that the demand requires.
     """
 
     type: ServerType
@@ -65,6 +67,7 @@ class ServerLayout(Value):
     maxmemory: int
     memory: dict[str, int]
     limits: tuple[tuple[str, float], ...]
+    settings: dict[str, str]
 
     @property
     def fits(self) -> bool:
@@ -122,12 +125,13 @@ def _best(demand: Demand, types: Sequence[ServerType], mode: Mode) -> list[Serve
             if layout.fits:
                 break
         tried.append(layout)
+    tried.sort(key=lambda o: o.order)
     enough: list[ServerLayout] = []
-    for layout in sorted((o for o in tried if o.fits), key=lambda o: o.order):
+    for layout in (o for o in tried if o.fits):
         # Without a price, list more servers only if they have less memory in total.
         if layout.price is not None or all(layout.total < o.total for o in enough if o.price is None):
             enough.append(layout)
-    return enough[:_MAX_OPTIONS] or [max(tried, key=lambda o: [min(times, 1) for _, times in o.limits])]
+    return enough[:_MAX_OPTIONS] or [max(tried, key=lambda o: o.limits[0][1])]
 
 
 def _layout(demand: Demand, type_: ServerType, mode: Mode, servers: int) -> ServerLayout:
@@ -140,10 +144,22 @@ def _layout(demand: Demand, type_: ServerType, mode: Mode, servers: int) -> Serv
 
     # During a snapshot, each write copies two 4 KiB pages, unless they were copied before.
     copied = 1 - math.exp(-2 * 4096 * writes / SNAPSHOT_RATE)
-    waiting = min(_REPLICA_BUFFER, writes * (demand.size + _COMMAND) * data / SNAPSHOT_RATE)
+    # The primary buffers all writes during a full synchronization.
+    waiting = writes * (demand.size + _COMMAND) * data / SNAPSHOT_RATE
     replication = round(BACKLOG + waiting) if replicas else 0
+    settings = {}
+    if replicas and waiting > _SOFT_BUFFER:
+        settings["client-output-buffer-limit"] = (
+            f"replica {max(_HARD_BUFFER, round(2 * waiting)) // _MIB}mb 0 0"
+        )
+    maxclients = max(_MAX_CLIENTS, 2 * demand.connections)
+    if maxclients > _MAX_CLIENTS:
+        settings["maxclients"] = str(maxclients)
+    clients = demand.connections * _CLIENT_BYTES
     system = round(_KERNEL * type_.memory) + _SERVICES
-    room = (type_.memory - system - nodes * replication) / (nodes * (1 + copied + _FRAGMENTATION))
+    room = max(0, type_.memory - system - nodes * (replication + clients)) / (
+        nodes * (1 + copied + _FRAGMENTATION)
+    )
     maxmemory = int(min(room, (1 - _KERNEL) * type_.memory * MEMORY_SHARE / nodes) / _MIB) * _MIB
 
     # One packet each way; for larger values, every third packet is acknowledged.
@@ -156,11 +172,13 @@ def _layout(demand: Demand, type_: ServerType, mode: Mode, servers: int) -> Serv
         "server thread": thread / operations if operations else math.inf,
         "packets": type_.packets / per_second if type_.packets and per_second else math.inf,
         "bandwidth": type_.gbps * 1e9 / bits if type_.gbps and bits else math.inf,
+        "connections": maxclients / demand.connections if demand.connections else math.inf,
     }
     memory = {
         "data": nodes * data,
         "copy-on-write in a save": round(nodes * data * copied),
         "replication buffers": nodes * replication,
+        "connection buffers": nodes * clients,
         "fragmentation": round(nodes * data * _FRAGMENTATION),
         "system": system,
     }
@@ -169,7 +187,8 @@ def _layout(demand: Demand, type_: ServerType, mode: Mode, servers: int) -> Serv
         mode,
         servers,
         data,
-        max(0, maxmemory),
+        maxmemory,
         memory,
         tuple(sorted(limits.items(), key=lambda i: i[1])),
+        settings,
     )

@@ -38,6 +38,7 @@ class MemoryModel(Value):
     fixed: float
     each: float
     sample: int
+    largest_slot: int = 0  # bytes in the fullest hash slot, if known
 
 
 #: Loads the sample keys with numbers in range(first, last).

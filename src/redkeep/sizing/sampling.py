@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import tempfile
+from collections import Counter
 from math import inf
 from pathlib import Path
 from statistics import fmean
@@ -15,6 +16,7 @@ from redkeep.keys.engine import Binary, LoadOptions, run_engine
 from redkeep.keys.primaries import Primaries, Primary, primaries_at_url
 from redkeep.keys.values import KeyInfo, key_infos
 from redkeep.model.events import Emit, Progress
+from redkeep.model.slots import key_slot
 from redkeep.model.values import Value
 from redkeep.sizing.measuring import MemoryModel, empty_engine, fit_model, sample_size, used_memory
 
@@ -47,7 +49,7 @@ async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emi
             raise UsageError(
                 "no keys there to measure", where=url, next="describe them: --keys 10M --value 200B"
             )
-        candidates, mean_bytes = await _scan_keys(source, total, emit)
+        candidates, mean_bytes, largest_slot = await _scan_keys(source, total, emit)
         candidates.sort(key=lambda k: k.head.memory)
         scanned = candidates[:2] + [k for k in candidates[2:] if k.head.memory <= _LARGE_BYTES]
         keys = min(sample_size(total, sum(k.head.memory for k in scanned) / len(scanned)), len(scanned) // 2)
@@ -68,12 +70,12 @@ async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emi
 
             model = await fit_model(engine, keys, fill)
         missed = mean_bytes - fmean(k.head.memory for k in samples[keys])
-        return total, MemoryModel(model.fixed, model.each + missed, model.sample)
+        return total, MemoryModel(model.fixed, model.each + missed, model.sample, largest_slot)
 
 
-async def _scan_keys(source: Primaries, total: int, emit: Emit) -> tuple[list[_Key], float]:
-    """Returns random keys (SCAN yields them in hash order), and the mean MEMORY USAGE of all keys in bytes."""
-    candidates, sizes = [], list[int]()
+async def _scan_keys(source: Primaries, total: int, emit: Emit) -> tuple[list[_Key], float, int]:
+    """Returns random keys (SCAN yields them in hash order), the mean bytes per key, and the bytes of the fullest slot."""
+    candidates, count, slots = [], 0, Counter[int]()
     for database in source.databases:
         await source.select(database)
         for node in source.nodes:
@@ -84,19 +86,22 @@ async def _scan_keys(source: Primaries, total: int, emit: Emit) -> tuple[list[_K
                 infos = [info for info in await key_infos(node, keys) if info]
                 if scanned < _CANDIDATES * share:
                     candidates += [_Key(database, node, info) for info in infos]
-                sizes += [info.memory for info in infos]
+                for info in infos:
+                    slots[key_slot(info.key)] += info.memory
+                count += len(infos)
                 scanned += len(keys)
-                emit(Progress("reading sizes", len(sizes), min(total, _SCAN_KEYS), "keys"))
+                emit(Progress("reading sizes", count, min(total, _SCAN_KEYS), "keys"))
                 if cursor == b"0":
                     break
+    mean, largest_slot = slots.total() / count, max(slots.values())
     if total <= _SCAN_KEYS:
-        return candidates, fmean(sizes)
+        return candidates, mean, largest_slot
     # The scan may have missed a giant key, or met one by chance. The servers' own totals limit both errors.
     least, most = (
         sum(int(node.info.get(field, 0)) for node in source.nodes) / total
         for field in ("used_memory_dataset", "used_memory")
     )
-    return candidates, min(max(fmean(sizes), least), most or inf)
+    return candidates, min(max(mean, least), most or inf), largest_slot
 
 
 async def measure_rdb(file: Path, binary: Binary, emit: Emit) -> tuple[int, MemoryModel]:

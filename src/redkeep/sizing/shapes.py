@@ -68,6 +68,13 @@ class Shape(Value):
         return b"m" * (self.size - width) + number.to_bytes(8, "big")[8 - width :]
 
 
+def parse_count(text: str) -> int:
+    """Parses ``1500``, ``20k``, ``10M`` or ``1B`` (a billion). Raises ``ValueError``."""
+    if not re.fullmatch(r"[\d.]+[kmbg]?", text.lower()):
+        raise ValueError(f"not a number: {text}")
+    return parse_size(text.lower().replace("b", "g"))
+
+
 def parse(keys: str, value: str, *, name: int = 20, expires: bool = False) -> Shape:
     """Parses --keys (``10M``) and --value (``200B``, ``hash:10x50B``). Raises ``UsageError``."""
     where = f"--keys {keys} --value {value}"
@@ -78,8 +85,8 @@ def parse(keys: str, value: str, *, name: int = 20, expires: bool = False) -> Sh
             raise ValueError(value)
         shape = Shape(
             kind,
-            parse_size(keys),
-            parse_size(match["elements"] or 1),
+            parse_count(keys),
+            parse_count(match["elements"] or "1"),
             parse_size(match["size"]),
             name,
             expires,
@@ -92,6 +99,8 @@ def parse(keys: str, value: str, *, name: int = 20, expires: bool = False) -> Sh
         raise UsageError(f"not a value: {value}", where=where, next=hint)
     if not shape.keys or not shape.elements or not shape.size:
         raise UsageError("nothing to measure", where=where, next="write numbers above 0")
+    if shape.size > 512 << 20:
+        raise UsageError("servers refuse values above 512 MiB", where=where, next="write a smaller size")
     if kind in ("set", "zset") and shape.elements > 256**shape.size:
         what = f"{shape.elements:,} different elements do not fit into {shape.size} bytes each"
         raise UsageError(what, where=where, next="write a larger size")

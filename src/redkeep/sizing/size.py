@@ -51,6 +51,7 @@ class SizingResult(Value):
                     "currency": o.type.currency or None,
                     "why": explain_layout(o),
                     "maxmemory": o.maxmemory,
+                    "settings": o.settings,
                     "data_bytes_per_node": o.data,
                     "memory_bytes_per_server": o.memory,
                     "grows": {name: round(times, 2) for name, times in o.limits if times < math.inf},
@@ -60,12 +61,14 @@ class SizingResult(Value):
         }
 
     def file(self) -> str:
-        """Returns a deployment file, with placeholder addresses, for the first layout that fits."""
-        best = next((o for o in self.options if o.fits), None)
-        if best is None:
+        """Returns a deployment file, with placeholder addresses, for the first layout."""
+        best = self.options[0]
+        if not best.fits:
             hint = "redkeep size without --write shows what is missing; --import FILE adds larger servers"
             raise RefusedError(
-                "no server type is enough, so no file was written", where="redkeep size", next=hint
+                f"no server type is enough for mode {best.mode}, so no file was written",
+                where="redkeep size",
+                next=hint,
             )
         first = ipaddress.ip_address("192.0.2.11")  # in the range reserved for documentation
         hosts = tuple({"name": f"h{i + 1}", "ssh": f"root@{first + i}"} for i in range(best.servers))
@@ -76,7 +79,9 @@ class SizingResult(Value):
         text = render(answers)
         if best.mode == "cluster" and best.servers != 3:
             text = text.replace("\nclients:", f"\nshards: {best.servers}\nclients:", 1)
-        return text
+        if best.settings:
+            text += "settings:\n" + "".join(f"  {key}: {value}\n" for key, value in best.settings.items())
+        return f"# For {best.servers} x {best.type.name}. Replace the example addresses 192.0.2.x.\n{text}"
 
 
 def explain_layout(option: ServerLayout) -> str:
@@ -98,6 +103,7 @@ async def size(
     server: Path | None,
     reads: float,
     writes: float,
+    connections: int,
     mode: Mode | None,
     types: Sequence[Path],
     emit: Emit,
@@ -105,7 +111,7 @@ async def size(
     """Measures the data of the ``shapes``, or of the ``source`` (a URL or an RDB file), and finds servers for it."""
     server_types = catalogue(types)
     binary = await binary_at(server, emit)
-    emit(Note(f"Measuring a sample in {binary.engine} on this machine."))
+    emit(Note(f"Measuring a sample in {binary.engine} on this computer."))
     if shapes:
         keys = sum(s.keys for s in shapes)
         async with empty_engine(binary, emit) as engine:
@@ -118,5 +124,5 @@ async def size(
         keys, data = await measure_deployment(source, access, binary, emit)
         value_size = data.each
     extra = await cluster_extra(binary, emit, keys, 3)
-    demand = Demand(keys, data, extra, reads, writes, value_size)
+    demand = Demand(keys, data, extra, reads, writes, value_size, connections)
     return SizingResult(binary.engine, server is None, demand, layouts(demand, server_types, mode))

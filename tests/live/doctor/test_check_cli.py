@@ -86,7 +86,9 @@ def test_text_names_errors_first_and_fits_the_terminal(run: Redkeep, tmp_path: P
         assert told.status == 3
         assert told.stdout.index("ERRORS") < told.stdout.index("no-password") < told.stdout.index("WARNINGS")
         prose = [
-            line for line in told.stdout.splitlines() if "redis-cli " not in line and "redkeep " not in line
+            line
+            for line in told.stdout.splitlines()
+            if not any(c in line for c in ("redis-cli ", "redkeep", "sysctl "))
         ]
         assert max(map(len, prose)) <= 80, max(prose, key=len)  # commands to paste are one line each
 

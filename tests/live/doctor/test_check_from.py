@@ -103,7 +103,7 @@ def test_address_is_unreachable_from_the_remote_host(binary: Binary, tmp_path: P
             assert found["severity"] == "error"
             assert f"{PUBLIC}:{server.port} (CLUSTER SLOTS" in found["evidence"]
             assert f"from {FAR}: " in found["evidence"]
-            assert "no access" in found["evidence"]
+            assert "unreachable" in found["evidence"]
             (found,) = app.findings("announce-unroutable", target, "--from", "app", "--from", "here")
             assert "from app: " in found["evidence"]
             told = app.check(target, "--from", "app")

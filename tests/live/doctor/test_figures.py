@@ -16,7 +16,7 @@ pytestmark = pytest.mark.live
 
 @pytest.fixture(scope="module")
 def sentinel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrillSite]:
-    yield from drill_site(tmp_path_factory.mktemp("sentinel"), "sentinel", failover="fast")
+    yield from drill_site(tmp_path_factory.mktemp("sentinel"), "sentinel", failover="balanced")
 
 
 def computed(here: DrillSite, *words: str) -> dict[str, dict[str, Any]]:
@@ -25,6 +25,7 @@ def computed(here: DrillSite, *words: str) -> dict[str, dict[str, Any]]:
     return {f["figure"]: f["values"] for f in document["computed"]["figures"]}
 
 
+@pytest.mark.long
 def test_predicted_replica_is_promoted(sentinel: DrillSite) -> None:
     nodes = sentinel.status()
     primary = next(n["name"] for n in nodes if n["role"] == "primary")
@@ -40,7 +41,7 @@ def test_predicted_replica_is_promoted(sentinel: DrillSite) -> None:
     until(known, seconds=40)
     told = computed(sentinel, "election")["election.by-priority"]
     assert (told["primary"], told["successor"]) == (primary, chosen)
-    (run,) = sentinel.drill("primary-hang", "--hold", "10")["runs"]
+    (run,) = sentinel.drill("primary-hang", "--hold", "20")["runs"]
     assert [e["node"] for e in run["events"] if e["what"] == "is primary"][:1] == [chosen]
     last = computed(sentinel, "consistency")["consistency.drill"]
     assert (last["fault"], last["lost"], last["acknowledged"]) == (

@@ -103,3 +103,35 @@ def test_a_new_type_needs_its_size(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="memory_gib") as error:
         catalogue([mine])
     assert error.value.where == f"{mine}:2"
+
+
+def test_writes_during_a_full_sync_get_a_buffer() -> None:
+    """50 GiB take 537 s to copy; 10,000 writes of 1,050 bytes a second are 5.25 GiB in that time."""
+    (layout,) = layouts(demand(50, writes=10_000, size=1000), [small("s", 256)], "sentinel")
+    assert layout.memory["replication buffers"] == pytest.approx(5.31 * GIB, rel=0.01)
+    assert layout.settings == {"client-output-buffer-limit": "replica 10752mb 0 0"}
+
+
+def test_keys_with_one_hash_tag_stay_in_one_shard() -> None:
+    tagged = Demand(3072, MemoryModel(0, 1 << 20, 0, largest_slot=3 * GIB), NOTHING, 0, 0, 200)
+    assert tagged.node(3, cluster=True) == 3 * GIB
+
+
+def test_nearest_layout_is_small_if_the_thread_is_the_limit() -> None:
+    types = [small("huge", 256), small("s", 4)]
+    assert layouts(demand(0.1, reads=100_000), types, "sentinel")[0].type.name == "s"
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "gbk", "utf-8-sig"])
+def test_catalogue_as_a_spreadsheet_saves_it(encoding: str, tmp_path: Path) -> None:
+    file = tmp_path / "types.csv"
+    file.write_text("Provider;Type;vCPU;memory_gib;price_month\r\n华为;x;2;8;1,500\r\n;;;;\r\n", encoding)
+    assert catalogue([file])[-1] == ServerType("华为", "x", 2, 8 * GIB, price=1500)
+
+
+@pytest.mark.parametrize("row", ["o,x,2,8,1,500", "o,x,2,inf,1", "o,\x1b[2J,2,8,1", "o,x,2,8,-1"])
+def test_invalid_catalogue_rows_are_refused(row: str, tmp_path: Path) -> None:
+    file = tmp_path / "types.csv"
+    file.write_text(f"provider,type,vcpu,memory_gib,price_month\n{row}\n")
+    with pytest.raises(UsageError):
+        catalogue([file])

@@ -43,3 +43,8 @@ def test_samples_fill_hash_tables_as_all_keys_do(total: int) -> None:
     times = round(total / sample).bit_length() - 1
     assert sample == round(total / 2**times) or sample == round(total / 2 ** (times + 1))
     assert times >= 1
+
+
+def test_b_in_a_number_of_keys_means_billion() -> None:
+    shape = parse("1B", "100B")
+    assert (shape.keys, shape.size) == (10**9, 100)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from redkeep.cli.options import FROM_OPTIONS, JsonOption, with_access
-from redkeep.cli.output import show
+from redkeep.cli.output import out, show
 from redkeep.cli.session import run
 from redkeep.errors import RedkeepError, UsageError
 
@@ -27,7 +27,10 @@ def bench(
         ),
     ],
     source: list[str] | None = typer.Option(
-        None, "--from", metavar="HOST", help="Host that generates the load; for compare, one or two."
+        None,
+        "--from",
+        metavar="HOST",
+        help="Host that generates the load. With compare, give one host for both targets, or one for each.",
     ),
     value: int = typer.Option(100, help="Value size in bytes.", min=1, max=10_000),
     writes: int = typer.Option(20, help="Percent of the operations that write.", min=0, max=100),
@@ -76,9 +79,10 @@ def bench(
     document = run(work)
     page = benchreport.compared_page if comparing else benchreport.measured_page
     text = benchreport.compared_text if comparing else benchreport.measured_text
+    if not json:
+        out(text(document))  # first, because saving can fail
     report = _save(document, page, into)
-    shown = document | {"report": str(report)}
-    show(shown, json, lambda _: f"{text(document)}\n\nWith plots: {report}")
+    show(document | {"report": str(report)}, json, lambda _: f"\nWith plots: {report}")
     return 0
 
 
@@ -97,6 +101,6 @@ def _save(document: dict[str, Any], page: Any, folder: Path) -> Path:
     except OSError as error:
         hint = "name another folder: --into FOLDER"
         raise RedkeepError(
-            f"the results cannot be kept: {error.strerror}", where=str(path), next=hint
+            f"the results cannot be saved: {error.strerror}", where=str(path), next=hint
         ) from None
     return path

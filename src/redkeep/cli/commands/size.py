@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -14,7 +15,7 @@ from redkeep.cli.options import (
     Mode,
     with_access,
 )
-from redkeep.cli.output import out, show, wrapped
+from redkeep.cli.output import out, show, table, wrapped
 from redkeep.cli.session import run
 from redkeep.errors import UsageError
 
@@ -29,17 +30,18 @@ def size(
         "", metavar="[SOURCE]", help="Existing data: an RDB file, redis:// URL or HOST:PORT."
     ),
     keys: list[str] | None = typer.Option(
-        None, metavar="N", help="Number of keys, such as 10M. Repeatable with --value."
+        None, metavar="N", help="Number of keys, such as 10M. Repeat --keys and --value for each kind of key."
     ),
     value: list[str] | None = typer.Option(
         None,
         metavar="SIZE",
-        help="Value of each key: 200B, or KIND:ELEMENTSxSIZE with hash, set, zset, list or stream.",
+        help="Value size: 200B for a string, or hash:10x50B for 10 elements of 50 bytes (also set, zset, list, stream).",
     ),
     key_size: int = typer.Option(20, help="Key name size in bytes.", min=1, max=1024),
     expire: bool = typer.Option(False, "--expire", help="The keys expire (TTL)."),
     reads: str = typer.Option("8k", metavar="N", help="Reads per second."),
     writes: str = typer.Option("2k", metavar="N", help="Writes per second."),
+    connections: int = typer.Option(0, help="Client connections to each primary.", min=0, show_default=False),
     mode: Mode | None = typer.Option(None, help="Default: show both sentinel and cluster."),
     types: list[Path] | None = typer.Option(
         None,
@@ -60,17 +62,16 @@ def size(
 ) -> int:
     """Find out which servers your data and load need.
 
-    Loads a sample into a server on this machine to measure its memory.
-    Running deployments are only read. Exit status 3: no server type is enough.
+    Loads a sample into a server on this computer to measure its memory.
+    It does not change a running deployment. Exit status 3: no server type is enough.
 
     Example: redkeep size --keys 10M --value 200B --keys 1M --value hash:10x50B
     """
-    from redkeep.model.sizes import parse_size
-    from redkeep.sizing.shapes import parse
+    from redkeep.sizing.shapes import parse, parse_count
     from redkeep.sizing.size import size as use_case
 
     keys, value = keys or [], value or []
-    if len(keys) != len(value) or bool(keys) == bool(source):
+    if len(keys) != len(value) or bool(keys) == bool(source) or re.fullmatch(r"(?i)[\d.]+[kmgt]i?b?", source):
         what = (
             "each --keys needs its --value"
             if len(keys) != len(value)
@@ -79,7 +80,7 @@ def size(
         hint = "redkeep size --keys 10M --value 200B, or redkeep size redis://HOST:6379"
         raise UsageError(what, where="redkeep size", next=hint)
     try:
-        load = parse_size(reads), parse_size(writes)
+        load = parse_count(reads), parse_count(writes)
     except ValueError:
         what = f"not a number: --reads {reads} --writes {writes}"
         raise UsageError(what, where="redkeep size", next="write it like 20k or 1500") from None
@@ -93,6 +94,7 @@ def size(
             server=server,
             reads=load[0],
             writes=load[1],
+            connections=connections,
             mode=mode,
             types=types or [],
             emit=emit,
@@ -115,7 +117,8 @@ def _times(number: float) -> str:
 
 
 def _text(result: SizingResult) -> str:
-    from redkeep.model.sizes import human
+    from redkeep.model.sizes import duration, human
+    from redkeep.sizing.layouts import SNAPSHOT_RATE
     from redkeep.sizing.size import explain_layout
 
     demand, best = result.demand, result.options[0]
@@ -132,15 +135,13 @@ def _text(result: SizingResult) -> str:
             wrapped(f"No server type is enough for mode {best.mode}. Nearest: {explain_layout(best)}."),
         ]
     priced = any(option.price is not None for option in result.options)
-    title = f"{'price/month':>14}" if priced else ""
-    lines += ["", f"{'servers':<25}{'mode':<11}{'vCPU':>4}{'memory':>10}{title}  enough for"]
+    rows = [("servers", "mode", "vCPU/GiB", "a month", "enough for")]
     for option in result.options:
-        price = "unknown" if option.price is None else f"{option.price:,.0f} {option.type.currency}"
-        limit, times = option.limits[0]
-        lines.append(
-            f"{f'{option.servers} x {option.type.name}':<25}{option.mode:<11}{option.type.vcpu:>4}"
-            f"{human(option.type.memory):>10}{f'{price:>14}' if priced else ''}  {_times(times)} ({limit})"
-        )
+        type_, (limit, times) = option.type, option.limits[0]
+        price = "unknown" if option.price is None else f"{option.price:,.0f} {type_.currency}"
+        name, cores = f"{option.servers} x {type_.name}", f"{type_.vcpu}/{type_.memory / 2**30:g}"
+        rows.append((name, option.mode, cores, price, f"{_times(times)} ({limit})"))
+    lines += ["", table(rows if priced else [row[:3] + row[4:] for row in rows])]
     lines += [
         "",
         f"Memory of one {best.type.name}, {human(sum(best.memory.values()))} of {human(best.type.memory)}:",
@@ -149,6 +150,13 @@ def _text(result: SizingResult) -> str:
     load = f"{demand.reads:,.0f} reads and {demand.writes:,.0f} writes a second"
     headroom = ", ".join(f"{name} {_times(times)}" for name, times in best.limits if times < math.inf)
     lines += ["", wrapped(f"With {load} (--reads, --writes), it is enough for: {headroom}.")]
+    lines += [f"This load needs the setting {key}: {value}" for key, value in best.settings.items()]
+    if best.mode != "standalone" and (seconds := best.data / SNAPSHOT_RATE) > 300:
+        lines.append(
+            wrapped(
+                f"A new replica needs about {duration(seconds)} to copy its shard. More shards shorten that."
+            )
+        )
     if not priced:
         lines.append("Prices are not known. Add yours with --import FILE (docs/size.md).")
     return "\n".join(lines)
