@@ -79,8 +79,8 @@ async def _with_logs(checkup: Checkup, hosts: Mapping[str, Host]) -> Checkup:
     """Adds the logs of servers that do not run, or whose INFO shows a failure that only the log explains."""
     by_node: dict[str, ServerLog] = {}
 
-    async def read_logs(name: str, host: Host) -> None:
-        nodes = [n for n in checkup.nodes if n.host == name]
+    async def read_logs(host: Host) -> None:
+        nodes = [n for n in checkup.nodes if hosts.get(n.host) is host]
         files = {n.name: file for n in nodes if (file := _relevant_log(checkup, n))}
         with contextlib.suppress(HostError):
             if files:
@@ -94,7 +94,8 @@ async def _with_logs(checkup: Checkup, hosts: Mapping[str, Host]) -> Checkup:
                     ports |= await stopped_containers(host)
                 by_node.update({n.name: ports[p] for n in down if (p := str(n.address.port)) in ports})
 
-    await asyncio.gather(*(read_logs(n, h) for n, h in hosts.items()))
+    # Once per host: a hostile server can list thousands of loopback addresses, which are all this computer.
+    await asyncio.gather(*map(read_logs, set(hosts.values())))
     return replace(
         checkup,
         nodes=tuple(replace(n, log=by_node[n.name]) if n.name in by_node else n for n in checkup.nodes),
