@@ -245,6 +245,17 @@ def test_a_refused_command_and_what_would_allow_it(binary: Binary, tmp_path: Pat
                 boss.execute_command("ACL", "SETUSER", "shop", "+flushdb")
             assert shop.flushdb()
         assert [f.evidence for f in look()] == [never.evidence]
+        with server.client(user="boss", password=f"{STRONG}1") as boss:
+            boss.execute_command("ACL", "SETUSER", "shop", "-flushdb")
+            boss.execute_command("ACL", "SETUSER", "blog", "on", f">{STRONG}", "~*", "+@all", "-@dangerous")
+        with (
+            server.client(user="blog", password=STRONG) as blog,
+            pytest.raises(redis.exceptions.NoPermissionError),
+        ):
+            blog.keys()
+        fixes = "\n".join(str(f.fix) for f in look())
+        assert "SETUSER shop +flushdb\n" in fixes
+        assert "SETUSER blog +keys\n" in fixes
 
 
 def tls_files(folder: Path, *names: str, now: datetime | None = None) -> str:

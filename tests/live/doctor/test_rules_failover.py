@@ -312,6 +312,7 @@ def test_sentinels_disagree(shop: Shop, tmp_path: Path) -> None:
     assert found.severity == "error"
     assert f"3 by 127.0.0.1:{sentinels[2].port} (SENTINEL MASTER)" in found.evidence
     assert f"for 127.0.0.1:{sentinels[1].port}" in found.evidence.split("auth-pass differs")[1]
+    assert "none for 127.0.0.1:" in found.evidence
     assert STRONG not in told.summary
     assert f"-p {sentinels[2].port} SENTINEL SET shop quorum 2" in found.fix
     sentinel_set(sentinels, "quorum", 2)

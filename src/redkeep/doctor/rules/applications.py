@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
+from itertools import product
 
 from redkeep.doctor.rules.access import application_users
 from redkeep.doctor.rules.fixes import by_key, cli, save_users, set_and_save
@@ -197,14 +198,14 @@ _DAY_S = 86_400
 
 @rule("refused-command", "info")
 def refused_command(checkup: Checkup) -> Iterator[Issue]:
-    refused: dict[str, list[tuple[Node, AclLogEntry]]] = defaultdict(list)
+    by_user: dict[str, dict[str, list[tuple[Node, AclLogEntry]]]] = defaultdict(dict)
     for node, view in checkup.servers:
         users = {user.name: user for user in application_users(view)}
         for denial in node.details.refusals:
             user = users.get(denial.user) if denial.reason == "command" else None
             if user and denial.seconds_ago < _DAY_S and not permitted(user, denial.what):
-                refused[denial.what].append((node, denial))
-    for has_alternative in (False, True):
+                by_user[denial.user].setdefault(denial.what, []).append((node, denial))
+    for refused, has_alternative in product(by_user.values(), (False, True)):
         commands = sorted(command for command in refused if bool(alternative_to(command)) == has_alternative)
         if commands:
             denials = [pair for command in commands for pair in refused[command]]

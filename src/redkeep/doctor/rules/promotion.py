@@ -65,8 +65,6 @@ def _with_sentinel(checkup: Checkup, primary: Node, node: Node, view: NodeView) 
     ]
     if not entries:
         return None
-    if node.setting("replica-announced") == "no":
-        return Ineligible("replica-announced no (CONFIG GET)", "replica-announced", "yes")
     down_after = max(number(e.settings.get("down-after-milliseconds"), 30_000) for _, e in entries)
     lines = [[w for w in entry.watched_replicas if checkup.at(w.address) is node] for _, entry in entries]
     if all(matches and all("s_down" in w.flags for w in matches) for matches in lines):

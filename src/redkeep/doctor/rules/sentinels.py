@@ -280,9 +280,10 @@ def sentinels_disagree(checkup: Checkup) -> Iterator[Issue]:
 
 def _describe_difference(what: str, values: dict[str, list[Node]]) -> str:
     if what == "auth-pass":
+        first = next(filter(None, values))
         parts = [
-            f"{'none' if not value else f'one for {listed(nodes)}' if i == 0 else f'another for {listed(nodes)}'}"
-            for i, (value, nodes) in enumerate(values.items())
+            f"{'one' if value == first else 'another' if value else 'none'} for {listed(nodes)}"
+            for value, nodes in values.items()
         ]
         return f"auth-pass differs: {', '.join(parts)} (their files)"
     summary = ", ".join(f"{value} by {listed(nodes)}" for value, nodes in values.items())

@@ -78,15 +78,16 @@ def resync_loop(checkup: Checkup) -> Iterator[Issue]:
         about, subject = (primary, *nodes), listed(nodes or [primary])
         primary_error, replica_errors = _last_sync_error(primary), [_last_sync_error(n) for n in nodes]
         if disk_error := next((m for m in replica_errors if m and m.re is _DISK_ERROR), None):
-            folder = nodes[0].setting("dir") or "/"
+            node = nodes[replica_errors.index(disk_error)]
+            folder = node.setting("dir") or "/"
             yield Issue(
-                subject,
+                listed([node]),
                 f"it cannot write the copy to its disk, which is full or not writable: {disk_error[1]} (its log)",
                 (
-                    f"free space in {folder} on {nodes[0].host} (df -h {folder}), or make the folder writable. "
+                    f"free space in {folder} on {node.host} (df -h {folder}), or make the folder writable. "
                     "To sync without "
                     "its disk until then:",
-                    cli(checkup, nodes[0], "CONFIG", "SET", "repl-diskless-load", "swapdb"),
+                    cli(checkup, node, "CONFIG", "SET", "repl-diskless-load", "swapdb"),
                 ),
                 about=about,
             )
