@@ -17,7 +17,7 @@ from redkeep.hosts.ports import free_block
 from redkeep.model.slots import key_slot
 from tests.cli import Redkeep
 
-Mode = Literal["sentinel", "cluster"]
+Mode = Literal["standalone", "sentinel", "cluster"]
 Fault = Literal["kill", "freeze", "switchover"]
 
 #: Default timeout in seconds, long enough for a busy machine.
@@ -83,7 +83,7 @@ class Stage:
     @property
     def tags(self) -> tuple[str, ...]:
         """One hash tag for each shard. A new Cluster has three shards with a third of the slots each."""
-        if self.mode == "sentinel":
+        if self.mode != "cluster":
             return ("0",)
         shares = ((0, 5460), (5461, 10922), (10923, 16383))
         return tuple(
@@ -117,7 +117,7 @@ class Stage:
             with self.admin(port) as server:
                 if server.role()[0] != "master":
                     return False
-                if self.mode == "sentinel":
+                if self.mode != "cluster":
                     return True
                 slot, me = key_slot(tag.encode()), str(server.execute_command("CLUSTER", "MYID"))
                 return any(

@@ -34,6 +34,7 @@ ENOUGH = 20
 #: Seconds that a program may take to start: on a busy machine, Java needs minutes.
 _START = 900.0
 
+_OTHER_CA = "openssl req -x509 -newkey rsa:2048 -nodes -keyout /dev/null -subj /CN=other"
 _NPM = 'ln -s "$(installed package.json npm install --no-audit --no-fund)/node_modules" .'
 _PIP = (
     'ln -s "$(installed requirements.txt python -m pip install -q --target site -r requirements.txt)/site" .'
@@ -126,9 +127,12 @@ class Running:
 @contextmanager
 def running(project: Project, stage: Stage, folder: Path) -> Iterator[Running]:
     shutil.copytree(PROJECTS / project.name, folder)
+    ca, both = stage.tls.get("ssl_ca_certs"), folder / "ca.crt"
+    if ca:  # during a rotation, the file has two CAs
+        both.write_bytes(subprocess.check_output(_OTHER_CA.split()) + Path(ca).read_bytes())
     for name, text in stage.printed(project.library or project.name).items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(text)
+        (folder / name).write_text(text.replace(ca, str(both)) if ca else text)
     kept = cache() / "projects"
     environment = stage.environment() | {
         "KEPT": str(kept),
@@ -166,7 +170,9 @@ def running(project: Project, stage: Stage, folder: Path) -> Iterator[Running]:
             reader.join()
 
 
-@pytest.mark.parametrize("kind", ["sentinel-tls", "cluster"])
+@pytest.mark.parametrize(
+    "kind", ["sentinel-tls", "cluster", pytest.param("standalone", marks=pytest.mark.long)]
+)
 @pytest.mark.parametrize(
     "projects", [QUICK, pytest.param(RARE, marks=pytest.mark.long)], ids=["quick", "rare"]
 )
