@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from redkeep.rescue.inspection.settings import masked_setting, read_settings
+from redkeep.rescue.redis.aof import KeyCounter
 from tests.cli import Redkeep
 from tests.rescue import disks, victim
 
@@ -495,6 +496,11 @@ def test_wrong_sources(tmp_path: Path, words: tuple[str, ...]) -> None:
     [
         ("url=redis\\://\\:s3cret\\@db\\:6379\n", "redis://:(6 characters)@db:6379"),
         ("url=mysql://shop:s3\\\n    cret@db/shop\n", "mysql://shop:(6 characters)@db/shop"),
+        (
+            "url=run redis://:abc@db --password b\n",
+            "run redis://:(3 characters)@db --password (1 characters)",
+        ),
+        ("url=jdbc:mysql://db?password=abcde&a=1\n", "jdbc:mysql://db?password=(5 characters)&a=1"),
         ("url=C\\:\\\\data\\u0041\n", "C:\\dataA"),
     ],
 )
@@ -554,3 +560,10 @@ def test_exit_status_and_title_say_the_same(tmp_path: Path) -> None:
     told = Redkeep(tmp_path)("rescue", "inspect", "root").ok()
     assert "FLUSHALL" in told.stdout
     assert "SIGNS OF A BREAK-IN" not in told.stdout
+
+
+def test_flushdb_keeps_the_unread_keys_of_other_databases() -> None:
+    keys = KeyCounter()
+    keys.unread.update({0: 100, 1: 5})
+    assert (keys.flush("flushdb", 1), keys.count) == (5, 100)
+    assert (keys.flush("flushall", 1), keys.count) == (100, 0)

@@ -126,7 +126,8 @@ class MySQL(DatabaseServer):
         mysqld = program(paths, "mariadbd", "mysqld")
         if mysqld is None or program(paths, "mariadb-dump", "mysqldump") is None:
             return []
-        mysql8 = about["flavor"] == "MySQL" and about["version"] >= "8"  # MariaDB does not read it
+        major = int(about["version"].partition(".")[0] or 0)
+        mysql8 = about["flavor"] == "MySQL" and major >= 8  # MariaDB does not read it
         if (
             mysql8
             and b"MariaDB" in subprocess.run([mysqld, "--version"], capture_output=True, timeout=60).stdout

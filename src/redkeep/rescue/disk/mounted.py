@@ -31,10 +31,13 @@ def journal_warning(partitions: Sequence[str]) -> dict[str, Any]:
 
 def directory_journal(directory: Path) -> dict[str, Any] | None:
     """Returns the journal warning if a dirty disk is mounted here or below with ``noload`` or ``norecovery``."""
+    mounts = Path("/proc/self/mountinfo")
+    if not mounts.exists():  # macOS
+        return None
     top = directory.resolve()
     number = top.stat().st_dev
     dirty = []
-    for line in Path("/proc/self/mountinfo").read_text("utf-8", "surrogateescape").splitlines():
+    for line in mounts.read_text("utf-8", "surrogateescape").splitlines():
         before, _, after = line.partition(" - ")
         device, _, at = before.split()[2:5]
         kind, source, options = after.split(maxsplit=2)

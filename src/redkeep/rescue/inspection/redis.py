@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any
@@ -16,9 +17,10 @@ from redkeep.rescue.redis.datasets import DataSet, group_files, is_aof_file
 from redkeep.rescue.redis.payloads import Suspect
 from redkeep.rescue.redis.rdb import DamagedRdb, is_rdb, read_rdb
 
-#: Only an intruder makes Redis save here: cron directories, SSH keys, startup scripts.
+#: Only an intruder makes Redis save here: cron directories, SSH keys, startup scripts, pages that a web server runs.
+#: A web root alone is no sign: a Redis that was started in an application's directory saves there.
 _SUSPICIOUS_DIRS = re.compile(
-    rb"^/(?:var/spool/cron|etc/cron|etc/init\.d|etc/profile\.d|root/\.ssh|home/[^/]+/\.ssh)"
+    rb"^/(?:var/spool/cron|etc/cron|etc/init\.d|etc/profile\.d|root/\.ssh|home/[^/]+/\.ssh|.*\.(?:php|jsp)$)"
 )
 
 
@@ -27,7 +29,7 @@ def in_suspicious_dir(path: bytes) -> bool:
 
 
 def saved_for_intruder(configurations: list[dict[str, Any]], files: Iterable[bytes]) -> bool:
-    """Whether Redis saved its data where cron or sshd reads it, or was configured to."""
+    """Whether Redis saved its data where cron, sshd or a web server reads it, or was configured to."""
     return any(map(in_suspicious_dir, (*files, *(raw_of(config["dir"]) for config in configurations))))
 
 
@@ -291,7 +293,7 @@ def _describe_file(
                 return document | {"kind": "aof"} | _describe_aof(content, keys)
             if is_rdb(head):
                 rdb = read_rdb(content, each=keys.part if several else None)
-                keys.unread += rdb.unread if several else rdb.unread + sum(rdb.keys.values())
+                keys.unread += rdb.unread if several else rdb.unread + Counter(rdb.keys)
                 keys.whole = keys.whole and not rdb.uncounted
                 return document | {"kind": "rdb", "suspects": _suspects(rdb.suspects)} | rdb.as_json()
             return document | {"kind": "unknown", "keys": None} if path.endswith(b".rdb") else None

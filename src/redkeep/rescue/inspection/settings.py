@@ -35,7 +35,8 @@ _WITHIN_URL = re.compile(
     r"(?P<before>(?<=[a-z0-9+.-])://[^\s:/@]*+:)(?P<secret>[^\s@/]++)(?=@)", re.IGNORECASE
 )
 _PARAMETER = re.compile(
-    r"(?P<before>(?:^|[?&;])(?:password|pwd|token|secret)=)(?P<secret>[^&;\s]+)", re.IGNORECASE
+    r"(?P<before>(?:^|[?&;])(?:password|pwd|token|secret)=)(?!\(\d+ characters\))(?P<secret>[^&;\s]+)",
+    re.IGNORECASE,
 )
 #: Lettuce's older form: a password alone.
 _PASSWORD_ONLY_URL = re.compile(
@@ -54,8 +55,7 @@ def masked_setting(key: str, value: str) -> dict[str, Any]:
     if value and (cloud or is_secret(key)) and not _PLACEHOLDER.fullmatch(effective):
         document: dict[str, Any] = {"key": key, "secret": True, "characters": len(effective)}
         return document | ({"cloud": cloud} if cloud else {})
-    redacted = masked(value)
-    return {"key": key, "value": redacted if redacted != value else masked_command(value)}
+    return {"key": key, "value": masked_command(masked(value))}
 
 
 def is_secret(key: str) -> bool:

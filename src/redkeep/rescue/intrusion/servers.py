@@ -55,7 +55,7 @@ def redis_files(files: list[dict[str, Any]], redis_configurations: list[dict[str
     for file in files:
         path = raw_of(file["path"])
         if file["strange_place"]:
-            what = f"a file of Redis in a directory of cron, SSH or start scripts ({file['bytes']} bytes)"
+            what = f"a file of Redis among cron jobs, SSH keys, start scripts or web pages ({file['bytes']} bytes)"
             yield Sign("redis-file", path, what)
         suspects = file.get("suspects", [])
         emptied = (file["keys"] or 0) <= len(suspects)

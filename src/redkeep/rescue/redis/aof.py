@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
@@ -28,8 +29,8 @@ class KeyCounter:
 
     def __init__(self) -> None:
         self._keys: dict[int, set[int]] = {}
-        #: keys of an RDB file that are known only by count, not by name
-        self.unread = 0
+        #: by database: keys of an RDB file that are known only by count, not by name
+        self.unread: Counter[int] = Counter()
         #: whether the count is complete
         self.whole = True
         #: the most keys that one flush removed
@@ -37,7 +38,7 @@ class KeyCounter:
 
     @property
     def count(self) -> int:
-        return self.unread + sum(map(len, self._keys.values()))
+        return self.unread.total() + sum(map(len, self._keys.values()))
 
     def part(self, part: RdbRecord) -> None:
         """For ``read_rdb(each=)``."""
@@ -56,9 +57,8 @@ class KeyCounter:
 
     def flush(self, name: str, database: int) -> int:
         """Applies FLUSHALL or FLUSHDB, and returns the number of keys removed."""
-        gone = [database] if name == "flushdb" else list(self._keys)
-        removed = sum(len(self._keys.pop(d, ())) for d in gone) + self.unread
-        self.unread = 0
+        gone = [database] if name == "flushdb" else [*self._keys, *self.unread]
+        removed = sum(len(self._keys.pop(d, ())) + self.unread.pop(d, 0) for d in gone)
         self.flushed = max(self.flushed, removed)
         return removed
 

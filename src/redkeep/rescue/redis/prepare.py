@@ -120,8 +120,8 @@ class _ReadablePrefix(Content):
         except OSError as error:
             data = b""
             with contextlib.suppress(OSError):
-                while len(data) < length:
-                    data += super().read(offset + len(data), min(_BLOCK, length - len(data)))
+                while block := super().read(offset + len(data), min(_BLOCK, length - len(data))):
+                    data += block
             self.size, self.problem = offset + len(data), reason(error)
             return data
 

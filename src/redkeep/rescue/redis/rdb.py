@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -111,9 +112,9 @@ class Rdb:
         return not self.whole and (self.later or self.problem == TOO_LONG)
 
     @property
-    def unread(self) -> int:
-        """The number of declared keys that were not counted but are still in the file."""
-        return self.total - sum(self.keys.values()) if self.uncounted else 0
+    def unread(self) -> Counter[int]:
+        """The number of declared keys that were not counted but are still in the file, by database."""
+        return Counter(self.stated) - Counter(self.keys) if self.uncounted else Counter()
 
     def as_json(self) -> dict[str, Any]:
         return {
