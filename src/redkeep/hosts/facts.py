@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
-from redkeep.hosts.shell import fill_script, sections
+from redkeep.hosts.shell import as_user, fill_script, sections
 from redkeep.model.topology import HostFacts, Listener
 from redkeep.model.values import Value
 
@@ -83,8 +83,8 @@ echo @present; for f in PRESENT; do [ -e "$f" ] && echo "$f"; done
 echo @set; for d in BASE/*/data; do
   if [ -e "$d/node.conf" ] || [ -e "$d/sentinel.conf" ]; then n=${d%/data}; echo "${n##*/}"; fi
 done
-echo @follows; grep -siE '^ *(replicaof|slaveof) ' /dev/null BASE/*/data/node.conf
-echo @waits; grep -s majority /dev/null BASE/*/data/gate.waits
+echo @follows; AS_USER grep -siE '^ *(replicaof|slaveof) ' /dev/null BASE/*/data/node.conf
+echo @waits; AS_USER grep -s majority /dev/null BASE/*/data/gate.waits
 echo @foreign; for d in BASE/*/data; do
   [ ! -d "$d" ] || [ -e "$d/node.conf" ] || [ -e "$d/sentinel.conf" ] ||
   ls -A "$d" 2>/dev/null | grep -vxE 'lost\+found|\.redkeep-.*' | head -n 3 | sed "s|^|$d/|"
@@ -108,7 +108,7 @@ _SUPERVISED = (
 class FactsQuery(Value):
     """What to gather: the base folder, digests of ``files``, existence of ``present``, and the state of ``units`` or
     supervised ``folders``. ``systemd``: use systemd if it runs and we are root. ``owners``: find the processes of
-    listening ports, which is the slowest part on a host with many processes.
+    listening ports, which is the slowest part on a host with many processes. ``user`` owns the data folders.
     """
 
     base: str
@@ -118,6 +118,7 @@ class FactsQuery(Value):
     folders: Sequence[str] = ()
     systemd: bool = True
     owners: bool = True
+    user: str = ""
 
     def script(self) -> str:
         systemd = _SYSTEMD.format(units=shlex.join(self.units)) if self.units else ":"
@@ -127,6 +128,7 @@ class FactsQuery(Value):
             KERNEL_FILES=shlex.join(KERNEL.values()),
             TOOL_NAMES=" ".join(TOOLS),
             BASE=shlex.quote(self.base),
+            AS_USER=as_user(self.user),
             OPERATOR_LOCK=OPERATOR_LOCK,
             FILES=shlex.join(self.files) or "''",
             PRESENT=shlex.join(self.present) or "''",

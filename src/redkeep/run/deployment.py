@@ -355,7 +355,8 @@ class Deployment:
         files = [*layout.files, *(file for node in nodes for file in node.files)]
         present = [p for n in nodes for p in (n.data, n.own, n.members)]
         units = [n.unit for n in nodes] + [layout.firewall_unit]
-        return FactsQuery(layout.base, files, present, units, [n.folder for n in nodes], self.systemd)
+        folders = [n.folder for n in nodes]
+        return FactsQuery(layout.base, files, present, units, folders, self.systemd, user=layout.user)
 
     def _certificates(self, plan: AddressPlan) -> dict[str, HostCertificate]:
         if not self.keep and not (self.vault.read("pki/ca.crt") and self.vault.read("pki/ca.key")):

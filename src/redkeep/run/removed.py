@@ -58,7 +58,9 @@ async def contact_removed(deployment: Deployment) -> AsyncIterator[RemovedHosts]
                 sessions = await connect_removed({name: {"entry": entries[name]}}, deployment.vault.root)
                 opened.append(sessions)
                 if name not in sessions.failed:
-                    wanted = facts.FactsQuery(deployment.layout.base, systemd=deployment.systemd)
+                    wanted = facts.FactsQuery(
+                        deployment.layout.base, systemd=deployment.systemd, user=deployment.layout.user
+                    )
                     return name, sessions.hosts[name], await facts.gather_facts(sessions.hosts[name], wanted)
         return None
 

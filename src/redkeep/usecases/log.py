@@ -15,6 +15,7 @@ from typing import Any
 
 from redkeep.errors import RedkeepError
 from redkeep.hosts.base import Host
+from redkeep.hosts.shell import as_user
 from redkeep.model.events import Approve
 from redkeep.model.finding import listed
 from redkeep.model.serverlog import GREP_PATTERN, LogEvent, server_events, unit_events
@@ -91,7 +92,7 @@ journalctl -q --no-pager -o short-unix --since=@{int(since.timestamp())} --unit=
 for log in {quote(layout.base)}/*/data/server.log; do
     [ -f "$log" ] || continue
     echo "{mark}$log"
-    tail -c {_TAIL_BYTES} "$log" | grep -aE {quote(GREP_PATTERN)} | tail -n 1000
+    {as_user(layout.user)}tail -c {_TAIL_BYTES} "$log" | grep -aE {quote(GREP_PATTERN)} | tail -n 1000
 done | head -c {_MAX_BYTES}
 true
 """
