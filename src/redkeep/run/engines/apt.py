@@ -71,8 +71,12 @@ fi
 trap finish EXIT
 new_policy
 [ -z "$(ls /var/lib/dpkg/updates)" ] || dpkg --configure -a >>"$log" 2>&1
-apt-get install -y -q --no-install-recommends -o DPkg::Lock::Timeout=600 -o Dpkg::Use-Pty=0 \\
-  -o Dpkg::Options::=--force-confold PACKAGES >>"$log" 2>&1 </dev/null
+install() {
+  apt-get install -y -q --no-install-recommends -o DPkg::Lock::Timeout=600 -o Dpkg::Use-Pty=0 \\
+    -o Dpkg::Options::=--force-confold PACKAGES >>"$log" 2>&1 </dev/null
+}
+# Old package lists name files that the mirror has deleted.
+install || { grep -q 'Failed to fetch' "$log" && (REFRESH) >>"$log" 2>&1 && install; }
 """
 
 
@@ -98,7 +102,12 @@ class Apt:
         """Returns the installation script. On failure, it prints the end of its log."""
         wanted = [f"{package}={version}" if version else package for package in packages]
         return _HEAD + fill_script(
-            _INSTALL, PACKAGES=shlex.join(wanted), UNITS=shlex.join(units), STATE=_STATE, POLICY=_POLICY
+            _INSTALL,
+            PACKAGES=shlex.join(wanted),
+            UNITS=shlex.join(units),
+            STATE=_STATE,
+            POLICY=_POLICY,
+            REFRESH=_REFRESH,
         )
 
     def tools(self, names: Sequence[str]) -> tuple[str, ...]:
