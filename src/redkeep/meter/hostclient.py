@@ -92,8 +92,6 @@ async def connect_from_host(
         return HostClient(await open_client(primary[0].decode(), int(primary[1])), open_client)
     for address in access.servers[1:] and access.servers:
         with contextlib.suppress(RedkeepError, OSError):
-            client = await open_client(*address)
-            if (await client.call("ROLE"))[0] == b"master":
-                return HostClient(client, open_client)
-            client.close()
+            if (await ask_any([address], "ROLE"))[0] == b"master":
+                return HostClient(await open_client(*address), open_client)
     return HostClient(await open_client(*access.servers[0]), open_client)

@@ -126,11 +126,11 @@ class Client:
         limit = self.timeout if timeout is None else timeout
         login, self._login = self._login, None  # the first task to get here also gets the lock first
         first = [("AUTH", login.user, login.password)] if login else []
-        self._taken = 0
         locked = False
         try:
             async with self._turn, asyncio.timeout(limit):
                 locked = True
+                self._taken = 0
                 self._writer.write(
                     b"".join(hiredis.pack_command(cast(Any, tuple(c))) for c in [*first, *commands])
                 )

@@ -117,13 +117,26 @@ async def test_answers_cut_short_and_other_protocols(answer: bytes, reason: str)
         assert found.closed
 
 
-@pytest.mark.parametrize("answer", [b"", b"$999999999999\r\nabc", b"*2147483647\r\n+a\r\n", b"+half"])
+@pytest.mark.parametrize("answer", [b"", b"$999999999999\r\nabc", b"*2\r\n+a\r\n", b"+half"])
 async def test_incomplete_reply_times_out(answer: bytes) -> None:
     """A declared length must not make the client allocate memory or wait forever."""
     async with client(reply_with(answer, stay=True)) as found:
         with pytest.raises(NodeUnreachable, match="no answer in time"):
             await found.call("PING")
         assert found.closed
+
+
+async def test_limit_refuses_a_huge_array_before_it_is_allocated() -> None:
+    async with client(reply_with(b"*2147483647\r\n+a\r\n"), timeout=10) as found:
+        found.limit = 100
+        with pytest.raises(NodeUnreachable, match="too large"):
+            await found.call("PING")
+
+
+async def test_limit_applies_to_each_of_two_concurrent_calls() -> None:
+    async with client(reply_with(b"+PONG\r\n", b"+PONG\r\n"), timeout=10) as found:
+        found.limit = 10
+        assert list(await asyncio.gather(found.call("PING"), found.call("PING"))) == [b"PONG", b"PONG"]
 
 
 async def test_connection_refused() -> None:
