@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 _POLL = 0.01
 #: Seconds to wait for other migrations to the same target.
 _BUSY_LIMIT = 600.0
+#: Seconds until a server lists a migration that it has accepted.
+_APPEAR_LIMIT = 10.0
 #: Seconds until the source agrees, once the target owns the slots.
 _AGREE_LIMIT = 60.0
 #: Valkey's and Redis's commands that list a node's running and finished migrations.
@@ -68,8 +70,13 @@ async def move_atomically(
         known = {job.id for job in await jobs(initiator)}
         job_id = await _begin(initiator, command)
         cancelled = False
+        deadline = asyncio.get_running_loop().time() + _APPEAR_LIMIT
         # Valkey returns no ID, but a source runs only one migration at a time
         while (job := await _find_job(initiator, direction, job_id, known)) is None or not job.ended:
+            if job is None and asyncio.get_running_loop().time() > deadline:
+                raise EngineError(
+                    "the server does not list the migration", where=initiator.name, next="run it again"
+                )
             if stop.is_set() and job is not None and not cancelled:
                 cancelled = True
                 by_source: tuple[str, ...] = ("CLUSTER", "CANCELSLOTMIGRATIONS")
