@@ -213,7 +213,8 @@ HERE=$PWD
 [[ ${NODE##*/} != sentinel-* ]] || exit 0
 cd "$NODE" || exit 0
 NODE=$PWD
-[ ! -e "${NODE%/*}/taken-down" ] || exit 0
+# As in leave.sh, a leftover file expires after ten minutes.
+[ ! -e "${NODE%/*}/taken-down" ] || [ -z "$(find "${NODE%/*}/taken-down" -mmin -10)" ] || exit 0
 # systemd reports how the server ended. Without systemd, the supervisor calls this script only after a crash.
 if [ -n "${SERVICE_RESULT-}" ]; then
     case ${EXIT_CODE-} in
