@@ -137,7 +137,7 @@ class Engine(Value):
     def warning(self) -> str | None:
         """Returns a warning for a version that is deployable but outdated, or ``None``."""
         if self.flavor == "redis" and self.version < Version(6, 2):
-            return f"Redis {self.version} is past its end of life: no fixes since 2022; plan the upgrade to 7.0 or later"
+            return f"Redis {self.version} is past its end of life and gets no fixes; plan the upgrade to 7.0 or later"
         return None
 
     @property
