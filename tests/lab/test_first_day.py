@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from .conftest import LabFactory
 from .site import Site
 
@@ -25,3 +27,19 @@ def test_from_init_to_the_first_key(fresh_lab: LabFactory, tmp_path: Path) -> No
     for screen in screens.values():
         assert max(map(len, screen.stdout.splitlines())) <= 80, screen.transcript
     assert f"ERRORS\n  host-down  {primary}\n" in screens["check"].stdout, screens["check"].transcript
+
+
+@pytest.mark.long
+def test_old_package_lists_are_updated(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    """The lists in a cloud's image name files that the mirror has deleted."""
+    lab = fresh_lab({"a11": "bookworm"})
+    lab.exec(
+        "a11",
+        "apt-get update -qq -o Acquire::GzipIndexes=false && cd /var/lib/apt/lists && rm -f *Release && "
+        "sed -i '/^Filename:/s/$/.gone/' *Packages && touch -d 2020-01-01 *Packages && "
+        "apt-get install -y redis-server 2>&1 | grep 404",
+    )
+    site = Site.at(lab, tmp_path)
+    site.write("mode: standalone\nengine: {flavor: redis, source: package}\naccept_risk: true\n")
+    assert site.apply()["verified"]["ok"]
+    assert "a11:6379" in site.run("log").ok().stdout

@@ -196,7 +196,7 @@ def test_process_name_cannot_forge_facts_of_the_host() -> None:
     assert facts.listeners
 
 
-async def test_link_in_a_data_folder_does_not_reveal_a_file_of_root() -> None:
+def test_link_in_a_data_folder_does_not_reveal_a_file_of_root() -> None:
     with tempfile.TemporaryDirectory() as base:
         Path(base).chmod(0o755)
         target, data = Path(base, "target"), Path(base, "6379/data")
@@ -205,5 +205,5 @@ async def test_link_in_a_data_folder_does_not_reveal_a_file_of_root() -> None:
         (data / "node.conf").symlink_to(target)
         for mode, expected in ((0o644, "secret 1"), (0o600, "")):
             target.chmod(mode)
-            facts = await gather_facts(LocalHost(), FactsQuery(base, user=USER))
+            facts = asyncio.run(gather_facts(LocalHost(), FactsQuery(base, user=USER)))
             assert facts.follows == {"6379": expected}
