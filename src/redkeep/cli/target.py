@@ -40,10 +40,12 @@ def load_deployment(target: str, file: Path) -> Spec:
         alerts["to"] = [{"env": ALERTS}]
     if os.environ.get(HEARTBEAT):
         alerts["heartbeat"] = {"env": HEARTBEAT}
+    # A deployment name is a letter, then letters, digits and hyphens, at most 31 characters.
+    slug = re.sub(r"[^a-z0-9]+", "-", (parsed.name or str(parsed.address)).lower()).strip("-")
     return load(
         dumps(
             {
-                "name": _name(parsed.name or str(parsed.address)),
+                "name": (slug if slug[:1].isalpha() else f"redis-{slug}")[:31].rstrip("-"),
                 "mode": "standalone",
                 "hosts": ["local"],
                 "adopted": True,
@@ -52,9 +54,3 @@ def load_deployment(target: str, file: Path) -> Spec:
         ),
         target,
     )
-
-
-def _name(text: str) -> str:
-    """Converts text to a valid deployment name: a letter, then letters, digits and hyphens, at most 31 characters."""
-    slug = re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")
-    return (slug if slug[:1].isalpha() else f"redis-{slug}")[:31].rstrip("-")

@@ -41,9 +41,5 @@ class Library:
         return _GETENV[self.language]
 
 
-def _read() -> tuple[Library, ...]:
-    known = tomllib.loads(files("redkeep.clients").joinpath("libraries.toml").read_text(encoding="utf-8"))
-    return tuple(Library(name, **values) for name, values in known.items())
-
-
-LIBRARIES: Final = _read()
+_TOML = files("redkeep.clients").joinpath("libraries.toml").read_text(encoding="utf-8")
+LIBRARIES: Final = tuple(Library(name, **values) for name, values in tomllib.loads(_TOML).items())

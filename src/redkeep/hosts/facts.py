@@ -186,6 +186,7 @@ def _facts(parts: Mapping[str, list[str]], *, asked: tuple[float, float]) -> Hos
     clock, precision = _clock(parts["clock"][0])
     middle, half = (asked[0] + asked[1]) / 2, (asked[1] - asked[0]) / 2 + precision
     route = re.search(r"\bsrc (\S+)", " ".join(parts["route"]))
+    libc = "".join(parts["libc"][:1])
     return HostFacts(
         system=system.get("ID", "unknown"),
         system_version=system.get("VERSION_ID", system.get("VERSION_CODENAME", "")),
@@ -195,7 +196,7 @@ def _facts(parts: Mapping[str, list[str]], *, asked: tuple[float, float]) -> Hos
         if {"rhel", "fedora", "centos"} & set(like)
         else "other",
         architecture=parts["machine"][0],
-        libc=_libc(parts["libc"]),
+        libc="musl" if "musl" in libc else libc if libc.startswith("glibc") else "",
         systemd=systemd,
         versions=_versions(parts["versions"]),
         root=parts["machine"][1] == "0",
@@ -240,13 +241,6 @@ def _clock(line: str) -> tuple[float, float]:
     if match is None:
         raise ValueError(f"not a time: {line[:40]!r}")
     return (float(match[0]), 0.0) if match[2] else (float(match[1]) + 0.5, 0.5)
-
-
-def _libc(lines: list[str]) -> str:
-    first = lines[0] if lines else ""
-    if "musl" in first:
-        return "musl"
-    return first if first.startswith("glibc") else ""
 
 
 def _versions(lines: list[str]) -> dict[str, tuple[int, int]]:

@@ -80,7 +80,10 @@ def server_events(subject: str, text: str, offset: str) -> Iterator[LogEvent]:
         for pattern, meaning in _SERVER_PATTERNS:
             if hit := pattern.search(message):
                 groups = [g for g in hit.groups() if g]
-                summary = meaning if "{" not in meaning else _format(meaning, groups, message)
+                try:
+                    summary = meaning.format(*groups, line=message)
+                except IndexError:
+                    summary = meaning.partition("{")[0]
                 try:
                     time = datetime.strptime(f"{match[1]} {offset}", "%d %b %Y %H:%M:%S.%f %z")
                 except ValueError:  # invalid time or time zone
@@ -90,13 +93,6 @@ def server_events(subject: str, text: str, offset: str) -> Iterator[LogEvent]:
                 running = not summary.startswith(("is stopped", "CRASHED"))
                 yield LogEvent(time, subject, summary.strip())
                 break
-
-
-def _format(meaning: str, groups: list[str], line: str) -> str:
-    try:
-        return meaning.format(*groups, line=line)
-    except IndexError:
-        return meaning.partition("{")[0]
 
 
 def unit_events(host: str, text: str) -> Iterator[LogEvent]:

@@ -96,7 +96,9 @@ def _add_node(
     address: Address, visit: Visit, report: NodeReport, state: _Discovery, group: list[tuple[Node, NodeView]]
 ) -> None:
     state.visits[address] = visit
-    view = _filter_monitored(report.view, state.watched) if isinstance(report.view, NodeView) else report.view
+    view = report.view
+    if isinstance(view, NodeView) and (wanted := tuple(e for e in view.monitored if e.name in state.watched)):
+        view = replace(view, monitored=wanted)  # a Sentinel may monitor several deployments
     node = Node(str(address), address, address.host, view, report.details)
     state.nodes[address] = node
     if isinstance(view, NodeView):
@@ -124,12 +126,6 @@ async def _guess(state: _Discovery, visitors: Visitors) -> dict[Address, bool]:
                 _add_node(address, visit, report, state, trusted[vouched and visit.login != "withheld"])
         announced |= _announced(trusted, state)
     return announced
-
-
-def _filter_monitored(view: NodeView, watched: frozenset[str]) -> NodeView:
-    """Keeps only the requested primaries: a Sentinel may monitor several deployments."""
-    wanted = tuple(e for e in view.monitored if e.name in watched)
-    return replace(view, monitored=wanted) if wanted else view
 
 
 def _unvisited(announced: Mapping[Address, bool], state: _Discovery, local: bool) -> dict[Address, bool]:

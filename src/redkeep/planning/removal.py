@@ -109,7 +109,15 @@ def _tidy_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
 
 def check_departure(desired: Desired, observed: Observed) -> None:
     """Raises ``RefusedError`` if a leaving node is unreachable and still a primary, so that data would be lost."""
-    unreachable = [n for n in desired.leaving if not n.sentinel and _is_unreachable(n, observed)]
+    unreachable = [
+        n
+        for n in desired.leaving
+        if not n.sentinel
+        and (
+            isinstance(observed.hosts.get(n.host), Unreachable)
+            or (observed.views.get(n.name) is None and not gone(n, observed))
+        )
+    ]
     if desired.spec.mode != "cluster":
         primary = current_primary(desired, observed) if desired.leaving else None
         if primary in unreachable and primary.host not in desired.lost:
@@ -125,12 +133,6 @@ def check_departure(desired: Desired, observed: Observed) -> None:
             failed = any("fail" in line.flags for line in lines)
             state = "but it is down and no replica has taken over yet" if failed else "and it serves them"
             raise _cannot_remove(node.name, observed, f"it owns hash slots, {state}")
-
-
-def _is_unreachable(node: DesiredNode, observed: Observed) -> bool:
-    return isinstance(observed.hosts.get(node.host), Unreachable) or (
-        observed.views.get(node.name) is None and not gone(node, observed)
-    )
 
 
 def _cannot_remove(name: str, observed: Observed, why: str) -> RefusedError:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -12,7 +11,7 @@ from functools import partial
 from redkeep.errors import RedkeepError, UsageError, WireError
 from redkeep.model.checkup import Checkup, HostView, Node, SkippedHost, Visit
 from redkeep.model.plan import Step
-from redkeep.model.topology import BUS_OFFSET, Address, HostFacts, Unreachable
+from redkeep.model.topology import BUS_OFFSET, Address, Unreachable
 from redkeep.observe.discovery import visit_from_all
 from redkeep.observe.hostfacts import with_processes
 from redkeep.observe.reachability import probe
@@ -60,6 +59,9 @@ async def survey(
         with_processes(checkup, reachable),
         backup_times(deployment, reachable),
     )
+    skipped = [
+        SkippedHost(n, "host", e.what, e.next) for n, e in deployment.fleet.failed.items() if n in hosts
+    ]
     return replace(
         checkup,
         visits=places[vantage].visits,
@@ -67,10 +69,15 @@ async def survey(
         paths=paths,
         nodes=with_facts.nodes,
         ssh_options=points.ssh_options,
-        left_out=(*points.left_out, *_without_login(deployment)),
+        left_out=(*points.left_out, *skipped),
         backup=backup,
         steps=_repair_steps(deployment, state),
-        returned={name: _listening(facts) for name, (_, facts) in (await former.back(state)).items()},
+        returned={
+            name: tuple(
+                Address(address, sock.port) for sock in facts.listeners for address in facts.addresses
+            )
+            for name, (_, facts) in (await former.back(state)).items()
+        },
     )
 
 
@@ -80,17 +87,6 @@ def _repair_steps(deployment: Deployment, state: State) -> tuple[Step, ...]:
         with suppress(RedkeepError):
             return steps_left(state.desired, state.observed)
     return ()
-
-
-def _without_login(deployment: Deployment) -> Iterator[SkippedHost]:
-    named = {host.name for host in deployment.spec.hosts}
-    for name, error in deployment.fleet.failed.items():
-        if name in named:
-            yield SkippedHost(name, "host", error.what, error.next)
-
-
-def _listening(facts: HostFacts) -> tuple[Address, ...]:
-    return tuple(Address(address, sock.port) for sock in facts.listeners for address in facts.addresses)
 
 
 async def _examine(deployment: Deployment, state: State, node: DesiredNode) -> NodeReport:

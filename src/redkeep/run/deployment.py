@@ -276,11 +276,6 @@ class Deployment:
         """Nodes that still run as they were set up by hand."""
         return adopting.old_nodes(self.lineup, self.layout, self._facts) if self.takes_over else frozenset()
 
-    def _identity(self, plan: AddressPlan, tls: TlsDecision) -> Identity:
-        identity = Identity.of(self.spec, self.lineup, self.contents.deployment_id, plan, tls=tls.on)
-        lost = [h for h in self.lineup.entries if isinstance(self._facts[h], Unreachable)]
-        return identity.after(identities(self._facts).values(), lost, self.cleaned)
-
     async def _observe_hosts(self, *, engine: bool) -> None:
         """Reads host facts and installed engines, and opens connections to servers, in as few round trips as
         possible.
@@ -400,13 +395,15 @@ class Deployment:
         """Returns the inputs of ``compose`` that are known before the nodes are queried."""
         known = {name: facts for name, facts in self._facts.items() if isinstance(facts, HostFacts)}
         old = set(map(host_of, self._old))
+        identity = Identity.of(self.spec, self.lineup, self.contents.deployment_id, plan, tls=wanted.on)
+        lost = [h for h in self.lineup.entries if isinstance(self._facts[h], Unreachable)]
         return ComposeInputs(
             spec=self.spec,
             lineup=self.lineup,
             addresses=plan,
             tls=tls,
             secrets=self.secrets,
-            identity=self._identity(plan, wanted),
+            identity=identity.after(identities(self._facts).values(), lost, self.cleaned),
             layout=self.layout,
             want=self.want,
             expected=self.expected,

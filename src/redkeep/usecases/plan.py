@@ -38,7 +38,6 @@ from redkeep.usecases.preflight import run_preflight
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate
 
-    from redkeep.model.engine import Engine
     from redkeep.model.events import Approve
     from redkeep.model.plan import Plan
     from redkeep.model.spec import Spec
@@ -143,7 +142,12 @@ def plan_report(deployment: Deployment, state: State, back: Sequence[str] = ()) 
         for host in old_servers
     ]
     if steps and spec.backup and spec.backup.every:
-        notes.append(_backup_note(spec, engine))
+        why = f"persistence: {spec.persistence}" if not spec.aof else f"{engine} cannot store single writes"
+        notes.append(
+            "backup: servers keep an append-only file, and its new part is stored each minute"
+            if spec.stores_writes(engine)
+            else f"backup: snapshots only ({why}). Losing all hosts loses the writes since the last snapshot"
+        )
     notes += rotation_lines(deployment.contents)
     notes += _ca_renewal_notes(deployment, state)
     if unused := unused_hosts(with_network_zones(spec, state.observed.hosts), deployment.placement):
@@ -256,13 +260,6 @@ def _ca_renewal_notes(deployment: Deployment, state: State) -> list[str]:
                 f"{old.not_valid_after_utc:%Y-%m-%d}"
             ]
     return []
-
-
-def _backup_note(spec: Spec, engine: Engine) -> str:
-    if spec.stores_writes(engine):
-        return "backup: servers keep an append-only file, and its new part is stored each minute"
-    why = f"persistence: {spec.persistence}" if not spec.aof else f"{engine} cannot store single writes"
-    return f"backup: snapshots only ({why}). Losing all hosts loses the writes since the last snapshot"
 
 
 def _port_notes(state: State) -> list[str]:

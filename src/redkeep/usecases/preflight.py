@@ -22,7 +22,9 @@ _MAX_LISTED = 5
 
 async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> list[Finding]:
     """Returns the problems that affect the plan. If the plan starts no new process, checks only memory."""
-    starting = {s.node for s in plan if s.action == "start"} - _started(state)
+    hosts, known = state.desired.hosts, state.observed.facts
+    up = {n.name for n in state.desired.nodes if n.host in known and started(n, hosts[n.host], known[n.host])}
+    starting = {s.node for s in plan if s.action == "start"} - up
     if not starting:
         growing = {s.host for s in plan if "maxmemory" in s.args.get("settings", ())}
         return memory(deployment.spec, deployment.placement, state.observed.hosts, growing)
@@ -40,14 +42,6 @@ async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> lis
         deployment.spec, deployment.placement, state.addresses, probes, state.observed.hosts, running=running
     )
     return [*_engine_mismatch(deployment), *map(_started_by_hand, sorted(by_hand)), *findings]
-
-
-def _started(state: State) -> set[str]:
-    """Returns the nodes that are already running, and so hold their ports."""
-    desired, facts = state.desired, state.observed.facts
-    return {
-        n.name for n in desired.nodes if n.host in facts and started(n, desired.hosts[n.host], facts[n.host])
-    }
 
 
 def _started_by_hand(node: str) -> Finding:

@@ -18,7 +18,7 @@ from redkeep.run.deployment import Deployment
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import observe_for_change
 from redkeep.run.rotation import begin, begin_authority, describe_roles, finish, rotating_roles, waiting_roles
-from redkeep.run.secretsfile import CA, DONE, END, USE, SecretsFile, make_password
+from redkeep.run.secretsfile import CA, DONE, END, USE, make_password
 from redkeep.run.verify import Check, Verified
 from redkeep.usecases.apply import run_plan
 
@@ -75,7 +75,12 @@ async def rotate(
                     where=str(file),
                     next="run redkeep apply, then rotate",
                 )
-            deployment.take(_new_contents(deployment.contents, roles, end=end))
+            if end:
+                updated = finish(deployment.contents, roles)
+            else:
+                updated = begin(deployment.contents, {role: make_password() for role in roles if role != CA})
+                updated = begin_authority(updated) if CA in roles else updated
+            deployment.take(updated)
             if not roles:
                 return RotateResult((), end, (), "", time.monotonic() - started, (), ())
             approval = (
@@ -147,13 +152,6 @@ def _roles(
         if role != CA:
             emit(Note(f"{role} is left out: {text}"))
     return tuple(roles)
-
-
-def _new_contents(contents: SecretsFile, roles: Sequence[str], *, end: bool) -> SecretsFile:
-    if end:
-        return finish(contents, roles)
-    updated = begin(contents, {role: make_password() for role in roles if role != CA})
-    return begin_authority(updated) if CA in roles else updated
 
 
 def _start_question(roles: Sequence[str], *, sentinels: bool) -> Approval:

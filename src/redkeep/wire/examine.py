@@ -299,13 +299,10 @@ async def _samples(client: Client, view: NodeView) -> tuple[tuple[Sample, ...], 
         for name, value in zip(small, values, strict=True)
         if isinstance(value, bytes)
     }
-    return tuple(Sample(key, text) for key, text in prefixes.items()), _refusal([scanned, *sizes, *values])
-
-
-def _refusal(answers: Sequence[Any]) -> str:
-    """Returns the first error about a denied or renamed command. Ignores errors about a key's type or shard."""
-    errors = (a.what for a in answers if isinstance(a, ReplyError))
-    return next((e for e in errors if e.startswith(("NOPERM", "ERR unknown command"))), "")
+    # Report a denied or renamed command, but not errors about a key's type or shard.
+    errors = (a.what for a in (scanned, *sizes, *values) if isinstance(a, ReplyError))
+    refusal = next((e for e in errors if e.startswith(("NOPERM", "ERR unknown command"))), "")
+    return tuple(Sample(key, text) for key, text in prefixes.items()), refusal
 
 
 async def hello_sentinels(client: Client, count: int) -> tuple[SentinelHello, ...]:

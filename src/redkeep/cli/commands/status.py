@@ -18,7 +18,6 @@ from redkeep.cli.session import ERRORS_FOUND, load_spec, run
 from redkeep.model.sizes import duration, human
 
 if TYPE_CHECKING:
-    from redkeep.model.checkup import BackupTimes
     from redkeep.model.targets import Access
     from redkeep.usecases.status import NodeStatus, Status
 
@@ -94,8 +93,11 @@ def _text(result: Status) -> str:
     if not any(row[2] for row in rows[1:]):
         rows = [row[:2] + row[3:] for row in rows]
     parts.append(table(rows))
-    if result.backup:
-        parts.append(_backup(result.backup, time.time()))
+    if (backup := result.backup) and backup.snapshot:
+        stored = f"; new writes stored {duration(time.time() - backup.writes)} ago" if backup.writes else ""
+        parts.append(f"Backup: verified, {duration(time.time() - backup.snapshot)} old{stored}")
+    elif backup:
+        parts.append("Backup: none is verified yet")
     if result.problems:
         parts.append(f"Problems:\n{bullets(result.problems)}")
     if result.suggestions:
@@ -103,13 +105,6 @@ def _text(result: Status) -> str:
     if result.state != "ok" and not result.problems:
         parts.append("For the cause and what to do: redkeep check")
     return "\n\n".join(parts)
-
-
-def _backup(times: BackupTimes, now: float) -> str:
-    if not times.snapshot:
-        return "Backup: none is verified yet"
-    stored = f"; new writes stored {duration(now - times.writes)} ago" if times.writes else ""
-    return f"Backup: verified, {duration(now - times.snapshot)} old{stored}"
 
 
 def _link(node: NodeStatus) -> str:

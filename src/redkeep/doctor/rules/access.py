@@ -42,20 +42,15 @@ def no_password(checkup: Checkup) -> Iterator[Issue]:
         if exposed:
             answered = [w for w, ok in (("PING", visit.ping == "PONG"), ("INFO", visit.anonymous_info)) if ok]
             were = "were" if len(answered) > 1 else "was"
+            # Our open Sentinels only let anonymous clients look up the primary.
+            intended = checkup.spec and checkup.spec.sentinel_auth == "none" and not checkup.spec.adopted
             yield Issue(
                 node.name,
                 f"{where}{' and '.join(answered)} without a password {were} answered{_at(node)}",
                 _password_fix(checkup, node),
                 why=_OPEN_SENTINEL if sentinel else "",
-                accepted=_open_by_file(checkup) if sentinel else "",
+                accepted="the deployment file says sentinel_auth: none" if sentinel and intended else "",
             )
-
-
-def _open_by_file(checkup: Checkup) -> str:
-    """Returns the reason to accept an open Sentinel. Ours only let anonymous clients look up the primary."""
-    spec = checkup.spec
-    wanted = spec is not None and spec.sentinel_auth == "none" and not spec.adopted
-    return "the deployment file says sentinel_auth: none" if wanted else ""
 
 
 def _default_user(node: Node) -> AclUser | None:

@@ -279,7 +279,10 @@ class MySQL(DatabaseServer):
                     cursor.execute(query.encode("utf-8", "surrogateescape"))
                     return [tuple(map(text, row)) for row in cursor.fetchall()]
             except (pymysql.MySQLError, *_PROTOCOL_ERRORS) as error:
-                raise ReadError(self.why(_message(error))) from None
+                message = f"the answer was not understood ({type(error).__name__})"
+                if isinstance(error, pymysql.MySQLError) and len(error.args) > 1:
+                    message = " ".join(text(error.args[1]).split())[:300]
+                raise ReadError(self.why(message)) from None
 
     def dump(self, write: Callable[[bytes], Any], *words: str, size: int | None = None) -> None:
         """Writes rows and definitions as SQL. Raises ``ReadError``, possibly after partial output."""
@@ -336,9 +339,3 @@ def _innodb_options(datadir: DataCopy) -> list[str]:
     if undo := [n for n in files if n.startswith("undo") and n[4:].isdigit()]:
         options.append(f"--loose-innodb-undo-tablespaces={len(undo)}")
     return options
-
-
-def _message(error: Exception) -> str:
-    if isinstance(error, pymysql.MySQLError) and len(error.args) > 1:
-        return " ".join(text(error.args[1]).split())[:300]
-    return f"the answer was not understood ({type(error).__name__})"

@@ -51,19 +51,17 @@ def redis(scan: DiskScan) -> dict[str, Any]:
         scan.want(*(raw_of(path) for path in (config["path"], *config["includes"])))
     ranked = sorted(data, key=lambda d: d.recoverable, reverse=True)
     document = {"configurations": configs, "files": files, "data": [d.as_json() for d in ranked]}
-    return document | {"sentinels": list(_sentinels(scan))}
+    sentinels = [
+        {"path": text_of(path), "name": watched[1], "port": watched[2]}
+        for path in sentinel_files(scan)
+        for line in scan.text(path).splitlines()
+        if (watched := re.match(r"\s*sentinel monitor ([\w.-]{1,60}) \S+ (\d{1,5}) \d", line, re.ASCII))
+    ]
+    return document | {"sentinels": sentinels}
 
 
 def sentinel_files(scan: DiskScan) -> list[bytes]:
     return [path for path, _ in scan.index.redis_conf if b"sentinel" in path]
-
-
-def _sentinels(scan: DiskScan) -> Iterator[dict[str, str]]:
-    """Each primary that a Sentinel of this disk watched."""
-    for path in sentinel_files(scan):
-        for line in scan.text(path).splitlines():
-            if watched := re.match(r"\s*sentinel monitor ([\w.-]{1,60}) \S+ (\d{1,5}) \d", line, re.ASCII):
-                yield {"path": text_of(path), "name": watched[1], "port": watched[2]}
 
 
 def redis_data(scan: DiskScan) -> tuple[list[dict[str, Any]], list[dict[str, Any]], list[DataSet]]:

@@ -145,12 +145,16 @@ def system(scan: DiskScan) -> dict[str, Any]:
     scan.want(*unpackaged, *(path for path in scan.files(b"/var/lib/dpkg/info") if path.endswith(b".list")))
     scan.unseen += filter(None, [package_info.note])
     scan.want(*(path for path in _ALWAYS_EXTRACTED if scan.is_directory(path) or scan.text(path)))
+    try:
+        timezone = text_of(scan.tree.target(b"/etc/localtime")).partition("zoneinfo/")[2]
+    except OSError:
+        timezone = scan.text(b"/etc/timezone").strip()
     return {
         "name": release.get("PRETTY_NAME", ""),
         "id": release.get("ID", ""),
         "version": release.get("VERSION_ID", ""),
         "hostname": scan.text(b"/etc/hostname").strip(),
-        "timezone": _timezone(scan),
+        "timezone": timezone,
         "kernels": [text_of(n) for n in names(scan.tree, b"/boot") if n.startswith(b"vmlinuz-")],
         "files": scan.index.files,
         "directories": scan.index.directories,
@@ -176,13 +180,6 @@ def os_release(scan: DiskScan) -> dict[str, str]:
             release.setdefault("PRETTY_NAME", exact)
             release["EXACT"] = exact
     return release
-
-
-def _timezone(scan: DiskScan) -> str:
-    try:
-        return text_of(scan.tree.target(b"/etc/localtime")).partition("zoneinfo/")[2]
-    except OSError:
-        return scan.text(b"/etc/timezone").strip()
 
 
 def accounts(scan: DiskScan) -> list[dict[str, Any]]:

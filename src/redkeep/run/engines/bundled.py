@@ -24,7 +24,8 @@ async def find(host: Host, facts: HostFacts, want: EngineRequest) -> Installed |
     program = _newest(want, facts.architecture)
     if program is None:
         return None
-    installed = _installed(program, _folder(host, facts, want, program))
+    folder = str(prebuilt.cache_path(program)) if want.in_place else f"{prefix(host, facts)}/{program.folder}"
+    installed = _installed(program, folder)
     return installed if (await host.run(f"[ -x {shlex.quote(installed.server)} ]", check=False)).ok else None
 
 
@@ -93,10 +94,6 @@ def _servers(want: EngineRequest, architecture: str) -> list[Program]:
 
 def _engine(program: Program) -> Engine:
     return Engine("valkey" if program.name == "valkey-server" else "redis", Version.parse(program.version))
-
-
-def _folder(host: Host, facts: HostFacts, want: EngineRequest, program: Program) -> str:
-    return str(prebuilt.cache_path(program)) if want.in_place else f"{prefix(host, facts)}/{program.folder}"
 
 
 def _installed(program: Program, folder: str) -> Installed:

@@ -48,7 +48,9 @@ async def meet(context: Context, step: Step) -> None:
     clients = await asyncio.gather(*(context.fleet.client(n) for n in nodes))
     by_node: dict[int, list[tuple[Any, ...]]] = {i: [] for i in range(len(nodes))}
     for a, b in introductions(len(nodes)):
-        if not _has_met(context, nodes[a], nodes[b]):
+        own, other = _view_of(context, nodes[a]), _view_of(context, nodes[b])
+        line = own.by_id(other.my_id) if own and other else None
+        if not line or "handshake" in line.flags:
             by_node[a].append(("CLUSTER", "MEET", nodes[b].wire.announce, nodes[b].port))
     known = [_view_of(context, n) for n in context.desired.present]
     highest = max((v.current_epoch for v in known if v), default=0)
@@ -72,7 +74,10 @@ async def meet(context: Context, step: Step) -> None:
         counts = await _call_all(context, nodes, "CLUSTER", "INFO")
         if any(int(replies.info(c).get("cluster_known_nodes", 0)) < len(ids) for c in counts):
             return False
-        return all(ids <= _known_ids(reply) for reply in await _call_all(context, nodes, "CLUSTER", "NODES"))
+        return all(
+            ids <= {n.id for n in replies.cluster_nodes(reply) if "handshake" not in n.flags}
+            for reply in await _call_all(context, nodes, "CLUSTER", "NODES")
+        )
 
     buses = ", ".join(str(port + BUS_OFFSET) for port in sorted({n.port for n in context.desired.servers}))
     await until(
@@ -107,12 +112,6 @@ def _view_of(context: Context, node: DesiredNode) -> ClusterView | None:
     return view.cluster if view else None
 
 
-def _has_met(context: Context, node: DesiredNode, other: DesiredNode) -> bool:
-    view, other_view = _view_of(context, node), _view_of(context, other)
-    line = view.by_id(other_view.my_id) if view and other_view else None
-    return line is not None and "handshake" not in line.flags
-
-
 async def _call_all(context: Context, nodes: Sequence[DesiredNode], *command: str) -> list[Any]:
     """Runs a command on all nodes. Awaits every reply even if one fails: a connection serves one call at a time."""
     calls = (context.fleet.call(n, *command) for n in nodes)
@@ -121,10 +120,6 @@ async def _call_all(context: Context, nodes: Sequence[DesiredNode], *command: st
         if isinstance(answer, BaseException):
             raise answer
     return answers
-
-
-def _known_ids(reply: Any) -> set[str]:
-    return {n.id for n in replies.cluster_nodes(reply) if "handshake" not in n.flags}
 
 
 async def replicate(context: Context, step: Step) -> None:
