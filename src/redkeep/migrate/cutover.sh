@@ -113,7 +113,15 @@ go_back() {
     exit
 }
 
-begun=${EPOCHREALTIME/./}
+# read_clock: sets NOW, in microseconds. Bash before 5.0 has to start a process for it.
+read_clock() {
+    NOW=${EPOCHREALTIME:-$(date +%s.%6N)}
+    NOW=${NOW/./}
+}
+within_ms() { read_clock && [ $((NOW - begun)) -lt $(($1 * 1000)) ]; }
+
+read_clock
+begun=$NOW
 read_role FROM
 before=$ROLE
 read_role TO
@@ -122,7 +130,7 @@ if [ "$ROLE" != master ]; then # otherwise an earlier run already promoted TO
     [ "$ROLE" = slave ] || { echo "unsure the new primary does not answer" && exit; }
     # Redis 6.2 disconnects its replicas when it becomes one itself. So TO gets the last writes before that.
     hold
-    while [ $((${EPOCHREALTIME/./} - begun)) -lt 500000 ]; do
+    while within_ms 500; do
         read_role FROM
         sent=$OFFSET
         read_role TO
@@ -141,7 +149,7 @@ if [ "$ROLE" != master ]; then # otherwise an earlier run already promoted TO
         sent=$OFFSET
         read_role TO
         [ "$ROLE" = slave ] && [ "$OFFSET" = "$sent" ] && break
-        [ $((${EPOCHREALTIME/./} - begun)) -lt 1000000 ] || go_back "the new primary did not get the last writes within a second"
+        within_ms 1000 || go_back "the new primary did not get the last writes within a second"
     done
     # Without an answer it may have been promoted or not.
     promote TO
@@ -149,12 +157,13 @@ if [ "$ROLE" != master ]; then # otherwise an earlier run already promoted TO
         read_role TO
         [ "$ROLE" != master ] || break
         [ "$ROLE" != slave ] || go_back "the new primary was restarted"
-        [ $((${EPOCHREALTIME/./} - begun)) -lt 30000000 ] || { echo "unsure the new primary does not answer" && exit; }
+        within_ms 30000 || { echo "unsure the new primary does not answer" && exit; }
         sleep 0.2
         REPLY=
     done
 fi
-held=$((${EPOCHREALTIME/./} - begun))
+read_clock
+held=$((NOW - begun))
 tell TO CONFIG REWRITE
 [ "$CLUSTER" = FROM ] || tell FROM REPLICAOF "$FOLLOW_HOST" "$FOLLOW_PORT"
 tell FROM CONFIG REWRITE
