@@ -52,6 +52,7 @@ async def compare(
     match: str = "*",
     databases: Mapping[int, int] | None = None,
     extra: bool = True,
+    retries: int = 3,
     each: Callable[[Difference], object] = lambda difference: None,
     emit: Emit = ignore,
 ) -> CompareResult:
@@ -59,7 +60,8 @@ async def compare(
 
     ``match``: a KEYS pattern. ``databases``: source database -> target database (default: all, same numbers).
     ``extra``: also report keys that only the target has. ``each`` is called with every difference. Keys written
-    during the comparison may be reported as different: pause writes, or compare those keys again.
+    during the comparison may be reported as different: pause writes, or compare those keys again. ``retries``: how
+    often a differing key is read again, because an expiring key may briefly exist on one side only.
 
     Raises ``WireError`` and ``RefusedError``.
     """
@@ -85,7 +87,7 @@ async def compare(
             suspects = await digest_mismatches(node, target, keys, features)
             result.equal += len(keys) - len(suspects)
             differing = await _differing(node, target, suspects, features)
-            for _ in range(3):  # a key that is expiring or being written may briefly exist on one side only
+            for _ in range(retries):
                 if not differing or result.different >= _MAX_LISTED:
                     break
                 await asyncio.sleep(0.05)
@@ -113,7 +115,8 @@ def common_features(source: Primaries, target: Primaries) -> ValueFeatures:
     """Returns the value features that both sides support."""
     fields = all(p.supports(Capability.FIELD_TTL) for p in (source, target))
     counts = all(p.supports(Capability.EXPIRETIME) for p in (source, target))  # both came with 7.0
-    return ValueFeatures(fields and (source.fields_expire or target.fields_expire), counts)
+    replica = any(node.info.get("role") == "slave" for node in target.nodes)
+    return ValueFeatures(fields and (source.fields_expire or target.fields_expire), counts, replica)
 
 
 async def _differing(

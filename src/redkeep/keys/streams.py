@@ -99,10 +99,13 @@ def _next_id(entry: bytes) -> bytes:
     return b"%s-%d" % (time, int(number) + 1)
 
 
-async def stream_digest(client: Client, key: bytes, *, counts: bool) -> tuple[bytes, int] | None:
+async def stream_digest(
+    client: Client, key: bytes, *, counts: bool, replica: bool
+) -> tuple[bytes, int] | None:
     """Returns the stream's digest and length, or None if the key does not exist.
 
-    ``counts``: include the counters added in 7.0.
+    ``counts``: include the counters added in 7.0. ``replica``: leave out what XREADGROUP changes on the primary only:
+    consumers without pending entries, and the numbers of reads and deliveries.
     """
     state = await state_of(client, key)
     if state is None:
@@ -117,10 +120,12 @@ async def stream_digest(client: Client, key: bytes, *, counts: bool) -> tuple[by
             add(entry, fields)
     add(state.length, state.last, state.added if counts else None, state.deleted if counts else None)
     for group in state.groups:
-        add(group.name, group.last, group.read if counts else None, group.consumers)
+        add(group.name, group.last)
+        if not replica:
+            add(group.read if counts else None, group.consumers)
         async for batch in pending(client, key, group.name):
             for item in batch:
-                add(item.entry, item.consumer, item.deliveries)
+                add(item.entry, item.consumer, None if replica else item.deliveries)
     return digest.digest(), state.length
 
 
@@ -144,7 +149,10 @@ async def copy_stream(source: Client, target: Client, key: bytes, new: bytes, *,
         if counts and group.read is not None:
             create += ["ENTRIESREAD", group.read]
         await target.call(*create)
-        await target.all([("XGROUP", "CREATECONSUMER", new, group.name, c) for c in group.consumers])
+        # Reading its history creates a consumer, also before 6.2, which lacks XGROUP CREATECONSUMER. Only with NOACK
+        # is the new consumer replicated.
+        history = ("NOACK", "STREAMS", new, 0)
+        await target.all([("XREADGROUP", "GROUP", group.name, name, *history) for name in group.consumers])
         async for batch in pending(source, key, group.name):
             lost += await _claim(target, new, group.name, batch)
     return lost

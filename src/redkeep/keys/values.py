@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from redkeep.errors import EngineError, ReplyError
+from redkeep.errors import ReplyError
 from redkeep.keys.streams import stream_digest
 
 if TYPE_CHECKING:
@@ -56,11 +56,12 @@ class Value:
 
 class ValueFeatures(NamedTuple):
     """Optional parts of a value, read only if all compared servers support them. ``fields_expire``: expiry of hash
-    fields. ``counts``: the stream counters added in 7.0.
+    fields. ``counts``: the stream counters added in 7.0. ``replica``: leave out what replication does not transmit.
     """
 
     fields_expire: bool
     counts: bool
+    replica: bool = False
 
 
 def _hash(*parts: bytes) -> bytes:
@@ -224,8 +225,10 @@ async def _read_in_pieces(
 ) -> Value | ReplyError | None:
     try:
         if head.kind == "stream":
-            stream = await stream_digest(client, head.key, counts=features.counts)
+            stream = await stream_digest(client, head.key, counts=features.counts, replica=features.replica)
             return Value(head, stream[0], stream[1]) if stream else None
+        if head.kind == "vectorset":
+            return await _vector_set(client, head)
         # A module type is opaque: hash its payload without the trailing version and checksum.
         if head.kind not in READ_COMMANDS:
             dump = await client.call("DUMP", head.key)
@@ -241,11 +244,22 @@ async def _read_in_pieces(
                     kept += piece
             length = _LENGTHS.get(head.kind)
             if length is None or hasher.count == await client.call(length, head.key):
-                return hasher.value(head, kept)
+                break
     except ReplyError as error:
         return error
-    what = f"the {head.kind} {head.key[:60]!r} changes while it is read"
-    raise EngineError(what, where="the server", next="run it again")
+    return hasher.value(head, kept)  # a value that keeps changing shows as a difference
+
+
+async def _vector_set(client: Client, head: KeyInfo) -> Value | None:
+    """Hashes names, vectors and attributes. DUMP includes the search graph, which each server builds at random."""
+    hasher, key = ValueHasher("set"), head.key
+    names = await client.call("VRANDMEMBER", key, await client.call("VCARD", key))
+    for first in range(0, len(names), PIECE):
+        piece = names[first : first + PIECE]
+        vectors = await client.all([("VEMB", key, name, "RAW") for name in piece])
+        attributes = await client.all([("VGETATTR", key, name) for name in piece])
+        hasher.add_piece([repr(row).encode() for row in zip(piece, vectors, attributes, strict=True)], None)
+    return hasher.value(head, ())
 
 
 #: Error codes for a key that changed its type or moved to another node.

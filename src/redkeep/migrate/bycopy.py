@@ -1,4 +1,5 @@
-"""Migration without replication: from a Cluster, an incompatible version, or a managed service.
+"""Migration without replication: from a Cluster, an incompatible version or a managed service, or of too much data for
+one server.
 
 Keys are copied while applications write. ``--cut-over`` stops writes until the last changes are copied too.
 """
@@ -11,12 +12,12 @@ from collections.abc import AsyncIterator, Mapping
 from typing import TYPE_CHECKING
 
 from redkeep.errors import RefusedError, ReplyError
-from redkeep.keys.comparing import CompareResult, Difference, compare
+from redkeep.keys.comparing import CompareResult, Difference
 from redkeep.keys.copying import copy, copy_functions, copy_keys
 from redkeep.keys.primaries import Primaries, primaries_of_file
 from redkeep.keys.scanning import BATCH_KEYS
 from redkeep.migrate.migration import NO_WRITES
-from redkeep.migrate.verify import diff_keys
+from redkeep.migrate.verify import compare_once, diff_keys
 from redkeep.model.events import Note
 from redkeep.wire import replies
 
@@ -88,11 +89,12 @@ async def delete_copy(sides: Sides) -> None:
 
 async def _sync_differences(sides: Sides, target: Primaries) -> CompareResult:
     """Compares all keys, and copies those that differ. Returns the remaining differences."""
-    source, stale, remaining = sides.source, list[Difference](), list[Difference]()
+    source, remaining = sides.source, list[Difference]()
     for name, refused in (await copy_functions(source, target, replace=True)).items():
         if refused:
             sides.emit(Note(f"functions that the new servers do not take: {name}: {refused}"))
-    result = await compare(source, target, each=stale.append, emit=sides.emit)
+    result = await compare_once(source, target, sides.emit)
+    stale = result.differences
     for database in {d.database for d in stale}:
         await source.select(database)
         await target.select(database)

@@ -1,7 +1,7 @@
 """Compares the deployment with the old server while applications write to it.
 
-A frequently written key differs whenever the servers are read one after the other. Such keys are compared again while
-writes to the old server are paused for some milliseconds.
+A frequently written key differs whenever the servers are read one after the other. Such keys are compared again, and
+those that still differ once more while writes to the old server are paused for some milliseconds.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from redkeep.errors import WireError
 from redkeep.keys.comparing import CompareResult, Difference, common_features, compare, differences
+from redkeep.keys.scanning import BATCH_KEYS, split_by_size
 from redkeep.keys.values import key_infos
 from redkeep.migrate.migration import replication
 from redkeep.model.engine import Capability
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 
 #: Maximum pause in milliseconds, and number of keys compared per pause.
 _PAUSE_MS, _BATCH = 300, 50
-#: Maximum number of pauses for one batch: a busy machine may need more than one.
+#: Maximum number of comparisons of one batch, first without a pause and then with one.
 _TRIES = 5
 #: Maximum number of comparisons if writes cannot be paused (before Redis 6.2).
 _MAX_RECHECKS = 200
@@ -42,58 +43,66 @@ async def wait_for_offset(old: Primary, new: Primary, *, seconds: float = _CATCH
     return (loop.time() - started) * 1000
 
 
+async def compare_once(source: Primaries, target: Primaries, emit: Emit) -> CompareResult:
+    """Reads each key once and lists every difference, also in databases that are empty on the old server."""
+    await asyncio.gather(source.refresh(), target.refresh())
+    databases = {number: number for number in sorted(source.databases | target.databases)}
+    found: list[Difference] = []
+    result = await compare(source, target, databases=databases, retries=0, each=found.append, emit=emit)
+    result.differences = found
+    return result
+
+
 async def compare_live(source: Primaries, target: Primaries, emit: Emit) -> CompareResult:
     """Compares all keys, and rechecks differences that concurrent writes may have caused."""
     await wait_for_offset(source.nodes[0], target.nodes[0])
-    result = await compare(source, target, emit=emit)
-    if not result.different or result.different > len(result.differences):
-        return result
+    result = await compare_once(source, target, emit)
     remaining: list[Difference] = []
-    for database in {d.database for d in result.differences}:
+    for database in sorted({d.database for d in result.differences}):
         await source.select(database)
         await target.select(database)
-        suspects = [d for d in result.differences if d.database == database]
-        for i in range(0, len(suspects), _BATCH):
-            remaining += await _recheck_paused(source, target, suspects[i : i + _BATCH])
+        keys = [d.key for d in result.differences if d.database == database]
+        for first in range(0, len(keys), BATCH_KEYS):
+            reasons = await _recheck(source, target, keys[first : first + BATCH_KEYS])
+            remaining += [Difference(database, key, what) for key, what in reasons.items()]
     equal = result.equal + result.different - len(remaining)
     return CompareResult(equal, len(remaining), result.gone, remaining)
 
 
-async def _recheck_paused(
-    source: Primaries, target: Primaries, suspects: list[Difference]
-) -> list[Difference]:
+async def _recheck(source: Primaries, target: Primaries, keys: list[bytes]) -> dict[bytes, str]:
+    """Returns the keys that differ in every one of several comparisons."""
+    can_pause = source.supports(Capability.PAUSE_WRITES)
+    for _ in range(_TRIES if can_pause else _MAX_RECHECKS):
+        await wait_for_offset(source.nodes[0], target.nodes[0])
+        reasons = await diff_keys(source, target, keys)
+        if not (keys := list(reasons)):
+            break
+    if can_pause:
+        reasons = {}
+        for first in range(0, len(keys), _BATCH):
+            reasons |= await _recheck_paused(source, target, keys[first : first + _BATCH])
+    return reasons
+
+
+async def _recheck_paused(source: Primaries, target: Primaries, keys: list[bytes]) -> dict[bytes, str]:
     """Returns the keys that still differ while writes are paused and the replica has caught up."""
     old, new = source.nodes[0], target.nodes[0]
     loop = asyncio.get_running_loop()
-    if not old.engine.supports(Capability.PAUSE_WRITES):
-        return await _recheck_repeatedly(source, target, suspects)
     for _ in range(_TRIES):
         started = loop.time()
         await old.client.call("CLIENT", "PAUSE", _PAUSE_MS, "WRITE")
         scripts, old.scripts = old.scripts, False  # CLIENT PAUSE WRITE also blocks scripts
         try:
             await wait_for_offset(old, new)
-            reasons = await diff_keys(source, target, [d.key for d in suspects])
-            in_time = loop.time() - started < _PAUSE_MS / 1000
+            reasons = await diff_keys(source, target, keys)
+            seconds = loop.time() - started
         finally:
             old.scripts = scripts
             await old.client.call("CLIENT", "UNPAUSE")
-        suspects = [Difference(d.database, d.key, reasons[d.key]) for d in suspects if d.key in reasons]
-        if not suspects or in_time:
-            break
-    return suspects
-
-
-async def _recheck_repeatedly(
-    source: Primaries, target: Primaries, suspects: list[Difference]
-) -> list[Difference]:
-    """Returns the keys that differ in every one of many comparisons. For servers that cannot pause writes."""
-    for _ in range(_MAX_RECHECKS):
-        reasons = await diff_keys(source, target, [d.key for d in suspects])
-        suspects = [Difference(d.database, d.key, reasons[d.key]) for d in suspects if d.key in reasons]
-        if not suspects:
-            break
-    return suspects
+        await asyncio.sleep(seconds)  # lets applications catch up before the next pause
+        if not (keys := list(reasons)) or seconds < _PAUSE_MS / 1000:
+            return reasons
+    return {key: f"{what}, or it changed while it was read" for key, what in reasons.items()}
 
 
 async def diff_keys(source: Primaries, target: Primaries, keys: list[bytes]) -> dict[bytes, str]:
@@ -103,9 +112,9 @@ async def diff_keys(source: Primaries, target: Primaries, keys: list[bytes]) -> 
     for node, indexes in source.by_node(keys):
         batch = [keys[i] for i in indexes]
         metadata = await key_infos(node, batch)
-        present = [head for head in metadata if head]
-        details = await differences(node, target, present, common_features(source, target)) if present else []
-        reasons |= {head.key: what for head, what in zip(present, details, strict=True) if what}
+        for portion in split_by_size(metadata):
+            details = await differences(node, target, portion, common_features(source, target))
+            reasons |= {head.key: what for head, what in zip(portion, details, strict=True) if what}
         gone += [key for key, head in zip(batch, metadata, strict=True) if head is None]
     for node, indexes in target.by_node(gone):
         batch = [gone[i] for i in indexes]

@@ -1,0 +1,87 @@
+"""The comparison of a primary with its replica lists every real difference, and none that writes cause."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from redkeep.keys.primaries import primaries_at_url
+from redkeep.migrate.verify import compare_live
+from redkeep.model.events import ignore
+from redkeep.model.targets import Access
+from tests.live.migrate.test_migrate_versions import server
+from tests.live.servers import Binary, available, running, until
+
+pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
+
+
+@contextmanager
+def replicated(source: Binary, target: Binary, folder: Path) -> Iterator[tuple[Any, Any]]:
+    with (
+        running(source, folder / "old", "repl-diskless-sync no\n") as old,
+        running(target, folder / "new", f"replicaof 127.0.0.1 {old.port}\nreplica-read-only no\n") as new,
+    ):
+        until(lambda: new.client().info("replication")["master_link_status"] == "up")
+        yield old.client(socket_timeout=20), new.client()
+
+
+def differing(*clients: Any) -> set[str]:
+    old, new = (f"127.0.0.1:{client.info('server')['tcp_port']}" for client in clients)
+
+    async def compare() -> set[str]:
+        async with primaries_at_url(old, Access()) as source, primaries_at_url(new, Access()) as target:
+            return {d.key.decode() for d in (await compare_live(source, target, ignore)).differences}
+
+    return asyncio.run(compare())
+
+
+def test_only_real_differences_are_listed_under_load(tmp_path: Path) -> None:
+    with replicated(available()[0], available()[-1], tmp_path) as (old, new):
+        damaged = [f"damaged:{i}" for i in range(1100)]
+        old.mset(dict.fromkeys(damaged, "right"))
+        until(lambda: new.exists(damaged[0]))
+        new.mset(dict.fromkeys(damaged, "wrong"))
+        new.select(5)
+        new.set("extra", 1)
+        done = threading.Event()
+
+        def write() -> None:
+            while not done.wait(0.002):
+                old.eval("for i = 1, 3000 do redis.call('INCR', 'hot:' .. i) end", 0)
+
+        with ThreadPoolExecutor() as threads:
+            writing = threads.submit(write)
+            try:
+                until(lambda: old.exists("hot:1"))
+                assert differing(old, new) == {*damaged, "extra"}
+            finally:
+                done.set()
+            writing.result()
+
+
+def test_reading_a_stream_causes_no_difference(tmp_path: Path) -> None:
+    with replicated(available()[0], available()[-1], tmp_path) as (old, new):
+        entry = old.xadd("events", {"number": 1})
+        old.xgroup_create("events", "workers", 0)
+        for consumer, start in (("busy", ">"), ("busy", "0"), ("idle", ">")):
+            old.xreadgroup("workers", consumer, {"events": start})
+        assert differing(old, new) == set()
+        new.xack("events", "workers", entry)
+        assert differing(old, new) == {"events"}
+
+
+@pytest.mark.long
+def test_vector_sets_are_compared_by_their_elements(tmp_path: Path) -> None:
+    with replicated(server("redis-8.6"), server("redis-8.8"), tmp_path) as (old, new):
+        for i in range(600):
+            old.execute_command("VADD", "points", "VALUES", 2, i, 7, f"point {i}")
+        assert differing(old, new) == set()
+        new.execute_command("VADD", "points", "VALUES", 2, -1, -1, "point 3")
+        assert differing(old, new) == {"points"}
