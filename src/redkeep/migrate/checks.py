@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from redkeep.errors import RefusedError, ReplyError
+from redkeep.keys.primaries import primaries_of
 from redkeep.model.engine import Capability
 from redkeep.wire import replies
 
 if TYPE_CHECKING:
-    from redkeep.keys.primaries import Primary
     from redkeep.migrate.migration import Sides
     from redkeep.wire.client import Client
 
@@ -17,13 +17,6 @@ if TYPE_CHECKING:
 _PROBE_PREFIX = b"redkeep:"
 #: Maximum length of an address in ``nodes.conf``. Valkey 9.1 crashes at startup with a longer one.
 _MAX_ADDRESS = 45
-#: Commands that are useful only with several keys, or that can access any key.
-_MULTI_KEY = (
-    "mget mset msetnx rename renamenx copy sort move rpoplpush brpoplpush lmove blmove smove bitop pfmerge "
-    "sdiff sinter sunion sdiffstore sinterstore sunionstore sintercard zdiff zinter zunion zdiffstore zinterstore "
-    "zunionstore zintercard zrangestore georadius geosearchstore lmpop blmpop zmpop bzmpop "
-    "eval evalsha fcall select swapdb"
-)
 
 
 async def check(sides: Sides) -> str:
@@ -42,7 +35,7 @@ async def check(sides: Sides) -> str:
         )
     if old.info.get("role") != "master":
         raise RefusedError("that is a replica", where=old.name, next="name its primary")
-    reason = await _why_no_replication(sides)
+    reason = await _why_no_replication(sides) or _check_memory(sides)
     if not reason and sides.cluster and len(sides.old_address.host) > _MAX_ADDRESS:
         raise RefusedError(
             f"for a Cluster, the old server's name can have at most {_MAX_ADDRESS} characters",
@@ -51,9 +44,8 @@ async def check(sides: Sides) -> str:
         )
     await _check_databases(sides)
     await check_empty(sides)
-    if not reason:  # copying has its own checks for unsupported values and memory
-        await _check_modules(sides)
-        _check_memory(sides)
+    await _check_modules(sides, copied=bool(reason))
+    if not reason:
         await _check_sentinels(sides)
     return reason
 
@@ -73,7 +65,7 @@ async def _why_no_replication(sides: Sides) -> str:
     return f"it does not know {' and '.join(missing)}" if missing else ""
 
 
-async def _check_modules(sides: Sides) -> None:
+async def _check_modules(sides: Sides, *, copied: bool) -> None:
     try:
         old_modules, new_modules = [
             {str(replies.flat_map(module)["name"]) for module in await node.client.call("MODULE", "LIST")}
@@ -81,12 +73,30 @@ async def _check_modules(sides: Sides) -> None:
         ]
     except ReplyError:  # not allowed; missing modules will show during the copy
         return
-    if missing := sorted(old_modules - new_modules):
+    if "vectorset" in old_modules - new_modules:
+        await _check_no_vector_sets(sides)
+    # Redis 8 and Valkey 9.1 list built-in parts as modules. Copying reports each key of a missing module.
+    if not copied and (missing := sorted(old_modules - new_modules - {"vectorset", "lua"})):
         raise RefusedError(
             f"the old server has modules that the new one lacks: {', '.join(missing)}",
             where=sides.old.name,
             next="install them on the new hosts, or, if no key uses them, MODULE UNLOAD on the old server",
         )
+
+
+async def _check_no_vector_sets(sides: Sides) -> None:
+    for database in sides.source.databases:
+        await sides.source.select(database)
+        for node in sides.source.nodes:
+            cursor = None
+            while cursor != b"0":
+                cursor, keys = await node.client.call("SCAN", cursor or 0, "COUNT", 5000, "TYPE", "vectorset")
+                if keys:
+                    raise RefusedError(
+                        f"{replies.text(keys[0])} is a vector set, which {sides.new.engine.name} cannot store",
+                        where=node.name,
+                        next="use Redis 8 for the new deployment, or delete the vector sets",
+                    )
 
 
 async def _check_databases(sides: Sides) -> None:
@@ -104,16 +114,19 @@ async def _check_databases(sides: Sides) -> None:
         )
 
 
-def _check_memory(sides: Sides) -> None:
-    new = sides.new
-    used, limit = int(sides.old.info["used_memory"]), int(new.info.get("maxmemory") or 0)
-    limit = limit or int(new.info.get("total_system_memory") or 0) // 2
-    if limit and used > limit:
+def _check_memory(sides: Sides) -> str:
+    """Returns a reason to copy if the data fits only into all shards together. Raises ``RefusedError``."""
+    new, used = sides.new, sides.source.memory
+    limit = int(new.info.get("maxmemory") or 0) or int(new.info.get("total_system_memory") or 0) // 2
+    if not limit or used <= limit:
+        return ""
+    if used > (total := limit * len(primaries_of(sides.state))):
         raise RefusedError(
-            f"the data takes {used >> 20:,} MB, and the new server has room for {limit >> 20:,} MB",
-            where=new.name,
+            f"the data takes {used >> 20:,} MB, and the deployment has room for {total >> 20:,} MB",
+            where=str(sides.deployment.file),
             next="take hosts with more memory, or raise maxmemory in the deployment file",
         )
+    return f"its {used >> 20:,} MB do not fit on one new server ({limit >> 20:,} MB)"
 
 
 async def check_empty(sides: Sides) -> None:
@@ -144,7 +157,7 @@ async def _check_sentinels(sides: Sides) -> None:
         return
     clients = replies.text(await sides.old.client.call("CLIENT", "LIST"))
     for line in clients.splitlines():
-        client = dict(word.partition("=")[::2] for word in line.split())
+        client = replies.words(line)
         if client.get("name", "").startswith("sentinel-"):
             host = client["addr"].rpartition(":")[0]
             raise RefusedError(
@@ -152,14 +165,3 @@ async def _check_sentinels(sides: Sides) -> None:
                 where=sides.old.name,
                 next=f"redkeep migrate sentinel://{host}:26379/NAME (the name under which they watch it)",
             )
-
-
-async def multi_key_commands(old: Primary) -> list[str]:
-    """Returns the multi-key commands used on the old server, most frequent first: ``MGET (1,200 calls)``.
-
-    A Cluster refuses them for keys in different hash slots.
-    """
-    stats = replies.info(await old.client.call("INFO", "commandstats"))
-    calls = {name.removeprefix("cmdstat_"): replies.fields(text) for name, text in stats.items()}
-    counts = {name: int(calls[name]["calls"]) for name in _MULTI_KEY.split() if name in calls}
-    return [f"{name.upper()} ({counts[name]:,} calls)" for name in sorted(counts, key=lambda n: -counts[n])]

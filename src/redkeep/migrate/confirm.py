@@ -33,11 +33,7 @@ async def confirm_cutover(sides: Sides, text: str, *, seconds: float = 0) -> Non
             )
     if sides.cluster and not sides.source.cluster:
         changes.append("they must use a Cluster client")
-        if sides.migration.several_keys:
-            commands = ", ".join(sides.migration.several_keys[:5])
-            changes.append(
-                f"all keys of one command must have the same {{hash tag}}; they have used {commands}"
-            )
+    changes += sides.migration.warnings
     if not await sides.approve(question(text, detail, applications=changes)):
         raise not_confirmed()
 

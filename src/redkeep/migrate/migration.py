@@ -47,8 +47,8 @@ class Migration(Value):
     ``phase``: ``following`` (the source is the primary), ``cut-over`` or ``back`` (the roles are changing), ``moved``
     (the deployment is the primary). ``settings``: the source's original settings. ``sentinels``: the source's
     Sentinels, with their original ``down-after-milliseconds`` and quorum. ``certificates``: the source's CA, and the
-    client certificate and key. ``copied``: keys are copied instead of replicated (``bycopy.py``). ``several_keys``:
-    multi-key commands used on the source before the migration.
+    client certificate and key. ``copied``: keys are copied instead of replicated (``bycopy.py``). ``warnings``:
+    what applications must change (``compatibility.py``).
     """
 
     source: str
@@ -62,7 +62,7 @@ class Migration(Value):
     sentinels: Mapping[str, str] = field(default_factory=dict)
     certificates: Mapping[str, str] = field(default_factory=dict, repr=False)
     copied: bool = False
-    several_keys: Sequence[str] = ()
+    warnings: Sequence[str] = ()
 
     @property
     def url(self) -> str:

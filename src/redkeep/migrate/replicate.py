@@ -8,14 +8,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from redkeep.errors import RefusedError, ReplyError, WireError
-from redkeep.keys.comparing import Difference
+from redkeep.keys.comparing import CompareResult, Difference
 from redkeep.migrate.bycopy import copy_all
-from redkeep.migrate.checks import check, check_empty, multi_key_commands
+from redkeep.migrate.checks import check, check_empty
+from redkeep.migrate.compatibility import application_warnings
 from redkeep.migrate.intocluster import promote_in_cluster, replicate_in_cluster
 from redkeep.migrate.migration import Sides, open_sides, replication
 from redkeep.migrate.tls import local_addresses, open_tunnels
 from redkeep.migrate.verify import compare_live, wait_for_offset
-from redkeep.model.events import Approve, Emit, Progress, question
+from redkeep.model.events import Approve, Emit, Note, Progress, question
 from redkeep.model.values import Value
 from redkeep.wire import replies
 
@@ -49,6 +50,7 @@ class MigrationResult(Value):
     clients: list[str] = field(default_factory=list)
     way_back: bool = True
     copied: bool = False
+    warnings: list[str] = field(default_factory=list)
 
     def as_json(self) -> dict[str, Any]:
         return {
@@ -62,11 +64,23 @@ class MigrationResult(Value):
             "clients": self.clients,
             "way_back": self.way_back,
             "copied": self.copied,
+            "warnings": self.warnings,
+            "differences": [
+                {"database": d.database, "key": d.key.decode(errors="backslashreplace"), "what": d.what}
+                for d in self.differences
+            ],
         }
 
 
 async def migrate(
-    spec: Spec, file: Path, url: str, access: Access, *, approve: Approve, emit: Emit
+    spec: Spec,
+    file: Path,
+    url: str,
+    access: Access,
+    *,
+    sample_seconds: float = 0,
+    approve: Approve,
+    emit: Emit,
 ) -> MigrationResult:
     """Starts or resumes a migration. Raises ``RefusedError`` before any change if it cannot work."""
     async with open_sides(spec, file, approve, emit, url=url, given=access) as sides:
@@ -78,11 +92,14 @@ async def migrate(
                 where=migration.source,
                 next="redkeep migrate --cut-over goes on, and redkeep migrate --back returns to the old server",
             )
+        reason = "" if sides.begun else await check(sides)
+        if sample_seconds or not sides.begun:  # later statistics include the scripts that compare keys
+            warnings = await application_warnings(sides, sample_seconds)
+            sides.migration = replace(migration, warnings=warnings)
+            for warning in warnings:
+                emit(Note(f"warning: {warning}"))
         if not sides.begun:
-            reason = await check(sides)
-            # Read the statistics first: comparing keys uses EVAL.
-            commands = await multi_key_commands(sides.old) if sides.cluster else ()
-            sides.migration = replace(migration, copied=bool(reason), several_keys=commands)
+            sides.migration = replace(sides.migration, copied=bool(reason))
             count = sum(sides.source.databases.values())
             text = f"copy {count:,} keys from {migration.source}, and keep the copy up to date?"
             detail = "Applications go on as before. The old server sends one full copy, as to any replica."
@@ -98,10 +115,7 @@ async def migrate(
         if sides.migration.copied:
             await sides.store()
             result, seconds = await copy_all(sides)
-            count = result.equal + result.different
-            return MigrationResult(
-                "following", migration.source, count, count, result.different, seconds * 1000, copied=True
-            )
+            return _following(sides, result, seconds * 1000)
         await open_tunnels(sides, restart=True)
         await replicate_from_old(sides)
         return await compare_sides(sides)
@@ -109,7 +123,10 @@ async def migrate(
 
 async def compare_sides(sides: Sides) -> MigrationResult:
     result = await compare_live(sides.source, sides.target, sides.emit)
-    behind = await wait_for_offset(sides.old, sides.new)
+    return _following(sides, result, await wait_for_offset(sides.old, sides.new))
+
+
+def _following(sides: Sides, result: CompareResult, behind_ms: float) -> MigrationResult:
     count = result.equal + result.different
     return MigrationResult(
         "following",
@@ -117,8 +134,10 @@ async def compare_sides(sides: Sides) -> MigrationResult:
         count,
         count,
         result.different,
-        behind,
+        behind_ms,
         differences=result.differences,
+        copied=sides.migration.copied,
+        warnings=list(sides.migration.warnings),
     )
 
 

@@ -102,7 +102,7 @@ async def examine(client: Client, view: NodeView, answers: Mapping[tuple[str, ..
         open_keys=await _open_keys(client, view.cluster) if view.cluster else {},
         sentinel_id=replies.text(own) if view.role == "sentinel" and isinstance(own, bytes) else "",
         refused=refused | ({"data": refusal} if refusal else {}),
-        queues=await _queues(client) if view.info.get("evicted_keys", "0") != "0" else (),
+        queues=await job_queues(client) if view.info.get("evicted_keys", "0") != "0" else (),
     )
 
 
@@ -117,7 +117,7 @@ QUEUES = {
 _SCAN_COUNT, _SCAN_CALLS = 5_000, 20
 
 
-async def _queues(client: Client) -> tuple[str, ...]:
+async def job_queues(client: Client) -> tuple[str, ...]:
     """Returns the job queue programs that have keys here. Scans only a part of a large database."""
     programs: dict[str, None] = {}
     for program, pattern in QUEUES.items():

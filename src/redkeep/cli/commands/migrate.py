@@ -15,7 +15,7 @@ from redkeep.cli.options import (
     YesOption,
     with_access,
 )
-from redkeep.cli.output import show
+from redkeep.cli.output import clean, show
 from redkeep.cli.session import load_spec, run
 from redkeep.errors import UsageError
 
@@ -45,6 +45,13 @@ def migrate(
     cancel: bool = typer.Option(
         False, "--cancel", help="Cancel the migration before --cut-over, and delete the copy."
     ),
+    sample: float = typer.Option(
+        0,
+        "--sample",
+        min=0,
+        metavar="SECONDS",
+        help="Before copying into a Cluster, watch live commands (MONITOR) to find those that it refuses.",
+    ),
     access: Access = FROM_OPTIONS,
     yes: YesOption = False,
     ready: ReadyOption = False,
@@ -70,7 +77,9 @@ def migrate(
 
     if source:
         result = run(
-            lambda approve, emit: copy_and_follow(spec, into, source, access, approve=approve, emit=emit),
+            lambda approve, emit: copy_and_follow(
+                spec, into, source, access, sample_seconds=sample, approve=approve, emit=emit
+            ),
             yes=yes,
         )
     else:
@@ -117,6 +126,8 @@ def _text(result: MigrationResult, option: str, *, cluster: bool) -> str:
     if result.clients:
         lines += [f"Clients of the old server ({len(result.clients)}):"]
         lines += [f"  {client}" for client in result.clients[:_MAX_LINES]]
+        if len(result.clients) > _MAX_LINES:
+            lines.append("  (--json lists all)")
     lines.append(f"See who still uses the old server:  redkeep migrate --cut-over{option}")
     if result.way_back:
         lines.append(f"Return to the old server:           redkeep migrate --back{option}")
@@ -134,9 +145,11 @@ def _copy_text(result: MigrationResult, option: str) -> str:
         )
     elif result.different:
         lines = [f"FAILED: {result.different:,} of {result.keys:,} keys differ from {result.source}"]
-        lines += [f"  {d.key.decode(errors='replace')}: {d.what}" for d in result.differences[:_MAX_LINES]]
+        lines += [
+            f"  {clean(d.key.decode(errors='replace'))}: {d.what}" for d in result.differences[:_MAX_LINES]
+        ]
         return "\n".join(
-            [*lines, "The old server is still the primary. To compare again, repeat the command."]
+            [*lines, "The old server is still the primary. To list every difference, add --json."]
         )
     else:
         behind = max(1, round(result.behind_ms))

@@ -1,0 +1,128 @@
+"""Finds what applications do on the old server that will fail in the new deployment. Shows key names, never values."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+from redkeep.errors import ReplyError
+from redkeep.keys.primaries import Primary, primaries_at_url
+from redkeep.migrate.migration import route_via
+from redkeep.model.finding import listed
+from redkeep.model.slots import key_slot
+from redkeep.planning.hostfiles.acl import APP
+from redkeep.wire import replies
+from redkeep.wire.examine import QUEUES, job_queues
+
+if TYPE_CHECKING:
+    from redkeep.migrate.migration import Sides
+
+#: The client's address (``lua`` inside a script), and the words of its command.
+_Call = tuple[bytes, list[bytes]]
+
+_SCRIPTS = "eval evalsha eval_ro evalsha_ro fcall fcall_ro"
+#: Commands that usually have several keys.
+_MULTI_KEY = (
+    "mget mset msetnx rename renamenx copy sort rpoplpush brpoplpush lmove blmove smove bitop pfmerge "
+    "sdiff sinter sunion sdiffstore sinterstore sunionstore sintercard zdiff zinter zunion zdiffstore zinterstore "
+    "zunionstore zintercard zrangestore geosearchstore lmpop blmpop zmpop bzmpop blpop brpop bzpopmin bzpopmax "
+    f"xread xreadgroup multi {_SCRIPTS}"
+)
+_NO_CLUSTER = "cannot use a Cluster: give it a deployment with mode: sentinel"
+_FRAMEWORKS = {
+    "Celery": _NO_CLUSTER,
+    "Sidekiq": _NO_CLUSTER,
+    "BullMQ": "needs a hash tag in its prefix or queue names, such as {bull}",
+}
+#: A sample ends after this number of commands, because MONITOR slows a busy server down.
+_MAX_SAMPLE = 20_000
+#: How the slow log ends a shortened argument or command.
+_SHORTENED = (b" more bytes)", b" more arguments)")
+
+
+async def application_warnings(sides: Sides, sample_seconds: float) -> list[str]:
+    """Returns one line for each problem, with its remedy. ``sample_seconds``: also watch live commands."""
+    old, warnings = sides.old, []
+    users = {replies.text(name) for name in await _optional(old, "ACL", "USERS")} - {APP}
+    if users:
+        warnings.append(f"users are not copied ({listed(sorted(users))}): applications must log in as {APP}")
+    if not sides.cluster or sides.source.cluster:
+        return warnings
+    stats = replies.info(await old.client.call("INFO", "commandstats"))
+    for database in sides.source.databases:
+        await sides.source.select(database)
+        names = [name for name in await job_queues(old.client) if name in _FRAMEWORKS]
+        warnings += [f"keys {QUEUES[name]} suggest {name}, which {_FRAMEWORKS[name]}" for name in names]
+    calls = [(b"", entry[3]) for entry in await _optional(old, "SLOWLOG", "GET", "1024")]
+    if sample_seconds:
+        calls += await _sample(sides, sample_seconds)
+    examples = await _refused_calls(sides.new, calls)
+    warnings += examples.values()
+    if used := _usage(stats, [name for name in _MULTI_KEY.split() if name not in examples]):
+        hint = "" if sample_seconds else "; --sample 10 looks for examples"
+        warnings.append(f"these commands fail unless all their keys have the same {{hash tag}}: {used}{hint}")
+    if used := _usage(stats, ["select", "move", "swapdb"]):
+        warnings.append(f"most Cluster clients have only database 0, so use key prefixes instead of: {used}")
+    return list(dict.fromkeys(warnings))
+
+
+async def _optional(node: Primary, *command: str) -> Any:
+    """Returns the reply, or an empty list if the server lacks or forbids the command."""
+    (reply,) = await node.client.pipeline([command])
+    return [] if isinstance(reply, ReplyError) else reply
+
+
+def _usage(stats: dict[str, str], names: Sequence[str]) -> str:
+    """Lists the commands that were used, most frequent first: ``MGET (1,200 calls)``."""
+    counts = [(int(replies.fields(stats.get(f"cmdstat_{n}", "calls=0"))["calls"]), n) for n in names]
+    return ", ".join(f"{n.upper()} ({count:,} calls)" for count, n in sorted(counts, reverse=True) if count)
+
+
+async def _sample(sides: Sides, seconds: float) -> list[_Call]:
+    calls: list[_Call] = []
+    route = route_via(sides.deployment.fleet.hosts[sides.node.host])
+    async with primaries_at_url(sides.migration.url, sides.access, way=route) as source:
+        client = source.nodes[0].client
+        await client.call("MONITOR")
+        end = time.monotonic() + seconds
+        while len(calls) < _MAX_SAMPLE and (left := end - time.monotonic()) > 0:
+            # 1700000000.000000 [0 10.0.0.7:50000] "GET" "caf\xc3\xa9"
+            if line := await client.message(timeout=left):
+                _, _, address, command = line.split(b" ", 3)
+                words = re.findall(rb'"((?:[^"\\]++|\\.)*+)"', command)
+                # Long words are values, which are not needed.
+                decoded = [word.decode("unicode_escape").encode("latin-1")[:1024] for word in words]
+                calls.append((address[:-1], decoded))
+    return calls
+
+
+async def _refused_calls(node: Primary, calls: Sequence[_Call]) -> dict[str, str]:
+    """Returns command -> an example that a Cluster refuses. ``node`` reports which arguments are keys."""
+    examples: dict[str, str] = {}
+    transactions: dict[bytes, list[bytes]] = {}
+    declared: set[int] = set()
+    answers = await node.client.pipeline([("COMMAND", "GETKEYS", *w) for _, w in calls]) if calls else []
+    for (client, words), answer in zip(calls, answers, strict=True):
+        name = replies.text(words[0]).lower()
+        keys = [k for k in answer if not k.endswith(_SHORTENED)] if isinstance(answer, list) else []
+        if name in _SCRIPTS.split():
+            declared = set(map(key_slot, keys))
+        if client == b"lua":
+            if undeclared := [key for key in keys if key_slot(key) not in declared]:
+                key = replies.text(undeclared[0])
+                examples["lua"] = f"a script uses the key {key} without declaring it: pass it in KEYS"
+            continue
+        if name == "multi" and client:  # the slow log has only parts of transactions
+            transactions[client] = []
+        elif name in ("exec", "discard"):
+            name, keys = "multi", transactions.pop(client, [])
+        elif client in transactions:
+            transactions[client] += keys
+        if other := next((key for key in keys if key_slot(key) != key_slot(keys[0])), None):
+            examples[name] = (
+                f"{name.upper()} with {replies.text(keys[0])} and {replies.text(other)} fails in a Cluster: "
+                "put the same {hash tag} into both names, or use one key at a time"
+            )
+    return examples
