@@ -48,7 +48,8 @@ class Migration(Value):
     (the deployment is the primary). ``settings``: the source's original settings. ``sentinels``: the source's
     Sentinels, with their original ``down-after-milliseconds`` and quorum. ``certificates``: the source's CA, and the
     client certificate and key. ``copied``: keys are copied instead of replicated (``bycopy.py``). ``warnings``:
-    what applications must change (``compatibility.py``).
+    what applications must change (``compatibility.py``). ``primary``: the old server's URL while its Sentinels may
+    name the new one (``oldsentinels.py``).
     """
 
     source: str
@@ -61,6 +62,7 @@ class Migration(Value):
     settings: Mapping[str, str] = field(default_factory=dict, repr=False)
     sentinels: Mapping[str, str] = field(default_factory=dict)
     certificates: Mapping[str, str] = field(default_factory=dict, repr=False)
+    primary: str = ""
     copied: bool = False
     warnings: Sequence[str] = ()
 
@@ -242,7 +244,9 @@ async def open_sides(
                 access = _access(migration, Path(stack.enter_context(TemporaryDirectory())))
                 try:
                     way = route_via(deployment.fleet.hosts[node.host])
-                    source = await stack.enter_async_context(primaries_at_url(migration.url, access, way=way))
+                    source = await stack.enter_async_context(
+                        primaries_at_url(migration.primary or migration.url, access, way=way)
+                    )
                 except WireError as error:
                     # A source that refuses the password may still accept writes, so do not treat it as down.
                     if not gone or (isinstance(error, LoginError) and migration.phase != "moved"):

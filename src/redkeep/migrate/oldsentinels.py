@@ -2,10 +2,14 @@
 
 After ``down-after-milliseconds``, they treat a primary that reports the replica role as down, and would promote a
 second primary. So this timeout and the quorum are raised while the old server replicates from the new one.
+
+If they use the deployment's name, they receive the hello messages of its Sentinels through replication. Then they send
+their clients to the new primary, and list the new Sentinels as peers.
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
@@ -15,6 +19,8 @@ from redkeep.migrate.migration import route_via
 from redkeep.model.targets import parse_target
 from redkeep.model.topology import Address
 from redkeep.observe.visits import visitor_for
+from redkeep.planning.hostfiles.acl import HELLO
+from redkeep.planning.switchover import NOWHERE
 from redkeep.wire import replies
 
 if TYPE_CHECKING:
@@ -43,6 +49,8 @@ async def disable_failover(sides: Sides) -> None:
         await client.call(
             "SENTINEL", "SET", name, "down-after-milliseconds", _DOWN_AFTER_MS, "quorum", _QUORUM
         )
+    if name == sides.deployment.spec.name and sides.state.desired.sentinels:
+        await sides.store(primary=f"{'rediss' if sides.tls else 'redis'}://{sides.old.name}")
 
 
 async def enable_failover(sides: Sides) -> None:
@@ -50,12 +58,32 @@ async def enable_failover(sides: Sides) -> None:
     if not sides.migration.sentinels:
         return
     name = parse_target(sides.migration.url).name
+    if sides.migration.primary:
+        await _announce_old_primary(sides, name)
     async for address, client in _each_sentinel(sides):
         before = sides.migration.sentinels.get(str(address))
         if before:
             time, quorum = before.split()
             await client.call("SENTINEL", "SET", name, "down-after-milliseconds", time, "quorum", quorum)
-    await sides.store(sentinels={})
+    await sides.store(sentinels={}, primary="")
+
+
+async def _announce_old_primary(sides: Sides, name: str) -> None:
+    """Points the Sentinels to the old server with a higher epoch, and makes them forget the new Sentinels."""
+
+    async def read(field: str) -> list[int]:
+        entries = [await client.call("SENTINEL", "MASTER", name) async for _, client in _each_sentinel(sides)]
+        return [int(replies.flat_map(entry)[field]) for entry in entries]
+
+    epoch, old = max(await read("config-epoch")) + 1, sides.old_address
+    hello = f"{NOWHERE.host},{NOWHERE.port},{'0' * 40},{epoch},{name},{old.host},{old.port},{epoch}"
+    async for _, client in _each_sentinel(sides):
+        await client.all([("PUBLISH", HELLO, hello), ("SENTINEL", "RESET", name)])
+    for _ in range(30):  # they announce themselves every two seconds
+        if min(peers := await read("num-other-sentinels")) >= len(peers) - 1:
+            return
+        await asyncio.sleep(1)
+    raise WireError("its Sentinels do not find each other", where=str(old), next="repeat the command")
 
 
 async def remove_monitor(sides: Sides) -> None:
@@ -68,11 +96,12 @@ async def remove_monitor(sides: Sides) -> None:
 
 
 async def _each_sentinel(sides: Sides) -> AsyncIterator[tuple[Address, Client]]:
-    """Yields a connection to the Sentinel of the URL, and to each peer that it reports."""
+    """Yields a connection to the Sentinel of the URL, and to each of its peers before the cutover."""
     target = parse_target(sides.migration.url)
     visitor = visitor_for([target], sides.access)
     visitor.way = route_via(sides.deployment.fleet.hosts[sides.node.host])
-    addresses = [target.address]
+    stored = [parse_target(address).address for address in sides.migration.sentinels]
+    addresses = stored if sides.migration.primary else [target.address]
     for address in addresses:
         visitor.named |= {address}
         async with visitor.at(address, vouched=True) as contact:
@@ -80,9 +109,11 @@ async def _each_sentinel(sides: Sides) -> AsyncIterator[tuple[Address, Client]]:
                 raise WireError(
                     f"a Sentinel of the old server does not answer: {contact.visit.detail or contact.visit.login_detail}",
                     where=str(address),
-                    next="start it, or let the others forget it (SENTINEL RESET), then try again",
+                    next="start it, then try again"
+                    if sides.migration.primary
+                    else "start it, or let the others forget it (SENTINEL RESET), then try again",
                 )
-            if address == target.address:
+            if address == target.address and not sides.migration.primary:
                 others = await contact.client.call("SENTINEL", "SENTINELS", target.name)
                 peers = map(replies.flat_map, others)
                 addresses += [Address(peer["ip"], int(peer["port"])) for peer in peers]

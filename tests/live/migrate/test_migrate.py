@@ -7,13 +7,13 @@ import signal
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from itertools import count
 from pathlib import Path
 from typing import Any
 
 import pytest
-from redis import Redis, RedisCluster
+from redis import Redis, RedisCluster, Sentinel
 from redis.exceptions import ConnectionError as RedisConnectionError
 from redis.exceptions import ResponseError
 
@@ -318,3 +318,30 @@ def test_sentinels_with_a_password_of_their_own(tmp_path: Path) -> None:
                 migrate(site, "--cancel")
     finally:
         site.destroy()
+
+
+@pytest.mark.long
+def test_sentinels_with_the_same_name_redirect_their_clients(tmp_path: Path) -> None:
+    site, binary = Site(tmp_path, "sentinel", 3, engine=available()[-1]), available()[0]
+    site.write()
+    with ExitStack() as stack:
+        stack.callback(site.destroy)
+        site.apply()
+        name, password = site.name, site.password()
+        old = stack.enter_context(running(binary, tmp_path / "old", f"requirepass {password}\n"))
+        config = f"sentinel monitor {name} 127.0.0.1 {old.port} 2\nsentinel auth-pass {name} {password}\n"
+        theirs = [stack.enter_context(running(binary, tmp_path / n, config, sentinel=True)) for n in "abc"]
+        until(lambda: len(theirs[0].client().sentinel_sentinels(name)) == 2, seconds=30)
+        url = f"sentinel://127.0.0.1:{theirs[0].port}/{name}"
+        site.run("migrate", url, "--yes", env={"REDKEEP_PASSWORD": password}).ok()
+        addresses = [("127.0.0.1", one.port) for one in theirs]
+        sentinels: Any = Sentinel(addresses, password=password, decode_responses=True)
+        with Writer(lambda: sentinels.master_for(name), interval=0.002) as writer:
+            for option in ("--cut-over", "--back", "--cut-over"):
+                migrate(site, option)
+                writer.wait_for_writes(50)
+                assert (sentinels.discover_master(name)[1] == old.port) is (option == "--back")
+        assert writer.lost() == []
+        migrate(site, "--finish")
+        assert [one.client().sentinel_masters() for one in theirs] == [{}] * 3
+        assert site.apply() == []
