@@ -1,15 +1,16 @@
-"""Migrates a million mixed keys from one server to a Cluster of three shards, while an application writes 5,000 keys
-a second.
+"""Migrates a million mixed keys from a primary with a replica and three Sentinels to a Cluster of 3 + 3, while an
+application writes 5,000 times a second. At the end, redis-py reads and compares every key.
 
     python -m bench.migrate                        redkeep migrate, and then redis-cli --cluster import of the same data
     python -m bench.migrate --keys 100000 --runs 5
+    python -m bench.migrate --redis-shake PATH     also RedisShake 4, until it has copied the snapshot
     python -m bench.migrate --keys 20000 --cut-overs 50    repeated --cut-over and --back
     python -m bench.migrate --keys 20000 --killed 100      kills these at a random moment (in half of the runs also the
                                                            script on the host), then recovers with one command
 
 The application runs in a separate process, and switches when the old server refuses writes. It records acknowledged
-writes and its longest wait in each phase. It does not run during the import by redis-cli, which blocks the old server
-with MIGRATE, copies no later writes, and verifies nothing.
+writes and its longest wait in each phase. It does not run during the copies by redis-cli and RedisShake, whose times
+include no comparison.
 """
 
 from __future__ import annotations
@@ -24,19 +25,21 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from statistics import median
 from subprocess import PIPE
 from typing import Any
 
 import redis
-from tests.live.servers import Server, available, running
+from tests.live.servers import Server, available, running, until
 from tests.live.site import Site
 
 #: Writes in one batch, and batches a second.
 BATCH, RATE = 25, 200
-STRINGS = 40
+#: Number of keys that the application writes to.
+STRINGS = 10_000
 
 
 def fill(client: Any, count: int) -> None:
@@ -64,7 +67,7 @@ def fill(client: Any, count: int) -> None:
 
 
 class Application:
-    """A process that sets consecutive bits in a few strings, on whichever deployment accepts writes. Records its
+    """A process that sets consecutive bits in many strings, on whichever deployment accepts writes. Records its
     longest wait in each phase.
     """
 
@@ -137,28 +140,62 @@ PHASES = ("before", "copy and compare", "cut-over", "join", "reshard", "after")
 
 
 @contextmanager
-def deployments(keys: int) -> Iterator[tuple[Site, Server]]:
-    """An empty Cluster of 3 + 3, and the old server with its keys."""
-    with tempfile.TemporaryDirectory() as folder:
-        site = Site(Path(folder), "cluster", 6, engine=available()[-1])
+def deployments(keys: int) -> Iterator[tuple[Site, Server, str]]:
+    """An empty Cluster of 3 + 3, the old primary with its keys, and the URL of one of its Sentinels."""
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        site = Site(folder, "cluster", 6, engine=available()[-1])
         site.write("replicas: 1\n")
+        stack.callback(site.destroy)
         site.apply()
-        try:
-            with running(available()[0], Path(folder) / "old", 'save ""\n') as old:
-                fill(old.client(), keys)
-                yield site, old
-        finally:
-            site.destroy()
+
+        def start(name: str, config: str, *, sentinel: bool = False) -> Server:
+            return stack.enter_context(running(available()[0], folder / name, config, sentinel=sentinel))
+
+        old = start("old", 'save ""\n')
+        replica = start("replica", f'save ""\nreplicaof 127.0.0.1 {old.port}\n')
+        monitor = f"sentinel monitor shop 127.0.0.1 {old.port} 2\n"
+        sentinels = [start(f"sentinel-{i}", monitor, sentinel=True) for i in range(3)]
+        until(lambda: replica.client().info("replication")["master_link_status"] == "up", seconds=60)
+        until(lambda: len(sentinels[0].client().sentinel_sentinels("shop")) == 2, seconds=60)
+        fill(old.client(), keys)
+        yield site, old, f"sentinel://127.0.0.1:{sentinels[0].port}/shop"
+
+
+def count_differences(site: Site, old: Server, keys: int) -> int:
+    """Compares value and expiry of the keys of ``fill``, without Redkeep's code."""
+
+    def read(client: Any, numbers: range) -> list[tuple[Any, int]]:
+        pipe = client.pipeline(transaction=False)
+        readers = (
+            pipe.get,
+            pipe.hgetall,
+            partial(pipe.lrange, start=0, end=-1),
+            pipe.smembers,
+            partial(pipe.zrange, start=0, end=-1, withscores=True),
+            pipe.xrange,
+        )
+        for i in numbers:
+            readers[i % 6](f"key:{i}")
+            pipe.pexpiretime(f"key:{i}")
+        replies = pipe.execute()
+        return list(zip(replies[::2], replies[1::2], strict=True))
+
+    source = redis.Redis(port=old.port)
+    target = redis.RedisCluster(host="127.0.0.1", port=site.port, password=site.password())
+    batches = (range(first, min(first + 1000, keys)) for first in range(0, keys, 1000))
+    pairs = (pair for batch in batches for pair in zip(read(source, batch), read(target, batch), strict=True))
+    return sum(before != after or not after[0] for before, after in pairs)
 
 
 def ours(keys: int) -> None:
     times = []
-    with deployments(keys) as (site, old):
+    with deployments(keys) as (site, old, url):
         with Application(old.port, site) as application:
             for phase, commands in enumerate(
                 (
                     (),
-                    (("migrate", f"127.0.0.1:{old.port}", *READY),),
+                    (("migrate", url, *READY),),
                     (("migrate", "--cut-over", *READY),),
                     (("migrate", "--finish", *READY), ("apply", "--yes")),
                     (("reshard", "--rebalance", "--yes"),),
@@ -175,13 +212,14 @@ def ours(keys: int) -> None:
         for phase, name in enumerate(PHASES):
             print(f"{name:18} {times[phase]:8.1f} {application.waits.get(phase, 0) * 1000:17.0f}")
         print(f"acknowledged writes: {len(application.acknowledged):,}; lost: {application.lost()}")
+        print(f"keys read by redis-py: {keys:,}; different: {count_differences(site, old, keys)}")
 
 
 def repeat_cut_overs(keys: int, count: int) -> None:
     held = []
-    with deployments(keys) as (site, old):
+    with deployments(keys) as (site, old, url):
         with Application(old.port, site) as application:
-            site.run("migrate", f"127.0.0.1:{old.port}", *READY).ok()
+            site.run("migrate", url, *READY).ok()
             for number in range(1, count + 1):
                 application.phase.value = number
                 held.append(site.run("migrate", "--cut-over", *READY, "--json").ok().json["writes_held_ms"])
@@ -195,9 +233,9 @@ def repeat_cut_overs(keys: int, count: int) -> None:
 
 def kill_cut_overs(keys: int, count: int) -> None:
     ends: Counter[str] = Counter()
-    with deployments(keys) as (site, old):
+    with deployments(keys) as (site, old, url):
         with Application(old.port, site) as application:
-            site.run("migrate", f"127.0.0.1:{old.port}", *READY).ok()
+            site.run("migrate", url, *READY).ok()
             longest = 0.0
             for way in ("--cut-over", "--back"):
                 begun = time.monotonic()
@@ -229,33 +267,26 @@ def kill_script(site: Site) -> None:
                 os.kill(int(found.parent.name), signal.SIGKILL)
 
 
-def theirs(keys: int) -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        site = Site(Path(folder), "cluster", 3, engine=available()[-1])
-        site.write("replicas: 0\n")
-        site.apply()
-        try:
-            with running(available()[0], Path(folder) / "old", 'save ""\n') as old:
-                fill(old.client(), keys)
-                command = ["redis-cli", "--cluster", "import", f"127.0.0.1:{site.port}", "--cluster-copy"]
-                command += [
-                    "--cluster-from",
-                    f"127.0.0.1:{old.port}",
-                    "-a",
-                    site.password("admin"),
-                    "--user",
-                    "redkeep",
-                ]
-                begun = time.monotonic()
-                ended = subprocess.run(command, capture_output=True, text=True, check=False)
-                copied = sum(site.admin(port).dbsize() for port in site.servers)
-                print(
-                    f"redis-cli --cluster import: {time.monotonic() - begun:.1f} s, {copied:,} of {keys:,} keys"
-                )
-                if ended.returncode:
-                    print(ended.stdout[-500:], ended.stderr[-500:])
-        finally:
-            site.destroy()
+def theirs(keys: int, redis_shake: Path | None = None) -> None:
+    """Copies with RedisShake if its path is given, and otherwise with redis-cli."""
+    with deployments(keys) as (site, old, _):
+        source, target, password = f"127.0.0.1:{old.port}", f"127.0.0.1:{site.port}", site.password("admin")
+        command = ["redis-cli", "--cluster", "import", target, "--cluster-copy", "--cluster-from", source]
+        command += ["--user", "redkeep", "-a", password]
+        if redis_shake:
+            (site.run.folder / "shake.toml").write_text(
+                f'[sync_reader]\naddress = "{source}"\nsync_aof = false\n'
+                f'[redis_writer]\ncluster = true\naddress = "{target}"\n'
+                f'username = "redkeep"\npassword = "{password}"\n'
+            )
+            command = [str(redis_shake.resolve()), "shake.toml"]
+        begun = time.monotonic()
+        ended = subprocess.run(command, cwd=site.run.folder, capture_output=True, text=True, check=False)
+        seconds = time.monotonic() - begun
+        copied = sum(site.admin(port).dbsize() for port, role in site.roles().items() if role == "master")
+        print(f"{Path(command[0]).name}: {seconds:.1f} s, {copied:,} of {keys:,} keys")
+        if ended.returncode:
+            print(ended.stdout[-500:], ended.stderr[-500:])
 
 
 def main() -> None:
@@ -264,7 +295,8 @@ def main() -> None:
     )
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--runs", type=int, default=1)
-    parser.add_argument("--only", choices=["redkeep", "redis-cli"])
+    parser.add_argument("--only", choices=["redkeep", "redis-cli", "redis-shake"])
+    parser.add_argument("--redis-shake", type=Path, metavar="PATH")
     parser.add_argument("--cut-overs", type=int, default=0)
     parser.add_argument("--killed", type=int, default=0)
     options = parser.parse_args()
@@ -275,10 +307,12 @@ def main() -> None:
     if options.cut_overs or options.killed:
         return
     for _ in range(options.runs):
-        if options.only != "redis-cli":
+        if options.only in (None, "redkeep"):
             ours(options.keys)
-        if options.only != "redkeep":
+        if options.only in (None, "redis-cli"):
             theirs(options.keys)
+        if options.only in (None, "redis-shake") and options.redis_shake:
+            theirs(options.keys, options.redis_shake)
 
 
 if __name__ == "__main__":
