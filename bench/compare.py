@@ -60,7 +60,7 @@ async def compared(a: int, b: int) -> BenchComparison:
         return await compare(first, second, ignore)
 
 
-def main(comparisons: int) -> None:
+def main(comparisons: int, only_equal: bool) -> None:
     binary = available()[-1]
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
@@ -74,7 +74,7 @@ def main(comparisons: int) -> None:
             "| B | a | b | equal | undecided | median seconds | load average |\n|---|---|---|---|---|---|---|"
         )
         cpu = 0.0
-        for title, second in (("equal", binary), ("a tenth slower", slower)):
+        for title, second in (("equal", binary), ("a tenth slower", slower))[: 1 if only_equal else 2]:
             wait = round(cpu * 1000 * SLOWER)
             script.write_text(f'#!/bin/sh\nWAIT_NS={wait} LD_PRELOAD={library} exec {binary.path} "$@"\n')
             script.chmod(0o755)
@@ -99,4 +99,5 @@ if __name__ == "__main__":
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--comparisons", type=int, default=5, help="number of comparisons of each kind")
-    main(parser.parse_args().comparisons)
+    parser.add_argument("--only-equal", action="store_true")
+    main(**vars(parser.parse_args()))
