@@ -186,7 +186,12 @@ class SshHost(Host):
         return result
 
     async def _session(
-        self, connection: asyncssh.SSHClientConnection, command: str, stdin: bytes | Path, timeout: float
+        self,
+        connection: asyncssh.SSHClientConnection,
+        command: str,
+        stdin: bytes | Path,
+        timeout: float,
+        retries: int = 3,
     ) -> Result:
         started = time.monotonic()
         source: dict[str, Any] = {"stdin": str(stdin)} if isinstance(stdin, Path) else {"input": stdin}
@@ -202,6 +207,10 @@ class SshHost(Host):
         except TimeoutError:
             return Result(124, expired=True)
         except (asyncssh.Error, OSError) as error:
+            if retries and isinstance(error, asyncssh.ChannelOpenError) and not connection.is_closed():
+                # The command has not started. A busy sshd may still count closed sessions towards MaxSessions.
+                await asyncio.sleep(0.2)
+                return await self._session(connection, command, stdin, timeout, retries - 1)
             raise problems.lost(self.name, self._login, error) from error
         status = process.returncode
         if status is None or (status < 0 and process.exit_signal is None):
