@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import math
 from collections import Counter
 from dataclasses import dataclass
 from datetime import datetime
+from math import exp, lgamma, log
 from pathlib import Path
 from typing import Any
 
@@ -17,18 +17,20 @@ from redkeep.watch.texts import ENGLISH
 #: A difference is significant if its p-value is below this.
 _SIGNIFICANCE = 0.01
 _DAYS = 14
+#: Milliseconds from which a write counts as slow.
+_SLOW_MS = 100
 
 
 @dataclass(frozen=True)
 class OutageRecord:
-    """One deployment's history, without planned changes. ``watched``: seconds. ``slowest``: each minute's slowest
-    write over all shards, in milliseconds, sorted.
+    """One deployment's history, without planned changes. ``watched``: seconds. ``slowest``: minute -> its slowest
+    write over all shards, in milliseconds.
     """
 
     name: str
     watched: float
     outages: list[Outage]
-    slowest: list[int]
+    slowest: dict[int, int]
 
     @classmethod
     def of(cls, file: Path, name: str, since: float) -> OutageRecord:
@@ -39,10 +41,25 @@ class OutageRecord:
         for rows in minutes(file, name, since, 60).values():
             for time, _, slowest, _ in rows:
                 worst[time] = max(worst.get(time, 0), slowest)
-        return cls(name, sum(b - max(a, since) for a, b in times), outages, sorted(worst.values()))
+        return cls(name, sum(max(0, b - max(a, since)) for a, b in times), outages, worst)
 
     def percentile(self, share: float) -> str:
-        return f"{self.slowest[int(share * (len(self.slowest) - 1))]} ms" if self.slowest else "-"
+        slowest = sorted(self.slowest.values())
+        return f"{slowest[int(share * (len(slowest) - 1))]} ms" if slowest else "-"
+
+    @property
+    def disconnects(self) -> list[Outage]:
+        """Outages in which the connection broke, and the same primary accepted writes afterwards."""
+        broken = (o for o in self.outages if o.errors.get(o.primary, "").startswith("connection failed"))
+        return [o for o in broken if not o.failover]
+
+    def by_day(self) -> dict[str, Counter[str]]:
+        times: dict[str, list[float]] = {
+            "interruptions": [o.began for o in self.outages],
+            "disconnects": [o.began for o in self.disconnects],
+            "slow_minutes": [time for time, slowest in self.slowest.items() if slowest >= _SLOW_MS],
+        }
+        return {kind: Counter(f"{datetime.fromtimestamp(t):%Y-%m-%d}" for t in times[kind]) for kind in times}
 
     def as_json(self) -> dict[str, Any]:
         return {
@@ -50,6 +67,8 @@ class OutageRecord:
             "watched_seconds": round(self.watched),
             "interruptions": len(self.outages),
             "failovers": sum(o.failover for o in self.outages),
+            "disconnects": len(self.disconnects),
+            "by_day": self.by_day(),
             "without_writes_seconds": round(sum(o.seconds(now()) for o in self.outages), 3),
         }
 
@@ -58,8 +77,12 @@ def p_value(first: OutageRecord, second: OutageRecord) -> float:
     """Returns the p-value of the exact binomial test for equal outage rates."""
     total = len(first.outages) + len(second.outages)
     share = first.watched / ((first.watched + second.watched) or 1)
-    likely = [math.comb(total, n) * share**n * (1 - share) ** (total - n) for n in range(total + 1)]
-    return min(1.0, sum(p for p in likely if p <= likely[len(first.outages)] * (1 + 1e-9)))
+    if share in (0, 1):
+        return 1.0
+    # Logarithms, because the binomial coefficients of more than 1,029 outages do not fit a float.
+    ways = [lgamma(total + 1) - lgamma(n + 1) - lgamma(total - n + 1) for n in range(total + 1)]
+    likely = [exp(w + n * log(share) + (total - n) * log(1 - share)) for n, w in enumerate(ways)]
+    return min(1.0, sum(p for p in likely if p <= likely[len(first.outages)] * (1 + 1e-7)))
 
 
 def verdict(first: OutageRecord, second: OutageRecord) -> str:
@@ -82,14 +105,17 @@ def table(first: OutageRecord, second: OutageRecord) -> str:
         ("watched", *(f"{r.watched / 86400:.1f} days" for r in records)),
         ("interruptions of writes", *(str(len(r.outages)) for r in records)),
         ("  a replica took over", *(str(sum(o.failover for o in r.outages)) for r in records)),
+        ("  disconnects", *(str(len(r.disconnects)) for r in records)),
         ("  for over a second", *(str(sum(o.seconds(now()) > 1 for o in r.outages)) for r in records)),
         ("without writes", *(ENGLISH.length(sum(o.seconds(now()) for o in r.outages)) for r in records)),
         ("slowest write, half of all minutes", *(r.percentile(0.5) for r in records)),
         ("slowest write, 1 of 100 minutes", *(r.percentile(0.99) for r in records)),
     ]
-    days = [Counter(f"{datetime.fromtimestamp(o.began):%Y-%m-%d}" for o in r.outages) for r in records]
-    for day in sorted(days[0] | days[1])[-_DAYS:]:
-        rows.append((f"  interruptions on {day}", *(str(counts[day]) for counts in days)))
+    totals, counts = len(rows), [record.by_day().values() for record in records]
+    for day in sorted({day for kinds in counts for kind in kinds for day in kind})[-_DAYS:]:
+        rows.append((f"  {day}", *(" / ".join(str(kind[day]) for kind in kinds) for kinds in counts)))
     widths = [max(len(row[i]) for row in rows) for i in range(3)]
     lines = [f"{a:{widths[0]}}  {b:>{widths[1]}}  {c:>{widths[2]}}" for a, b, c in rows]
+    if len(rows) > totals:
+        lines.insert(totals, f"\ninterruptions / disconnects / minutes with a write of {_SLOW_MS} ms or more")
     return "\n".join([*lines, "", verdict(first, second)])

@@ -11,14 +11,24 @@ DAY = 86400.0
 
 
 def record(name: str, days: float, interruptions: int) -> OutageRecord:
-    outages = [Outage(0, i * 3600, "a:1", i * 3600 + 0.3, "a:1") for i in range(interruptions)]
-    return OutageRecord(name, days * DAY, outages, [2] * 95 + [40] * 5)
+    outages = [
+        Outage(0, i * 3600, "a:1", i * 3600 + 0.3, "a:1", {"a:1": "connection failed"})
+        for i in range(interruptions)
+    ]
+    return OutageRecord(name, days * DAY, outages, dict(enumerate([2] * 95 + [400] * 5)))
 
 
 def test_probability_matches_a_coin_toss() -> None:
     assert p_value(record("a", 10, 10), record("b", 10, 0)) == pytest.approx(2 / 2**10)
-    assert p_value(record("a", 10, 5), record("b", 10, 5)) == 1
-    assert p_value(record("a", 20, 8), record("b", 10, 4)) == 1, "by the time that each was watched"
+    assert p_value(record("a", 10, 5), record("b", 10, 5)) == pytest.approx(1)
+    assert p_value(record("a", 20, 8), record("b", 10, 4)) == pytest.approx(1), (
+        "by the time that each was watched"
+    )
+
+
+def test_thousands_of_outages() -> None:
+    # the normal approximation: z = 49.5 / sqrt(1000)
+    assert p_value(record("a", 10, 2050), record("b", 10, 1950)) == pytest.approx(0.1175, abs=0.001)
 
 
 def test_difference_that_may_be_chance_is_not_reported() -> None:
@@ -33,3 +43,4 @@ def test_the_table_fits_a_terminal() -> None:
     text = table(record("shop-tencent", 30, 14), record("shop-aliyun", 30, 1))
     assert max(map(len, text.splitlines())) <= 80, text
     assert "slowest write, 1 of 100 minutes" in text
+    assert "1 / 1 / 5" in text
