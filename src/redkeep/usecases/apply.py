@@ -142,6 +142,10 @@ async def apply(
         if not plan and not deployment.rotating:
             state, plan, checks = await _wait_until_ready(deployment, state)
             if not plan:
+                # a command was interrupted after its last step
+                for request in deployment.unfinished.requests.keys() & {"apply", "restart"}:
+                    async with deployment.locked("apply"):
+                        await deployment.unfinished.put(request, None)
                 members.save(deployment.vault, state.identity, done=True, away=uncleaned)
                 if after:
                     await after(deployment, state, emit)
@@ -224,6 +228,7 @@ async def run_plan(
             emit(Note("all nodes are ready for the next step of the password or CA change"))
         if deployment.renew:
             await deployment.unfinished.put("restart", None)
+        await deployment.unfinished.put("apply", None)
     return done, state, checks
 
 
@@ -295,7 +300,12 @@ async def _converge(
             {"sentinel": deployment.secrets.sentinel},
             traffic,
         )
-        return Round(whole_plan(state.desired, state.observed), context)
+        plan = whole_plan(state.desired, state.observed)
+        if command == "apply" and any(step.stage == "restart" for step in plan):
+            await deployment.unfinished.put(
+                "apply", True
+            )  # so that redkeep watch notices an interrupted upgrade
+        return Round(plan, context)
 
     await converge(
         await observe(""),
