@@ -53,7 +53,8 @@ class Watcher:
         return str(self._lab.exec(self.host, command, check=check, timeout=120).stdout)
 
     def redkeep(self, arguments: str) -> str:
-        return self.exec(f"cd /root && SHOP_ALERTS=json://127.0.0.1:8000 python3 -m redkeep {arguments}")
+        command = f"cd /root && SHOP_ALERTS=json://127.0.0.1:8000 python3 -m redkeep {arguments}"
+        return self.exec(f"{command} || {{ journalctl -q -o cat -n 40 -u {UNIT}; false; }}")
 
     @property
     def messages(self) -> list[dict[str, Any]]:

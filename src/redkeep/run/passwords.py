@@ -34,7 +34,7 @@ def resolve(
         if role not in ROLES:
             raise UsageError(f"no such password: {role}", where=where, next=f"known: {', '.join(ROLES)}")
         if "env" in source:
-            passwords[role] = _from_environment(source["env"], variables, where)
+            passwords[role] = from_environment(source["env"], variables, where)
         else:
             passwords[role] = _from_command(source["command"], where)
     return passwords
@@ -73,7 +73,7 @@ def secrets_of(contents: SecretsFile, *, auth: bool = True) -> Secrets:
     return Secrets(app, **others, previous=contents.previous)
 
 
-def _from_environment(name: str, environment: Mapping[str, str], where: str) -> str:
+def from_environment(name: str, environment: Mapping[str, str], where: str) -> str:
     if name not in environment:
         raise UsageError(
             f"the environment variable {name} is not set",

@@ -6,28 +6,37 @@ import fcntl
 import json
 import os
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict
 from pathlib import Path
 
 from redkeep.errors import RedkeepError, RefusedError
+from redkeep.model.events import Approve
+from redkeep.model.spec import Spec
 from redkeep.run.vault import Vault
+from redkeep.usecases.log import EventLog, log
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import Incident
 from redkeep.watch.texts import GAP
 
-_TABLES = """
+#: Seconds for which per-minute metrics are kept, and that one row of the table ``period`` covers.
+RETENTION, PERIOD = 30 * 86400, 4 * 3600
+#: ``period`` is a summary of ``minute``, so that the page does not read every minute of 30 days.
+_TABLES = f"""
 pragma journal_mode = wal;
 create table if not exists incident (began real primary key, facts text not null);
 create table if not exists watched (began real primary key, ended real not null);
 create table if not exists minute (shard integer, time integer, commands integer, slowest integer, memory integer,
                                    primary key (time, shard)) without rowid;
-"""
-
-
-#: Seconds for which per-minute metrics are kept.
-RETENTION = 30 * 86400
+create table if not exists period (shard integer, time integer, commands real, slowest integer, memory integer,
+                                   minutes integer, primary key (time, shard)) without rowid;
+create trigger if not exists summarize after insert on minute begin
+    insert into period values (new.shard, new.time / {PERIOD} * {PERIOD}, new.commands, new.slowest, new.memory, 1)
+    on conflict (time, shard) do update set commands = (commands * minutes + new.commands) / (minutes + 1),
+        slowest = max(slowest, new.slowest), memory = max(memory, new.memory), minutes = minutes + 1;
+end;
+"""  # noqa: S608
 #: Shard -> time, commands per second, slowest write (ms) and memory.
 Columns = dict[int, list[tuple[int, int, int, int]]]
 
@@ -48,9 +57,10 @@ class History:
     def minute(self, shard: int, commands: int, slowest: int, memory: int) -> str:
         """``commands`` per second, the ``slowest`` write in milliseconds, ``memory`` in bytes."""
         time = int(now()) // 60 * 60
-        self._write("delete from minute where shard = ? and time < ?", shard, time - RETENTION)
+        self._write("delete from minute where time < ?", time - RETENTION)
+        self._write("delete from period where time < ?", time - RETENTION)
         return self._write(
-            "insert or replace into minute values (?, ?, ?, ?, ?)", shard, time, commands, slowest, memory
+            "insert or ignore into minute values (?, ?, ?, ?, ?)", shard, time, commands, slowest, memory
         )
 
     def alive(self, now: float) -> str:
@@ -137,12 +147,26 @@ def read_raw(file: Path, name: str, since: float) -> tuple[list[Incident], list[
         with closing(sqlite3.connect(where)) as database:
             rows = database.execute("select facts from incident where began >= ? order by began", (since,))
             incidents = [Incident.from_json(json.loads(facts)) for (facts,) in rows]
-            watched = database.execute(
-                "select began, ended from watched where ended >= ? order by began", (since,)
+            watched = database.execute(  # also the last period before ``since``, where a gap may begin
+                "select began, ended from watched "
+                "where began >= (select coalesce(max(began), 0) from watched where began <= ?) order by began",
+                (since,),
             ).fetchall()
     except (sqlite3.Error, ValueError, TypeError) as error:
         raise _unusable(file, name, error) from error
     return incidents, watched
+
+
+async def gap_events(
+    spec: Spec, file: Path, gaps: Sequence[tuple[float, float]], approve: Approve
+) -> EventLog:
+    """Returns what the servers and hosts logged while the watch did not run. Unreachable hosts are no error."""
+    try:
+        found = await log(spec, file, hours=(now() - gaps[0][0]) / 3600, approve=approve)
+    except RedkeepError as error:
+        return EventLog([], [], [error.what])
+    events = [e for e in found.events if any(a <= e.time.timestamp() <= b for a, b in gaps)]
+    return EventLog([], events, found.missing)
 
 
 def minutes(file: Path, name: str, since: float, step: int) -> Columns:
@@ -151,8 +175,8 @@ def minutes(file: Path, name: str, since: float, step: int) -> Columns:
     try:
         with closing(sqlite3.connect(path(file, name))) as database:
             rows = database.execute(
-                "select shard, time / ?1 * ?1, avg(commands), max(slowest), max(memory) from minute "
-                "where time >= ?2 group by 1, 2",
+                "select shard, time / ?1 * ?1, avg(commands), max(slowest), max(memory) "  # noqa: S608
+                f"from {'period' if step == PERIOD else 'minute'} where time >= ?2 group by 1, 2",
                 (step, since),
             )
             for shard, time, commands, slowest, memory in rows:

@@ -60,6 +60,8 @@ class Incident:
     missing: int = 0
     #: the user who was changing the deployment meanwhile, and the command
     planned: str = ""
+    #: a command that stopped before it finished; such an incident has no outages
+    interrupted: str = ""
     told: list[IncidentEvent] = field(default_factory=list)
     #: recipient's environment variable -> number of delivered messages
     delivered: dict[str, int] = field(default_factory=dict)

@@ -41,8 +41,8 @@ _SURVEY = 60.0
 #: during an incident.
 _DAY, _HOUR, _ERROR, _INCIDENT = 86400.0, 3600.0, 300.0, 50.0
 #: Findings that cause a message: within days, they can stop writes or lose data.
-_ALERT_RULES = ("disk-low", "certificate-expiring", "backup-overdue")
-_KINDS = {"down": "failure", "alone": "warning", "writes": "warning", "over": "success"}
+_ALERT_RULES = ("disk-low", "certificate-expiring", "backup-overdue", "backup-unproven")
+_KINDS = {"began": "warning", "down": "failure", "alone": "warning", "writes": "warning", "over": "success"}
 
 Tell = Callable[[str], None]
 
@@ -65,6 +65,8 @@ class Watch:
         self._urls = notify.urls(spec)
         self._history = History(file, spec.name)
         self._incidents = Incidents()
+        #: the open incident of an interrupted command; faults have their own incidents meanwhile
+        self._interrupted: Incident | None = None
         self._probes: dict[int, Probe] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._errors: dict[str, str] = {}
@@ -145,12 +147,13 @@ class Watch:
                 poll, poll_started = asyncio.create_task(source.changes()), now
             if poll is not None and poll.done():
                 changes, polled_at, known_until, poll = poll.result(), now, poll_started, None
-                if changes.interrupted:
-                    self._warn(*self._words.interrupted(self.spec.name, changes.interrupted), "interrupted")
+                self._track_interrupted(changes.interrupted)
                 if changes.changed:
                     return
             if self.page:
-                self.page.show(self._probes.values(), self._incidents.current, source.engine)
+                self.page.show(
+                    self._probes.values(), self._incidents.current, source.engine, self._interrupted
+                )
             if now // 60 != self._minute:  # also after the machine's clock was set back
                 self._minute = int(now // 60)
                 self._each_minute(now)
@@ -161,6 +164,20 @@ class Watch:
                 self._record_alive()
                 service.notify("WATCHDOG=1")
             await asyncio.sleep(_TICK)
+
+    def _track_interrupted(self, command: str | None) -> None:
+        """Begins or ends the incident of an interrupted command. ``command``: as in ``Changes``."""
+        event: IncidentEvent
+        if command and not self._interrupted:
+            incident = self._interrupted = Incident(clock.now(), interrupted=command)
+            event = "began"
+        elif command == "" and self._interrupted:
+            incident, self._interrupted = self._interrupted, None
+            incident.ended, event = clock.now(), "over"
+        else:
+            return
+        self._save(incident)
+        self._start(self._announce(incident, event))
 
     def _forget_findings(self) -> None:
         """Drops findings that a recovery may have made stale. The next redkeep check starts within a minute."""
@@ -181,6 +198,8 @@ class Watch:
         except RedkeepError:  # no history yet, or _report_error will report it
             return
         last = max((ended for _, ended in watched), default=0.0)
+        self._interrupted = next((i for i in incidents if i.interrupted and not i.ended), None)
+        incidents = [i for i in incidents if not i.interrupted]
         for incident in (i for i in incidents if not i.ended):
             last_alive = max(last, incident.began)
             for index, outage in enumerate(incident.outages):
@@ -273,12 +292,9 @@ class Watch:
             return
         if self.page:
             self.page.check(findings)
-        for finding in findings:
-            if finding["rule"] in _ALERT_RULES:
-                title = f"{self.spec.name}: {finding['subject']}: {finding['evidence']}"
-                self._warn(
-                    title, f"{finding['why']}\n{finding['fix']}", about=finding["rule"] + finding["subject"]
-                )
+        for rule in _ALERT_RULES:
+            if found := [finding for finding in findings if finding["rule"] == rule]:
+                self._warn(*self._words.warning(self.spec.name, found), about=rule)
 
     async def _beat(self, variable: str) -> None:
         self._report_error(await notify.heartbeat(variable), about="heartbeat")
@@ -295,8 +311,10 @@ class Watch:
             self._save(incident)  # the logs take a while, and the watch may end meanwhile
             incident.log = await self._log_events(incident)
         self._save(incident)
-        if event in ("began", "ended"):
-            return
+        if event not in ("began", "ended"):
+            await self._announce(incident, event)
+
+    async def _announce(self, incident: Incident, event: IncidentEvent) -> None:
         title, text = self._words.message(self.spec.name, incident, event)
         await self._send(title, text, _KINDS[event], lambda: _still_true(incident, event), incident)
 

@@ -1,13 +1,15 @@
 """Serves the read-only status page of ``redkeep watch`` from a separate thread.
 
-The page is in ``web/``. It polls ``/state`` and ``/band`` (the chart data) every second. ``/metrics`` is for
+The page is in ``web/``. It polls ``/state`` and ``/band`` (the chart data). ``/metrics`` is for
 Prometheus.
 """
 
 from __future__ import annotations
 
 import asyncio
+import secrets
 import socket
+import ssl
 import threading
 from collections.abc import Callable, Collection
 from contextlib import suppress
@@ -17,11 +19,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from redkeep.errors import RedkeepError, UsageError
+from redkeep.run.vault import Vault
 from redkeep.watch import history
 from redkeep.watch.clock import now
-from redkeep.watch.texts import Words
+from redkeep.watch.texts import Words, rule_summary
 
 if TYPE_CHECKING:
+    from starlette.middleware.base import RequestResponseEndpoint
     from starlette.requests import Request
     from starlette.responses import Response
 
@@ -30,9 +34,10 @@ if TYPE_CHECKING:
     from redkeep.watch.incidents import Incident
     from redkeep.watch.probe import Probe
 
-PORT = 7777
+PORT, LOOPBACK = 7777, "127.0.0.1"
+_TOKEN_FILE = "page-token"
 #: Hours that the page can show, and the seconds that one column stands for.
-_STEPS = {1: 60, 24: 600, 720: 4 * 3600}
+_STEPS = {1: 60, 24: 600, 720: history.PERIOD}
 #: Seconds after which the state is stale, as in ``page.js``.
 _STALE_SECONDS = 30
 _TYPES = {
@@ -55,6 +60,11 @@ class StatusPage:
     spec: Spec
     file: Path
     port: int = PORT
+    address: str = LOOPBACK
+    #: PEM files. With a certificate, the page uses TLS and requires the token.
+    certificate: Path | None = None
+    key: Path | None = None
+    _token: bytes = field(default=b"", repr=False)
     state: dict[str, Any] = field(default_factory=dict)
     #: shard -> seconds until its memory is full
     full: dict[int, float | None] = field(default_factory=dict)
@@ -65,10 +75,36 @@ class StatusPage:
     #: cache: seconds per column -> (minute of the last read, columns)
     _cache: dict[int, tuple[float, Columns]] = field(default_factory=dict)
 
-    def start(self) -> str:
-        """Starts the server and returns its URL. Raises ``RedkeepError`` if the port is in use or a package is
-        missing.
-        """
+    def __post_init__(self) -> None:
+        """Raises ``UsageError`` if other machines could reach the page without TLS."""
+        self._hosts = [LOOPBACK, "localhost"]
+        if self.certificate:
+            self._hosts[:0] = _certificate_names(self.certificate, self.key)
+        elif self.address != LOOPBACK:
+            raise UsageError(
+                "the page needs TLS if other machines can reach it",
+                where=f"--listen {self.address}",
+                next="add --page-cert FILE --page-key FILE",
+            )
+
+    @property
+    def options(self) -> list[str]:
+        """The options of ``redkeep watch`` that serve this page."""
+        paths = {"--page-cert": self.certificate, "--page-key": self.key}
+        tls = [f"{option}={path.absolute()}" for option, path in paths.items() if path]
+        return [f"--page={self.port}", f"--listen={self.address}", *tls]
+
+    @property
+    def instructions(self) -> str:
+        """How to open the page. Names the token's file instead of the token, because the output is logged."""
+        if self.certificate:
+            token = Vault(self.file, self.spec.name).folder / _TOKEN_FILE
+            return f"The page: https://{self._hosts[0]}:{self.port}/?token=TOKEN\nTOKEN is in {token}"
+        local = f"{LOOPBACK}:{self.port}"
+        return f"The page: http://{local}\nFrom another machine: ssh -L {self.port}:{local} THIS_MACHINE"
+
+    def start(self) -> None:
+        """Starts the server. Raises ``RedkeepError`` if the port is in use or a package is missing."""
         try:
             import uvicorn
             from starlette.applications import Starlette
@@ -81,13 +117,11 @@ class StatusPage:
                 where="redkeep watch --page",
                 next="pip install 'redkeep[watch]'",
             ) from None
-        listening = socket.socket()
-        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
-            listening.bind(("127.0.0.1", self.port))
+            listening = socket.create_server((self.address, self.port))
         except OSError as error:
             raise UsageError(
-                f"the page cannot use port {self.port}: {error.strerror}",
+                f"the page cannot use port {self.port} of {self.address}: {error.strerror}",
                 where="redkeep watch --page",
                 next=f"another port: redkeep watch --page {self.port + 1}",
             ) from None
@@ -100,15 +134,58 @@ class StatusPage:
                 Route("/{name}", _static),
             ],
             # Prevents DNS rebinding, which would let any website read this page.
-            middleware=[Middleware(TrustedHostMiddleware, allowed_hosts=["127.0.0.1", "localhost"])],
+            middleware=[Middleware(TrustedHostMiddleware, allowed_hosts=self._hosts)],
         )
-        server = uvicorn.Server(uvicorn.Config(app, log_level="error", access_log=False, lifespan="off"))
+        if self.certificate:
+            from starlette.middleware.base import BaseHTTPMiddleware
+
+            vault = Vault(self.file, self.spec.name)
+            self._token = (vault.read(_TOKEN_FILE) or b"").strip()
+            if not self._token:
+                self._token = secrets.token_urlsafe().encode()
+                vault.write(_TOKEN_FILE, self._token + b"\n")
+            app.add_middleware(BaseHTTPMiddleware, dispatch=self._authorize)
+        tls: dict[str, Any] = {"ssl_certfile": self.certificate, "ssl_keyfile": self.key}
+        server = uvicorn.Server(
+            uvicorn.Config(
+                app,
+                log_level="error",
+                access_log=False,
+                lifespan="off",
+                ws="none",
+                **(tls if self.certificate else {}),
+            )
+        )
         thread = threading.Thread(target=lambda: asyncio.run(server.serve([listening])), daemon=True)
         thread.start()
-        return f"http://127.0.0.1:{listening.getsockname()[1]}"
 
-    def show(self, probes: Collection[Probe], incident: Incident | None, engine: str) -> None:
+    async def _authorize(self, request: Request, call_next: RequestResponseEndpoint) -> Response:
+        """Accepts the token as a bearer token or a cookie. Moves it from the URL to the cookie."""
+        from starlette.responses import PlainTextResponse, RedirectResponse
+
+        cookie, in_url = f"redkeep-{self.port}", request.query_params.get("token")
+        bearer = request.headers.get("authorization", "").removeprefix("Bearer ")
+        if not secrets.compare_digest(
+            (in_url or bearer or request.cookies.get(cookie, "")).encode(), self._token
+        ):
+            return PlainTextResponse("Open this page with /?token=TOKEN\n", 403, _HEADERS)
+        if not in_url:
+            return await call_next(request)
+        response = RedirectResponse("/", headers=_HEADERS)
+        # Not "strict", which would break links from a chat. The page changes nothing.
+        response.set_cookie(cookie, in_url, 365 * 86400, secure=True, httponly=True, samesite="lax")
+        return response
+
+    def show(
+        self, probes: Collection[Probe], incident: Incident | None, engine: str, interrupted: Incident | None
+    ) -> None:
         """Updates the displayed state from the probes."""
+
+        def reason(words: Words) -> str:
+            if interrupted and not down:
+                return f"{words.say('sentence', words.summary(interrupted))} {words.since(interrupted)}"
+            return words.since(incident) if incident else ""
+
         down = [p.shard for p in probes if p.down_since is not None]
         alone = [p.shard for p in probes if p.alone_since is not None]
         unseen = incident is not None and bool(incident.down) and incident.unseen
@@ -116,20 +193,18 @@ class StatusPage:
             "name": self.spec.name,
             "engine": engine,
             "looked": now(),
-            "state": "error" if down else "warning" if alone else "ok",
+            "state": "error" if down else "warning" if alone or interrupted else "ok",
             "sentence": self._translated(
                 lambda words: words.sentence(len(probes), down, alone, unseen=unseen)
             ),
-            "reason": self._translated(lambda words: words.since(incident) if incident else ""),
+            "reason": self._translated(reason),
             "shards": [self._shard(probe) for probe in probes],
         }
 
     def check(self, findings: list[dict[str, str]]) -> None:
         """Stores the errors and warnings of ``redkeep check``. Their Chinese text is the summary of the rule's page."""
-        pages = files("redkeep").joinpath("pages", "zh")
         self.findings = [
-            finding
-            | {"zh": pages.joinpath(f"{finding['rule']}.md").read_text(encoding="utf-8").split("\n\n")[1]}
+            finding | {"zh": rule_summary(finding["rule"], "zh")}
             for finding in findings
             if finding["severity"] != "info"
         ]
@@ -186,7 +261,7 @@ class StatusPage:
             return []
 
     def _minutes(self, since: float, step: int) -> Columns:
-        """Returns the metrics, cached for a minute: reading 30 days of a large Cluster takes a second."""
+        """Returns the metrics, cached until the next minute is stored."""
         minute = now() // 60
         cached_at, columns = self._cache.get(step, (0, {}))
         if cached_at != minute:
@@ -232,6 +307,24 @@ class StatusPage:
             if (full := self.full.get(shard["number"])) is not None:
                 lines.append(f"redkeep_shard_memory_full_seconds{labels} {full:.0f}")
         return PlainTextResponse("\n".join([*lines, ""]), headers=_HEADERS)
+
+
+def _certificate_names(certificate: Path, key: Path | None) -> list[str]:
+    """Returns the host names and addresses of a certificate. Raises ``UsageError`` if it cannot be used."""
+    from cryptography import x509
+
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(certificate, key, password="")
+        extensions = x509.load_pem_x509_certificate(certificate.read_bytes()).extensions
+        return [
+            str(name.value) for name in extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        ]
+    except (OSError, ValueError, x509.ExtensionNotFound) as error:
+        raise UsageError(
+            f"the certificate or its key cannot be used: {error}",
+            where=str(certificate),
+            next="use PEM files: --page-cert with a subjectAltName, and --page-key without a passphrase",
+        ) from None
 
 
 async def _static(request: Request) -> Response:

@@ -5,14 +5,17 @@ from __future__ import annotations
 import os
 import pwd
 import re
+import shlex
 import socket
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.hosts.local import LocalHost
 from redkeep.model.files import RemoteFile
+from redkeep.run.passwords import from_environment
 from redkeep.run.vault import Vault
 from redkeep.watch.notify import urls
 
@@ -28,8 +31,10 @@ def notify(state: str) -> None:
             sock.sendto(state.encode(), re.sub("^@", "\0", address))
 
 
-async def install(spec: Spec, file: Path, page: int = 0, foreign: ExternalDeployment | None = None) -> str:
-    """Installs, enables and starts the unit, and returns its name. ``page``: port of the status page, or 0."""
+async def install(
+    spec: Spec, file: Path, page: Sequence[str] = (), foreign: ExternalDeployment | None = None
+) -> str:
+    """Installs, enables and starts the unit, and returns its name. ``page``: the options for the status page."""
     name, host = f"redkeep-watch-{spec.name}", LocalHost(sudo=False)
     await host.write(_files(name, spec, file, page, foreign))
     started = await host.run(
@@ -45,7 +50,7 @@ async def install(spec: Spec, file: Path, page: int = 0, foreign: ExternalDeploy
 
 
 def _files(
-    name: str, spec: Spec, file: Path, page: int, foreign: ExternalDeployment | None
+    name: str, spec: Spec, file: Path, page: Sequence[str], foreign: ExternalDeployment | None
 ) -> list[RemoteFile]:
     """Returns the unit and its environment file. It runs as the owner of ``.redkeep``, who has the SSH keys."""
     arguments = foreign.arguments if foreign else ("-f", str(file.resolve()))
@@ -53,7 +58,7 @@ def _files(
         raise RefusedError(
             "only root can install a systemd service, and only where systemd runs",
             where=f"user ID {os.geteuid()}",
-            next=f"sudo --preserve-env {Path(sys.argv[0]).resolve()} watch --install {' '.join(arguments)}",
+            next=f"sudo --preserve-env {Path(sys.argv[0]).resolve()} watch --install {shlex.join([*arguments, *page])}",
         )
     folder = Vault(file, spec.name).folder
     directory = file.absolute().parent  # with a URL there is no file
@@ -62,10 +67,14 @@ def _files(
     variables = (
         urls(spec)
         | ({beat.env: os.environ.get(beat.env, "")} if beat else {})
-        | {source.env: os.environ[source.env] for _, source in spec.passwords if source and source.env}
+        | {
+            source.env: from_environment(source.env, os.environ, f"{file}: passwords.{role}")
+            for role, source in spec.passwords
+            if source and source.env
+        }
         | (foreign.environment if foreign else {})
     )
-    command = [sys.executable, "-m", "redkeep", "watch", *arguments, *(["--page", str(page)] if page else [])]
+    command = [sys.executable, "-m", "redkeep", "watch", *arguments, *page]
     unit = f"""\
 # Written by redkeep watch --install.
 [Unit]

@@ -40,20 +40,20 @@ _HOLDER = re.compile(r"(?P<user>\S+) since (?P<since>[-0-9]+ [:0-9]+) UTC \((?P<
 #: With more shards than this, each is tried less often: a hundred writes a second in all.
 _SHARDS = 10
 #: Commands that are recorded in unfinished.json, and the seconds after which a stopped one counts as interrupted.
-_REQUESTS, _INTERRUPTED_AFTER = ("restart", "reshard", "restore", "switchover"), 30.0
+_REQUESTS, _INTERRUPTED_AFTER = ("apply", "restart", "reshard", "restore", "switchover"), 30.0
 
 
 class Changes(Value):
     """``planned``: the last command that changed the deployment, and its user. ``since``, ``until``: its start and
     end (infinity while it runs). ``changed``: the deployment has changed since the probes started. ``interrupted``:
-    the name of an interrupted command.
+    the name of an interrupted command, empty if there is none, or ``None`` if that is not known yet.
     """
 
     planned: str = ""
     since: float = inf
     until: float = 0.0
     changed: bool = False
-    interrupted: str = ""
+    interrupted: str | None = None
 
 
 @dataclass
@@ -252,13 +252,14 @@ echo "$age|$(cat {lock})|$request|$(cat {quote(layout.unfinished)} {quote(layout
                 pending = "" if running or not request else await self._interrupted()
                 if pending != self._pending:
                     self._pending, self._since = pending, clock.now()
+                known = not running and (not pending or clock.now() - self._since > _INTERRUPTED_AFTER)
                 match = _HOLDER.fullmatch(holder)
                 return Changes(
                     f"redkeep {match['command']} by {match['user']}" if match else "",
                     datetime.fromisoformat(f"{match['since']}+00:00").timestamp() if match else inf,
                     inf if running else clock.now() - float(age),
                     digest != self._digest and not running,
-                    pending if clock.now() - self._since > _INTERRUPTED_AFTER else "",
+                    pending if known else None,
                 )
             except (RedkeepError, ValueError):
                 self._hosts.append(self._hosts.pop(0))

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from datetime import UTC, datetime
 from functools import partial, reduce
+from importlib.resources import files
 from itertools import groupby, pairwise
 from typing import Any
 
 from redkeep.model.finding import listed
+from redkeep.model.serverlog import LogEvent
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import Incident, IncidentEvent, Outage
 
@@ -84,6 +86,7 @@ _TEXTS = {
     ),
     "full": ("the memory of {} is full in {}", "{}的内存将在 {}后写满"),
     "interrupted": ("redkeep {} was interrupted", "redkeep {} 被中断"),
+    "finished": ("the interrupted redkeep {} is no longer pending", "被中断的 redkeep {} 已处理完毕"),
     "finish": ("It is half done. To finish it: redkeep {}", "操作只完成了一部分。继续执行：redkeep {}"),
     "pace": (
         "At the pace of the last day. Then writes fail.\n{}",
@@ -156,7 +159,11 @@ class Words:
         keyword.
         """
         began, alone = _time(incident.began), self.say("alone", self.shards(incident.alone))
-        if event == "down":
+        if (command := incident.interrupted) and incident.ended:
+            title, text = self.say("finished", command), self.say("nothing")
+        elif command:
+            title, text = self.summary(incident), self.since(incident)
+        elif event == "down":
             down = incident.down
             title = self.sentence(0, {o.shard for o in down}, (), unseen=incident.unseen)[:-1]
             title = title[:1].lower() + title[1:]
@@ -184,10 +191,11 @@ class Words:
         title = self.say("full", self.shards([shard]), self.length(seconds))
         return self.say("title", name, title), self.say("pace", self._todo("memory"))
 
-    def interrupted(self, name: str, command: str) -> tuple[str, str]:
-        """Returns (title, text) of the warning about an interrupted command."""
-        title = self.say("title", name, self.say("interrupted", command))
-        return title, self.say("finish", command if command == "restore" else "apply")
+    def warning(self, name: str, findings: Sequence[dict[str, str]]) -> tuple[str, str]:
+        """Returns (title, text) of one message about all findings of one rule of ``redkeep check``."""
+        title = rule_summary(findings[0]["rule"], "zh" if self._chinese else "en")
+        lines = [f"{finding['subject']}: {finding['evidence']}" for finding in findings[:8]]
+        return self.say("title", name, title), "\n".join([*lines, self.say("check", findings[0]["fix"])])
 
     def reason(
         self, down: Iterable[Outage], *, unseen: bool = False, failover: bool = False
@@ -200,6 +208,8 @@ class Words:
 
     def since(self, incident: Incident) -> str:
         """Returns duration, cause and advice of the current outage for the status page, or an empty string."""
+        if command := incident.interrupted:
+            return self.say("finish", command if command == "restore" else "apply")
         if not (down := incident.down):
             return ""
         length = self.length(max(o.seconds(now()) for o in down))
@@ -208,6 +218,8 @@ class Words:
 
     def summary(self, incident: Incident) -> str:
         """Describes an incident in one line."""
+        if incident.interrupted:
+            return self.say("interrupted", incident.interrupted)
         lengths = incident.without_writes(now())
         if incident.unseen and lengths:
             return _capital(self.say("unseen for", self.length(max(lengths.values()))))
@@ -226,7 +238,8 @@ class Words:
             if outage.ended:
                 timeline.append((outage.ended, self.say("again", _capital(shard), outage.primary_after)))
         if incident.ended:
-            timeline.append((incident.ended, self.say("over")))
+            command = incident.interrupted
+            timeline.append((incident.ended, self.say("finished", command) if command else self.say("over")))
         return sorted(timeline)
 
     def shards(self, shards: Iterable[int]) -> str:
@@ -267,6 +280,16 @@ def _cause(down: Iterable[Outage]) -> tuple[str, str]:
 ENGLISH = Words()
 
 
+def rule_summary(rule: str, language: str) -> str:
+    """Returns the first paragraph of the page about a rule of ``redkeep check``."""
+    return (
+        files("redkeep")
+        .joinpath("pages", language, f"{rule}.md")
+        .read_text(encoding="utf-8")
+        .split("\n\n")[1]
+    )
+
+
 def finding(words: Words, shard: int, outages: list[Outage], *, failover: bool) -> dict[str, str]:
     """Returns the finding for a shard that accepts no writes or, without ``outages``, has no replica in sync."""
     why, todo = (
@@ -283,7 +306,7 @@ def as_json(incident: Incident) -> dict[str, Any]:
     return {
         "time": _utc(incident.began),
         "kind": "change" if incident.planned else "incident",
-        "subject": ENGLISH.shards([*lengths] or incident.alone),
+        "subject": "deployment" if incident.interrupted else ENGLISH.shards([*lengths] or incident.alone),
         "text": ENGLISH.summary(incident),
         "ended": _utc(incident.ended) if incident.ended else None,
         "planned": incident.planned or None,
@@ -293,10 +316,20 @@ def as_json(incident: Incident) -> dict[str, Any]:
     }
 
 
+def gaps(watched: Sequence[tuple[float, float]], since: float) -> list[tuple[float, float]]:
+    """Returns the periods after ``since`` in which the watch had stopped."""
+    periods = pairwise([*watched, (now(), now())])
+    return [(max(a, since), b) for (_, a), (b, _) in periods if b - a > GAP and b > since]
+
+
 def history(
-    name: str, incidents: Sequence[Incident], watched: Sequence[tuple[float, float]], days: float
+    name: str,
+    incidents: Sequence[Incident],
+    watched: Sequence[tuple[float, float]],
+    days: float,
+    events: Sequence[LogEvent] = (),
 ) -> str:
-    """Formats the history in local time, oldest first."""
+    """Formats the history in local time, oldest first. ``events``: from logs, for the gaps."""
     faults = [i for i in incidents if not i.planned]
     first = f"{name}: {len(faults) or 'no'} incident{'s' * (len(faults) != 1)} in the last {days:g} days."
     total: dict[int, float] = {}
@@ -314,12 +347,14 @@ def history(
             if not i.planned and any(o.errors for o in i.outages):
                 lines.append(f"            Cause: {ENGLISH.reason(i.outages, unseen=i.unseen)[0]}")
             lines += [f"            {_time(at)}  {subject}: {text}" for at, subject, text in i.log]
-    gaps = [f"  {_date(a)} to {_date(b)}" for (_, a), (b, _) in pairwise(watched) if b - a > GAP]
-    if watched and now() - watched[-1][1] > GAP:
-        gaps.append(f"  since {_date(watched[-1][1])}")
+    missed = gaps(watched, now() - days * 86400)
     if watched:
-        lines.append(f"\nWatched since {_date(watched[0][0])}" + (", but not:" if gaps else "."))
-    return "\n".join([*lines, *gaps])
+        lines.append(f"\nWatched since {_date(watched[0][0])}" + (", but not:" if missed else "."))
+    for a, b in missed:
+        lines.append(f"  since {_date(a)}" if b > watched[-1][1] else f"  {_date(a)} to {_date(b)}")
+        logged = (e for e in events if a <= e.time.timestamp() <= b)
+        lines += [f"    {e.time.astimezone():%m-%d %H:%M:%S}  {e.subject}: {e.text}" for e in logged]
+    return "\n".join(lines)
 
 
 def _capital(text: str) -> str:

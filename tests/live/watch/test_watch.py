@@ -6,28 +6,32 @@ import itertools
 import json
 import os
 import signal
+import sqlite3
+import ssl
 import subprocess
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
-from urllib.request import Request, urlopen
+from urllib.request import HTTPCookieProcessor, HTTPSHandler, Request, build_opener, urlopen
 
 import pytest
 from redis import RedisError
 
 from redkeep.hosts.ports import free_block
+from tests.killed import killed_after
 from tests.live.receiver import Receiver
 from tests.live.servers import until
-from tests.live.site import Site, StoredRequests
+from tests.live.site import Site
 
 pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(600)]
 
 #: Seconds by which two clients on a busy machine may differ.
 BUSY = 2.0
+ALERTS = "alerts: {to: [{env: SHOP_ALERTS}], heartbeat: {env: SHOP_HEARTBEAT}}\ndrills: allowed\n"
 
 
 class WatchedSite(Site):
@@ -41,16 +45,16 @@ class WatchedSite(Site):
             "SHOP_ALERTS": self.receiver.url,
             "SHOP_HEARTBEAT": self.receiver.heartbeat,
         }
-        self.write("alerts: {to: [{env: SHOP_ALERTS}], heartbeat: {env: SHOP_HEARTBEAT}}\ndrills: allowed\n")
+        self.write(ALERTS)
         self.apply()
         self.log, self.page = folder / "watch.log", free_block(1)
         self.start("Writes work.")
 
-    def start(self, first: str) -> None:
+    def start(self, first: str, *options: str) -> None:
         """``first`` is the expected output after the first observation."""
         with self.log.open("w") as log:
             self.process = subprocess.Popen(
-                self.run.argv("watch", "--page", str(self.page)),
+                self.run.argv("watch", "--page", str(self.page), *options),
                 cwd=self.log.parent,
                 env=self.run.variables(),
                 stdout=log,
@@ -231,8 +235,65 @@ def test_restarted_watch_continues_the_open_incident(site: WatchedSite) -> None:
 
 
 def test_message_about_an_interrupted_command(site: WatchedSite) -> None:
-    stored = StoredRequests(site.admin(site.primary()))
-    stored.put(restart={"local:1": "an older process"})
-    until(lambda: site.receiver.titles, seconds=60, what="the message")
-    stored.put()
-    assert site.receiver.titles == [f"{site.name}: redkeep restart was interrupted"]
+    incidents = len(site.incidents())
+    site.write(ALERTS + "settings: {tcp-backlog: 256}\n")  # needs a rolling restart, as an upgrade does
+    assert killed_after(site.run, ("apply", "--yes"), 1) == 1
+    until(lambda: site.receiver.titles, seconds=120, what="the message")
+    assert site.shown()["state"] == "warning"
+    site.stop()
+    site.start("Writes work.")
+    site.apply()
+    assert site.ended(incidents)["text"] == "redkeep apply was interrupted"
+    until(lambda: len(site.receiver.titles) > 1, seconds=60, what="the second message")
+    assert site.receiver.titles == [
+        f"{site.name}: redkeep apply was interrupted",
+        f"{site.name}: the interrupted redkeep apply is no longer pending",
+    ]
+
+
+def test_page_for_other_machines_needs_tls_and_the_token(site: WatchedSite, tmp_path: Path) -> None:
+    site.run("watch", "--listen", "127.0.0.2").error(2, "needs TLS", "--page-cert")
+    command = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=page -addext subjectAltName=IP:127.0.0.2"
+    subprocess.run([*command.split(), "-out", "cert", "-keyout", "key"], cwd=tmp_path, check=True)
+    site.stop()
+    site.start(
+        "Writes work.", "--listen=127.0.0.2", f"--page-cert={tmp_path}/cert", f"--page-key={tmp_path}/key"
+    )
+    context = ssl.create_default_context(cafile=tmp_path / "cert")
+    browser = build_opener(HTTPSHandler(context=context), HTTPCookieProcessor())
+
+    def status(path: str, **headers: str) -> int:
+        try:
+            with browser.open(Request(f"https://127.0.0.2:{site.page}/{path}", headers=headers)) as answer:
+                return int(answer.status)
+        except HTTPError as error:
+            return error.code
+
+    try:
+        token = (site.log.parent / ".redkeep" / site.name / "page-token").read_text().strip()
+        assert token not in site.log.read_text()
+        assert {status(path) for path in ("", "state", "band", "metrics", "?token=", "?token=%C3%A4")} == {
+            403
+        }
+        assert status("metrics", Authorization=f"Bearer {token}") == 200
+        assert status("state", Authorization=f"Bearer {token}", Host="example.com") == 400
+        assert (status(f"?token={token}"), status("state")) == (200, 200)
+    finally:
+        site.stop()
+        site.start("Writes work.")
+
+
+def test_history_fills_a_gap_from_the_logs(site: WatchedSite) -> None:
+    assert not [event for event in site.events() if event["kind"] == "log"]
+    site.stop()
+    try:
+        with (
+            closing(sqlite3.connect(site.log.parent / ".redkeep" / site.name / "history.sqlite")) as database,
+            database,
+        ):
+            database.execute("update watched set began = began - 61, ended = ended - 61")
+        site.run("switchover", "--yes").ok()
+        assert f"local:{site.primary()}" in {e["subject"] for e in site.events() if e["kind"] == "log"}
+        assert "redkeep: switchover" in site.run("history").ok().stdout.partition("but not:")[2]
+    finally:
+        site.start("Writes work.")

@@ -66,10 +66,12 @@ def test_a_failover_of_sentinels(binary: Binary, receiver: Receiver, tmp_path: P
             assert process.wait(30) == 0, log.read_text()
 
 
+@pytest.mark.parametrize("binary", available(), ids=str)
 def test_a_cluster_with_a_full_shard(binary: Binary, tmp_path: Path) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
     with clustered(binary, tmp_path) as (first, second):
         assert run("watch", f"127.0.0.1:{first.port}", "--once").ok().stdout == "All 2 shards take writes.\n"
+        assert first.client().dbsize() == first.client().info()["rdb_changes_since_last_save"] == 0
         second.client().config_set("maxmemory", "1")
         found = run("watch", f"127.0.0.1:{first.port}", "--once", "--json")
         (finding,) = found.json["findings"]

@@ -9,9 +9,33 @@ import pytest
 
 from redkeep.errors import RefusedError
 from redkeep.watch.clock import now
-from redkeep.watch.history import History, read, watch_lock
+from redkeep.watch.history import PERIOD, History, minutes, read, watch_lock
 from redkeep.watch.incidents import Incident, Outage
-from redkeep.watch.texts import as_json, history
+from redkeep.watch.texts import Words, as_json, gaps, history
+
+
+def test_long_periods_keep_the_mean_and_the_worst(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    written = History(file := tmp_path / "redkeep.yaml", "shop")
+    monkeypatch.setattr("redkeep.watch.history.now", iter([0, 60, 120, PERIOD]).__next__)
+    for values in ((10, 1, 5), (20, 900, 7), (60, 2, 6), (1, 1, 1)):
+        assert written.minute(1, *values) == ""
+    written.close()
+    assert minutes(file, "shop", 0, PERIOD) == {1: [(0, 30, 900, 7), (PERIOD, 1, 1, 1)]}
+
+
+def test_gap_that_began_before_the_requested_days(tmp_path: Path) -> None:
+    written, at = History(file := tmp_path / "redkeep.yaml", "shop"), now()
+    written.alive(at - 9000)
+    written.alive(at)
+    written.close()
+    assert gaps(read(file, "shop", at - 1000)[1], at - 1000) == [(at - 1000, at)]
+
+
+def test_one_warning_names_several_nodes() -> None:
+    finding = {"rule": "certificate-expiring", "evidence": "ends", "fix": "redkeep apply"}
+    title, text = Words("zh").warning("shop", [finding | {"subject": node} for node in "ab"])
+    assert title.startswith("shop：证书")
+    assert text == "a: ends\nb: ends\n处理方法：redkeep apply"
 
 
 def test_incidents_changes_and_gaps(tmp_path: Path) -> None:

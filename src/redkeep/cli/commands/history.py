@@ -9,6 +9,7 @@ import typer
 
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import show, wrapped_lines
+from redkeep.cli.session import run
 from redkeep.cli.target import TargetArgument, load_deployment
 
 
@@ -26,13 +27,14 @@ def history(
 ) -> None:
     """Show when writes failed, for how long, and why.
 
-    Needs redkeep watch to run on this machine, with the same deployment file or URL. Works offline.
+    Needs redkeep watch to run on this machine, with the same deployment file or URL. For times in which it had
+    stopped, shows events from the logs of the servers and hosts.
 
     Example: redkeep history --days 7
     """
     spec = load_deployment(target, file)
     from redkeep.watch import texts
-    from redkeep.watch.history import read
+    from redkeep.watch.history import gap_events, read
 
     since = time.time() - days * 86400
     if compare:
@@ -46,5 +48,15 @@ def history(
         show(document, json, lambda _: table(*both))
         return
     incidents, watched = read(file, spec.name, since)
-    text = wrapped_lines(texts.history(spec.name, incidents, watched, days))
-    show({"events": [texts.as_json(incident) for incident in incidents]}, json, lambda _: text)
+    gaps = texts.gaps(watched, since)
+    logs = run(lambda approve, emit: gap_events(spec, file, gaps, approve)) if gaps else None
+    logged, missing = (logs.events, logs.missing) if logs else ((), ())
+    lines = [
+        texts.history(spec.name, incidents, watched, days, logged),
+        *(f"Logs not read: {m}" for m in missing),
+    ]
+    text = wrapped_lines("\n".join(lines))
+    events = [*map(texts.as_json, incidents), *(event.as_json() | {"kind": "log"} for event in logged)]
+    show(
+        {"events": sorted(events, key=lambda event: event["time"]), "missing": missing}, json, lambda _: text
+    )

@@ -36,6 +36,15 @@ def watch(
     page: int = typer.Option(
         0, metavar="PORT", help="Also serve a status page at http://127.0.0.1:PORT.", min=0
     ),
+    listen: str = typer.Option(
+        "127.0.0.1",
+        metavar="ADDRESS",
+        help="IPv4 address of the page. Any other than the default needs --page-cert.",
+    ),
+    page_cert: Path | None = typer.Option(
+        None, metavar="FILE", help="Serve the page with this TLS certificate, and require a token."
+    ),
+    page_key: Path | None = typer.Option(None, metavar="FILE", help="Private key of --page-cert."),
     prometheus: Path | None = typer.Option(
         None,
         metavar="DIR",
@@ -69,11 +78,18 @@ def watch(
         )
         out("\n".join(f"{path}: {what}" for path, what in written.items()))
         return 0
+    from redkeep.watch.page import LOOPBACK, PORT, StatusPage
+
+    wanted = page or page_cert or listen != LOOPBACK
+    status_page = StatusPage(spec, file, page or PORT, listen, page_cert, page_key) if wanted else None
     if install:
         from redkeep.watch.service import install as install_service
 
-        name = run(lambda approve, emit: install_service(spec, file, page, foreign))
+        options = status_page.options if status_page else []
+        name = run(lambda approve, emit: install_service(spec, file, options, foreign))
         out(f"{spec.name} is watched from now on.\nIts log: journalctl -u {name}")
+        if status_page:
+            out(status_page.instructions)
         _warn_without_alerts(spec, target)
         return 0
     if once or json:
@@ -86,14 +102,11 @@ def watch(
     from asyncio import CancelledError
 
     from redkeep.watch.monitor import Watch
-    from redkeep.watch.page import StatusPage
 
     _warn_without_alerts(spec, target)
-    status_page = StatusPage(spec, file, page) if page else None
     if status_page:
-        out(
-            f"The page: {status_page.start()}  From another machine: ssh -L {page}:127.0.0.1:{page} THIS_MACHINE"
-        )
+        status_page.start()
+        out(status_page.instructions)
 
     def tell(text: str) -> None:
         out(wrapped_lines(text))

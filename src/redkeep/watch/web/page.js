@@ -1,4 +1,4 @@
-// The read-only status page. Polls /state and /band every second.
+// The read-only status page. Polls /state and /band twice a second.
 "use strict";
 
 const WORDS = {
@@ -158,10 +158,11 @@ async function get(path) {
 async function look() {
   try {
     [state, band] = await Promise.all([get("state"), get(`band?hours=${hours}`)]);
+    if (!state.shards) state = null; // the watch is still connecting
   } catch { if (state) state.age = Infinity; }
   show();
 }
 
 $("language").onclick = () => { language = localStorage.language = language === "en" ? "zh" : "en"; show(); };
-const again = () => look().finally(() => setTimeout(again, 1000));
+const again = () => look().finally(() => setTimeout(again, 500));
 again();
