@@ -7,31 +7,33 @@
 Uses a 3+3 Cluster on three hosts of the test lab. Every few seconds there is a random fault (killed or hung primary,
 disconnected host, full memory or disk) or a planned change (switchover, reshard, upgrade). A client writes to each
 shard every 20 ms, with one connection per server. Its measurements are compared with the recorded incidents and the
-delivered messages. Needs root.
+delivered messages, and with the page. Prints the totals after each fault, and after SIGINT or SIGTERM. Needs root.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import json
 import os
 import random
+import signal
 import sqlite3
 import subprocess
 import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import pairwise
 from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
+
+from collections import Counter
 
 from redis.asyncio import Redis
 from redis.exceptions import RedisError
@@ -40,11 +42,13 @@ from tests.lab.lab import Lab
 from tests.lab.site import NAME, Site, eventually
 from tests.lab.watcher import Watcher
 from tests.live.receiver import Receiver
+from tests.live.servers import until as wait_until
 from tests.writing import tags
 
 from redkeep.watch import history
-from redkeep.watch.incidents import Incident, Outage
+from redkeep.watch.incidents import NO_WRITES, Incident, Outage
 from redkeep.watch.probe import WRITE_TIMEOUT
+from redkeep.watch.texts import ENGLISH
 
 HOSTS = ("a11", "a12", "a13")
 FILE = """mode: cluster
@@ -59,6 +63,9 @@ alerts: {{to: [{{env: SHOP_ALERTS}}]}}"""
 DATA = "/var/lib/redkeep"
 #: Seconds: the client's write interval, the shortest outage that is compared, and the tolerance for durations.
 INTERVAL, MIN_OUTAGE, PRECISION = 0.02, WRITE_TIMEOUT, 0.2
+#: Seconds within which the page must show an outage, and after which the watch has saved it.
+PAGE_DELAY, SAVED = 2.0, 15.0
+UNPLANNED, PLANNED = ("kill", "hang", "cut", "memory", "disk"), ("switchover", "reshard", "upgrade")
 
 
 @dataclass
@@ -67,13 +74,21 @@ class Application:
 
     servers: list[tuple[str, int]]
     password: str
-    #: shard -> times of writes that were answered
-    times: dict[int, list[float]] = field(default_factory=lambda: {1: [], 2: [], 3: []})
-    late: list[float] = field(default_factory=list)
+    #: shard -> time of the last write that was accepted
+    last: dict[int, float] = field(default_factory=dict)
+    #: (shard, start, end) of the periods without an accepted write
+    gaps: list[tuple[int, float, float]] = field(default_factory=list)
+    #: (shard, time) whenever the page said that the shard takes no writes
+    shown: list[tuple[int, float]] = field(default_factory=list)
+    late: list[tuple[float, float]] = field(default_factory=list)
     stop: bool = False
 
     async def run(self) -> None:
-        await asyncio.gather(*(self._write(*server) for server in self.servers), self._measure_itself())
+        await asyncio.gather(
+            *(self._write(*server) for server in self.servers),
+            self._measure_itself(),
+            asyncio.to_thread(self._read_page),
+        )
 
     async def _write(self, host: str, port: int) -> None:
         keys = [f"application:{{{tag}}}" for tag in tags(3).values()]
@@ -90,7 +105,9 @@ class Application:
                     answers, now = await pipe.execute(raise_on_error=False), time.time()
                     for shard, answer in enumerate(answers, 1):
                         if answer is True:
-                            self.times[shard].append(now)
+                            if now - self.last.get(shard, now) >= MIN_OUTAGE / 2:
+                                self.gaps.append((shard, self.last[shard], now))
+                            self.last[shard] = now
                     await asyncio.sleep(INTERVAL)
             with suppress(RedisError, OSError, TimeoutError):
                 await client.aclose()
@@ -102,33 +119,23 @@ class Application:
             before = time.time()
             await asyncio.sleep(0.05)
             if time.time() - before > 0.2:
-                self.late.append(before)
+                self.late.append((before, time.time() - before))
 
-    def silences(self, shard: int) -> list[tuple[float, float]]:
-        return [(a, b) for a, b in pairwise(sorted(self.times[shard])) if b - a >= MIN_OUTAGE]
+    def _read_page(self) -> None:
+        while not self.stop:
+            with suppress(OSError), urlopen("http://127.0.0.1:7777/state", timeout=5) as answer:
+                shards = json.load(answer).get("shards", ())
+                self.shown += [(s["number"], time.time()) for s in shards if not s["writable"]]
+            time.sleep(0.5)  # as in page.js
 
 
 @dataclass
 class Faults:
-    """Each fault method injects a fault, waits, and undoes it. ``planned`` changes use Redkeep."""
+    """Each fault method injects a fault, waits, and undoes it. Planned changes use Redkeep."""
 
     site: Site
     chance: random.Random
     upgraded: bool = False
-
-    @property
-    def planned(self) -> dict[str, Callable[[], None]]:
-        return {"switchover": self.switchover, "reshard": self.reshard, "upgrade": self.upgrade}
-
-    @property
-    def unplanned(self) -> dict[str, Callable[[], None]]:
-        return {
-            "kill": self.kill,
-            "hang": self.hang,
-            "cut": self.cut,
-            "memory": self.memory,
-            "disk": self.disk,
-        }
 
     def primary(self) -> tuple[str, str]:
         """Returns the host and port of a random primary."""
@@ -158,18 +165,23 @@ class Faults:
 
     def memory(self) -> None:
         host, port = self.primary()
-        self.config(host, port, "maxmemory", "1")
-        time.sleep(self.chance.uniform(2, 10))
-        self.config(host, port, "maxmemory", "0")
+        with self.site.lab.inside("cli"), self.site.admin(f"{host}:{port}") as admin:
+            before = admin.config_get("maxmemory")["maxmemory"]
+            admin.config_set("maxmemory", "1")
+            time.sleep(self.chance.uniform(2, 10))
+            admin.config_set("maxmemory", before)
 
     def disk(self) -> None:
         """The server refuses writes from the first failed snapshot until the next successful one."""
         host, port = self.primary()
-        self.site.lab.disk.fill(host, DATA)
-        for wait in (self.chance.uniform(4, 10), 0):
-            self.cli(host, port, "BGSAVE")
-            time.sleep(wait)
-            self.site.lab.disk.free(host, DATA)
+        with self.site.lab.inside("cli"), self.site.admin(f"{host}:{port}") as admin:
+            self.site.lab.disk.fill(host, DATA)
+            try:
+                eventually(admin.bgsave, 20)
+                time.sleep(self.chance.uniform(4, 10))
+            finally:
+                self.site.lab.disk.free(host, DATA)
+            eventually(admin.bgsave, 20)
 
     def switchover(self) -> None:
         self.site.run("switchover", str(self.chance.randint(1, 3)), "--yes").ok()
@@ -188,54 +200,86 @@ class Faults:
         self.site.write(FILE.format(engine="flavor: valkey, source: bundled"), only=HOSTS)
         self.site.apply()
 
-    def config(self, host: str, port: str, name: str, value: str) -> None:
-        self.cli(host, port, f"CONFIG SET {name} '{value}'")
 
-    def cli(self, host: str, port: str, command: str) -> None:
-        words = command.replace("'", "").split(" ", 3) if "'" in command else command.split()
-        self.site.run("cli", f"{host}:{port}", *words).ok()
+@dataclass
+class Report:
+    """Compares the history and the messages with the client's measurements."""
 
+    app: Application
+    receiver: Receiver
+    file: Path
+    since: float = field(default_factory=time.time)
+    #: (start, end, name) of each fault and change
+    done: list[tuple[float, float, str]] = field(default_factory=list)
+    notes: set[tuple[str, float, int]] = field(default_factory=set)
+    #: start of an incident -> when its end was first read; its last message follows the end
+    _ended: dict[float, float] = field(default_factory=dict)
 
-def compare(
-    app: Application, incidents: list[Incident], since: float, until: float
-) -> tuple[int, int, list[float]]:
-    """Returns missed outages, false outages, and the differences in duration of the others."""
-    missed, false, differences = 0, 0, []
-    outages = [o for i in incidents for o in i.outages]
-    for shard in app.times:
-        seen = [o for o in outages if o.shard == shard]
-        silences = [(a, b) for a, b in app.silences(shard) if since < a and b < until]
-        for began, ended in silences:
-            found = [o for o in seen if o.began < ended and (o.ended or until) > began]
-            if found:
-                differences.append(sum(o.seconds(until) for o in found) - (ended - began))
-                if abs(differences[-1]) > PRECISION:
-                    print(
-                        f"  {_time(began)} shard {shard}: {ended - began:.2f} s, the watch says {differences[-1]:+.2f} s"
-                    )
-            elif not _busy(app, began, ended):
-                missed += 1
-                print(f"  {_time(began)} shard {shard}: {ended - began:.2f} s, MISSED")
-        for outage in seen:
-            if outage.seconds(until) >= MIN_OUTAGE and not _client_noticed(outage, app, until):
-                false += 1
-                print(
-                    f"  {_time(outage.began)} shard {shard}: {outage.seconds(until):.2f} s, FALSE {outage.errors}"
+    def note(self, kind: str, at: float, text: str, shard: int = 0) -> None:
+        """Prints a deviation once."""
+        if (kind, at, shard) not in self.notes:
+            self.notes.add((kind, at, shard))
+            print(f"  {_time(at)} {kind}: {f'shard {shard}: ' if shard else ''}{text}")
+
+    def show(self) -> None:
+        """Prints new deviations and the totals. Leaves out the last seconds, which may not be saved yet."""
+        until, incidents = time.time() - SAVED, history.read(self.file, NAME, 0)[0]
+        outages = [o for i in incidents for o in i.outages]
+        differences, delays = [], []
+        for shard, began, ended in list(self.app.gaps):
+            if (length := ended - began) < MIN_OUTAGE or began < self.since or ended > until:
+                continue
+            if found := [
+                o for o in outages if o.shard == shard and o.began < ended and (o.ended or until) > began
+            ]:
+                differences.append(abs(difference := sum(o.seconds(until) for o in found) - length))
+                if differences[-1] > PRECISION:
+                    self.note("inexact", began, f"{length:.2f} s, the watch says {difference:+.2f} s", shard)
+            elif length > MIN_OUTAGE + PRECISION:
+                busy = sum(seconds for at, seconds in self.app.late if began - 0.1 < at < ended)
+                self.note(
+                    "client paused" if length - busy < MIN_OUTAGE else "MISSED",
+                    began,
+                    f"{length:.2f} s",
+                    shard,
                 )
-    return missed, false, differences
+            if length > PAGE_DELAY:
+                delays.append(
+                    next((t for s, t in self.app.shown if s == shard and began < t < ended), ended) - began
+                )
+        for o in outages:
+            felt = any(s == o.shard and a < (o.ended or 0) and b > o.began for s, a, b in self.app.gaps)
+            if o.ended and o.began + MIN_OUTAGE <= o.ended < until and not felt:
+                self.note("FALSE", o.began, f"{o.seconds(0):.2f} s {o.errors}", o.shard)
+        for incident in incidents:
+            self._check_messages(incident, until)
+        print(
+            f"  after {(time.time() - self.since) / 60:.0f} min and {len(self.done)} faults and changes: "
+            f"{len(incidents)} incidents, {len(self.receiver.titles)} messages; "
+            f"{sum(d <= PRECISION for d in differences)} of {len(differences)} outages within {PRECISION} s "
+            f"(worst {max(differences, default=0):.2f} s); {sum(d <= PAGE_DELAY for d in delays)} of {len(delays)} "
+            f"on the page within {PAGE_DELAY} s (worst {max(delays, default=0):.1f} s); "
+            f"deviations: {dict(Counter(note[0] for note in self.notes)) or 'none'}; load {os.getloadavg()[0]:.1f}"
+        )
 
-
-def _client_noticed(outage: Outage, app: Application, until: float) -> bool:
-    """Returns whether the client got no reply during part of the outage."""
-    ended = outage.ended or until
-    around = [t for t in app.times[outage.shard] if outage.began - 1 < t < ended + 1]
-    return any(
-        b - a >= MIN_OUTAGE / 2 and a < ended and b > outage.began for a, b in pairwise(sorted(around))
-    )
-
-
-def _busy(app: Application, began: float, ended: float) -> bool:
-    return any(began - 0.1 < late < ended for late in app.late)
+    def _check_messages(self, incident: Incident, until: float) -> None:
+        count, text = sum(incident.delivered.values()), ENGLISH.summary(incident)
+        planned = any(a < incident.began < b for a, b, kind in self.done if kind in PLANNED)
+        faults = [
+            o
+            for o in incident.outages
+            if any(a < o.began < b for a, b, kind in self.done if kind not in PLANNED)
+        ]
+        if count > (0 if planned and not faults else 2):
+            self.note("TOO MANY MESSAGES", incident.began, f"{count} for: {text}")
+        due = any(o.failover or o.seconds(until) > NO_WRITES for o in faults)
+        if (
+            due
+            and not count
+            and incident.ended
+            and self._ended.setdefault(incident.began, time.time()) < until
+        ):
+            self.note("NO MESSAGE", incident.began, text)
 
 
 def _time(at: float) -> str:
@@ -253,82 +297,59 @@ def soak(site: Site, options: argparse.Namespace, folder: Path) -> int:
     app = Application(access["servers"], access["common"]["password"])
     writer = threading.Thread(target=lambda: site.lab.call(lambda: asyncio.run(app.run())))
     writer.start()
-    log = folder / "watch.log"
+    log = Path(options.log or folder / "watch.log")
     with log.open("w") as output:
         watch = site.lab.popen(
-            site.run.argv("watch"), cwd=folder, env=site.run.variables(), stdout=output, stderr=output
+            site.run.argv("watch", "--page", "7777"),
+            cwd=folder,
+            env=site.run.variables(),
+            stdout=output,
+            stderr=output,
         )
+    report = Report(app, receiver, site.run.file)
     try:
-        while "take writes" not in log.read_text():
-            time.sleep(0.5)
-        since = time.time()
-        faults = Faults(site, random.Random(options.seed))
-        done = _inject_faults(faults, options, since + options.minutes * 60)
-        time.sleep(2)
-        _until_over(site, folder)
-        time.sleep(20)  # for the last message
+        eventually(lambda: log.read_text().index("take writes"))
+        report.since = time.time()
+        _inject_faults(Faults(site, random.Random(options.seed)), options, report)
+        print("waiting for the end of the last incident")
+        wait_until(
+            lambda: all(i.ended for i in history.read(report.file, NAME, 0)[0]), seconds=900, what="its end"
+        )
+        report.show()
+        time.sleep(SAVED + 5)
+    except KeyboardInterrupt:
+        print("interrupted")
     finally:
         app.stop = True
+        if watch.poll():
+            report.note("WATCH CRASHED", time.time(), log.read_text()[-2000:])
+        watch.terminate()
+        print("messages:", *receiver.titles, sep="\n  ")
+        print("faults and changes:", dict(Counter(kind for _, _, kind in report.done)))
+        report.show()
         writer.join(30)
-        watch.send_signal(2)
-        with suppress(subprocess.TimeoutExpired):
-            watch.wait(30)
-        if options.log:
-            Path(options.log).write_text(log.read_text())
-    return _report(app, history.read(folder / "redkeep.yaml", NAME, 0)[0], receiver, since, done)
+        watch.wait(30)
+    return int(any(note[0].isupper() for note in report.notes))
 
 
-def _inject_faults(faults: Faults, options: argparse.Namespace, until: float) -> list[tuple[float, str]]:
-    kinds = {**faults.unplanned, **faults.planned}
-    chosen = options.only.split(",") if options.only else list(kinds)
-    done: list[tuple[float, str]] = []
+def _inject_faults(faults: Faults, options: argparse.Namespace, report: Report) -> None:
+    chosen = options.only.split(",") if options.only else [*UNPLANNED, *PLANNED]
     order: list[str] = []
-    while time.time() < until:
+    while (began := time.time()) < report.since + options.minutes * 60:
         order = order or faults.chance.sample(chosen, len(chosen))
         kind = order.pop()
-        done.append((time.time(), kind))
-        print(f"{_time(time.time())} {kind}", flush=True)
-        kinds[kind]()
-        faults.site.wait_ok()
+        print(f"{_time(began)} {kind}")
+        try:
+            getattr(faults, kind)()
+            faults.site.wait_ok(120)
+        except Exception as error:  # one failed step must not end the whole run
+            report.note("STEP FAILED", began, str(error)[-1500:])
+            kind = f"failed {kind}"
+            with suppress(AssertionError, subprocess.TimeoutExpired):
+                faults.site.apply()
+        report.done.append((began, time.time(), kind))
         time.sleep(faults.chance.uniform(*options.pause))
-    return done
-
-
-def _until_over(site: Site, folder: Path) -> None:
-    """The last incident ends when nothing has happened for a while."""
-    deadline = time.time() + 900
-    while any(not i.ended for i in history.read(folder / "redkeep.yaml", NAME, 0)[0]):
-        if time.time() > deadline:
-            raise SystemExit("the last incident does not end")
-        time.sleep(2)
-
-
-def _report(
-    app: Application,
-    incidents: list[Incident],
-    receiver: Receiver,
-    since: float,
-    done: list[tuple[float, str]],
-) -> int:
-    missed, false, differences = compare(app, incidents, since, time.time())
-    delivered = [sum(i.delivered.values()) for i in incidents]
-    others = len(receiver.titles) - sum(delivered)
-    planned = sum(n for n, i in zip(delivered, incidents, strict=True) if i.planned)
-    for incident, count in zip(incidents, delivered, strict=True):
-        times = f"{_time(incident.began)} to {_time(incident.ended or 0)}"
-        print(f"  {times} {incident.planned or 'incident'}: {count} messages")
-    within, largest = sum(abs(d) <= PRECISION for d in differences), max(map(abs, differences), default=0)
-    minutes = (time.time() - since) / 60
-    print(f"{len(done)} faults and changes in {minutes:.0f} min: {len(incidents)} incidents")
-    print(
-        f"outages of {MIN_OUTAGE} s and more: {missed} missed, {false} false; {len(differences)} compared, "
-        f"{within} within {PRECISION} s, all within {largest:.2f} s"
-    )
-    print(
-        f"messages: at most {max(delivered, default=0)} for one incident, {planned} for planned changes, {others} others"
-    )
-    print(f"load of the machine in the last 15 minutes: {os.getloadavg()[2]:.1f}")
-    return int(missed or false or planned or others or max(delivered, default=0) > 2)
+        report.show()
 
 
 def scale(site: Site, options: argparse.Namespace) -> int:
@@ -340,8 +361,8 @@ def scale(site: Site, options: argparse.Namespace) -> int:
         only=HOSTS,
     )
     site.apply()
+    _fill(site.run.file, shards)
     watcher = Watcher(site.lab, site, "b21")
-    _fill(watcher.root / "root/redkeep.yaml", shards)
     watcher.redkeep("watch --install --page 7777")
 
     def ready() -> None:
@@ -403,6 +424,9 @@ def main() -> int:
     parser.add_argument("--log", help="keep the output of the watch in this file")
     parser.add_argument("--servers", type=int, default=0, help="no faults, but this number of servers")
     options = parser.parse_args()
+    sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
+    for number in (signal.SIGINT, signal.SIGTERM):  # a shell starts background jobs with SIGINT ignored
+        signal.signal(number, signal.default_int_handler)
     if options.servers:
         with tempfile.TemporaryDirectory() as folder, Lab([*HOSTS, "b21"]) as lab:
             return scale(Site.at(lab, Path(folder)), options)
