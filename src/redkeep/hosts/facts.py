@@ -90,8 +90,10 @@ echo @foreign; for d in BASE/*/data; do
   ls -A "$d" 2>/dev/null | grep -vxE 'lost\+found|\.redkeep-.*' | head -n 3 | sed "s|^|$d/|"
 done
 echo @identity; show BASE/identity
-# the file is valid only while it is locked; read /proc/locks, because taking the lock would block others
-echo @operator; l=BASE/OPERATOR_LOCK; [ -s "$l" ] && grep -qs ":$(stat -c %i "$l") " /proc/locks && cat "$l" && echo
+# The holder has the file open as descriptor 9 (run/lock.py). Taking the lock would block others, and /proc/locks
+# does not list it in a container.
+echo @operator; l=BASE/OPERATOR_LOCK
+for f in /proc/[0-9]*/fd/9; do [ "$f" -ef "$l" ] && [ -s "$l" ] && cat "$l" && echo && break; done
 echo @users; grep -sH '^user ' BASE/*/conf/users.acl
 echo @certificates; show BASE/tls/ca.crt; show BASE/tls/node.crt
 echo @services; if [ $manager = systemd ]; then UNITS; else FOLDERS; fi

@@ -232,10 +232,10 @@ class _ChangePoller:
     def __init__(self, deployment: Deployment) -> None:
         layout = deployment.layout
         lock = quote(f"{layout.base}/{OPERATOR_LOCK}")
-        # Read /proc/locks: trying to take the lock could block an operator.
+        # Finds the holder of the lock as ``hosts/facts.py`` does.
         self._script = f"""
 age=$(echo "$(date +%s.%N) $(stat -c %.3Y {lock})" | awk '{{print $1 - $2}}')
-[ -e {lock} ] && grep -q ":$(stat -c %i {lock}) " /proc/locks && age=-1
+for f in /proc/[0-9]*/fd/9; do [ "$f" -ef {lock} ] && age=-1; done
 request=$(grep -oE '"({"|".join(_REQUESTS)})"' {quote(layout.unfinished)} 2>/dev/null)
 echo "$age|$(cat {lock})|$request|$(cat {quote(layout.unfinished)} {quote(layout.secrets)} 2>/dev/null | sha256sum)"
 """
