@@ -68,7 +68,7 @@ class Watch:
         #: the open incident of an interrupted command; faults have their own incidents meanwhile
         self._interrupted: Incident | None = None
         self._probes: dict[int, Probe] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[Any]] = set()
         self._errors: dict[str, str] = {}
         self._words = Words()
         self._minute = 0
@@ -82,6 +82,15 @@ class Watch:
         """Runs until cancelled. Raises ``RedkeepError`` if the deployment is unreachable at the start, or already
         watched.
         """
+        try:
+            await self._run()
+        finally:
+            # Do not leave this to asyncio.run: it can hang if it cancels a task that is starting a subprocess.
+            for task in self._tasks:
+                task.cancel()
+            await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    async def _run(self) -> None:
         resumed = False
         if task := asyncio.current_task():  # stop cleanly on systemd's SIGTERM, to complete the history
             asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
@@ -119,6 +128,7 @@ class Watch:
         """Monitors until another command changes the deployment, whose nodes or passwords may then differ."""
         poll: asyncio.Task[Changes] | None = None
         changes, alive, polled_at, poll_started, known_until, missing = Changes(), 0.0, 0.0, 0.0, 0.0, 0
+        down = 0
         pause, incident_pause = (_SURVEY, _ALIVE) if self.foreign else (_ALIVE, 1.0)
         while True:
             now = clock.now()
@@ -140,11 +150,14 @@ class Watch:
                 self._start(self._handle_event(incident, event))
                 if incident.ended:
                     self._forget_findings()
+            if (current := self._incidents.current) and (outages or len(current.down) != down):
+                down = len(current.down)
+                self._save(current)  # the page reads outages from the history
             missing, before = sum(probe.missing for probe in self._probes.values()), missing
             if missing < before:
                 self._forget_findings()
             if poll is None and abs(now - polled_at) > (incident_pause if self._incidents.current else pause):
-                poll, poll_started = asyncio.create_task(source.changes()), now
+                poll, poll_started = self._start(source.changes()), now
             if poll is not None and poll.done():
                 changes, polled_at, known_until, poll = poll.result(), now, poll_started, None
                 self._track_interrupted(changes.interrupted)
@@ -299,7 +312,7 @@ class Watch:
     async def _beat(self, variable: str) -> None:
         self._report_error(await notify.heartbeat(variable), about="heartbeat")
 
-    def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def _start(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

@@ -89,7 +89,7 @@ def test_the_dashboard_has_data_and_only_real_faults_raise_alerts(tmp_path: Path
                 if "max_bytes" in query:  # no limit is configured
                     wanted = 0
                 until(partial(found.has, query, wanted), seconds=60, what=query)
-            assert found.alerts() == set()
+            until(lambda: not found.alerts(), seconds=60, what="no alert, once the watch has started")
             site.admin(site.port).config_set("maxmemory", "1")
             until(lambda: ("NoWrites", "firing") in found.alerts(), seconds=60, what="the alert")
             assert {name for name, _ in found.alerts()} == {"NoWrites"}

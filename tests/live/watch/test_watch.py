@@ -68,9 +68,12 @@ class WatchedSite(Site):
         assert self.process.wait(30) == 0, self.log.read_text()
 
     def close(self) -> None:
-        self.stop()
-        self.receiver.close()
-        self.destroy()
+        try:
+            self.stop()
+        finally:
+            self.process.kill()
+            self.receiver.close()
+            self.destroy()
 
     def shown(self, path: str = "state", host: str = "localhost") -> Any:
         request = Request(f"http://127.0.0.1:{self.page}/{path}", headers={"Host": host})

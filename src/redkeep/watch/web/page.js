@@ -116,7 +116,7 @@ function draw(canvas, number) {
   for (const [shard, began, ended, length] of band.outages) {
     if (shard !== number) continue;
     pen.fillStyle = color("--red");
-    const left = Math.max(0, x(began));
+    const left = Math.min(Math.max(0, x(began)), width - 4);
     pen.fillRect(left, 17, Math.max(4, x(ended) - left), foot - 17);
     const wide = pen.measureText(length[language]).width, at = Math.min(Math.max(0, left - wide / 2), width - wide);
     if (at >= free) { pen.fillText(length[language], at, 12); free = at + wide + 8; }
