@@ -371,7 +371,10 @@ def scale(site: Site, options: argparse.Namespace) -> int:
     eventually(ready)
     time.sleep(60)
     process = watcher.process
-    used = [f"cut -d' ' -f14,15 /proc/{process}/stat", f"grep -E 'VmRSS|VmHWM|RssAnon' /proc/{process}/status"]
+    used = [
+        f"cut -d' ' -f14,15 /proc/{process}/stat",
+        f"grep -E 'VmRSS|VmHWM|RssAnon' /proc/{process}/status",
+    ]
     before, began = sum(map(int, watcher.exec(used[0]).split())), time.time()
     time.sleep(options.minutes * 60)
     ticks = sum(map(int, watcher.exec(used[0]).split())) - before
