@@ -57,6 +57,5 @@ def history(
     ]
     text = wrapped_lines("\n".join(lines))
     events = [*map(texts.as_json, incidents), *(event.as_json() | {"kind": "log"} for event in logged)]
-    show(
-        {"events": sorted(events, key=lambda event: event["time"]), "missing": missing}, json, lambda _: text
-    )
+    events.sort(key=lambda event: event["time"])
+    show({"events": events, "missing": missing}, json, lambda _: text)
