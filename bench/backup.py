@@ -75,9 +75,12 @@ def measure_script(site: Site, what: str, *words: str) -> None:
 
 
 def timed(what: str, work: Any) -> None:
-    begun = time.perf_counter()
+    """Prints the duration, and the CPU time of the command with its temporary servers."""
+    begun, before = time.perf_counter(), os.times()
     work()
-    print(f"| {what} | {time.perf_counter() - begun:.1f} s | | | | | {os.getloadavg()[0]:.0f} |", flush=True)
+    seconds, after = time.perf_counter() - begun, os.times()
+    used = after.children_user + after.children_system - before.children_user - before.children_system
+    print(f"| {what} | {seconds:.1f} s | | | {used:.1f} s | | {os.getloadavg()[0]:.0f} |", flush=True)
 
 
 def main() -> None:
@@ -120,7 +123,8 @@ def main() -> None:
             alone.apply()
             timed("restore into one empty server", lambda: alone.run("restore", id_, "--yes").ok())
         finally:
-            alone.run("destroy", "--yes", "--delete-data")
+            for site in (alone, cluster):
+                site.run("destroy", "--yes", "--delete-data")
             store.stop()
 
 

@@ -162,7 +162,7 @@ class _Copier:
         """Writes keys with RESTORE. Returns the keys that must be written with other commands."""
         if not infos:
             return []
-        dumps = await node.client.pipeline([("DUMP", h.key) for h in infos])
+        dumps = await node.client.pipeline([(b"DUMP", h.key) for h in infos])
         payloads = [(h, d) for h, d in zip(infos, dumps, strict=True) if isinstance(d, bytes)]
         refused = [h for h, d in zip(infos, dumps, strict=True) if isinstance(d, ReplyError)]
         self.copied.gone += dumps.count(None)
@@ -178,6 +178,8 @@ class _Copier:
                 existing.append(payload)
             else:
                 refused.append(self._not_restored(payload[0], answer))
+        if not existing:
+            return refused
         same = await differences(node, self.target, [h for h, _ in existing], self.features)
         self.copied.same += same.count("")
         self.copied.gone += same.count("gone")

@@ -29,7 +29,7 @@ PIECE, STRING_PIECE = 512, 1 << 20
 _NEVER = -1
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)  # one for each key; a frozen class is slower to create
 class KeyInfo:
     """A key's metadata. ``expires``: milliseconds since 1970, or -1 for never."""
 

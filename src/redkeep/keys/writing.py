@@ -16,8 +16,9 @@ _MARK = b":redkeep-copy:"
 
 
 def restore_command(head: KeyInfo, payload: bytes, *more: str) -> tuple[Any, ...]:
-    expiry = ("ABSTTL",) if head.expires >= 0 else ()
-    return ("RESTORE", head.key, max(0, head.expires), payload, *expiry, *more)
+    if head.expires < 0:
+        return (b"RESTORE", head.key, b"0", payload, *more)
+    return (b"RESTORE", head.key, head.expires, payload, b"ABSTTL", *more)
 
 
 def with_rdb_version(payload: bytes, version: int) -> bytes:
