@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
+import mmap
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from datetime import datetime, time, timedelta
+from datetime import date, datetime, time, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -100,29 +101,35 @@ def iso(second: int) -> str:
 
 def truncate_aof(path: Path, second: int) -> None:
     """Truncates an AOF after ``second``. The server writes #TS:SECONDS before the first command of each second."""
-    size, end = path.stat().st_size, 0
-    with path.open("r+b") as file:
-        while line := file.readline():
-            if line.startswith(b"#TS:") and int(line[4:]) > second:
-                break
-            if line.startswith(b"*"):
-                for _ in range(int(line[1:])):
-                    file.seek(int(file.readline()[1:] or b"0") + 2, 1)
-            if file.tell() > size:  # the last command is incomplete
-                break
-            end = file.tell()
-        file.truncate(end)
+    if path.stat().st_size:
+        with path.open("r+b") as file:
+            with mmap.mmap(file.fileno(), 0) as data:  # seeks without system calls
+                end = _end_of_second(data, second)
+            file.truncate(end)
 
 
-def parse_time(text: str, now: datetime) -> int:
+def _end_of_second(data: mmap.mmap, second: int) -> int:
+    size, end = len(data), 0
+    while (line := data.readline()).endswith(b"\n"):
+        if line.startswith(b"*"):
+            for _ in range(int(line[1:])):
+                position = int(data.readline()[1:] or b"0") + 2 + data.tell()
+                if position > size:  # the last command is incomplete
+                    return end
+                data.seek(position)
+        elif line.startswith(b"#TS:") and int(line[4:]) > second:
+            break
+        end = data.tell()
+    return end
+
+
+def parse_time(text: str, today: date) -> int:
     """Parses ``yesterday 14:03``, ``14:03:05`` or an ISO time (default zone: local). Raises ``UsageError``."""
     day, _, clock = text.strip().rpartition(" ")
     days = {"": 0, "today": 0, "yesterday": 1}
     try:
         if day in days and ":" in clock and "-" not in clock:
-            parsed = datetime.combine(
-                now.date() - timedelta(days[day]), time.fromisoformat(clock), now.tzinfo
-            )
+            parsed = datetime.combine(today - timedelta(days[day]), time.fromisoformat(clock))
         else:
             parsed = datetime.fromisoformat(text.strip())
     except ValueError:
@@ -131,6 +138,4 @@ def parse_time(text: str, now: datetime) -> int:
             where="--at",
             next='write --at "yesterday 14:03" or --at 2026-12-24T14:03:05',
         ) from None
-    if parsed.tzinfo is None:
-        parsed = parsed.astimezone()
-    return int(parsed.timestamp())
+    return int(parsed.timestamp())  # without an offset, this uses the local offset of that day

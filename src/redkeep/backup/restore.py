@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
+import re
 import shlex
 import shutil
 import time
@@ -19,14 +20,15 @@ from redkeep.backup.backups import Backup, ShardSnapshot, local_time, slots_of
 from redkeep.backup.chains import backup_at, chains, iso, truncate_aof
 from redkeep.backup.create import choose, host_for, open_for_backup, read_backups, take_now
 from redkeep.backup.hosts import call, script_path
-from redkeep.errors import RedkeepError, RefusedError
+from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.keys.comparing import compare
 from redkeep.keys.copying import copy, copy_functions, require_memory
-from redkeep.keys.engine import Binary, LoadOptions, binary_at, free_memory, run_engine
+from redkeep.keys.engine import Binary, CleanEngine, LoadOptions, binary_at, free_memory, run_engine
 from redkeep.keys.primaries import Primaries, primaries_of_file
 from redkeep.keys.scanning import map_databases
 from redkeep.model.events import Approve, Emit, Note, question
 from redkeep.model.slots import pattern_slot
+from redkeep.run.opening import open_deployment
 from redkeep.run.progress import ProgressMeter
 
 if TYPE_CHECKING:
@@ -37,6 +39,29 @@ if TYPE_CHECKING:
 _DATABASES = 1024
 #: Key in unfinished.json on the hosts; backup.sh checks for it.
 _REQUEST_KEY = "restore"
+#: Seconds until a write is certainly in the append-only file: WRITTEN in chain.sh.
+_WRITTEN_S = 3
+
+
+@dataclass(frozen=True)
+class RestoreOptions:
+    """What to restore: the backup ``id``, or the state at the Unix time ``second``; with ``match``, only those keys.
+
+    Where to: the same deployment, ``into`` another one, or the RDB file ``out``. ``prefix`` is added to each key name.
+    """
+
+    id: str
+    second: int | None
+    match: str
+    prefix: str
+    into: tuple[Spec, Path] | None
+    out: Path | None
+    server: Path | None
+
+    @property
+    def pattern(self) -> str:
+        """Matches the names that the restored keys get."""
+        return re.sub(r"[*?[\\]", r"\\\g<0>", self.prefix) + (self.match or "*")
 
 
 @dataclass(frozen=True)
@@ -57,106 +82,152 @@ class Restored:
 
 
 async def restore(
-    spec: Spec,
-    file: Path,
-    id_: str,
-    *,
-    second: int | None,
-    match: str,
-    server: Path | None,
-    approve: Approve,
-    emit: Emit,
+    spec: Spec, file: Path, options: RestoreOptions, *, approve: Approve, emit: Emit
 ) -> Restored:
-    """Replaces all keys with those of a backup, or with the state at the Unix time ``second``. Backs them up first.
-
-    With a ``match`` pattern, restores only matching keys and deletes nothing. Their current values are saved to a
-    file.
+    """Saves the current keys, then replaces all of them. With ``options.match``, deletes nothing.
 
     Nothing is deleted until the local engine, which may differ from that of the hosts, has loaded every snapshot.
     """
     started = time.monotonic()
-    binary = await binary_at(server, emit)
-    async with open_for_backup(spec, file, approve, emit) as (deployment, state):
-        available = await read_backups(deployment, state, emit)
-        if second is None:
-            chosen = choose(
-                available if id_ else [b for b in available if b.can_be_default] or available, id_
-            )
-        else:
-            chosen = backup_at(
-                chains(await call(deployment, state.desired.servers[0].host, "chains")), second
-            )
-        if chosen.doubled:
-            raise RefusedError(
-                "two nodes stored the same hash slots: one of them had been cut off, and has old values",
-                where=f"backup {chosen.id}: {', '.join(part.name for part in chosen.parts)}",
-                next="redkeep backup list, and take another one",
-            )
-        if chosen.keys is None and second is None:
-            raise RefusedError(
-                "this backup is not verified, so it may be damaged",
-                where=f"backup {chosen.id}",
-                next=f"redkeep backup verify {chosen.id}",
-            )
-        async with primaries_of_file(spec, file, approve) as target:
-            present = sum(target.databases.values())
-            count = f"the {chosen.keys:,}" if chosen.keys is not None else "those"
-            text = f"replace all {present:,} keys of {spec.name} by {count} of {local_time(chosen.time)}?"
-            detail = "The current keys are backed up first. Stop your applications until this has ended."
-            if _earlier_backup(deployment, chosen, available) is not None:
-                detail = "This restore was interrupted before. The keys that are there now are not kept."
-            if match:
-                text = f"give the keys {match} the values that they had at {local_time(chosen.time)}?"
-                detail = "Their present values are written to a file first."
-            if not await approve(question(text, detail)):
-                raise RefusedError("nothing was changed: not confirmed", next="redkeep backup list")
-            async with deployment.locked("restore"), contextlib.AsyncExitStack() as stack:
-                folders = stack.enter_context(_folders(deployment, chosen, pattern_slot(match)))
-                pace = ProgressMeter("downloading", sum(part.bytes for part in folders), emit)
-                fetched = (_fetch(deployment, state, chosen, p, f, second, pace) for p, f in folders.items())
-                await asyncio.gather(*fetched)
-                pace.end()
-                sources: dict[Path, Primaries] = {}
-                memory, left = 0, {f: sum(p.stat().st_size for p in f.rglob("*.*")) for f in folders.values()}
-                for part, folder in folders.items():
-                    async with contextlib.AsyncExitStack() as engine:
-                        source = await engine.enter_async_context(_load_snapshot(folder, binary, part, emit))
-                        await _check_databases(source, target)
-                        memory += source.memory
-                        del left[folder]
-                        # Keep the server running if memory remains for the other snapshots (up to three times their
-                        # file size), and for verifying the pre-restore backup on this machine.
-                        if free_memory() > 3 * sum(left.values()) + memory:
-                            sources[folder] = source
-                            stack.push_async_exit(engine.pop_all())
-                await target.refresh()
-                if match:
-                    kept = await _save_matching(deployment, target, binary, match, emit)
-                else:
-                    require_memory(memory, target, emptied=True)
-                    earlier_backup = _earlier_backup(deployment, chosen, available)
-                    kept = earlier_backup if earlier_backup is not None else ""
-                    if earlier_backup is None and target.databases:
-                        kept = await _back_up_current(deployment, state, emit)
-                    await deployment.unfinished.put(_REQUEST_KEY, {"id": chosen.id, "kept": kept})
-                    await _flush_all(target)
-                nodes = [node for source in sources.values() for node in source.nodes]
-                counts = [await _copy(Primaries("the backup", nodes), target, match, emit)]
-                for part, folder in folders.items():
-                    if folder not in sources:
-                        async with _load_snapshot(folder, binary, part, emit) as source:
-                            counts.append(await _copy(source, target, match, emit))
-                if not match:
-                    await deployment.unfinished.put(_REQUEST_KEY, None)
+    binary = await binary_at(options.server, emit)
+    async with contextlib.AsyncExitStack() as stack:
+        enter = stack.enter_async_context
+        origin, state = await enter(open_for_backup(spec, file, approve, emit))
+        chosen = await _choose(origin, state, options, emit)
+        deployment, arguments = origin, chosen.id
+        if options.into:
+            deployment = await enter(open_deployment(*options.into, keep=True, approve=approve))
+            arguments += " " + shlex.join(["-f", str(file), "--into", str(deployment.file)])
+        if not options.out:
+            target = await enter(primaries_of_file(deployment.spec, deployment.file, approve))
+            resumed = await _saved_earlier(deployment, arguments) is not None
+            await _confirm(deployment.spec.name, target, chosen, options, approve, resumed=resumed)
+        await enter(deployment.locked("restore"))
+        folders = stack.enter_context(_folders(deployment, chosen, pattern_slot(options.match)))
+        if options.out:
+            engine = await enter(_empty_engine(deployment, binary, emit))
+            target = await engine.primaries()
+
+        pace = ProgressMeter("downloading", sum(part.bytes for part in folders), emit)
+        await asyncio.gather(
+            *(_fetch(origin, state, chosen, p, f, options.second, pace) for p, f in folders.items())
+        )
+        pace.end()
+        sources, memory = await _load_all(stack, folders, binary, target, emit)
+
+        await target.refresh()
+        kept, replaces_all = "", not (options.match or options.out)
+        if replaces_all:
+            require_memory(memory, target, emptied=True)
+            earlier = await _saved_earlier(deployment, arguments)
+            kept = await _save_all(deployment, target, binary, emit) if earlier is None else earlier
+            await deployment.unfinished.put(_REQUEST_KEY, {"id": arguments, "kept": kept})
+            await _flush_all(target)
+        elif not options.out:
+            kept = await _save_matching(deployment, target, binary, options.pattern, emit)
+
+        nodes = [node for source in sources.values() for node in source.nodes]
+        counts = [await _copy(Primaries("the backup", nodes), target, options, emit)]
+        for part, folder in folders.items():
+            if folder not in sources:
+                async with _load_snapshot(folder, binary, part, emit) as source:
+                    counts.append(await _copy(source, target, options, emit))
         keys, different = map(sum, zip(*counts, strict=True))
-        return Restored(chosen, keys, keys, different, kept, time.monotonic() - started)
+        if replaces_all:
+            await deployment.unfinished.put(_REQUEST_KEY, None)
+        elif options.out and (keys or not options.match):
+            await engine.save(saved := engine.folder.with_suffix(".rdb"))
+            shutil.move(saved, options.out)  # may be on another file system
+    return Restored(chosen, keys, keys, different, kept, time.monotonic() - started)
 
 
-def _earlier_backup(deployment: Deployment, chosen: Backup, available: Sequence[Backup]) -> str | None:
-    """Returns the ID of the pre-restore backup of an interrupted run ("" if there were no keys), or ``None``."""
+async def _choose(deployment: Deployment, state: State, options: RestoreOptions, emit: Emit) -> Backup:
+    """Returns the backup to restore. Raises ``RefusedError`` if it is not verified."""
+    if options.second is not None:
+        return await _backup_at(deployment, state, options.second, emit)
+    available = await read_backups(deployment, state, emit)
+    defaults = [b for b in available if b.can_be_default and not options.id]
+    chosen = choose(defaults or available, options.id)
+    if chosen.doubled:
+        raise RefusedError(
+            "two nodes stored the same hash slots: one of them had been cut off, and has old values",
+            where=f"backup {chosen.id}: {', '.join(part.name for part in chosen.parts)}",
+            next="redkeep backup list, and take another one",
+        )
+    if chosen.keys is None:
+        raise RefusedError(
+            "this backup is not verified, so it may be damaged",
+            where=f"backup {chosen.id}",
+            next=f"redkeep backup verify {chosen.id}",
+        )
+    return chosen
+
+
+async def _backup_at(deployment: Deployment, state: State, second: int, emit: Emit) -> Backup:
+    """If the store does not have that second yet, the hosts upload their writes without waiting for the timer."""
+    hosts = list(dict.fromkeys(node.host for node in state.desired.servers))
+    for _ in range(2):  # after a failover, a node uploads from its second run on
+        with contextlib.suppress(UsageError):
+            return backup_at(chains(await call(deployment, hosts[0], "chains")), second)
+        emit(Note("storing the newest writes first"))
+        await asyncio.sleep(min(_WRITTEN_S, second + _WRITTEN_S - time.time()))
+        for result in await asyncio.gather(
+            *(call(deployment, h, "writes") for h in hosts), return_exceptions=True
+        ):
+            if isinstance(result, RedkeepError):
+                emit(Note(f"warning  {result.where}: {result.what}"))
+    return backup_at(chains(await call(deployment, hosts[0], "chains")), second)
+
+
+async def _confirm(
+    name: str, target: Primaries, chosen: Backup, options: RestoreOptions, approve: Approve, *, resumed: bool
+) -> None:
+    when = local_time(chosen.time)
+    count = f"the {chosen.keys:,}" if chosen.keys is not None else "those"
+    text = f"replace all {sum(target.databases.values()):,} keys of {name} by {count} of {when}?"
+    detail = "The current keys are backed up first. Stop your applications until this has ended."
+    if options.match:
+        text = f"give the keys {options.pattern} of {name} the values that {options.match} had at {when}?"
+        detail = "Their present values are written to a file first."
+    elif resumed:
+        detail = "This restore was interrupted before. The keys that are there now are not kept."
+    if not await approve(question(text, detail)):
+        raise RefusedError("nothing was changed: not confirmed", next="redkeep backup list")
+
+
+async def _saved_earlier(deployment: Deployment, arguments: str) -> str | None:
+    """Returns where an interrupted run saved the keys ("" if there were none), or ``None`` if no such copy exists."""
     request = deployment.unfinished.requests.get(_REQUEST_KEY) or {}
-    exists = request.get("kept") in ("", *(backup.id for backup in available))
-    return str(request["kept"]) if exists and request["id"] == chosen.id else None
+    if request.get("id") != arguments:
+        return None
+    copies = ["", *map(str, deployment.vault.folder.glob("replaced-*.rdb"))]
+    if deployment.spec.backup:
+        copies += [backup.id for backup in await read_backups(deployment, await deployment.look())]
+    return str(request["kept"]) if request.get("kept") in copies else None
+
+
+async def _load_all(
+    stack: contextlib.AsyncExitStack,
+    folders: dict[ShardSnapshot, Path],
+    binary: Binary,
+    target: Primaries,
+    emit: Emit,
+) -> tuple[dict[Path, Primaries], int]:
+    """Loads every snapshot once. Returns the servers that still run, and the memory of all keys in bytes."""
+    sources: dict[Path, Primaries] = {}
+    memory, left = 0, {f: sum(p.stat().st_size for p in f.rglob("*.*")) for f in folders.values()}
+    for part, folder in folders.items():
+        async with contextlib.AsyncExitStack() as engine:
+            source = await engine.enter_async_context(_load_snapshot(folder, binary, part, emit))
+            await _check_databases(source, target)
+            memory += source.memory
+            del left[folder]
+            # Keep the server running if memory remains for the other snapshots (up to three times their file size),
+            # and for verifying the pre-restore backup on this machine.
+            if free_memory() > 3 * sum(left.values()) + memory:
+                sources[folder] = source
+                stack.push_async_exit(engine.pop_all())
+    return sources, memory
 
 
 async def _check_databases(source: Primaries, target: Primaries) -> None:
@@ -193,17 +264,25 @@ def _folders(deployment: Deployment, backup: Backup, slot: int | None) -> Iterat
         shutil.rmtree(root, ignore_errors=True)
 
 
-async def _back_up_current(deployment: Deployment, state: State, emit: Emit) -> str:
-    """Backs up the current keys and returns the ID. Raises ``RefusedError`` if the backup cannot be verified."""
+async def _save_all(deployment: Deployment, target: Primaries, binary: Binary, emit: Emit) -> str:
+    """Backs up the current keys and returns the ID, or the path of a file if the deployment has no backup store.
+
+    Raises ``RefusedError`` if the backup cannot be verified.
+    """
+    if not target.databases:
+        return ""
     emit(Note("backing up the current keys first"))
-    backup = await take_now(deployment, state, "restore", emit)
+    if deployment.spec.backup is None:
+        return await _save_matching(deployment, target, binary, "*", emit)
+    backup = await take_now(deployment, await deployment.look(), "restore", emit)
+    arguments = shlex.join([backup.id, "-f", str(deployment.file)])
     if backup.verified:
-        emit(Note(f"to get them back: redkeep restore {backup.id}"))
+        emit(Note(f"to get them back: redkeep restore {arguments}"))
         return backup.id
     raise RefusedError(
         "the backup of the current keys could not be verified, so nothing was deleted",
         where=f"backup {backup.id}",
-        next=f"redkeep backup verify {backup.id}, then restore again",
+        next=f"redkeep backup verify {arguments}, then restore again",
     )
 
 
@@ -212,14 +291,20 @@ async def _save_matching(
 ) -> str:
     """Saves the matching keys to a new RDB file. Returns its path, or an empty string if no key matches."""
     path = deployment.vault.folder / f"replaced-{datetime.now(UTC):%Y%m%d-%H%M%S}.rdb"
-    folder = deployment.vault.folder / "restore/present"
-    folder.mkdir(mode=0o700)
-    async with run_engine(folder, binary, LoadOptions(databases=_DATABASES), emit) as engine:
+    async with _empty_engine(deployment, binary, emit) as engine:
         copied = await copy(target, await engine.primaries(), match=match, emit=emit)
         if not copied.written:
             return ""
         await engine.save(path)
     return str(path)
+
+
+def _empty_engine(
+    deployment: Deployment, binary: Binary, emit: Emit
+) -> contextlib.AbstractAsyncContextManager[CleanEngine]:
+    folder = deployment.vault.folder / "restore/output"
+    folder.mkdir(mode=0o700)
+    return run_engine(folder, binary, LoadOptions(databases=_DATABASES), emit)
 
 
 async def _fetch(
@@ -302,13 +387,28 @@ async def _load_snapshot(
         yield await engine.primaries()
 
 
-async def _copy(source: Primaries, target: Primaries, match: str, emit: Emit) -> tuple[int, int]:
+async def _add_prefix(source: Primaries, options: RestoreOptions) -> None:
+    """Renames the matching keys in the temporary servers. Afterwards, only these keys match ``options.pattern``."""
+    prefix = options.prefix.encode()
+    for database in source.databases:
+        await source.select(database)
+        for node in source.nodes:
+            keys, prefixed = await node.client.all([("KEYS", options.match), ("KEYS", options.pattern)])
+            await node.client.all([("UNLINK", key) for key in set(prefixed) - set(keys)])
+            keys.sort(key=len, reverse=True)  # the new name of one key may be the old name of a longer one
+            await node.client.pipeline(
+                [("RENAME", key, prefix + key) for key in keys]
+            )  # fails for expired keys
+
+
+async def _copy(source: Primaries, target: Primaries, options: RestoreOptions, emit: Emit) -> tuple[int, int]:
     """Returns how many keys were compared, and how many of them differ."""
-    libraries = {} if match else await copy_functions(source, target, replace=True)
+    libraries = {} if options.match else await copy_functions(source, target, replace=True)
     for name, refused in libraries.items():
         if refused:
             emit(Note(f"warning  the function library {name} was not restored: {refused}"))
-    pattern = match or "*"
-    await copy(source, target, match=pattern, replace=True, emit=emit)
-    compared = await compare(source, target, match=pattern, extra=False, emit=emit)
+    if options.prefix:
+        await _add_prefix(source, options)
+    await copy(source, target, match=options.pattern, replace=True, emit=emit)
+    compared = await compare(source, target, match=options.pattern, extra=False, emit=emit)
     return compared.equal + compared.different, compared.different

@@ -49,6 +49,12 @@ class Store:
         return sorted(self.bucket.rglob("*.rdb.gz.bin"))
 
 
+def flip_bit(file: Path) -> None:
+    content = bytearray(file.read_bytes())
+    content[len(content) // 2] ^= 1
+    file.write_bytes(content)
+
+
 def listens(port: int) -> bool:
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
@@ -157,12 +163,50 @@ def test_restore_after_flushall(site: Site) -> None:
         client.delete("other")
 
 
+@pytest.mark.long
+def test_keys_are_restored_beside_the_live_ones_or_into_a_file(site: Site) -> None:
+    id_ = complete_backup(site)
+    with application(site) as client:
+        client.set("key:7", "changed")
+        beside = (
+            site.run("restore", id_, "--keys", "key:7*", "--prefix", "[old]", "--yes", "--json").ok().json
+        )
+        assert (beside["compared"], client.get("[old]key:7")) == (11, b"plain text 7")
+        assert client.delete(*(f"[old]key:{i}" for i in range(KEYS))) == 11
+        site.run("restore", id_, "--keys", "key:7*", "--out", "some.rdb").ok()
+        site.run("restore", id_, "--out", "some.rdb").error(2, "the file exists")
+        assert client.get("key:7") == b"changed"
+        site.run("rescue", "redis", "some.rdb", "--into", "redkeep.yaml", "--replace").ok()
+        assert client.get("key:7") == b"plain text 7"
+
+
+@pytest.mark.long
+def test_restore_into_a_deployment_of_another_name_and_mode(site: Site, store: Store) -> None:
+    other = Site(site.run.folder / "other", "standalone", 1, engine=available()[-1])
+    other.run.folder.mkdir()
+    other.run.environment = site.run.environment  # local deployments are below HOME
+    other.write()
+    command = ("restore", complete_backup(site), "--into", "other/redkeep.yaml", "--yes", "--json")
+    try:
+        other.apply()
+        with application(other) as client:
+            client.set("own", "before")
+            kept = site.run(*command).ok().json["kept"]
+            assert (client.dbsize(), client.get("key:7"), client.get("own")) == (KEYS, b"plain text 7", None)
+            site.run("rescue", "redis", kept, "--into", "other/redkeep.yaml").ok()
+            assert client.get("own") == b"before"
+            with_backups(other, store)  # now its keys are saved in its own store
+            other.apply()
+            kept = site.run(*command).ok().json["kept"]
+            (backup,) = other.run("backup", "list", "--json").ok().json["backups"]
+            assert (backup["id"], backup["keys"], client.dbsize()) == (kept, KEYS + 1, KEYS)
+    finally:
+        other.destroy()
+
+
 def test_backup_with_a_flipped_bit_is_not_verified(site: Site, store: Store) -> None:
     taken = site.run("backup", "now", "--json").ok().json
-    damaged = next(file for file in store.snapshots if taken["id"] in str(file))
-    content = bytearray(damaged.read_bytes())
-    content[len(content) // 2] ^= 1
-    damaged.write_bytes(content)
+    flip_bit(next(file for file in store.snapshots if taken["id"] in str(file)))
     site.run("backup", "verify").error(1, taken["id"], "damaged in the store")
     newest = site.run("backup", "list", "--json").ok().json["backups"][0]
     assert (newest["id"], newest["verified"], newest["keys"]) == (taken["id"], False, None)

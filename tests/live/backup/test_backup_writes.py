@@ -154,9 +154,7 @@ def test_any_second_can_be_restored_after_flushall(site: Site) -> None:
             upload_writes(site)
         time.sleep(2)
     time.sleep(1)
-    flush(site)
-    time.sleep(4)
-    upload_writes(site)
+    flush(site)  # the store does not have the last writes yet
     first, last = int(writes.log[50][1]) + 1, int(writes.log[-1][1])
     for second in (last, *random.sample(range(first, last), 2)):
         restored = site.run("restore", "--at", at(second), "--yes", "--json").ok().json

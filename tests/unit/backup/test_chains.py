@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from datetime import UTC, datetime
+import time
+from datetime import UTC, date, datetime
 from pathlib import Path
 
 import pytest
@@ -74,13 +75,20 @@ def test_commands_are_cut_at_a_second_and_not_in_a_value(tmp_path: Path) -> None
         assert file.read_bytes() == whole[:length]
 
 
-def test_time_formats() -> None:
-    now = datetime(2026, 12, 24, 9, 30, tzinfo=UTC)
-    for text, expected in {
-        "yesterday 14:03": datetime(2026, 12, 23, 14, 3, tzinfo=UTC),
-        "09:03:05": datetime(2026, 12, 24, 9, 3, 5, tzinfo=UTC),
-        "2026-12-20T14:03:05+08:00": datetime(2026, 12, 20, 6, 3, 5, tzinfo=UTC),
-    }.items():
-        assert parse_time(text, now) == expected.timestamp()
+def test_times_use_the_utc_offset_of_their_own_day() -> None:
+    today = date(2026, 10, 25)  # summer time ended this morning
+    try:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
+            time.tzset()
+            for text, expected in {
+                "yesterday 14:03": "2026-10-24T14:03+02:00",
+                "09:03:05": "2026-10-25T09:03:05+01:00",
+                "09:03:05+08:00": "2026-10-25T01:03:05Z",
+                "2026-10-20T14:03:05+08:00": "2026-10-20T06:03:05Z",
+            }.items():
+                assert parse_time(text, today) == datetime.fromisoformat(expected).timestamp()
+    finally:
+        time.tzset()
     with pytest.raises(UsageError):
-        parse_time("tomorrow", now)
+        parse_time("tomorrow", today)

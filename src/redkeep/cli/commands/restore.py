@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from datetime import datetime
-from os.path import relpath
+import os
+from datetime import date
 from pathlib import Path
 from shlex import quote
 
@@ -34,6 +34,18 @@ def restore(
         help="Restore only keys that match this pattern: 'cart:*'. Other keys stay as they are.",
         show_default=False,
     ),
+    prefix: str = typer.Option(
+        "",
+        "--prefix",
+        help="With --keys: add this to the start of each key name, so that the live keys stay.",
+        show_default=False,
+    ),
+    into: Path | None = typer.Option(
+        None, "--into", metavar="FILE", help="Restore into the deployment of this other deployment file."
+    ),
+    output: Path | None = typer.Option(
+        None, "--out", metavar="FILE", help="Write the keys to this new RDB file, and change no deployment."
+    ),
     server: Path | None = typer.Option(
         None, "--server", help="Local server program that loads the backup. Default: the bundled Valkey."
     ),
@@ -51,17 +63,25 @@ def restore(
     spec = load_spec(file)
     from redkeep.backup.backups import local_time
     from redkeep.backup.chains import parse_time
+    from redkeep.backup.restore import RestoreOptions
     from redkeep.backup.restore import restore as use_case
 
     if at and backup_id:
         raise UsageError("an ID and --at cannot be combined", where=backup_id, next="leave one of them out")
-    second = parse_time(at, datetime.now().astimezone()) if at else None
-    result = run(
-        lambda approve, emit: use_case(
-            spec, file, backup_id, second=second, match=keys, server=server, approve=approve, emit=emit
-        ),
-        yes=yes,
-    )
+    if into and output:
+        raise UsageError(
+            "--into and --out cannot be combined", where=str(output), next="leave one of them out"
+        )
+    if prefix and not keys:
+        raise UsageError("--prefix needs --keys", where=prefix, next="add --keys '*' for all keys")
+    if output and (output.exists() or not os.access(output.parent, os.W_OK)):
+        raise UsageError(
+            "the file exists, or its folder is not writable", where=str(output), next="name another file"
+        )
+    second = parse_time(at, date.today()) if at else None
+    other = (load_spec(into), into) if into else None
+    options = RestoreOptions(backup_id, second, keys, prefix, other, output, server)
+    result = run(lambda approve, emit: use_case(spec, file, options, approve=approve, emit=emit), yes=yes)
     missing = bool(keys) and not result.keys
     if json:
         out_json(result.as_json())
@@ -75,11 +95,12 @@ def restore(
         out(
             f"Restored {result.keys:,} keys of {local_time(result.backup.time)}, all equal, in {result.seconds:.0f} s"
         )
+    if output:
+        out(f"To load them: redkeep rescue redis {quote(str(output))} --into {quote(str(file))}")
     if result.kept:
-        undo = (
-            f"rescue redis {quote(relpath(result.kept))} --into {quote(str(file))} --replace"
-            if keys
-            else f"restore {result.kept}"
-        )
+        changed = quote(str(into or file))
+        undo = f"restore {result.kept} -f {changed}"
+        if result.kept.endswith(".rdb"):
+            undo = f"rescue redis {quote(os.path.relpath(result.kept))} --into {changed} --replace"
         out(f"To get the keys back that were there before: redkeep {undo}")
     return 1 if result.different else 0
