@@ -155,10 +155,11 @@ def test_restore_to_a_time_is_correct_after_the_clock_was_ahead(
         put(2)
         lab.set_clock("a11", 0)
         unknown = put(3)
-        assert "was ahead" in lab.exec("a11", "journalctl -u redkeep-shop-backup-writes").stdout
+        assert "was ahead" in evidence(site, "backup-unproven")
         site.run("restart", "--yes").ok()
         put(4)  # a second chain begins
         right_again = put(5)
+        assert not evidence(site, "backup-unproven")
         site.run("restore", "--at", unknown, "--yes").error(2, "do not have all writes")
         assert (restored(right), restored(right_again)) == ("1", "5")
 

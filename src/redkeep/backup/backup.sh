@@ -29,8 +29,13 @@ BASE=$(cd "${BASH_SOURCE[0]%/*}/.." && pwd)
 : "${RCLONE_CONFIG_BACKUP_PASSWORD:=$(printf '%s' "$BACKUP_KEY" | "$RCLONE" obscure -)}"
 export RCLONE_CONFIG_BACKUP_PASSWORD
 unset BACKUP_KEY
-renice -n 15 -p $$ >/dev/null 2>&1
-ionice -c 3 -p $$ 2>/dev/null
+case ${1-} in
+    list | fetch | chains | appended) ;; # a restore waits for these
+    *)
+        renice -n 15 -p $$ >/dev/null 2>&1
+        ionice -c 3 -p $$ 2>/dev/null
+        ;;
+esac
 
 TEMP=$(mktemp -d) || exit
 SERVER_PID=
@@ -42,12 +47,18 @@ fail() {
     exit 1
 }
 
+# report MESSAGE: fails. In a scheduled run, also records the message for redkeep check (run/backuptimes.py).
+report() {
+    [ -z "${SCHEDULED-}" ] || echo "$*" >"$BASE/backup/problem-$SCHEDULED"
+    fail "$@"
+}
+
 # Each retry waits longer: 2 tries take seconds, 10 take minutes.
 TRIES=5
 store() { "$RCLONE" --config /dev/null --log-level ERROR --retries 1 --low-level-retries $TRIES "$@" 2>"$TEMP/store.log"; }
 # The last line of rclone's log, without its timestamp and error prefix.
 store_error() { sed -n '$s/^[0-9/]* [0-9:]* *\(ERROR : \)\{0,1\}\(.*request send failed, \)\{0,1\}//p' "$TEMP/store.log"; }
-store_failed() { fail "the backup store: $(store_error)"; }
+store_failed() { report "the backup store: $(store_error)"; }
 
 as_service() {
     [ "$EUID" != 0 ] || [ -z "$SERVICE_USER" ] ||
@@ -196,7 +207,7 @@ prove() {
                 [ "$free" -gt $((used * 5 / 4)) ] || {
                     kill -9 $SERVER_PID
                     kill $reader
-                    fail "loading $id/$name takes $used MB of memory, and this host has $free MB free"
+                    report "loading $id/$name takes $used MB of memory, and this host has $free MB free"
                 }
                 ;;
             *'keys loaded: '*)
@@ -221,9 +232,9 @@ prove() {
     elif grep -q 'failed to authenticate decrypted block' "$TEMP/store.log"; then
         disprove "$id" "$name" "it is damaged in the store: $(store_error)"
     else
-        fail "$id/$name could not be read: $(store_error)"
+        report "$id/$name could not be read: $(store_error)"
     fi
-    [ -n "$keys" ] && [ "$unread" -le 40 ] || fail "a clean server does not load $id/$name: ${last:-it was ended early}"
+    [ -n "$keys" ] && [ "$unread" -le 40 ] || report "a clean server does not load $id/$name: ${last:-it was ended early}"
     proof "$id" "$name" $((keys + expired)) || store_failed
     cat "$TEMP/proof"
 }
@@ -234,10 +245,11 @@ proof() {
     store rcat "backup:$1/$2.proof.json" <"$TEMP/proof"
 }
 
-# Revokes an earlier proof, and fails.
+# Revokes an earlier proof, and fails with status 3.
 disprove() {
     proof "$1" "$2" null
-    fail "$1/$2: $3"
+    (SCHEDULED=due report "$1/$2: $3")
+    exit 3
 }
 
 # ---------------------------------------------------------------- scheduled backups
@@ -293,14 +305,18 @@ chosen_of_shard() {
 }
 
 # All hosts derive the same backup ID from the time. Failures are retried at the next tick of the timer.
+# backup/done-PORT has the ID of the last finished backup, "unverified", or "damaged ID".
 due() {
-    local now id node port status failed=0
+    local now id node port status last result taken failed=0 worked=0
+    export SCHEDULED=due
     now=$(date +%s)
     id=$(date -u -d "@$((now - now % EVERY))" +%Y%m%d-%H%M%S)
     for node in "$BASE"/[0-9]*; do
         port=${node##*/}
         "$SELF" prove_chain "$port" || failed=1
-        [ "$(cat "$BASE/backup/done-$port" 2>/dev/null)" != "$id" ] || continue
+        last=$(cat "$BASE/backup/done-$port" 2>/dev/null)
+        [ "$last" != "$id" ] || continue
+        worked=1 result=$id taken=0
         "$SELF" chosen "$node"
         status=$?
         [ $status != 2 ] || { failed=1 && continue; }
@@ -308,15 +324,25 @@ due() {
             # A new node must not add to a complete backup: it is the last backup of hosts that were lost.
             "$SELF" list >"$TEMP/all" || { failed=1 && continue; }
             if [ -e "$BASE/backup/done-$port" ] || ! whole "$TEMP/all" | grep -qx "$id"; then
-                # Never overwrite a snapshot that has a receipt: lost hosts may have had the same names.
-                grep -q "\"id\": \"$id\", \"name\": \"$HOST-$port\", \"kind\"\|{\"unreadable\": \"$id/" "$TEMP/all" ||
+                # Lost hosts may have had the same names. So a node overwrites only its own damaged snapshot.
+                if [ "$last" = "damaged $id" ] ||
+                    ! grep -q "\"id\": \"$id\", \"name\": \"$HOST-$port\", \"kind\"\|{\"unreadable\": \"$id/" "$TEMP/all"; then
                     "$SELF" take "$id" "$node" timer || { failed=1 && continue; }
-                "$SELF" prove "$id" "$HOST-$port" || failed=1
+                    taken=1
+                fi
+                "$SELF" prove "$id" "$HOST-$port"
+                case $?,$taken in
+                    0,*) ;;
+                    3,1) failed=1 result="damaged $id" ;;
+                    3,0) failed=1 ;;
+                    *) failed=1 result=unverified ;;
+                esac
             fi
             prune
         fi
-        echo "$id" >"$BASE/backup/done-$port"
+        echo "$result" >"$BASE/backup/done-$port"
     done
+    [ $worked,$failed != 1,0 ] || rm -f "$BASE/backup/problem-due"
     return $failed
 }
 

@@ -13,14 +13,17 @@
 WRITTEN=3
 DAY=86400
 
-# Run by the timer. backup/writes records the time of the last success, and that of the oldest unverified writes.
+# Run by the timer, and by restore.py. backup/writes records the time of the last success, and that of the oldest
+# unverified writes.
 writes() {
     local node failed=0 now
+    export SCHEDULED=writes
     now=$(date +%s)
-    [ "$WRITES" = yes ] || { rm -f "$BASE/backup/writes" && return; }
+    [ "$WRITES" = yes ] || { rm -f "$BASE"/backup/{writes,problem-writes} && return; }
     for node in "$BASE"/[0-9]*; do "$SELF" ship "$node" || failed=1; done
-    [ $failed != 0 ] || echo "$now $(cat "$BASE"/backup/chain-*/unproved 2>/dev/null | sort -n | head -n 1)" >"$BASE/backup/writes"
-    return $failed
+    [ $failed = 0 ] || return 1
+    echo "$now $(cat "$BASE"/backup/chain-*/unproved 2>/dev/null | sort -n | head -n 1)" >"$BASE/backup/writes"
+    rm -f "$BASE/backup/problem-writes"
 }
 
 # ship NODE_FOLDER: uploads new writes once the node has been chosen twice in a row; otherwise a replica's restart
@@ -33,7 +36,7 @@ ship() {
     folder=$BASE/backup/chain-$PORT
     mkdir -p "$folder"
     exec {lock}>"$folder/lock"
-    flock -n "$lock" || fail "the writes of $HOST:$PORT are being stored already"
+    flock -w 50 "$lock" || fail "the writes of $HOST:$PORT are being stored already"
     now=$(date +%s)
     info=$(ask "127.0.0.1,$PORT" INFO)
     ahead=$(clock_ahead "$folder" "$now" "$(field run_id "$info")") || exit
@@ -76,14 +79,14 @@ ship() {
     # After a restart, the server appends to a file that still has future timestamps.
     [ -z "$ahead" ] || [ "$ahead" -gt "$now" ] || [ "$(base_time "$data/$base")" -ge "$ahead" ] || {
         ask "127.0.0.1,$PORT" BGREWRITEAOF >/dev/null
-        fail "the clock of $HOST was ahead; $HOST:$PORT writes a new base first"
+        report "the clock of $HOST was ahead; $HOST:$PORT writes a new base first"
     }
     hold "$data" "$folder" "$manifest"
     since=$(printf '%s\n' "$(base_time "$folder/$base")" "$(stat -c %Y "$folder/slots")" "$ahead" | sort -n | tail -n 1)
     begin_chain "$folder" "$base" "$since" "$slots" "$(field run_id "$info")"
     send "$folder" $((now - WRITTEN))
     [ "${ahead:-0}" -le "$now" ] ||
-        fail "the clock of $HOST was ahead; $HOST:$PORT writes wrong timestamps until $(date -d "@$ahead" '+%F %T%:z'), or a restart"
+        report "the clock of $HOST was ahead; $HOST:$PORT writes wrong timestamps until $(date -d "@$ahead" '+%F %T%:z'), or a restart"
 }
 
 # synchronized FOLDER INFO NOW: whether this is a primary that sent a replica all keys in the last ten minutes.
@@ -219,10 +222,10 @@ prove_chain() {
     touch "$ended/tried"
     id=$(<"$ended/id")
     cmp -s <(store cat "backup:chains/$name/$id/base.rdb.gz" | gzip -dc) "$ended"/chain/appendonlydir/*.rdb ||
-        fail "the base of chain $name/$id is not in the store as the server wrote it: $(store_error)"
+        report "the base of chain $name/$id is not in the store as the server wrote it: $(store_error)"
     cmp -s -n "$(cat "$ended"/chain/appendonlydir/*.aof | wc -c)" \
         <(appended "$name/$id") <(cd "$ended/chain/appendonlydir" && cat $(commands_of .)) ||
-        fail "the commands of chain $name/$id are not in the store as the server wrote them"
+        report "the commands of chain $name/$id are not in the store as the server wrote them"
     next=$(base_time "$ended"/next/appendonlydir/*.rdb)
     digest_of "$ended/chain" && set -- "$1" "$DIGEST" && digest_of "$ended/next" || exit 1
     rm -rf "$ended"

@@ -21,6 +21,7 @@ from tests.live.backup.test_backup import (
     Store,
     application,
     base,
+    flip_bit,
     run_backup_script,
     scheduled_backup,
     with_backups,
@@ -38,13 +39,14 @@ class FaultyStore(Store):
     """A store behind a proxy that injects faults.
 
     ``at_megabyte`` is called when a connection has sent 1 MB; then the connection is closed. With ``keeps``, the
-    store refuses to delete, as if the credentials lacked that permission.
+    store refuses to delete, as if the credentials lacked that permission. With ``damages``, it flips a bit of the
+    newest snapshot when a receipt arrives.
     """
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
         self.at_megabyte: Callable[[], object] | None = None
-        self.keeps = False
+        self.keeps = self.damages = False
         self.port = free_port()
         self._listener = socket.create_server(("127.0.0.1", self.port))
         threading.Thread(target=self._accept, daemon=True).start()
@@ -70,6 +72,8 @@ class FaultyStore(Store):
                     b"HTTP/1.1 403 Forbidden\r\nContent-Length: %d\r\n\r\n" % len(_REFUSED) + _REFUSED
                 )
                 return
+            if self.damages and re.match(rb"PUT \S*\d\.json", data):
+                flip_bit(max(self.snapshots, key=lambda p: p.stat().st_mtime))
             server.sendall(data)
             sent += len(data)
             if self.at_megabyte and sent > 1 << 20:
@@ -134,6 +138,7 @@ def site(tmp_path_factory: pytest.TempPathFactory, store: FaultyStore) -> Iterat
     try:
         site.apply()
         upload_writes(site)  # writes are stored from the second run on
+        run_backup_script(site, "due")
         yield site
     finally:
         site.destroy()
@@ -159,6 +164,12 @@ def assert_fails(site: Site, *words: str) -> None:
     assert done.returncode, done.stdout
     for word in words:
         assert word in done.stderr
+
+
+def findings(site: Site) -> str:
+    """What ``redkeep check`` reports about backups."""
+    found = site.run("check", "--json").json["findings"]
+    return "".join(f["evidence"] for f in found if f["rule"].startswith("backup-"))
 
 
 def pieces(store: Store, site: Site) -> list[Path]:
@@ -195,6 +206,7 @@ def test_the_next_run_stores_what_could_not_be_stored(
     with fault(site, store):
         assert_fails(site, "the backup store")
         assert "the backup store" in run_backup_script(site, "due").stderr
+        assert "the backup store" in findings(site)
     assert not [
         b for b in site.run("backup", "list", "--json").json["backups"] if b["id"].endswith("-000000")
     ]
@@ -203,6 +215,7 @@ def test_the_next_run_stores_what_could_not_be_stored(
         client.delete("large")
     second = put(site, a=2)
     upload_writes(site)
+    assert not findings(site)
     assert (restored(site, second), restored(site, first)) == ({"a": 2}, {"a": 1})
 
 
@@ -212,6 +225,8 @@ def test_host_crash_during_upload_leaves_no_gap(site: Site, store: FaultyStore, 
     forget_snapshot(site, store)
     with application(site) as client:
         client.set("large", os.urandom(4 << 20))
+    record = {"writes": "writes", "due": "proved"}[command]
+    (base(site) / "backup" / record).write_text("1000000000")  # the last success was long ago
     died = threading.Event()
     store.at_megabyte = died.set
     sending = subprocess.Popen([str(base(site) / "bin/backup"), command], start_new_session=True)
@@ -219,12 +234,26 @@ def test_host_crash_during_upload_leaves_no_gap(site: Site, store: FaultyStore, 
     os.killpg(sending.pid, signal.SIGKILL)
     sending.wait()
     store.at_megabyte = None
+    assert "days" in findings(site)
     whole_snapshot(site)
     with application(site) as client:
         client.delete("large")
     second = put(site, a=3)
     upload_writes(site)
+    assert not findings(site)
     assert restored(site, second)["a"] == 3
+
+
+@pytest.mark.long
+def test_the_next_run_replaces_a_snapshot_that_the_store_damaged(site: Site, store: FaultyStore) -> None:
+    forget_snapshot(site, store)
+    store.damages = True
+    assert run_backup_script(site, "due").returncode
+    store.damages = False
+    assert not scheduled_backup(site)["verified"]
+    assert "damaged in the store" in findings(site)
+    whole_snapshot(site)
+    assert not findings(site)
 
 
 def test_backups_continue_if_the_store_refuses_to_delete(site: Site, store: FaultyStore) -> None:
@@ -247,10 +276,7 @@ def test_nothing_after_a_flipped_bit_is_restored(site: Site, store: Store) -> No
     upload_writes(site)
     bad = put(site, b=2)
     upload_writes(site)
-    damaged = pieces(store, site)[-1]
-    content = bytearray(damaged.read_bytes())
-    content[len(content) // 2] ^= 1
-    damaged.write_bytes(content)
+    flip_bit(pieces(store, site)[-1])
     site.run("restore", "--at", at(bad), "--yes").error(1, "is damaged", "redkeep restore --at")
     assert keys(site)["b"] == 2
     assert restored(site, good)["b"] == 1

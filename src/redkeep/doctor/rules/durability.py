@@ -298,7 +298,10 @@ def backup_overdue(checkup: Checkup) -> Iterator[Issue]:
 @rule("backup-unproven", "warning")
 def backup_unproven(checkup: Checkup) -> Iterator[Issue]:
     since = checkup.backup.unproved if checkup.backup else None
-    if since is not None and (age := checkup.time.timestamp() - since) > _MAX_UNVERIFIED_S:
+    if checkup.backup and checkup.backup.problem:
+        evidence = f"the last backup failed on {checkup.backup.problem}"
+        yield Issue("deployment", evidence, f"see the log on that host: journalctl -u '{_unit(checkup)}*'")
+    elif since is not None and (age := checkup.time.timestamp() - since) > _MAX_UNVERIFIED_S:
         evidence = f"the writes stored in the last {duration(age)} were never verified by loading them"
         yield Issue("deployment", evidence, f"see the log on the hosts: journalctl -u {_unit(checkup)}")
 
