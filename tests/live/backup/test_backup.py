@@ -98,7 +98,7 @@ def scheduled_backup(site: Site) -> dict[str, Any]:
 def complete_backup(site: Site) -> str:
     """The ID of a backup of all keys."""
     found = site.run("backup", "list", "--json").ok().json["backups"]
-    known = next((b["id"] for b in found if b["keys"]), "")
+    known = next((b["id"] for b in found if b["keys"] == KEYS), "")
     return str(known or site.run("backup", "now", "--json").ok().json["id"])
 
 
