@@ -248,7 +248,7 @@ def test_host_crash_during_upload_leaves_no_gap(site: Site, store: FaultyStore, 
 def test_the_next_run_replaces_a_snapshot_that_the_store_damaged(site: Site, store: FaultyStore) -> None:
     forget_snapshot(site, store)
     store.damages = True
-    assert run_backup_script(site, "due").returncode
+    assert "damaged in the store" in run_backup_script(site, "due").stderr
     store.damages = False
     assert not scheduled_backup(site)["verified"]
     assert "damaged in the store" in findings(site)
