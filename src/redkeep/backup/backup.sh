@@ -347,7 +347,8 @@ due() {
 }
 
 # Keeps the newest verified backup of each of the last KEEP hours, days and weeks that have one. Manual and
-# pre-restore backups are kept for a week. Unverified backups are deleted after a day, if a newer one is verified.
+# pre-restore backups are kept for a week. Unverified backups are deleted after a day, if a newer one is verified
+# and their interval has ended: until then, the hosts may still repair them.
 prune() {
     local id time age keep last unit format count now proved
     now=$(date +%s)
@@ -378,7 +379,7 @@ prune() {
         time=$(date -u -d "$(moment "$id")" +%s)
         age=$((now - time))
         [[ $'\n'$keep$'\n' != *$'\n'$id$'\n'* ]] || continue
-        [[ $'\n'$proved$'\n' = *$'\n'$id$'\n'* ]] || [ "$age" -gt 86400 ] || continue
+        [[ $'\n'$proved$'\n' = *$'\n'$id$'\n'* ]] || [ "$age" -gt $((EVERY > DAY ? EVERY : DAY)) ] || continue
         [ $((time % EVERY)) = 0 ] || [ "$age" -gt $((7 * 86400)) ] || continue
         [[ $id < ${proved%%$'\n'*} ]] || continue
         ! grep -qF "{\"unreadable\": \"$id/" "$TEMP/all" || continue # may be encrypted with an earlier key
