@@ -83,6 +83,17 @@ def backup_at(available: Sequence[Chain], second: int) -> Backup:
     return Backup(f"--at {iso(second)}", tuple(parts))
 
 
+def end_of_writes(available: Sequence[Chain], after: int) -> int | None:
+    """Returns the last second before the first gap that follows ``after``, or ``None`` without later writes.
+
+    The newest second would be wrong after the loss of all hosts: it belongs to the new, empty servers.
+    """
+    last = after
+    while covering := _covering(available, last + 1):
+        last = min(chain.until for chain in covering)
+    return last if last > after else None
+
+
 def _covering(available: Sequence[Chain], second: int) -> list[Chain]:
     """Returns for each hash slot the newest chain that covers ``second``; an empty list if any slot has none."""
     chosen: list[Chain] = []

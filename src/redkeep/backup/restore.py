@@ -17,13 +17,21 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from redkeep.backup.backups import Backup, ShardSnapshot, local_time, slots_of
-from redkeep.backup.chains import backup_at, chains, iso, truncate_aof
+from redkeep.backup.chains import backup_at, chains, end_of_writes, iso, truncate_aof
 from redkeep.backup.create import choose, host_for, open_for_backup, read_backups, take_now
 from redkeep.backup.hosts import call, script_path
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.keys.comparing import compare
 from redkeep.keys.copying import copy, copy_functions, require_memory
-from redkeep.keys.engine import Binary, CleanEngine, LoadOptions, binary_at, free_memory, run_engine
+from redkeep.keys.engine import (
+    Binary,
+    CleanEngine,
+    LoadOptions,
+    ReadingFailed,
+    binary_at,
+    free_memory,
+    run_engine,
+)
 from redkeep.keys.primaries import Primaries, primaries_of_file
 from redkeep.keys.scanning import map_databases
 from redkeep.model.events import Approve, Emit, Note, question
@@ -74,6 +82,8 @@ class Restored:
     different: int
     kept: str
     seconds: float
+    #: The program that wrote the RDB files, unless it is the bundled Valkey.
+    server: Path | None
 
     def as_json(self) -> dict[str, Any]:
         counts = {"keys": self.keys, "compared": self.compared, "different": self.different}
@@ -89,7 +99,6 @@ async def restore(
     Nothing is deleted until the local engine, which may differ from that of the hosts, has loaded every snapshot.
     """
     started = time.monotonic()
-    binary = await binary_at(options.server, emit)
     async with contextlib.AsyncExitStack() as stack:
         enter = stack.enter_async_context
         origin, state = await enter(open_for_backup(spec, file, approve, emit))
@@ -104,15 +113,17 @@ async def restore(
             await _confirm(deployment.spec.name, target, chosen, options, approve, resumed=resumed)
         await enter(deployment.locked("restore"))
         folders = stack.enter_context(_folders(deployment, chosen, pattern_slot(options.match)))
-        if options.out:
-            engine = await enter(_empty_engine(deployment, binary, emit))
-            target = await engine.primaries()
 
         pace = ProgressMeter("downloading", sum(part.bytes for part in folders), emit)
         await asyncio.gather(
             *(_fetch(origin, state, chosen, p, f, options.second, pace) for p, f in folders.items())
         )
         pace.end()
+        needs_redis = any(map(_needs_redis, folders.values()))
+        binary = await binary_at(options.server, emit, "redis" if needs_redis else "valkey")
+        if options.out:
+            engine = await enter(_empty_engine(deployment, binary, emit))
+            target = await engine.primaries()
         sources, memory = await _load_all(stack, folders, binary, target, emit)
 
         await target.refresh()
@@ -138,7 +149,14 @@ async def restore(
         elif options.out and (keys or not options.match):
             await engine.save(saved := engine.folder.with_suffix(".rdb"))
             shutil.move(saved, options.out)  # may be on another file system
-    return Restored(chosen, keys, keys, different, kept, time.monotonic() - started)
+    server = binary.path if needs_redis or options.server else None
+    return Restored(chosen, keys, keys, different, kept, time.monotonic() - started, server)
+
+
+def _needs_redis(folder: Path) -> bool:
+    """Whether the snapshot is from Redis 7.4 or later (RDB version 12), which Valkey cannot load."""
+    with next(folder.rglob("*.rdb")).open("rb") as file:
+        return b"REDIS0012" <= file.read(9) <= b"REDIS9999"
 
 
 async def _choose(deployment: Deployment, state: State, options: RestoreOptions, emit: Emit) -> Backup:
@@ -160,6 +178,11 @@ async def _choose(deployment: Deployment, state: State, options: RestoreOptions,
             where=f"backup {chosen.id}",
             next=f"redkeep backup verify {chosen.id}",
         )
+    if not options.id:
+        with contextlib.suppress(RedkeepError):  # a snapshot can be restored without the stored writes
+            stored = chains(await call(deployment, host_for(state, chosen.parts[0]), "chains"))
+            if last := end_of_writes(stored, int(datetime.fromisoformat(chosen.time).timestamp())):
+                emit(Note(f"the store has writes after this backup. To include them, add: --at {iso(last)}"))
     return chosen
 
 
@@ -260,6 +283,9 @@ def _folders(deployment: Deployment, backup: Backup, slot: int | None) -> Iterat
         for folder in folders.values():
             folder.mkdir(mode=0o700, parents=True)
         yield folders
+    except ReadingFailed as error:
+        error.where = f"backup {backup.id}"  # instead of the log, which is deleted with the folder
+        raise
     finally:
         shutil.rmtree(root, ignore_errors=True)
 

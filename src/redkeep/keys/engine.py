@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 from redkeep.errors import EngineError, EvidenceError, NodeUnreachable, RedkeepError, ReplyError
 from redkeep.keys.enginelog import error_offset, failure_reason
 from redkeep.keys.primaries import Primaries, primaries_of_client
-from redkeep.model.engine import Capability, Engine
+from redkeep.model.engine import Capability, Engine, Flavor
 from redkeep.model.events import Emit, Note, Progress
 from redkeep.run.engines import bundled
 from redkeep.wire import replies
@@ -44,10 +44,10 @@ class Binary:
     engine: Engine
 
 
-async def binary_at(path: Path | None, emit: Emit) -> Binary:
-    """Returns the binary at ``path``, or else the newest Valkey, downloaded if needed. Raises ``EngineError``."""
+async def binary_at(path: Path | None, emit: Emit, flavor: Flavor = "valkey") -> Binary:
+    """Returns the binary at ``path``, or else the newest ``flavor``, downloaded if needed. Raises ``EngineError``."""
     if path is None:
-        build = await bundled.on_this_machine(lambda text: emit(Note(text)))
+        build = await bundled.on_this_machine(lambda text: emit(Note(text)), flavor)
         return Binary(Path(build.server), build.engine)
     # Do not resolve links: the binary chooses its mode by its name (redis-check-rdb).
     path = path.expanduser().absolute()  # noqa: ASYNC240

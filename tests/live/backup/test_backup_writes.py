@@ -7,19 +7,22 @@ from __future__ import annotations
 import binascii
 import os
 import random
+import shlex
 import signal
 import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
 import pytest
 import redis
 
+from redkeep.model.engine import Engine, Version
 from tests.live.backup.test_backup import Store, run_backup_script, store, with_backups
-from tests.live.servers import available, until
+from tests.live.servers import Binary, available, downloaded, until
 from tests.live.site import Site
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
@@ -161,3 +164,36 @@ def test_any_second_can_be_restored_after_flushall(site: Site) -> None:
         found = keys(site)
         assert (restored["compared"], restored["different"]) == (len(found), 0)
         writes.check(second, found, shards_of(site))
+
+
+@pytest.mark.long
+def test_redis_8_is_restored_with_the_printed_commands(tmp_path: Path, store: Store) -> None:
+    """Valkey cannot load these snapshots."""
+    engine = Binary(downloaded("redis-8.6"), Engine("redis", Version.parse("8.6.2")))
+    site = Site(tmp_path, "standalone", 1, engine=engine)
+    with_backups(site, store)
+    try:
+        site.apply()
+        with site.client() as client:
+            client.execute_command("HSETEX", "cart", "EX", 9000, "FIELDS", 1, "item", "snapshot")
+            client.xadd("orders", {"item": 1})
+            client.xgroup_create("orders", "packers", "0")
+            client.xreadgroup("packers", "first", {"orders": ">"})
+            upload_writes(site)
+            site.run("backup", "now").ok()
+            client.execute_command("HSETEX", "cart", "EX", 9000, "FIELDS", 1, "item", "later")
+            time.sleep(5)  # the last seconds do not count as stored
+            upload_writes(site)
+
+            first = site.run("restore", "--keys", "cart", "--yes").ok()
+            assert client.hget("cart", "item") == b"snapshot"
+            site.run(*shlex.split(first.stdout.split("before: redkeep")[1])).ok()
+            assert client.hget("cart", "item") == b"later"
+
+            client.flushall()
+            site.run("restore", "--at", first.stderr.split("--at")[1].split()[0], "--yes").ok()
+            assert client.hget("cart", "item") == b"later"
+            assert client.execute_command("HTTL", "cart", "FIELDS", 1, "item")[0] > 0
+            assert client.xpending("orders", "packers")["pending"] == 1
+    finally:
+        site.destroy()

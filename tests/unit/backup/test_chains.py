@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.backup.chains import backup_at, chains, parse_time, truncate_aof
+from redkeep.backup.chains import backup_at, chains, end_of_writes, parse_time, truncate_aof
 from redkeep.errors import UsageError
 
 
@@ -34,6 +34,15 @@ def test_writes_after_a_gap_are_ignored() -> None:
     assert chains_used(text, 220) == ["20261224-100000"]
     assert chains_used(text, 221) == ["00:03:40"]
     assert chains_used(text, 99) == ["00:01:40"]
+
+
+def test_writes_of_lost_hosts_end_before_those_of_new_hosts() -> None:
+    lost = stored("a-1", "20261224-100000", 100, "0-50-160") + stored(
+        "b-1", "20261224-110000", 150, "0-9-300"
+    )
+    available = chains(lost + stored("a-1", "20261224-120000", 900, "0-0-960"))
+    assert end_of_writes(available, 120) == 300
+    assert end_of_writes(available, 300) is None
 
 
 def test_truncated_duplicate_piece_is_ignored() -> None:

@@ -47,7 +47,7 @@ def restore(
         None, "--out", metavar="FILE", help="Write the keys to this new RDB file, and change no deployment."
     ),
     server: Path | None = typer.Option(
-        None, "--server", help="Local server program that loads the backup. Default: the bundled Valkey."
+        None, "--server", help="Local server program that loads the backup. Default: a bundled one."
     ),
     yes: YesOption = False,
     file: FileOption = DEFAULT_FILE,
@@ -95,12 +95,13 @@ def restore(
         out(
             f"Restored {result.keys:,} keys of {local_time(result.backup.time)}, all equal, in {result.seconds:.0f} s"
         )
+    reader = f" --server {quote(str(result.server))}" if result.server else ""
     if output:
-        out(f"To load them: redkeep rescue redis {quote(str(output))} --into {quote(str(file))}")
+        out(f"To load them: redkeep rescue redis {quote(str(output))} --into {quote(str(file))}{reader}")
     if result.kept:
         changed = quote(str(into or file))
         undo = f"restore {result.kept} -f {changed}"
         if result.kept.endswith(".rdb"):
-            undo = f"rescue redis {quote(os.path.relpath(result.kept))} --into {changed} --replace"
+            undo = f"rescue redis {quote(os.path.relpath(result.kept))} --into {changed} --replace{reader}"
         out(f"To get the keys back that were there before: redkeep {undo}")
     return 1 if result.different else 0

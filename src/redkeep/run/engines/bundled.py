@@ -11,7 +11,7 @@ import shlex
 
 from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
-from redkeep.model.engine import Engine, EngineRequest, Installed, Version
+from redkeep.model.engine import Engine, EngineRequest, Flavor, Installed, Version
 from redkeep.model.topology import HostFacts
 from redkeep.planning.placing.preflight import LEAST_GLIBC
 from redkeep.run import prebuilt
@@ -67,9 +67,9 @@ async def install(
     return installed
 
 
-async def on_this_machine(note: Note) -> Installed:
-    """Returns the newest Valkey, downloading it if necessary."""
-    program = _newest(EngineRequest("valkey", "bundled"), os.uname().machine)
+async def on_this_machine(note: Note, flavor: Flavor = "valkey") -> Installed:
+    """Returns the newest server of this flavor, downloading it if necessary."""
+    program = _newest(EngineRequest(flavor, "bundled"), os.uname().machine)
     if program is None or os.uname().sysname != "Linux":
         raise EngineError(
             "there is no ready-made server for this computer",
