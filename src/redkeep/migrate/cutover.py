@@ -269,6 +269,8 @@ async def restore_new(sides: Sides) -> None:
     """Restores the new primary's replication credentials, and its Cluster settings or Sentinel monitoring."""
     secrets, fleet = sides.deployment.secrets, sides.deployment.fleet
     before = {"masteruser": REPLICATION, "masterauth": secrets.replication}
+    if not sides.cluster:
+        before["replica-priority"] = sides.node.settings["replica-priority"]
     if sides.state.tls.on:
         before["tls-replication"] = "yes"
     await sides.new.client.all([("CONFIG", "SET", name, value) for name, value in before.items()])

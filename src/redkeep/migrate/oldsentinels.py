@@ -14,13 +14,14 @@ import contextlib
 from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
-from redkeep.errors import ReplyError, WireError
+from redkeep.errors import EngineError, ReplyError, WireError
 from redkeep.migrate.migration import route_via
 from redkeep.model.targets import parse_target
 from redkeep.model.topology import Address
 from redkeep.observe.visits import visitor_for
 from redkeep.planning.hostfiles.acl import HELLO
 from redkeep.planning.switchover import NOWHERE
+from redkeep.run.steps.context import until
 from redkeep.wire import replies
 
 if TYPE_CHECKING:
@@ -63,9 +64,24 @@ async def enable_failover(sides: Sides) -> None:
     async for address, client in _each_sentinel(sides):
         before = sides.migration.sentinels.get(str(address))
         if before:
+            await _wait_for_primary_role(client, name, address)
             time, quorum = before.split()
             await client.call("SENTINEL", "SET", name, "down-after-milliseconds", time, "quorum", quorum)
     await sides.store(sentinels={}, primary="")
+
+
+async def _wait_for_primary_role(client: Client, name: str, address: Address) -> None:
+    """A Sentinel reads the role every ten seconds. With the outdated role, it would fail over at once."""
+
+    async def reported() -> bool:
+        return bool(
+            replies.flat_map(await client.call("SENTINEL", "MASTER", name))["role-reported"] == "master"
+        )
+
+    what = "a Sentinel still lists the old server as a replica, so its failover stays disabled"
+    await until(
+        reported, seconds=30, failure=EngineError(what, where=str(address), next="repeat the command")
+    )
 
 
 async def _announce_old_primary(sides: Sides, name: str) -> None:

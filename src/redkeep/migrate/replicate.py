@@ -159,8 +159,10 @@ async def replicate_from_old(sides: Sides) -> None:
 
 
 async def set_source_login(sides: Sides) -> None:
-    """Configures the new server to authenticate to the old one."""
+    """Configures the new server to authenticate to the old one, and never to be chosen by the old Sentinels."""
     login = sides.migration.login | ({"tls-replication": "no"} if sides.state.tls.on else {})
+    if not sides.cluster:  # they are not allowed to promote it, so each of their failovers would time out
+        login["replica-priority"] = "0"
     await sides.new.client.all([("CONFIG", "SET", *pair) for pair in login.items()])
 
 
