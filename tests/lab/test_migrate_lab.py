@@ -34,6 +34,7 @@ def test_a_server_in_a_private_network_moves_to_another_host(
     ready = ("--yes", "--applications-ready", "--json")
     copied = site.run("migrate", f"redis://:old@{private}:7000", *ready).ok().json
     assert (copied["keys"], copied["different"]) == (300, 0)
+    assert "no configuration file" in copied["warnings"][0]
     assert len(site.run("url", "--json").ok().json["urls"]) == 1, "the others have no keys and no hash slots"
     assert site.run("migrate", "--cut-over", *ready).ok().json["phase"] == "cut-over"
     assert "READONLY" in lab.exec("a11", f"{client} SET key:1 other").stdout

@@ -7,6 +7,7 @@ Keys are copied while applications write. ``--cut-over`` stops writes until the 
 from __future__ import annotations
 
 import contextlib
+import re
 import time
 from collections.abc import AsyncIterator, Mapping
 from typing import TYPE_CHECKING
@@ -16,13 +17,17 @@ from redkeep.keys.comparing import CompareResult, Difference
 from redkeep.keys.copying import copy, copy_functions, copy_keys
 from redkeep.keys.primaries import Primaries, primaries_of_file
 from redkeep.keys.scanning import BATCH_KEYS
-from redkeep.migrate.migration import NO_WRITES
+from redkeep.migrate.migration import NO_WRITES, replication, route_via
 from redkeep.migrate.verify import compare_once, diff_keys
 from redkeep.model.events import Note
+from redkeep.model.targets import parse_target
+from redkeep.model.topology import Address
+from redkeep.observe.visits import visitor_for
 from redkeep.wire import replies
 
 if TYPE_CHECKING:
     from redkeep.migrate.migration import Sides
+    from redkeep.wire.client import Client
 
 #: min-replicas-to-write has no effect unless the maximum lag is set.
 _FENCE = {"min-replicas-max-lag": "10", "min-replicas-to-write": str(NO_WRITES)}
@@ -137,6 +142,26 @@ async def allow_writes(sides: Sides) -> None:
 
 async def _set(sides: Sides, settings: Mapping[str, str]) -> None:
     """Applies settings to all source nodes, and saves them if there is a configuration file."""
-    for node in sides.source.nodes if settings else ():
-        await node.client.all([("CONFIG", "SET", name, value) for name, value in settings.items()])
-        await node.client.pipeline([("CONFIG", "REWRITE")])
+    if not settings:
+        return
+    async for client in _each_server(sides):
+        await client.all([("CONFIG", "SET", name, value) for name, value in settings.items()])
+        await client.pipeline([("CONFIG", "REWRITE")])
+
+
+async def _each_server(sides: Sides) -> AsyncIterator[Client]:
+    """Yields connections to the old primaries, and then to their replicas, which a failover can promote."""
+    replicas = []
+    for node in sides.source.nodes:
+        yield node.client
+        info = await replication(node)
+        replicas += [replies.fields(text) for name, text in info.items() if re.fullmatch(r"slave\d+", name)]
+    visitor = visitor_for([parse_target(sides.migration.source)], sides.access)
+    visitor.way = route_via(sides.deployment.fleet.hosts[sides.node.host])
+    for address in (Address(replica["ip"], int(replica["port"])) for replica in replicas):
+        with contextlib.suppress(RefusedError):  # a loopback address of another host
+            async with visitor.at(address, vouched=True) as contact:
+                if contact.client and contact.visit.login not in ("refused", "withheld"):
+                    yield contact.client
+                    continue
+        sides.emit(Note(f"warning: cannot set min-replicas-to-write on the old replica {address}"))

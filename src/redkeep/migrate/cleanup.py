@@ -14,7 +14,7 @@ from redkeep.migrate.migration import Sides, open_sides, replication
 from redkeep.migrate.oldsentinels import enable_failover, remove_monitor
 from redkeep.migrate.replicate import MigrationResult, become_replica, promote
 from redkeep.migrate.tls import close_tunnels
-from redkeep.model.events import Approve, Emit, question
+from redkeep.model.events import Approve, Emit, Note, question
 from redkeep.model.plan import Step
 from redkeep.planning.switchover import NOWHERE
 from redkeep.run.unfinished import MIGRATE
@@ -28,10 +28,14 @@ async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
     async with open_sides(spec, file, approve, emit, gone=True) as sides:
         source, alive = sides.migration.source, bool(sides.source.nodes)
         if sides.migration.phase == "moved":
+            copied = sides.migration.copied
+            if alive and not copied and sides.old.info["role"] == "master":
+                emit(
+                    Note("warning: the old server is a primary again, and may have writes that are not here")
+                )
             detail = "It keeps its data and refuses writes. There is no way back to it after this."
             if not await approve(question(f"end the migration from {source}?", detail)):
                 raise not_confirmed()
-            copied = sides.migration.copied
             if alive and not copied:
                 await become_replica(sides.old, NOWHERE.host, NOWHERE.port)
                 await restore_old(sides)
@@ -51,11 +55,17 @@ async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
                 where=source,
                 next="redkeep migrate --cut-over completes it; redkeep migrate --back undoes it",
             )
+        elif (await replication(sides.new)).get("master_link_status") == "up":
+            raise RefusedError(
+                "this address does not answer, but the old server still runs: the deployment replicates from it",
+                where=source,
+                next="start its Sentinel, then redkeep migrate --cut-over; or stop the old server, then try again",
+            )
         else:  # without the old server, neither --cut-over nor --back can resume
             detail = "The old server does not answer. The deployment accepts writes from then on."
-            if not await approve(
-                question(f"end the migration from {source}, and keep its keys here?", detail)
-            ):
+            changes = ["they must not use the old server again: if it comes back, it accepts writes too"]
+            text = f"end the migration from {source}, and keep its keys here?"
+            if not await approve(question(text, detail, applications=changes)):
                 raise not_confirmed()
             if not sides.migration.copied:
                 if (await replication(sides.new))["role"] == "slave":

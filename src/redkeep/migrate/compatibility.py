@@ -48,6 +48,10 @@ async def application_warnings(sides: Sides, sample_seconds: float) -> list[str]
     users = {replies.text(name) for name in await _optional(old, "ACL", "USERS")} - {APP}
     if users:
         warnings.append(f"users are not copied ({listed(sorted(users))}): applications must log in as {APP}")
+    if old.info.get("config_file") == "":
+        warnings.append(
+            "the old server has no configuration file: if it restarts after --cut-over, it accepts writes again"
+        )
     if not sides.cluster or sides.source.cluster:
         return warnings
     stats = replies.info(await old.client.call("INFO", "commandstats"))
