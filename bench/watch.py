@@ -361,6 +361,7 @@ def scale(site: Site, options: argparse.Namespace) -> int:
         only=HOSTS,
     )
     site.apply()
+    print("deployed; installing the watch")
     _fill(site.run.file, shards)
     watcher = Watcher(site.lab, site, "b21")
     watcher.redkeep("watch --install --page 7777")

@@ -37,7 +37,7 @@ class Watcher:
             sysconfig.get_path("purelib"),
             packages,
             dirs_exist_ok=True,
-            ignore=shutil.ignore_patterns("mypy*", "ruff*", "*.pth", "uv*"),
+            ignore=shutil.ignore_patterns("mypy*", "ruff*", "*.pth", "uv", "uv-*"),
         )
         shutil.copytree(Path(redkeep.__file__).parent, packages / "redkeep")
         shutil.copytree(site.run.folder / "home/.ssh", self.root / "root/.ssh", dirs_exist_ok=True)
