@@ -37,8 +37,8 @@ if TYPE_CHECKING:
 
 #: As in ``run/lock.py``.
 _HOLDER = re.compile(r"(?P<user>\S+) since (?P<since>[-0-9]+ [:0-9]+) UTC \((?P<command>.*)\)")
-#: With more shards than this, each is tried less often: a hundred writes a second in all.
-_SHARDS = 10
+#: With more shards than this, each is tried less often: fifty writes a second in all, or one for each shard.
+_SHARDS = 5
 #: Commands that are recorded in unfinished.json, and the seconds after which a stopped one counts as interrupted.
 _REQUESTS, _INTERRUPTED_AFTER = ("apply", "restart", "reshard", "restore", "switchover"), 30.0
 
@@ -212,7 +212,7 @@ async def _probing(
     for number, names in numbered.items():
         probe = probes.setdefault(number, Probe(number))
         probe.nodes, probe.cluster, probe.connect = names, source.mode == "cluster", connect
-        probe.interval = INTERVAL * max(1, len(numbered) / _SHARDS)
+        probe.interval = min(1.0, INTERVAL * max(1, len(numbered) / _SHARDS))
     for gone in probes.keys() - numbered.keys():
         del probes[gone]
     # A crashed probe ends the process, and systemd restarts it.
