@@ -40,6 +40,8 @@ _TOKEN_FILE = "page-token"
 _STEPS = {1: 60, 24: 600, 720: history.PERIOD}
 #: Seconds after which the state is stale, as in ``page.js``.
 _STALE_SECONDS = 30
+#: Enough for ten browsers that load the page at the same time.
+_MAX_CONNECTIONS = 64
 _TYPES = {
     "html": "text/html; charset=utf-8",
     "css": "text/css",
@@ -53,6 +55,23 @@ _HEADERS = {
     "Cache-Control": "no-store",
     "X-Content-Type-Options": "nosniff",
 }
+
+
+class _Listener(socket.socket):
+    """Ends the oldest connection if there are too many. Otherwise idle clients, which need no token, could use up
+    the file descriptors that probes and messages need. Uvicorn limits only requests.
+    """
+
+    _accepted: tuple[socket.socket, ...] = ()
+
+    def accept(self) -> tuple[socket.socket, Any]:
+        connection, address = super().accept()
+        accepted = [other for other in self._accepted if other.fileno() >= 0]
+        if len(accepted) >= _MAX_CONNECTIONS:
+            with suppress(OSError):
+                accepted.pop(0).shutdown(socket.SHUT_RDWR)
+        self._accepted = (*accepted, connection)
+        return connection, address
 
 
 @dataclass
@@ -118,7 +137,7 @@ class StatusPage:
                 next="pip install 'redkeep[watch]'",
             ) from None
         try:
-            listening = socket.create_server((self.address, self.port))
+            listening = _Listener(fileno=socket.create_server((self.address, self.port)).detach())
         except OSError as error:
             raise UsageError(
                 f"the page cannot use port {self.port} of {self.address}: {error.strerror}",
@@ -153,6 +172,7 @@ class StatusPage:
                 access_log=False,
                 lifespan="off",
                 ws="none",
+                backlog=_MAX_CONNECTIONS,
                 **(tls if self.certificate else {}),
             )
         )
