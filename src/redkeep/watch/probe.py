@@ -10,7 +10,7 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
-from redkeep.errors import HostError, RedkeepError, WireError
+from redkeep.errors import HostError, RedkeepError, ReplyError, WireError
 from redkeep.model.slots import hash_tag
 from redkeep.watch import clock
 from redkeep.watch.clock import now
@@ -163,9 +163,8 @@ class Probe:
         return primary
 
     async def _write(self, primary: _Primary) -> None:
-        """Sends an empty SETRANGE: it creates no key, but is refused whenever a real write would be."""
         began = now()
-        await primary.client.call("SETRANGE", primary.key, 0, "")
+        await _empty_write(primary.client, primary.key)
         self.slowest = max(self.slowest, now() - began)
         if now() - self._info_time <= INFO_INTERVAL * self.interval / INTERVAL:
             return
@@ -214,7 +213,7 @@ class Probe:
                     if client is None or client.closed:
                         client = await self.connect(node)
                     key = await self._key(client, node)
-                    await client.call("SETRANGE", key, 0, "")
+                    await _empty_write(client, key)
                     client.timeout = WRITE_TIMEOUT
                     primary = _Primary(node, client, key)
                     return primary
@@ -233,6 +232,16 @@ class Probe:
         if not view.me.slots:
             raise WireError("it is a replica", where=node)
         return f"redkeep:probe{{{hash_tag(random.choice(view.me.slots).first)}}}"
+
+
+async def _empty_write(client: Client, key: str) -> None:
+    """Sends an empty SETRANGE: it creates no key, but is refused whenever a real write would be."""
+    try:
+        await client.call("SETRANGE", key, 0, "")
+    except ReplyError as error:
+        # The application can create this key. A server checks the type only after all reasons to refuse writes.
+        if error.code != "WRONGTYPE":
+            raise
 
 
 def _host(node: str) -> str:
