@@ -108,6 +108,7 @@ class Watch:
                         await wait_for_probes(self._probes)
                         if not resumed:
                             self._resume()
+                            self._resend()
                             resumed = True
                         self._print(f"{datetime.now():%H:%M:%S} {status_sentence(self._probes)}")
                         service.notify("READY=1")
@@ -234,6 +235,14 @@ class Watch:
                 incident.ended = last_alive
             self._save(incident)
 
+    def _resend(self) -> None:
+        """Announces open incidents again if the previous watch stopped before it delivered any message."""
+        for incident in (self._interrupted, self._incidents.current):
+            if incident and self._urls and not incident.delivered:
+                event: IncidentEvent = incident.told[-1] if incident.told else "began"
+                if (incident.told or incident.interrupted) and _still_true(incident, event):
+                    self._start(self._announce(incident, event))
+
     def _fault_times(self, new: Sequence[Outage], now: float) -> tuple[float, float]:
         """Returns the start times of the first and the last fault of the current incident."""
         incident = self._incidents.current
@@ -288,7 +297,7 @@ class Watch:
         """
         arguments = self.foreign.arguments if self.foreign else ("-f", str(self.file))
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", "redkeep", "check", *arguments, "--json"),
+            *(sys.executable, "-P", "-m", "redkeep", "check", *arguments, "--json"),
             env=os.environ | (self.foreign.environment if self.foreign else {}),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,

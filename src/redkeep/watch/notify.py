@@ -61,7 +61,7 @@ async def test(spec: Spec) -> list[str]:
 async def send(url: str, title: str, text: str, kind: str) -> str:
     """Sends one message, and returns the error text or "". ``kind``: info, success, warning or failure."""
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-c", _PROGRAM, "-v", "--title", title, "--notification-type", kind),
+        *(sys.executable, "-P", "-c", _PROGRAM, "-v", "--title", title, "--notification-type", kind),
         # not an argument, because every user of this machine can read those
         env={**os.environ, "APPRISE_URLS": url},
         stdin=asyncio.subprocess.PIPE,
@@ -108,7 +108,11 @@ async def deliver(
 ) -> bool:
     """Sends a message, and retries for an hour while ``wanted()`` is true. Returns whether it was delivered."""
     for pause in (*_RETRIES, 0):
-        if not (error := await send(url, title, text, kind)):
+        try:
+            error = await send(url, title, text, kind)
+        except OSError as failure:  # no memory or file descriptors for the subprocess
+            error = str(failure)
+        if not error:
             return True
         tell(f"message not delivered to {name}: {error}")
         await asyncio.sleep(pause)

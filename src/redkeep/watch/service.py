@@ -74,7 +74,7 @@ def _files(
         }
         | (foreign.environment if foreign else {})
     )
-    command = [sys.executable, "-m", "redkeep", "watch", *arguments, *page]
+    command = [sys.executable, "-P", "-m", "redkeep", "watch", *arguments, *page]
     unit = f"""\
 # Written by redkeep watch --install.
 [Unit]

@@ -6,13 +6,14 @@ import itertools
 import json
 import os
 import signal
+import socket
 import sqlite3
 import ssl
 import subprocess
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
@@ -22,6 +23,7 @@ import pytest
 from redis import RedisError
 
 from redkeep.hosts.ports import free_block
+from redkeep.watch import history
 from tests.killed import killed_after
 from tests.live.receiver import Receiver
 from tests.live.servers import until
@@ -243,6 +245,11 @@ def test_message_about_an_interrupted_command(site: WatchedSite) -> None:
     assert killed_after(site.run, ("apply", "--yes"), 1) == 1
     until(lambda: site.receiver.titles, seconds=120, what="the message")
     assert site.shown()["state"] == "warning"
+    until(  # otherwise the next watch sends the message again
+        lambda: any(i.interrupted and i.delivered for i in history.read(site.run.file, site.name, 0)[0]),
+        seconds=60,
+        what="its record",
+    )
     site.stop()
     site.start("Writes work.")
     site.apply()
@@ -256,6 +263,7 @@ def test_message_about_an_interrupted_command(site: WatchedSite) -> None:
 
 def test_page_for_other_machines_needs_tls_and_the_token(site: WatchedSite, tmp_path: Path) -> None:
     site.run("watch", "--listen", "127.0.0.2").error(2, "needs TLS", "--page-cert")
+    site.run("watch", "--page", "99999").error(2, "65535")
     command = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=page -addext subjectAltName=IP:127.0.0.2"
     subprocess.run([*command.split(), "-out", "cert", "-keyout", "key"], cwd=tmp_path, check=True)
     site.stop()
@@ -281,6 +289,11 @@ def test_page_for_other_machines_needs_tls_and_the_token(site: WatchedSite, tmp_
         assert status("metrics", Authorization=f"Bearer {token}") == 200
         assert status("state", Authorization=f"Bearer {token}", Host="example.com") == 400
         assert (status(f"?token={token}"), status("state")) == (200, 200)
+        with ExitStack() as stack:  # idle connections must not accumulate
+            address = ("127.0.0.2", site.page)
+            idle = [stack.enter_context(socket.create_connection(address, 30)) for _ in range(70)]
+            assert status("state") == 200
+            assert idle[0].recv(1) == b""
     finally:
         site.stop()
         site.start("Writes work.")

@@ -66,6 +66,35 @@ def test_a_failover_of_sentinels(binary: Binary, receiver: Receiver, tmp_path: P
             assert process.wait(30) == 0, log.read_text()
 
 
+@pytest.mark.long
+def test_next_watch_sends_an_undelivered_message(binary: Binary, receiver: Receiver, tmp_path: Path) -> None:
+    run, log = Redkeep(tmp_path, environment={"HOME": str(tmp_path)}), tmp_path / "watch.log"
+    with replicated(binary, tmp_path) as (primary, *_), log.open("w") as output:
+        primary.client().config_set("maxmemory", "1")
+        for url, done in (
+            ("json://127.0.0.1:1", lambda: "not delivered" in log.read_text()),
+            (receiver.url, lambda: bool(receiver.titles)),
+        ):
+            argv, variables = run.argv("watch", f"127.0.0.1:{primary.port}"), {"REDKEEP_ALERTS": url}
+            with subprocess.Popen(
+                argv, cwd=tmp_path, env=run.variables() | variables, stdout=output
+            ) as watch:
+                try:
+                    until(done, seconds=80, what="the message")
+                finally:
+                    watch.terminate()
+    assert "takes no writes" in receiver.titles[0]
+
+
+def test_probe_key_of_another_type_neither_fakes_nor_hides_an_outage(binary: Binary, tmp_path: Path) -> None:
+    run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
+    with replicated(binary, tmp_path) as (primary, *_):
+        primary.client().lpush("redkeep:probe", "x")
+        run("watch", f"127.0.0.1:{primary.port}", "--once").ok()
+        primary.client().config_set("maxmemory", "1")
+        assert run("watch", f"127.0.0.1:{primary.port}", "--once").status == 3
+
+
 @pytest.mark.parametrize("binary", available(), ids=str)
 def test_a_cluster_with_a_full_shard(binary: Binary, tmp_path: Path) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
 
 import pytest
 
@@ -33,6 +34,13 @@ def test_refused_message_has_a_reason(status: int) -> None:
 
 def test_message_to_a_closed_port_has_a_reason() -> None:
     assert "onnection" in asyncio.run(send("json://127.0.0.1:1", "shop: test", "text", "info"))
+
+
+def test_code_in_the_current_folder_does_not_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "apprise.py").write_text("open('ran', 'w')")
+    monkeypatch.chdir(tmp_path)
+    asyncio.run(send("json://127.0.0.1:1", "shop: test", "text", "info"))
+    assert not (tmp_path / "ran").exists()
 
 
 def test_unusable_url_is_not_repeated() -> None:

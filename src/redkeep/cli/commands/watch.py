@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -34,7 +35,7 @@ def watch(
         False, "--install", help="Install and start it as a systemd service on this machine."
     ),
     page: int = typer.Option(
-        0, metavar="PORT", help="Also serve a status page at http://127.0.0.1:PORT.", min=0
+        0, metavar="PORT", help="Also serve a status page at http://127.0.0.1:PORT.", min=0, max=65535
     ),
     listen: str = typer.Option(
         "127.0.0.1",
@@ -111,6 +112,7 @@ def watch(
     def tell(text: str) -> None:
         out(wrapped_lines(text))
 
+    gc.set_threshold(700, 10, 10)  # Python's default; the setting of ``main`` is for short commands
     try:
         run(
             lambda approve, emit: Watch(
