@@ -7,6 +7,7 @@ assert "tcp-keepalive 0" in finding.evidence
 from __future__ import annotations
 
 import asyncio
+import re
 from dataclasses import dataclass
 from typing import Any
 
@@ -34,6 +35,7 @@ class Diagnosis:
         assert len(found) == 1, self.summary
         finding = found[0]
         assert all((finding.subject, finding.evidence, finding.why, finding.fix)), finding
+        assert not re.search(r"(?m)^(?!  ).*redis-cli -", finding.fix), "a command in a sentence is wrapped"
         return finding
 
     @property

@@ -25,7 +25,7 @@ import redis
 from redkeep.model.finding import Finding
 from tests.live.deployments import cluster_ok, linked, replicated
 from tests.live.doctor.diagnosis import Diagnosis, doctor
-from tests.live.doctor.fixes import run_fix, with_yes
+from tests.live.doctor.fixes import run_fix, run_lines, with_yes
 from tests.live.fleets import Fleet, fleet, three_sentinels
 from tests.live.netns import in_public_network, needs_network
 from tests.live.servers import Binary, Server, available, free_port, running, until
@@ -368,6 +368,11 @@ class TestApplications:
         (said,) = self.errors(*cluster.primaries)
         assert said.startswith("MOVED: ")
         client.config_resetstat()
+
+    def test_redirects_that_are_followed(self, cluster: Fleet) -> None:
+        cluster.tell("CONFIG", "RESETSTAT")
+        run_lines([f"seq 100 | sed 's/.*/SET k& v/' | redis-cli -c -p {cluster.primaries[0].port}"])
+        assert not self.errors(*cluster.primaries)
 
     def test_an_old_password(self, binary: Binary, tmp_path: Path) -> None:
         with running(binary, tmp_path, f"requirepass {STRONG}\n") as server:

@@ -38,6 +38,8 @@ def role(server: Server) -> object:
 @pytest.mark.report("https://github.com/OT-CONTAINER-KIT/redis-operator/issues/774")
 def test_host_down_without_sentinels(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path, replicas=("", "")) as (primary, first, second):
+        primary.client().set("key", 1)
+        until(lambda: first.client().get("key"))
         kill(primary)
         until(lambda: first.client().info("replication")["master_link_status"] == "down")
         told = doctor(first, second)
@@ -45,6 +47,7 @@ def test_host_down_without_sentinels(binary: Binary, tmp_path: Path) -> None:
         assert told.findings[0] == found
         assert found.subject == f"127.0.0.1:{primary.port}"
         assert "connection refused. Writes: stopped." in found.evidence
+        assert found.fix.index("only copy") < found.fix.index("start the server")
         for symptom in ("replication-broken", "not-checked"):
             assert told.only(symptom).cause == f"host-down {found.subject}"
         text = checked_text(told.checked)

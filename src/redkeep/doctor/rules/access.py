@@ -111,8 +111,10 @@ def _weak_password_fix(checkup: Checkup, reason: str) -> str | tuple[str, ...]:
         return "point passwords: in the deployment file to a stronger password, then run redkeep apply"
     if reason.startswith("user ") or any(locked_by_protected_mode(n) for n, _ in checkup.servers):
         return (
-            "add a new password on every server: ACL SETUSER NAME >NEW-PASSWORD. Switch the applications to it. "
-            "Then remove the old password: ACL SETUSER NAME <OLD-PASSWORD"
+            "add a new password on every server:",
+            "ACL SETUSER NAME >NEW-PASSWORD",
+            "Switch the applications to it. Then remove the old password:",
+            "ACL SETUSER NAME <OLD-PASSWORD",
         )
     return new_password(checkup)
 
@@ -227,7 +229,7 @@ def _revoke_fix(
     shared = [user.name for user in accounts if user.name in sentinel_users(checkup, node)]
     revoked = [c for c in allowed if not (shared and c == "replicaof")]
     needed = f"Sentinels log in as {listed(shared)} and need REPLICAOF"
-    advice = f"{needed}: give them their own user (redkeep explain dangerous-commands)"
+    advice = f"{needed}: give them their own user: redkeep explain dangerous-commands"
     if not revoked:
         return (advice,), needed
     rights = [r for c in revoked for r in ((f"-{c}", "+config|rewrite") if c == "config" else (f"-{c}",))]
@@ -341,11 +343,11 @@ def certificate_expiring(checkup: Checkup) -> Iterator[Issue]:
             f"its certificate {'expired' if ended else 'expires'} on {when}, issued by {certificate.issuer}",
             "redkeep apply renews it"
             if checkup.spec
-            else "issue a new certificate, replace the old files, and load it without a restart: "
-            + (
+            else (
+                "issue a new certificate, replace the old files, and load it without a restart:",
                 cli(checkup, node, "CONFIG", "SET", "tls-cert-file", "FILE")
                 if node
-                else "CONFIG SET tls-cert-file FILE"
+                else "CONFIG SET tls-cert-file FILE",
             ),
             severity="error" if ended else None,
         )

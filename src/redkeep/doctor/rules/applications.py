@@ -26,21 +26,14 @@ _MAX_MOVED_SHARE = 0.1
 
 @rule("application-errors", "warning")
 def application_errors(checkup: Checkup) -> Iterator[Issue]:
+    yield from _ignored_redirects(checkup)
     for node, view in checkup.servers:
-        commands = max(1, number(view.info.get("total_commands_processed")))
         if (count := _errors(view, "CROSSSLOT")) >= _MIN_ERRORS:
             yield _error_issue(
                 node,
                 f"CROSSSLOT: {count} commands were refused",
                 "In a Cluster, the keys of one command must be in one hash slot.",
                 "give keys that belong together the same part in braces, such as {user:7}:cart and {user:7}:name",
-            )
-        if (count := _errors(view, "MOVED")) >= _MIN_ERRORS and count > commands * _MAX_MOVED_SHARE:
-            yield _error_issue(
-                node,
-                f"MOVED: {count} of {commands} commands were sent to the wrong server",
-                "An application uses a client without Cluster support, and gets this error for most of its keys.",
-                "switch the client library to Cluster mode (RedisCluster, ClusterClient, redis-cli -c)",
             )
         if cut := number(view.info.get("client_output_buffer_limit_disconnections")):
             yield from _slow_readers(checkup, node, view, cut)
@@ -52,6 +45,23 @@ def application_errors(checkup: Checkup) -> Iterator[Issue]:
                 set_and_save(checkup, node, "timeout", "0"),
                 why="Applications keep connections open to use them again, and then get: connection closed by server.",
             )
+
+
+def _ignored_redirects(checkup: Checkup) -> Iterator[Issue]:
+    connections = [number(view.info.get("total_connections_received")) for _, view in checkup.servers]
+    moved = {}
+    for (node, view), own in zip(checkup.servers, connections, strict=True):
+        # redis-cli -c follows each redirect: it closes its connection here, and opens one to another node
+        ignored = _errors(view, "MOVED") - min(own, sum(connections) - own)
+        if ignored >= max(_MIN_ERRORS, number(view.info.get("total_commands_processed")) * _MAX_MOVED_SHARE):
+            moved[node.name] = _errors(view, "MOVED")
+    if moved:
+        yield Issue(
+            listed(moved),
+            f"MOVED: {sum(moved.values())} commands were sent to the wrong server (INFO errorstats)",
+            "switch the client library to Cluster mode (RedisCluster, ClusterClient)",
+            why="An application uses a client without Cluster support, and gets this error for most of its keys.",
+        )
 
 
 def _errors(view: NodeView, code: str) -> int:

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import defaultdict
 from collections.abc import Iterator
 
 from redkeep.doctor.rules.clusterviews import Cluster, cluster_cli, clusters, meet, nodes_text, slots_text
 from redkeep.doctor.rules.dataloss import contested_slots
-from redkeep.doctor.rules.fixes import by_key, cli, explain_command, start_advice
-from redkeep.doctor.rules.promotion import why_ineligible
+from redkeep.doctor.rules.fixes import by_key, cli, explain_command, overwrite_warning, start_advice
 from redkeep.doctor.rules.registry import Fix, Issue, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
-from redkeep.model.slots import SLOTS
-from redkeep.model.topology import NodeView
+from redkeep.model.slots import SLOTS, to_ranges
+from redkeep.model.topology import Address, NodeView
 
 #: Allowed deviation from the average number of slots, as a fraction.
 _MAX_IMBALANCE = 0.2
@@ -25,7 +25,11 @@ def slots_uncovered(checkup: Checkup) -> Iterator[Issue]:
     if nodes and all(v.cluster and len(v.cluster.nodes) == 1 and not v.cluster.me.slots for _, v in nodes):
         yield _not_created(checkup, nodes)
         return
+    lost = [issue for cluster in clusters(checkup) for issue in _owners_without_address(checkup, cluster)]
+    yield from lost
     for cluster in clusters(checkup):
+        if lost and len(cluster.entries) == 1:
+            continue
         unowned = (frozenset(slot for slot, owner in enumerate(m.owners) if not owner) for m in cluster.maps)
         uncovered = (
             sorted(frozenset.intersection(*unowned)) if all("" in m.owners for m in cluster.maps) else []
@@ -35,13 +39,16 @@ def slots_uncovered(checkup: Checkup) -> Iterator[Issue]:
                 slots_text(uncovered),
                 f"{len(uncovered)} of {SLOTS} slots have no owner (CLUSTER NODES of "
                 f"{nodes_text((n for n, _ in cluster.members), len(cluster.members))})",
-                _cover_fix(checkup, cluster),
+                cover_fix(checkup, cluster),
+                about=tuple(orphaned_replicas(cluster)),
             )
-        for owner, slots in _with_owner_down(cluster).items():
+        for owner, slots in _with_owner_marked(cluster, "fail").items():
+            if any(owner in issue.about for issue in lost):
+                continue
             yield Issue(
                 slots_text(slots),
                 f"their owner {cluster.name(owner)} is marked fail (CLUSTER NODES)",
-                _owner_down_fix(checkup, cluster, owner),
+                owners_down_fix(checkup, cluster, [owner], [cluster.lines[owner][0][1].address]),
                 about=tuple(line.address for _, line in cluster.lines[owner]),
             )
 
@@ -54,7 +61,10 @@ def _not_created(checkup: Checkup, nodes: list[tuple[Node, NodeView]]) -> Issue:
     full = [f"{n} ({v.keys} keys)" for n, v in nodes if v.keys]
     fix: Fix
     if len(nodes) < _MIN_PRIMARIES:
-        fix = f"name all nodes to get the command that joins them: redkeep check {' '.join(addresses)} OTHER ..."
+        fix = (
+            "name all nodes to get the command that joins them:",
+            f"redkeep check {' '.join(addresses)} OTHER ...",
+        )
     elif full:
         fix = (
             f"first save the data of {listed(full)}: only empty nodes can be joined",
@@ -77,26 +87,93 @@ def _not_created(checkup: Checkup, nodes: list[tuple[Node, NodeView]]) -> Issue:
     )
 
 
-def _with_owner_down(cluster: Cluster) -> dict[str, list[int]]:
+def _with_owner_marked(cluster: Cluster, flag: str) -> dict[str, list[int]]:
     down = {
         node_id
-        for node_id, lines in (cluster.lines.items() if "fail" in cluster.flags else ())
-        if sum("fail" in line.flags for _, line in lines) * 2 > len(lines)
+        for node_id, lines in (cluster.lines.items() if flag in cluster.flags else ())
+        if sum(flag in line.flags for _, line in lines) * 2 > len(lines)
     }
     return by_key(
         (owner, slot) for slot, owner in enumerate(cluster.maps[0].owners if down else ()) if owner in down
     )
 
 
-def _cover_fix(checkup: Checkup, cluster: Cluster) -> Fix:
+def _owners_without_address(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
+    """Nodes drop a peer's address when another node ID answers there. They may never mark that peer as failed."""
+    for owner, slots in _with_owner_marked(cluster, "noaddr").items():
+        if owner not in cluster.ids:
+            replicas = [i for i, lines in cluster.lines.items() if lines[0][1].primary_id == owner]
+            yield Issue(
+                slots_text(slots),
+                f"their owner {owner[:8]} has no address (noaddr in CLUSTER NODES)",
+                Command("redkeep apply")
+                if checkup.spec
+                else _rejoin_fix(checkup, cluster, [owner, *replicas], slots),
+                about=(owner, *replicas),
+                why="A server with a new node ID runs at the owner's address, usually because nodes.conf was lost. "
+                "Applications get CLUSTERDOWN, or MOVED to the address :0.",
+            )
+
+
+def _rejoin_fix(checkup: Checkup, cluster: Cluster, shard: list[str], slots: list[int]) -> Fix:
+    """Gives the slots to a server that lost its nodes.conf. ``shard``: the old IDs, the primary's first."""
+    first, view = min(cluster.members, key=lambda member: member[1].my_id in shard)
+    if (replica := newest_replica(cluster, shard[0])) and replica.seen and replica.seen.keys:
+        return f"promote its replica {replica}:", promote(checkup, cluster, replica)
+    # without nodes.conf, a server claims the slots of the keys that it loads
+    alone = [
+        (n, v.keys)
+        for n, v in checkup.servers
+        if v.cluster
+        and len(v.cluster.nodes) == 1
+        and {s for part in v.cluster.me.slots for s in part} <= set(slots)
+    ]
+    if not alone:
+        return (
+            "name all restarted servers of this shard to get the commands that join them again:",
+            f"redkeep check {first.address} RESTARTED:PORT ...",
+        )
+    node, keys = max(alone, key=lambda pair: pair[1])
+    add = f"sed 's/^/CLUSTER ADDSLOTS /' | {cli(checkup, node, '--pipe')} 2>&1 | grep -v 'already busy'"
+    return (
+        f"{node} has {keys} keys. If another server or a backup has more of this shard, use that data first. "
+        f"Otherwise give {node} the slots, remove the old IDs, and join it:",
+        *(Command(f"seq {part.first} {part.last} | {add}") for part in to_ranges(slots)),
+        # these replicas are empty, and a replica cannot forget its primary
+        *(cli(checkup, n, "CLUSTER", "RESET") for i in shard for n in cluster.ids.get(i, [])),
+        *(cluster_cli(checkup, first, "call", "CLUSTER", "FORGET", i) for i in shard),
+        meet(checkup, cluster, node, view.my_id),
+    )
+
+
+def orphaned_replicas(cluster: Cluster) -> list[Address]:
+    """Returns the replicas that are down and whose primary was forgotten, if some slots have no owner."""
+    if not all("" in slot_map.owners for slot_map in cluster.maps):
+        return []
+    down = [lines[0][0] for i, lines in cluster.entries.items() if i not in cluster.ids]
+    return [n.address for n in down if "slave" in n.flags and n.primary_id not in cluster.entries]
+
+
+def cover_fix(checkup: Checkup, cluster: Cluster) -> Fix:
     """``--cluster fix`` gives a slot to the primary that has its keys. It does not search other servers for them."""
     if len(clusters(checkup)) > 1:
         return "first check which nodes belong together (see foreign-node): they may have the keys of these slots"
+    first = cluster.members[0][0]
+    if len(cluster.entries) == 1:
+        return (
+            "this server lists no other node, so it may have lost its nodes.conf. Do not assign the slots: other "
+            "shards may own them. Check it together with a node of its Cluster:",
+            f"redkeep check {first.address} OTHER:PORT",
+            "If it is meant to be the only node:",
+            explain_command("slots-uncovered"),
+        )
     down = [
         i
         for i, lines in cluster.lines.items()
         if i not in cluster.ids and any(n.is_primary for _, n in lines)
     ]
+    if replicas := [n for i in down if (n := newest_replica(cluster, i))]:
+        return f"{overwrite_warning(replicas)}. First save that data:", explain_command("host-down")
     if down:
         return (
             f"first start {listed(cluster.name(i) for i in down)}, which may have the keys of these slots. If the slots get "
@@ -115,23 +192,60 @@ def _cover_fix(checkup: Checkup, cluster: Cluster) -> Fix:
             "has them",
             explain_command("slots-uncovered"),
         )
-    return "assign each slot to the primary that has its keys:", cluster_cli(
-        checkup, cluster.members[0][0], "fix"
-    )
+    advice = "assign each slot to the primary that has its keys:"
+    if orphans := orphaned_replicas(cluster):
+        advice = (
+            f"first copy the data folders of {listed(orphans)} and its former primary, if they still exist: the keys "
+            "of these slots are only there. Then give the slots, without keys, to the other primaries:"
+        )
+    return advice, cluster_cli(checkup, first, "fix")
 
 
-def _owner_down_fix(checkup: Checkup, cluster: Cluster, owner: str) -> Fix:
-    """Returns the fix: start the owner, or promote a replica whose data is recent enough."""
-    lines = [line for _, line in cluster.lines[owner] if line.address.host]
-    fix = start_advice(checkup, dict.fromkeys(line.address for line in lines[:1]))
-    replicas = [n for n, v in cluster.members if v.me.primary_id == owner and n.seen and n.seen.keys]
-    eligible = [
-        n for n in replicas if n.seen and not ((b := why_ineligible(checkup, n, n, n.seen)) and not b.setting)
+def newest_replica(cluster: Cluster, owner: str) -> Node | None:
+    """Returns the replica with the newest data. A manual failover ignores how long its link has been down."""
+    replicas = [
+        (n, n.seen.offset)
+        for n, v in cluster.members
+        if v.me.primary_id == owner and n.seen and has_data(n.seen)
     ]
-    if not eligible:
-        return f"{fix}. If its disk is lost too:", explain_command("slots-uncovered")
-    newest = max(eligible, key=lambda n: n.seen.offset if n.seen else 0)
-    return f"{fix}. Or promote its replica:", cli(checkup, newest, "CLUSTER", "FAILOVER", "FORCE")
+    return max(replicas, key=lambda pair: pair[1])[0] if replicas else None
+
+
+def has_data(view: NodeView) -> bool:
+    """False for a replica that started empty and never reached its primary."""
+    return bool(view.keys) or view.info.get("master_link_down_since_seconds") != "-1"
+
+
+def promote(checkup: Checkup, cluster: Cluster, replica: Node) -> Command:
+    """FORCE needs the votes of most primaries; TAKEOVER needs none."""
+    return cli(checkup, replica, "CLUSTER", "FAILOVER", "FORCE" if cluster.has_majority else "TAKEOVER")
+
+
+def owners_down_fix(
+    checkup: Checkup, cluster: Cluster, owners: list[str], addresses: list[Address]
+) -> tuple[str, ...]:
+    """Returns the fix for primaries that are down. Without the start gate, their replicas are promoted first."""
+    start = start_advice(checkup, addresses, promoted=True)
+    if checkup.spec:
+        start += "; redkeep apply starts stopped servers"
+    replicas = [n for owner in owners if (n := newest_replica(cluster, owner))]
+    if not replicas:
+        return f"{start}. If its disk is lost:", explain_command("slots-uncovered")
+    commands = [promote(checkup, cluster, n) for n in replicas]
+    step = f"promote {listed(replicas)}:"
+    if not cluster.has_majority:
+        step = f"make sure that no old primary still serves clients (their writes would be lost), and {step}"
+    if checkup.spec:
+        return (
+            f"{start}. If that takes too long, accept the loss of unreplicated writes, and {step}",
+            *commands,
+        )
+    return (
+        f"start nothing yet: {overwrite_warning(replicas)}. First {step}",
+        *commands,
+        f"When ROLE says master there, {start}. An old primary comes back as a replica and drops its own data: "
+        "copy its data folder first if the replica was behind",
+    )
 
 
 @rule("slots-open", "error", needs=("cluster",))
@@ -150,8 +264,37 @@ def slots_open(checkup: Checkup) -> Iterator[Issue]:
             yield Issue(
                 slots_text(open_slots),
                 f"from {cluster.name(source)} to {cluster.name(target)}: {evidence} (CLUSTER NODES)",
-                ("if no move is running, finish it:", cluster_cli(checkup, node, "fix")),
+                ("if no move is running, finish it:", Command("redkeep reshard"))
+                if checkup.spec
+                else (*_move_keys(checkup, cluster, source, target), cluster_cli(checkup, node, "fix")),
             )
+
+
+def _move_keys(checkup: Checkup, cluster: Cluster, source: str, target: str) -> tuple[str, ...]:
+    """Returns the steps before ``--cluster fix``, which stops at a key that differs on the two sides.
+
+    ``--cluster-replace`` is unsafe: it keeps the values of the side with fewer keys, which may be the old ones.
+    """
+    advice = "if no move is running, finish it"
+    sides = {v.my_id: (n, v.me) for n, v in cluster.members if n.seen and n.seen.keys}
+    importing = sides[target][1].importing if source in sides and target in sides else {}
+    slots = [str(s) for s in importing if all(m.owners[s] == source for m in cluster.maps)]
+    if not slots:
+        return (f"{advice}:",)
+    owner = sides[source][0]
+    client, to = cli(checkup, owner), sides[target][1].address
+    migrate = f"MIGRATE {shlex.quote(to.host)} {to.port}"
+    return (
+        f'{advice}. A key on both sides ("Target key exists") keeps the value that clients read now, from {owner}; '
+        "its other value is overwritten:",
+        Command(f"for slot in {' '.join(slots)}; do"),
+        Command(f"{client} CLUSTER SETSLOT $slot MIGRATING {shlex.quote(target)}"),
+        Command(f"{client} --no-raw CLUSTER GETKEYSINSLOT $slot {owner.seen.keys if owner.seen else 0} |"),
+        Command("sed -n 's/^ *[0-9]*) //p' | while read -r key; do"),
+        Command(f"""printf '%s ' {migrate} "$key" 0 60000 REPLACE"""),
+        Command("""printf '%s\\n' "${REDISCLI_AUTH:+AUTH '$REDISCLI_AUTH'}" """),
+        Command(f"done | {client} | uniq; done"),
+    )
 
 
 def _moves(cluster: Cluster) -> dict[tuple[str, str], dict[str, dict[str, list[int]]]]:

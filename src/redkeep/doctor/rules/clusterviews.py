@@ -86,6 +86,15 @@ class Cluster(Value):
         groups = sorted(alike.values(), key=len, reverse=True)
         return [SlotMap(_owners(same[0][1]), tuple(node for node, _ in same)) for same in groups]
 
+    @cached_property
+    def voters(self) -> frozenset[str]:
+        """IDs of the primaries that own slots."""
+        return frozenset(self.maps[0].owners) - {""}
+
+    @property
+    def has_majority(self) -> bool:
+        return len(self.voters & self.ids.keys()) * 2 > len(self.voters)
+
     def name(self, node_id: str) -> str:
         """Returns the node's name if known, else its address and short ID."""
         owners = self.ids.get(node_id)
@@ -147,10 +156,13 @@ def slots_text(slots: Iterable[int]) -> str:
     return f"slot{'s' if many else ''} {', '.join(map(str, ranges[:_MAX_RANGES]))}{more}"
 
 
+def cluster_tool(checkup: Checkup, node: Node) -> str:
+    return shlex.join(("redis-cli", *tls_options(checkup, node), "--cluster"))
+
+
 def cluster_cli(checkup: Checkup, node: Node, verb: str, *words: str) -> Command:
     """Returns a ``redis-cli --cluster`` command that starts from this node."""
-    tool = shlex.join(("redis-cli", *tls_options(checkup, node), "--cluster"))
-    return Command(" ".join((tool, verb, str(node.address), *words)))
+    return Command(" ".join((cluster_tool(checkup, node), verb, str(node.address), *words)))
 
 
 def meet(checkup: Checkup, cluster: Cluster, node: Node, other: str) -> Command:

@@ -89,6 +89,7 @@ _EFFECTS = {
     | {"address-changed", "config-drift", "replication-not-persisted", "wrong-primary", "replication-auth"},
     "address-changed": _NODE_DOWN_EFFECTS | {"host-down", "no-replica", "quorum-unreachable"},
     "host-down": _NODE_DOWN_EFFECTS,
+    "slots-uncovered": frozenset({"node-stale"}),
     "maxclients-reached": frozenset({"no-replica", "not-checked"}),
     "server-refuses": frozenset({"no-replica", "not-checked", "replication-broken"}),
     "cannot-load": _LINK_DOWN_EFFECTS,

@@ -291,7 +291,9 @@ def backup_overdue(checkup: Checkup) -> Iterator[Issue]:
     elif writes is not None and now - writes > _MAX_WRITES_AGE_S:
         evidence = f"new writes were not stored for {duration(now - writes)}"
         yield Issue(
-            "deployment", evidence, f"see the log on the hosts: journalctl -u {_unit(checkup)}-writes"
+            "deployment",
+            evidence,
+            ("see the log on the hosts:", Command(f"journalctl -u {_unit(checkup)}-writes")),
         )
 
 
@@ -303,7 +305,9 @@ def backup_unproven(checkup: Checkup) -> Iterator[Issue]:
         yield Issue("deployment", evidence, f"see the log on that host: journalctl -u '{_unit(checkup)}*'")
     elif since is not None and (age := checkup.time.timestamp() - since) > _MAX_UNVERIFIED_S:
         evidence = f"the writes stored in the last {duration(age)} were never verified by loading them"
-        yield Issue("deployment", evidence, f"see the log on the hosts: journalctl -u {_unit(checkup)}")
+        yield Issue(
+            "deployment", evidence, ("see the log on the hosts:", Command(f"journalctl -u {_unit(checkup)}"))
+        )
 
 
 def _unit(checkup: Checkup) -> str:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from redkeep.doctor.rules.fixes import by_key, cli, same_on, save_users, set_and_save, set_on_each
+from redkeep.doctor.rules.clusterviews import cluster_tool
+from redkeep.doctor.rules.fixes import by_key, cli, save_users, set_and_save, set_on_each, start_advice
 from redkeep.doctor.rules.logins import ReplicaLogin, login_of, missing_sentinel_rights, refusal
 from redkeep.doctor.rules.promotion import (
     in_tilt,
@@ -53,8 +54,8 @@ def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> str | tuple[
         return set_on_each(checkup, nodes, "masterauth", "")
     if "has no user" in reason or "switched off" in reason or "may not use" in reason:
         return (
-            "on every server: ACL SETUSER USER on >PASSWORD +psync +replconf +ping, then ACL SAVE, or CONFIG REWRITE where "
-            "there is no aclfile"
+            "on every server, followed by ACL SAVE (without an aclfile: CONFIG REWRITE):",
+            "ACL SETUSER USER on >PASSWORD +psync +replconf +ping",
         )
     if checkup.spec or any(not n.setting("port") for n in nodes):
         return set_on_each(checkup, nodes, "masterauth", "PASSWORD")
@@ -83,7 +84,7 @@ def replication_broken(checkup: Checkup) -> Iterator[Issue]:
         if view.syncing or waits:
             evidence = "a full sync is running"
             fix = (
-                f"wait, and watch master_sync_left_bytes: {cli(checkup, node, 'INFO', 'replication')}. If the sync keeps "
+                "wait, and watch master_sync_left_bytes in INFO replication. If the sync keeps "
                 "restarting, the primary's client-output-buffer-limit for replicas or repl-timeout is too small"
             )
         else:
@@ -147,8 +148,8 @@ def _link_fix(checkup: Checkup, node: Node) -> Fix:
             "primary's client-output-buffer-limit for replicas is too small"
         )
     return (
-        f"start the server at {address}, or allow {node.host} to connect. If it is gone for good, promote the replica with "
-        "the highest master_repl_offset (INFO replication)"
+        f"{start_advice(checkup, [address] if address else [])}. If it runs, allow {node.host} to connect. "
+        "If it is gone for good, promote the replica with the highest master_repl_offset (INFO replication)"
     )
 
 
@@ -306,7 +307,7 @@ def no_replica(checkup: Checkup) -> Iterator[Issue]:
         )
 
 
-def _add_replica(checkup: Checkup, primary: Node, down: bool) -> str:
+def _add_replica(checkup: Checkup, primary: Node, down: bool) -> str | tuple[str, ...]:
     if down:
         return "start the replica again; if it is gone for good, add another one"
     if checkup.spec is not None:
@@ -314,11 +315,18 @@ def _add_replica(checkup: Checkup, primary: Node, down: bool) -> str:
     view = primary.seen
     if view and view.cluster:
         return (
-            f"redis-cli --cluster add-node NEW:PORT {primary.address} --cluster-slave "
-            f"--cluster-master-id {view.cluster.my_id}"
+            "start an empty server on another host, and put its address in place of NEW:PORT:",
+            Command(
+                f"{cluster_tool(checkup, primary)} add-node NEW:PORT {primary.address} --cluster-slave "
+                f"--cluster-master-id {view.cluster.my_id}"
+            ),
         )
     host, port = primary.address.host, primary.address.port
-    return f"on an empty server on another host (its data is replaced): REPLICAOF {host} {port}, then CONFIG REWRITE"
+    return (
+        "on an empty server on another host (its data is replaced):",
+        f"REPLICAOF {host} {port}",
+        "CONFIG REWRITE",
+    )
 
 
 @rule("no-eligible-replica", "error", needs=("cluster", "sentinel"))
@@ -369,7 +377,7 @@ def replication_not_persisted(checkup: Checkup) -> Iterator[Issue]:
         yield Issue(
             listed(nodes),
             f"{evidence} ({files or 'INFO server: config_file'}), role slave (INFO replication)",
-            cli(checkup, nodes[0], "CONFIG", "REWRITE") + same_on(nodes[1:])
+            tuple(cli(checkup, node, "CONFIG", "REWRITE") for node in nodes)
             if files
             else "start the server with its own writable configuration file, then run REPLICAOF and CONFIG REWRITE",
         )

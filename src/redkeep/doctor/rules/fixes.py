@@ -78,11 +78,6 @@ def set_and_save(checkup: Checkup, node: Node, name: str, value: str) -> str:
     return setting
 
 
-def set_and_save_on(checkup: Checkup, nodes: Sequence[Node], name: str, value: str) -> str:
-    """Returns ``set_and_save`` for the first node, followed by the names of the others."""
-    return set_and_save(checkup, nodes[0], name, value) + same_on(nodes[1:])
-
-
 def set_on_each(checkup: Checkup, nodes: Sequence[Node], name: str, value: str) -> tuple[str, ...]:
     """Returns one ``set_and_save`` line for each node."""
     return tuple(dict.fromkeys(set_and_save(checkup, node, name, value) for node in nodes))
@@ -91,11 +86,6 @@ def set_on_each(checkup: Checkup, nodes: Sequence[Node], name: str, value: str) 
 def save_users(checkup: Checkup, node: Node) -> Command:
     """Saves changes of ACL SETUSER for the next start."""
     return cli(checkup, node, *(("ACL", "SAVE") if node.setting("aclfile") else ("CONFIG", "REWRITE")))
-
-
-def same_on(others: Sequence[Node]) -> str:
-    """``; the same on b, c``, or nothing."""
-    return f"; do the same on {listed(others)}" if others else ""
 
 
 def on_host(checkup: Checkup, node: Node, command: str) -> Command:
@@ -128,8 +118,31 @@ def reachable_address(checkup: Checkup, node: Node) -> str:
     return "" if node.seen is None or is_loopback(parsed) else parsed
 
 
-def start_advice(checkup: Checkup, addresses: Iterable[Address]) -> str:
-    """Returns advice for unreachable nodes, depending on how the connection failed."""
+def replicas_at_risk(checkup: Checkup, addresses: Sequence[Address]) -> list[Node]:
+    """Returns the replicas that lose keys if these servers start empty. Redkeep's start gate prevents that."""
+    if checkup.spec:
+        return []
+    return [
+        node
+        for node, view in checkup.replicas
+        if view.keys
+        and not view.link_up
+        and (primary.address if (primary := checkup.primary_of(node)) else view.primary) in addresses
+    ]
+
+
+def overwrite_warning(replicas: Iterable[Node]) -> str:
+    return (
+        f"{listed(replicas)} may have the only copy of the data, and a primary that starts empty or from an old "
+        "snapshot overwrites its replicas"
+    )
+
+
+def start_advice(checkup: Checkup, addresses: Sequence[Address], *, promoted: bool = False) -> str:
+    """Returns advice for unreachable nodes, depending on how the connection failed.
+
+    ``promoted``: an earlier step of the fix promotes their replicas.
+    """
     off: list[str] = []
     stopped: list[Address] = []
     hanging: list[Address] = []
@@ -166,6 +179,11 @@ def start_advice(checkup: Checkup, addresses: Iterable[Address]) -> str:
         )
     if other:
         parts.append(f"start the server at {listed(other)}")
+    if not promoted and (replicas := replicas_at_risk(checkup, addresses)):
+        return (
+            f"{overwrite_warning(replicas)}. First promote a replica, or run SAVE there and copy its snapshot "
+            f"file. Only then {'; '.join(parts)}"
+        )
     return "; ".join(parts)
 
 

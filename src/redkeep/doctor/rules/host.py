@@ -102,7 +102,10 @@ def swapping(checkup: Checkup) -> Iterator[Issue]:
             yield Issue(
                 machine.name,
                 f"swapped out: {shown} (VmSwap in /proc/PID/status); vm.swappiness {swappiness}",
-                "add memory to the host or run fewer servers on it, then run sysctl -w vm.swappiness=1",
+                (
+                    "add memory to the host or run fewer servers on it, then run there:",
+                    Command("sysctl -w vm.swappiness=1"),
+                ),
             )
 
 
@@ -160,7 +163,7 @@ def clocks(checkup: Checkup) -> Iterator[Issue]:
         yield Issue(
             skew.fast,
             f"{skew} (date on both)",
-            f"run timedatectl set-ntp true (or chrony) on {skew.fast} and {skew.slow}, then check timedatectl",
+            (f"on {skew.fast} and {skew.slow}, use chrony or run:", Command("timedatectl set-ntp true")),
         )
 
 
@@ -209,11 +212,11 @@ def not_supervised(checkup: Checkup) -> Iterator[Issue]:
         else:
             continue
         gap = "with RestartSec= longer than a failover, so that an old primary does not return too early"
-        fix = f"create a systemd unit: Restart=always, {gap}. Then run systemctl enable --now UNIT"
+        fix = f"create a systemd unit: Restart=always, {gap}. Then run: systemctl enable --now UNIT"
         if checkup.spec:
             fix = Command("redkeep apply")
         elif (unit := process.supervisor).endswith(".service"):
-            fix = f"systemctl edit {unit}: [Service] Restart=always, {gap}. Then run systemctl enable {unit}"
+            fix = f"systemctl edit {unit}: [Service] Restart=always, {gap}. Then run: systemctl enable {unit}"
         groups[evidence, accepted, fix].append(node)
     for (evidence, accepted, fix), nodes in groups.items():
         yield Issue(

@@ -44,7 +44,7 @@ def node_failing(checkup: Checkup) -> Iterator[Issue]:
                 "open its bus port to all nodes: it is up, but the others cannot reach it"
                 if up
                 else (
-                    f"{start_advice(checkup, _addresses(cluster, ids))}. It joins again by itself, with its slots and data. "
+                    f"{start_advice(checkup, _addresses(cluster, ids))}. It joins again by itself. "
                     "If it is gone for good:",
                     explain_command("node-failing"),
                 ),
@@ -60,7 +60,7 @@ def _forget_fix(checkup: Checkup, cluster: Cluster, ids: list[str]) -> tuple[str
     """Returns CLUSTER FORGET commands for all nodes, or the reason why that is unsafe."""
     if reason := next((f"{cluster.name(i)}: {r}" for i in ids if (r := forget_risk(cluster, i))), ""):
         return (
-            f"the other nodes must not forget this node ({reason}). Start it first. If that is not possible:",
+            f"the other nodes must not forget this node ({reason}). How to bring it back or replace it:",
             explain_command("node-failing"),
         )
     command = partial(cluster_cli, checkup, cluster.members[0][0], "call", "CLUSTER", "FORGET")
@@ -86,7 +86,7 @@ def _leftovers(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
             yield Issue(
                 listed(keys),
                 f"{state} for {listed(holders)} (CLUSTER NODES)",
-                "open the bus port there; if no node should be there, the entry expires (redkeep explain node-stale)"
+                "open the bus port there; if no node should be there, the entry expires: redkeep explain node-stale"
                 if flag == "handshake"
                 else _forget_fix(checkup, cluster, keys),
                 about=(*keys, *_addresses(cluster, keys)) if flag == "noaddr" else tuple(keys),

@@ -2,11 +2,28 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
+from redkeep.doctor.rules.cluster import (
+    cover_fix,
+    has_data,
+    newest_replica,
+    orphaned_replicas,
+    owners_down_fix,
+)
 from redkeep.doctor.rules.clusterviews import Cluster, clusters, slots_text
 from redkeep.doctor.rules.dataloss import reset_risk
-from redkeep.doctor.rules.fixes import by_key, cli, explain_command, on_host, reset_fix, start_advice
+from redkeep.doctor.rules.fixes import (
+    by_key,
+    cli,
+    explain_command,
+    on_host,
+    overwrite_warning,
+    replicas_at_risk,
+    reset_fix,
+    start_advice,
+)
 from redkeep.doctor.rules.promotion import in_tilt, obstacle, why_ineligible
 from redkeep.doctor.rules.registry import Fix, Issue, rule
 from redkeep.model.checkup import Checkup, Node, number
@@ -146,7 +163,14 @@ def _down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) ->
     rest = f" Nor {verb} {listed(nodes[1:])}." if nodes[1:] and subject != nodes[0].host else ""
     shard = _down_shard(checkup, nodes[0])
     if shard is None:
-        writes = " Writes: going on." if checkup.primaries else ""
+        writes = f" Writes: {_writes(checkup, addresses)}." if checkup.primaries else ""
+        for cluster in () if checkup.spec else clusters(checkup):
+            if set(addresses) & set(orphaned_replicas(cluster)):
+                why = (
+                    "Its primary was removed from the Cluster, so the hash slots of that shard have no owner."
+                )
+                evidence = f"{name} does not answer: {reason}.{writes}{rest}"
+                return Issue(subject, evidence, cover_fix(checkup, cluster), why, about=tuple(nodes))
         sentinels = [
             w.address for _, v in checkup.sentinels for e in v.monitored for w in e.watched_sentinels
         ]
@@ -172,9 +196,8 @@ def _down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) ->
     )
     part = "stopped"
     if shard.cluster:
-        slots = [s for s, owner in enumerate(shard.cluster.maps[0].owners) if owner == shard.node_id]
-        part = f"stopped for {slots_text(slots)}"
-        why, fix = _cluster_outage(checkup, shard, addresses)
+        part = _writes(checkup, addresses)
+        why, fix = _cluster_outage(checkup, shard.cluster, nodes)
     else:
         why, fix = (_sentinel_outage if shard.watching else _standalone_outage)(checkup, shard, addresses)
     role = "a primary" if shard.cluster else "the primary"
@@ -244,7 +267,7 @@ def _sentinel_outage(checkup: Checkup, shard: _DownShard, addresses: list[Addres
             f"The Sentinels cannot promote a replica: {reason.evidence}. Writes stay stopped until the server is "
             "back or you fix that.",
             (
-                f"{_start_advice(checkup, addresses)}. If that takes too long, this promotes the replica:",
+                f"{_start_advice(checkup, addresses)}. To promote the replica:",
                 *reason.fix,
             ),
         )
@@ -259,14 +282,9 @@ def _sentinel_outage(checkup: Checkup, shard: _DownShard, addresses: list[Addres
     )
 
 
-def _has_data(view: NodeView) -> bool:
-    """False for a replica that started empty and never reached its primary."""
-    return bool(view.keys) or view.info.get("master_link_down_since_seconds") != "-1"
-
-
 def _standalone_outage(checkup: Checkup, shard: _DownShard, addresses: list[Address]) -> tuple[str, Fix]:
     """Returns the explanation and fix without Sentinels: promote the most up-to-date replica, and repoint the others."""
-    candidates = [(n, v) for n, v in shard.replicas if _has_data(v)]
+    candidates = [(n, v) for n, v in shard.replicas if has_data(v)]
     if not candidates:
         return (
             "Its replica never got a copy of the data and cannot replace it. Writes stay stopped until the server is back.",
@@ -289,7 +307,7 @@ def _standalone_outage(checkup: Checkup, shard: _DownShard, addresses: list[Addr
         "There are no Sentinels, so no replica is promoted automatically. Writes stay stopped until the server is "
         "back or you promote a replica.",
         (
-            f"{_start_advice(checkup, addresses)}. If that takes too long, promote {newest}{best}:",
+            f"{_start_advice(checkup, addresses)}. To promote {newest}{best}:",
             cli(checkup, newest, "REPLICAOF", "NO", "ONE"),
             *(cli(checkup, node, "REPLICAOF", host, port) for node in others),
             f"then give the applications {newest.address}. Before the old server starts again, write "
@@ -298,53 +316,57 @@ def _standalone_outage(checkup: Checkup, shard: _DownShard, addresses: list[Addr
     )
 
 
-def _cluster_outage(checkup: Checkup, shard: _DownShard, addresses: list[Address]) -> tuple[str, Fix]:
-    assert shard.cluster is not None
-    voters = {owner for owner in shard.cluster.maps[0].owners if owner}
-    up = len(voters & shard.cluster.ids.keys())
-    candidates = [
-        (n, v)
-        for n, v in shard.replicas
-        if _has_data(v) and not ((b := why_ineligible(checkup, n, n, v)) and not b.setting)
-    ]
-    if up * 2 <= len(voters):
+def _writes(checkup: Checkup, addresses: list[Address]) -> str:
+    """Returns the state of writes in the whole deployment of these nodes."""
+    down = [node for nodes in checkup.once(down_nodes).values() for node in nodes]
+    owners = {shard.node_id for node in down if (shard := _down_shard(checkup, node))}
+    for cluster in clusters(checkup):
+        if any(line.address in addresses for lines in cluster.entries.values() for line, _ in lines):
+            states = [v.state_ok for _, v in cluster.members if v.me.slots]
+            if len(owners) * 2 >= len(cluster.voters) or (states and not any(states)):
+                return "stopped for all slots"
+            slots = [s for s, owner in enumerate(cluster.maps[0].owners) if not owner or owner in owners]
+            return f"stopped for {slots_text(slots)}" if slots else "going on"
+    return "going on"
+
+
+def _cluster_outage(checkup: Checkup, cluster: Cluster, nodes: list[Node]) -> tuple[str, Fix]:
+    owners = [shard.node_id for node in nodes if (shard := _down_shard(checkup, node))]
+    fix = owners_down_fix(checkup, cluster, owners, [node.address for node in nodes])
+    if not cluster.has_majority:
         return (
-            f"No majority for a failover: {up} of {len(voters)} primaries answer, and more than half must. Applications get "
-            "CLUSTERDOWN for all keys.",
-            (
-                f"{_start_advice(checkup, addresses)}. If it is gone for good:",
-                explain_command("node-failing"),
-            ),
+            f"No majority for a failover: {len(cluster.voters & cluster.ids.keys())} of {len(cluster.voters)} primaries "
+            "answer, and more than half must. Applications get CLUSTERDOWN for all keys.",
+            fix,
         )
-    if not candidates:
-        return (
-            "This primary has no replica that could be promoted. Its keys cannot be read or written until it is back; with "
-            "cluster-require-full-coverage yes, no key can.",
-            (
-                f"{_start_advice(checkup, addresses)}. If its disk is lost:",
-                explain_command("slots-uncovered"),
-            ),
-        )
-    newest, view = max(candidates, key=lambda pair: pair[1].offset)
-    timeout = duration(number(newest.setting("cluster-node-timeout"), 15_000) / 1000)
-    by_hand = Command(cli(checkup, newest, "CLUSTER", "FAILOVER", "FORCE"))
-    if reason := why_ineligible(checkup, newest, newest, view):
-        return (
-            f"The Cluster does not promote its replica {newest}: {reason.evidence}. Writes stay stopped until the server is "
-            "back or you promote it.",
-            (
-                f"{_start_advice(checkup, addresses)}. If that takes too long, this promotes the replica:",
-                by_hand,
-            ),
-        )
+    for owner in owners:
+        newest = newest_replica(cluster, owner)
+        if newest is None or newest.seen is None:
+            return (
+                f"{cluster.name(owner)} has no replica that could be promoted. Its keys cannot be read or written until "
+                "it is back; with cluster-require-full-coverage yes, no key can.",
+                fix,
+            )
+        if reason := why_ineligible(checkup, newest, newest, newest.seen):
+            return (
+                f"The Cluster does not promote its replica {newest}: {reason.evidence}. Writes stay stopped until the "
+                "server is back or you promote it.",
+                fix,
+            )
+    timeout = duration(number(cluster.members[0][0].setting("cluster-node-timeout"), 15_000) / 1000)
     return (
         f"The Cluster promotes the replica when the primary is down for {timeout}. Applications follow automatically.",
-        (
-            f"wait {timeout} and check again. If writes are still stopped then, promote {newest} by hand:",
-            by_hand,
-            f"{_start_advice(checkup, addresses)}. It comes back as a replica",
-        ),
+        (f"wait {timeout} and check again. If writes are still stopped then, {fix[0]}", *fix[1:]),
     )
+
+
+def _save_replicas(checkup: Checkup, primary: Node) -> Iterator[str]:
+    """Yields steps that copy each replica's data. ``redis-cli --rdb`` is refused while the link is down."""
+    for node in replicas_at_risk(checkup, [primary.address]):
+        file = f"{node.setting('dir') or 'DIR'}/{node.setting('dbfilename') or 'dump.rdb'}"
+        yield f"{overwrite_warning([node])}. First promote it (see host-down in --json), or save its data:"
+        yield cli(checkup, node, "SAVE")
+        yield on_host(checkup, node, shlex.join(["cp", file, f"{file}.{checkup.time:%Y%m%d-%H%M%S}"]))
 
 
 @rule("start-failed", "error", needs=("host",))
@@ -361,7 +383,7 @@ def start_failed(checkup: Checkup) -> Iterator[Issue]:
         yield Issue(
             node.name,
             f"{unit} is {state.get('ActiveState', 'not active')} ({state.get('SubState', '?')}): {failure.said}",
-            (failure.advice, *lines),
+            (*_save_replicas(checkup, node), failure.advice, *lines),
         )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 
-from redkeep.doctor.rules.fixes import by_key, cli, explain_command, set_and_save_on
+from redkeep.doctor.rules.fixes import by_key, cli, explain_command, set_on_each
 from redkeep.doctor.rules.machines import machine, zone
 from redkeep.doctor.rules.registry import Fix, Issue, rule
 from redkeep.doctor.rules.sentinels import sentinel_groups, sentinel_set
@@ -117,7 +117,7 @@ def _timeout_issues(checkup: Checkup, wrong: Callable[[int, bool], bool]) -> Ite
             yield Issue(
                 listed(members),
                 f"cluster-node-timeout {ms} (CONFIG GET)",
-                set_and_save_on(checkup, members, "cluster-node-timeout", str(_SUGGESTED_MS)),
+                set_on_each(checkup, members, "cluster-node-timeout", str(_SUGGESTED_MS)),
             )
     for group in sentinel_groups(checkup):
         watching = by_key(
@@ -157,7 +157,9 @@ def _stalled(checkup: Checkup) -> Iterator[Issue]:
             yield Issue(
                 node.name,
                 f"it was blocked for {longest} ms ({source}), and cluster-node-timeout is {timeout} (CONFIG GET)",
-                f"on every node: {set_and_save_on(checkup, [node], 'cluster-node-timeout', wanted)}",
+                set_on_each(
+                    checkup, [n for n, v in checkup.servers if v.cluster], "cluster-node-timeout", wanted
+                ),
             )
         primary = checkup.primary_of(node) or node
         if not view.cluster and primary.name in by_primary:
@@ -180,5 +182,5 @@ def full_coverage(checkup: Checkup) -> Iterator[Issue]:
         yield Issue(
             listed(nodes),
             "cluster-require-full-coverage yes (CONFIG GET)",
-            set_and_save_on(checkup, nodes, "cluster-require-full-coverage", "no"),
+            set_on_each(checkup, nodes, "cluster-require-full-coverage", "no"),
         )

@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping
 
 from redkeep.doctor.rules.dataloss import may_come_back, reset_risk
-from redkeep.doctor.rules.fixes import by_key, cli, explain_command, on_host, reset_fix, same_on, start_advice
+from redkeep.doctor.rules.fixes import by_key, cli, explain_command, on_host, reset_fix, start_advice
 from redkeep.doctor.rules.logins import sentinel_setting
 from redkeep.doctor.rules.machines import machine, serves_remote
 from redkeep.doctor.rules.registry import Fix, Issue, rule
@@ -99,18 +99,13 @@ def quorum_fix(checkup: Checkup, group: SentinelGroup, nodes: list[Node]) -> tup
             f"first start {listed(group.down)}, or remove Sentinels that are gone for good (sentinel-ghost), then "
             "check again: the majority is counted from all listed Sentinels",
         )
-    wanted = str(group.majority)
-    if checkup.spec is not None:
-        return (sentinel_set(checkup, nodes, group.name, "quorum", wanted),)
-    return tuple(sentinel_set(checkup, [node], group.name, "quorum", wanted) for node in nodes)
+    return sentinel_set(checkup, nodes, group.name, "quorum", str(group.majority))
 
 
-def sentinel_set(checkup: Checkup, nodes: list[Node], name: str, *options: str) -> str:
-    """Returns a SENTINEL SET command. The Sentinel saves the change in its own file."""
-    command = cli(checkup, nodes[0], "SENTINEL", "SET", name, *options)
-    if checkup.spec is not None:
-        return f"redkeep apply sets it again; by hand: {command}{same_on(nodes[1:])}"
-    return f"{command}{same_on(nodes[1:])}" if nodes[1:] else command
+def sentinel_set(checkup: Checkup, nodes: list[Node], name: str, *options: str) -> tuple[str, ...]:
+    """Returns SENTINEL SET commands. Each Sentinel saves the change in its own file."""
+    commands = tuple(cli(checkup, node, "SENTINEL", "SET", name, *options) for node in nodes)
+    return ("redkeep apply sets it again; by hand:", *commands) if checkup.spec else commands
 
 
 @rule("sentinels-too-few", "error", needs=("sentinel",))
@@ -300,7 +295,7 @@ def _disagreement_fix(
         wrong = [n for n, e in group.entries if e.quorum != group.majority]
         lines += quorum_fix(checkup, group, wrong)
     if "auth-pass" in differing:
-        lines += [sentinel_set(checkup, [n], group.name, "auth-pass", "PASSWORD") for n, _ in group.entries]
+        lines += sentinel_set(checkup, [n for n, _ in group.entries], group.name, "auth-pass", "PASSWORD")
     return tuple(lines)
 
 

@@ -245,8 +245,8 @@ def _meet_fix(checkup: Checkup, cluster: Cluster, first: Node) -> Fix:
     missing = [cluster.name(i) for i in cluster.lines if i not in cluster.ids]
     if missing:
         return (
-            f"name all nodes at their new addresses to get the commands: redkeep check {first.address} "
-            f"NEW_ADDRESS:PORT ... ({len(missing)} are missing)"
+            f"name all nodes at their new addresses ({len(missing)} are missing) to get the commands:",
+            f"redkeep check {first.address} NEW_ADDRESS:PORT ...",
         )
     client = f"{loop_cli(checkup, [first])} CLUSTER MEET"
     meetings: list[Command] = []

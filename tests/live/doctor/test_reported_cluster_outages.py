@@ -1,0 +1,149 @@
+"""Cluster outages from public reports. The first finding names the cause, and its fix loses no data."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.live.deployments import cluster_ok, linked
+from tests.live.doctor.diagnosis import doctor
+from tests.live.doctor.fixes import run_fix, run_lines, with_yes
+from tests.live.doctor.test_reported_outages import first_finding
+from tests.live.doctor.test_typed_cluster_fixes import client, fill, kill, lost, restarted
+from tests.live.fleets import Fleet, cluster_nodes, fleet, my_id
+from tests.live.servers import Server, available, running, until
+
+pytestmark = [pytest.mark.live, pytest.mark.long]
+
+
+@pytest.fixture(params=available(), ids=str)
+def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Fleet]:
+    """A Cluster with keys and without persistence."""
+    with fleet(request.param, tmp_path, timeout=2000, extra='save ""\n') as found:
+        fill(found)
+        wait_for_copy(found.replica, found.primaries[0])
+        yield found
+
+
+def wait_for_copy(replica: Server, primary: Server) -> None:
+    until(lambda: linked(replica) and replica.client().dbsize() == primary.client().dbsize(), seconds=30)
+
+
+def add_replica(replica: Server, primary: Server, *others: Server) -> None:
+    for server in (primary, *others):
+        replica.client().execute_command("CLUSTER", "MEET", "127.0.0.1", server.port)
+    until(lambda: replica.client().execute_command("CLUSTER", "REPLICATE", my_id(primary)))
+    until(lambda: all(my_id(replica) in str(cluster_nodes(s)) for s in others))
+    wait_for_copy(replica, primary)
+
+
+@pytest.mark.report("https://github.com/bitnami/charts/issues/15698")
+def test_most_primaries_are_down_and_have_no_files(cluster: Fleet, tmp_path: Path) -> None:
+    a, b, c = cluster.primaries
+    with running(a.binary, tmp_path / "second", cluster.config) as replica:
+        add_replica(replica, b, a, c, cluster.replica)
+        kill(a)
+        kill(b)
+        until(lambda: not cluster_ok(c))
+        found = first_finding(doctor(c), "host-down")
+        assert "Writes: stopped for all slots." in found.evidence
+        assert (
+            found.fix.index("only copy") < found.fix.rindex("TAKEOVER") < found.fix.index("start the server")
+        )
+        run_fix(found)
+        with restarted(cluster, a), restarted(cluster, b):
+            wait_for_copy(a, cluster.replica)
+            wait_for_copy(b, replica)
+            until(lambda: lost(c) == 0, seconds=30)
+
+
+@pytest.mark.report("https://github.com/redis/redis/issues/6424")
+def test_the_only_primary_is_gone(tmp_path: Path) -> None:
+    text = "cluster-enabled yes\ncluster-node-timeout 2000\nrepl-diskless-sync-delay 0\n"
+    with ExitStack() as stack:
+        primary, replica = (stack.enter_context(running(available()[0], tmp_path / n, text)) for n in "ab")
+        primary.client().execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        until(lambda: primary.client().set("key", 1))
+        add_replica(replica, primary)
+        kill(primary)
+        run_fix(first_finding(doctor(replica), "host-down"))
+        assert until(lambda: replica.client().incr("key")) == 2
+
+
+@pytest.mark.report("https://github.com/redis/redis/issues/6406")
+def test_a_shard_lost_its_nodes_conf(cluster: Fleet) -> None:
+    a, b, c = cluster.primaries
+    a.client().save()
+    for server in (cluster.replica, a):
+        kill(server)
+        (server.folder / "nodes.conf").unlink()
+    with restarted(cluster, a), restarted(cluster, cluster.replica):
+        until(lambda: all(str(cluster_nodes(s)).count("noaddr") == 2 for s in (b, c)))
+        assert "--cluster fix" not in doctor(a).only("slots-uncovered").fix
+        assert "RESTARTED:PORT" in first_finding(doctor(b), "slots-uncovered").fix
+        run_fix(first_finding(doctor(b, cluster.replica, a), "slots-uncovered"))
+        until(lambda: all(cluster_ok(s) for s in (a, b, c)), seconds=30)
+        assert lost(b) == 0
+        until(lambda: not [f for f in doctor(b).findings if f.rule.startswith(("slots-", "node-"))])
+
+
+@pytest.mark.report("https://github.com/redis/redis/issues/4375")
+def test_a_shard_is_gone_and_its_primary_forgotten(cluster: Fleet) -> None:
+    a, b, c = cluster.primaries
+    forgotten, keys = my_id(a), a.client().dbsize()
+    until(lambda: all("slave" in str(cluster_nodes(s)) for s in (b, c)))
+    kill(cluster.replica)
+    kill(a)
+    for server in (b, c):
+        server.client().execute_command("CLUSTER", "FORGET", forgotten)
+    found = first_finding(doctor(b), "host-down")
+    assert "Writes: stopped for all slots." in found.evidence
+    run_fix(with_yes(found))
+    until(lambda: cluster_ok(b) and cluster_ok(c), seconds=30)
+    assert lost(b) == keys
+
+
+@pytest.mark.report("https://github.com/redis/redis/issues/2764")
+def test_an_open_slot_with_a_key_on_both_sides(cluster: Fleet) -> None:
+    a, b, _ = cluster.primaries
+    for tag, tried_before in (("{b}", False), ("{f}", True)):
+        key = f'{tag} "it\'s"\n'
+        slot = a.client().execute_command("CLUSTER", "KEYSLOT", key)
+        values = {key: "new", f"{tag}1": "1", f"{tag}2": "2"}
+        a.client().mset(values)
+        b.client().execute_command("CLUSTER", "SETSLOT", slot, "IMPORTING", my_id(a))
+        a.client().execute_command("CLUSTER", "SETSLOT", slot, "MIGRATING", my_id(b))
+        b.client().pipeline(transaction=False).execute_command("ASKING").set(key, "old").execute()
+        if tried_before:
+            assert "Target key exists" in run_lines(
+                [f"! redis-cli --cluster fix 127.0.0.1:{a.port}"], refused=True
+            )
+        found = first_finding(doctor(a), "slots-open")
+        cluster.tell("CONFIG", "SET", "requirepass", "a/b &c")
+        run_fix(with_yes(found), auth="a/b &c")
+        for server in cluster.all:
+            server.client(password="a/b &c").config_set("requirepass", "")
+        until(lambda: not [f for f in doctor(a).findings if f.rule.startswith("slots-")], seconds=30)
+        with client(a) as application:
+            assert {k: application.get(k) for k in values} == values
+    assert lost(a) == 0
+
+
+@pytest.mark.report("https://github.com/redis/redis/issues/13234")
+def test_only_the_replica_of_a_shard_came_back(cluster: Fleet) -> None:
+    a, b, _ = cluster.primaries
+    cluster.replica.client().save()
+    kill(cluster.replica)
+    kill(a)
+    with restarted(cluster, cluster.replica) as replica:
+        until(lambda: not cluster_ok(b))
+        found = first_finding(doctor(b), "host-down")
+        assert "does not promote" in found.why
+        run_fix(found)
+        until(lambda: replica.client().role()[0] == "master", seconds=30)
+        with restarted(cluster, a):
+            wait_for_copy(a, replica)
+            until(lambda: lost(b) == 0, seconds=30)
