@@ -162,6 +162,8 @@ class Details(Value):
     seconds: float = 0.0
     #: job queue libraries in use (``BullMQ``); checked only if the server evicts keys
     queues: tuple[str, ...] = ()
+    #: CLIENT LIST entries of clients with large buffers, the largest first
+    large_clients: tuple[Mapping[str, str], ...] = ()
     #: Sentinel announcements seen on this server; collected only if no Sentinel was known
     greetings: tuple[SentinelHello, ...] = ()
 

@@ -6,6 +6,7 @@ Views are never merged, because nodes can disagree. A host or node that did not 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import field
 from functools import cached_property
@@ -163,6 +164,12 @@ class NodeView(Value):
     keys: int = 0
     certificate: str = ""  # SHA-256 of the certificate (DER) it presented to us; empty without TLS
     peer_password: str = ""  # SHA-256 of a Sentinel's sentinel-pass; empty where it shows none
+
+    @property
+    def monitored_addresses(self) -> dict[str, Address]:
+        """Name -> address of all primaries of a Sentinel. From INFO, so it works without the SENTINEL command."""
+        lines = (re.match(r"name=(\S+),status=\w+,address=([^,]+):(\d{1,5}),", v) for v in self.info.values())
+        return {line[1]: Address(line[2], int(line[3])) for line in lines if line}
 
     @property
     def cluster_hidden(self) -> bool:

@@ -19,6 +19,7 @@ from redkeep.model.checkup import (
     SentinelHello,
     SlotOwner,
     SlowCommand,
+    number,
 )
 from redkeep.model.topology import Address, ClusterView, NodeView
 from redkeep.wire import replies
@@ -103,7 +104,20 @@ async def examine(client: Client, view: NodeView, answers: Mapping[tuple[str, ..
         sentinel_id=replies.text(own) if view.role == "sentinel" and isinstance(own, bytes) else "",
         refused=refused | ({"data": refusal} if refusal else {}),
         queues=await job_queues(client) if view.info.get("evicted_keys", "0") != "0" else (),
+        large_clients=await _large_clients(client, view),
     )
+
+
+async def _large_clients(client: Client, view: NodeView) -> tuple[dict[str, str], ...]:
+    """Returns the clients, except replicas, whose buffers take more than a tenth of maxmemory."""
+    large = number(view.info.get("maxmemory")) // 10
+    if not 0 < large < number(view.info.get("mem_clients_normal")):
+        return ()
+    (reply,) = await client.pipeline([("CLIENT", "LIST")])
+    clients = [
+        c for c in _clients(reply) if number(c.get("tot-mem")) > large and "S" not in c.get("flags", "")
+    ]
+    return tuple(sorted(clients, key=lambda c: -number(c["tot-mem"])))
 
 
 #: Key patterns of programs that keep jobs in Redis, from their source.

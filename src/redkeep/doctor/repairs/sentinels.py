@@ -18,7 +18,7 @@ from redkeep.doctor.repairs.base import (
 from redkeep.doctor.rules.dataloss import may_come_back, reset_risk
 from redkeep.doctor.rules.fixes import reachable_address
 from redkeep.doctor.rules.logins import sentinel_setting
-from redkeep.doctor.rules.sentinels import sentinel_groups, stale_entries
+from redkeep.doctor.rules.sentinels import monitored_primaries, sentinel_groups, stale_entries
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.topology import Address, NodeView, SentinelEntry, SentinelPeer
 from redkeep.planning.placing.placement import majority
@@ -109,6 +109,8 @@ def quorum(case: RepairInput) -> Repairs:
         if not _only_replicas_remain(case.checkup, e, stale)
     }
     for group in sentinel_groups(case.checkup):
+        if len(monitored_primaries(case.checkup, group)) > 1:
+            continue
         asked = {node.name for node, _ in group.entries}
         # the servers and Sentinels of this group
         members = {str(case.checkup.at(a)) for _, e in group.entries for a in (e.address, *e.replicas)}

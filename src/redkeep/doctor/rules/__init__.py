@@ -70,6 +70,7 @@ URGENT = (
     "memory-full",
     "persistence-failing",
     "slots-uncovered",
+    "sentinel-monitors-replica",
     "wrong-primary",
     "node-failing",
     "cannot-load",

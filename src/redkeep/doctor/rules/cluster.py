@@ -8,7 +8,13 @@ from collections.abc import Iterator
 
 from redkeep.doctor.rules.clusterviews import Cluster, cluster_cli, clusters, meet, nodes_text, slots_text
 from redkeep.doctor.rules.dataloss import contested_slots
-from redkeep.doctor.rules.fixes import by_key, cli, explain_command, overwrite_warning, start_advice
+from redkeep.doctor.rules.fixes import (
+    by_key,
+    cli,
+    explain_command,
+    how_to_start,
+    overwrite_warning,
+)
 from redkeep.doctor.rules.registry import Fix, Issue, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
@@ -225,9 +231,7 @@ def owners_down_fix(
     checkup: Checkup, cluster: Cluster, owners: list[str], addresses: list[Address]
 ) -> tuple[str, ...]:
     """Returns the fix for primaries that are down. Without the start gate, their replicas are promoted first."""
-    start = start_advice(checkup, addresses, promoted=True)
-    if checkup.spec:
-        start += "; redkeep apply starts stopped servers"
+    start = how_to_start(checkup, addresses)
     replicas = [n for owner in owners if (n := newest_replica(cluster, owner))]
     if not replicas:
         return f"{start}. If its disk is lost:", explain_command("slots-uncovered")

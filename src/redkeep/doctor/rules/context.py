@@ -92,6 +92,8 @@ _EFFECTS = {
     "slots-uncovered": frozenset({"node-stale"}),
     "maxclients-reached": frozenset({"no-replica", "not-checked"}),
     "server-refuses": frozenset({"no-replica", "not-checked", "replication-broken"}),
+    "sentinel-monitors-replica": frozenset({"quorum-unreachable", "sentinel-ghost", "sentinels-disagree"}),
+    "sentinels-disagree": frozenset({"sentinel-ghost"}),
     "cannot-load": _LINK_DOWN_EFFECTS,
     "resync-loop": _LINK_DOWN_EFFECTS,
     "replication-auth": _LINK_DOWN_EFFECTS,

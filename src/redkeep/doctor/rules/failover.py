@@ -13,6 +13,7 @@ from redkeep.doctor.rules.promotion import (
     isolated_sentinels,
     rename_fix,
     renamed_commands,
+    renamed_sentinel_command,
     why_ineligible,
 )
 from redkeep.doctor.rules.registry import Fix, Issue, rule
@@ -263,6 +264,14 @@ def failover_blocked(checkup: Checkup) -> Iterator[Issue]:
                 about=tuple(nodes),
             )
 
+    if renamed := renamed_sentinel_command(checkup):
+        yield Issue(
+            "Sentinels",
+            renamed.evidence,
+            renamed.fix,
+            why="Sentinels ask each other for votes with this command, so no failover can happen. Clients need it to "
+            "find the primary.",
+        )
     yield from isolated_sentinels(checkup)
     for name, tilted in in_tilt(checkup).items():
         yield Issue(

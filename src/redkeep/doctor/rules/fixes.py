@@ -5,13 +5,13 @@ from __future__ import annotations
 import ipaddress
 import shlex
 from collections.abc import Iterable, Sequence
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import TypeVar
 
 from redkeep.model.checkup import UNKNOWN_NAME, Checkup, Node
 from redkeep.model.finding import Command, listed
-from redkeep.model.topology import Address
+from redkeep.model.topology import Address, SentinelEntry
 from redkeep.planning.evidence.trust import is_loopback
 from redkeep.planning.placing.probes import HERE, THE_HOSTS
 
@@ -118,31 +118,55 @@ def reachable_address(checkup: Checkup, node: Node) -> str:
     return "" if node.seen is None or is_loopback(parsed) else parsed
 
 
-def replicas_at_risk(checkup: Checkup, addresses: Sequence[Address]) -> list[Node]:
-    """Returns the replicas that lose keys if these servers start empty. Redkeep's start gate prevents that."""
-    if checkup.spec:
-        return []
-    return [
-        node
-        for node, view in checkup.replicas
-        if view.keys
-        and not view.link_up
-        and (primary.address if (primary := checkup.primary_of(node)) else view.primary) in addresses
-    ]
+RESTART_ORDER = "restart the servers: replicas first, and a primary only after a failover"
 
 
-def overwrite_warning(replicas: Iterable[Node]) -> str:
+def overwrite_warning(replicas: Iterable[Node] = ()) -> str:
     return (
-        f"{listed(replicas)} may have the only copy of the data, and a primary that starts empty or from an old "
-        "snapshot overwrites its replicas"
+        f"{listed(replicas) or 'a replica'} may have the only copy of the data, and a primary that starts empty or "
+        "from an old snapshot overwrites its replicas"
     )
 
 
-def start_advice(checkup: Checkup, addresses: Sequence[Address], *, promoted: bool = False) -> str:
-    """Returns advice for unreachable nodes, depending on how the connection failed.
+def start_risks_data(checkup: Checkup, addresses: Sequence[Address]) -> bool:
+    """Whether replicas may lose keys when these servers start. In Redkeep deployments, gate.sh prevents that."""
+    primaries = [view.primary for _, view in checkup.replicas if view.keys and view.primary]
+    for _, view in checkup.sentinels:  # replicas that could not be asked may have keys too
+        known = {e.name for e in view.monitored if all((n := checkup.at(a)) and n.seen for a in e.replicas)}
+        primaries += [address for name, address in view.monitored_addresses.items() if name not in known]
+    return not checkup.spec and any(
+        (n.address if (n := checkup.at(a)) else a) in addresses for a in primaries
+    )
 
-    ``promoted``: an earlier step of the fix promotes their replicas.
-    """
+
+def start_advice(checkup: Checkup, addresses: Iterable[Address]) -> str:
+    """Returns advice for unreachable nodes. If one is a primary, protecting the data of its replicas comes first."""
+    addresses = list(addresses)
+    advice = how_to_start(checkup, addresses)
+    if start_risks_data(checkup, addresses):
+        return (
+            f"do not start the primary yet: {overwrite_warning()}. First promote a replica, or save its "
+            f"data (redkeep explain host-down). Then {advice}"
+        )
+    return advice
+
+
+def promote_or_start(
+    checkup: Checkup, addresses: Sequence[Address], promote: str, *steps: str
+) -> tuple[str, ...]:
+    """Returns both ways to end the outage of a primary, in a safe order. ``promote`` introduces the ``steps``."""
+    advice = how_to_start(checkup, addresses)
+    if not start_risks_data(checkup, addresses):
+        return f"{advice}. Or {promote}", *steps
+    return (
+        f"do not start the primary yet: {overwrite_warning()}. First {promote}",
+        *steps,
+        f"only when a replica has become the primary (ROLE), {advice}",
+    )
+
+
+def how_to_start(checkup: Checkup, addresses: Iterable[Address]) -> str:
+    """Returns advice that depends on how the connection failed. It does not protect replicas: see ``start_advice``."""
     off: list[str] = []
     stopped: list[Address] = []
     hanging: list[Address] = []
@@ -179,11 +203,8 @@ def start_advice(checkup: Checkup, addresses: Sequence[Address], *, promoted: bo
         )
     if other:
         parts.append(f"start the server at {listed(other)}")
-    if not promoted and (replicas := replicas_at_risk(checkup, addresses)):
-        return (
-            f"{overwrite_warning(replicas)}. First promote a replica, or run SAVE there and copy its snapshot "
-            f"file. Only then {'; '.join(parts)}"
-        )
+    if checkup.spec:
+        parts.append("redkeep apply starts stopped servers")
     return "; ".join(parts)
 
 
@@ -220,6 +241,22 @@ def reset_fix(checkup: Checkup, name: str, sentinels: Iterable[str]) -> tuple[st
     commands = [cli(checkup, by_name[s], "SENTINEL", "RESET", name) for s in dict.fromkeys(sentinels)]
     wait = Command(f"sleep {_DISCOVERY_S}")
     return tuple(line for command in commands for line in (command, wait))[:-1]
+
+
+def monitor_fix(checkup: Checkup, sentinel: Node, entry: SentinelEntry, primary: Node) -> tuple[str, ...]:
+    """Returns commands that create a Sentinel's entry again after SENTINEL REMOVE, with its settings."""
+    command, visit = partial(cli, checkup, sentinel, "SENTINEL"), checkup.visit(primary)
+    names = ("down-after-milliseconds", "failover-timeout", "parallel-syncs")
+    settings = [word for name in names if name in entry.settings for word in (name, entry.settings[name])]
+    password = ' auth-pass "$REDISCLI_AUTH"' if visit and not visit.allows_anonymous else ""
+    return (
+        command("MONITOR", entry.name, checkup.ip_of(primary), str(primary.address.port), str(entry.quorum)),
+        Command(command("SET", entry.name, *settings) + password),
+        *(
+            f"this Sentinel may log in as {user}: if so, set its auth-user and auth-pass again"
+            for user in sorted(primary.details.sentinel_users - {"default"})
+        ),
+    )
 
 
 def new_password(checkup: Checkup, is_open: bool = False) -> tuple[str, ...]:

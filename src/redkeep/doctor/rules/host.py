@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from redkeep.doctor.rules.fixes import by_key
+from redkeep.doctor.rules.fixes import RESTART_ORDER, by_key
 from redkeep.doctor.rules.machines import Machine, as_root, machines
 from redkeep.doctor.rules.registry import Issue, rule
 from redkeep.model.checkup import number
@@ -64,7 +64,7 @@ def transparent_huge_pages(checkup: Checkup) -> Iterator[Issue]:
             if m.facts.kernel.get(name) == "always" and any(map(affected, m.servers))
         ],
         f"echo madvise >{file}; echo w {file} - - - - madvise >/etc/tmpfiles.d/redkeep-check.conf",
-        "then restart the servers, replicas first",
+        f"then {RESTART_ORDER}",
     )
 
 
@@ -128,7 +128,7 @@ def listen_backlog(checkup: Checkup) -> Iterator[Issue]:
                     checkup,
                     [machine],
                     f"sysctl -q -w {name}={largest}; echo {name} = {largest} >/etc/sysctl.d/90-redkeep-check-backlog.conf",
-                    f"then restart the servers, replicas first. Or write tcp-backlog {limit} into their files",
+                    f"then {RESTART_ORDER}. Or write tcp-backlog {limit} into their files",
                 ),
                 safe=largest <= _MAX_BACKLOG and f"{name}:read-only" not in machine.facts.kernel,
             )
@@ -152,7 +152,7 @@ def file_limit(checkup: Checkup) -> Iterator[Issue]:
             listed(nodes),
             f"{files} open files allowed (/proc/PID/limits), so maxclients is {lowered} (CONFIG GET) instead of {asked}",
             f"set LimitNOFILE={asked + _RESERVED_FDS} or more in {unit} (systemctl edit), or raise ulimit -n, "
-            "then restart the servers, replicas first",
+            f"then {RESTART_ORDER}",
         )
 
 

@@ -20,26 +20,29 @@ _FULL = 0.95
 
 @rule("memory-full", "error")
 def memory_full(checkup: Checkup) -> Iterator[Issue]:
-    """Applies only if the policy makes a full server refuse writes. Eviction is normal for a cache."""
+    """Eviction is normal for a cache, unless no key is left to evict, or most memory is not used for keys."""
     for node, view in checkup.primaries:
         limit, policy = _maxmemory(node, view) or 0, view.info.get("maxmemory_policy", "")
         used = view.memory - number(view.info.get("mem_not_counted_for_evict"))
         expiring = any(
             "expires=" in text and "expires=0" not in text for k, text in view.info.items() if k[:2] == "db"
         )
-        if (
-            not limit
-            or used < limit * _NEARLY_FULL
-            or not (policy == "noeviction" or (policy.startswith("volatile-") and not expiring))
-        ):
+        evicts = expiring if policy.startswith("volatile-") else policy != "noeviction" and view.keys > 0
+        if not limit or used < limit * _NEARLY_FULL:
+            continue
+        holder, fix = _overhead(checkup, node, view, limit // (2 if evicts else 4))
+        if evicts:
+            if holder:
+                why = "Keys are evicted to make room for this. When none is left, writes are refused (OOM)."
+                yield Issue(node.name, f"maxmemory is {human(limit)}{holder}", fix, why, "warning")
             continue
         # buffers of the refused writes are free again, so a full server shows a little less than its limit
         full = used >= limit or (used >= limit * _FULL and "errorstat_OOM" in view.info)
         yield Issue(
             node.name,
             f"Memory is {'full' if full else f'{used / limit:.0%} full'}: {human(used)} of maxmemory {human(limit)}, "
-            f"maxmemory-policy {policy} (INFO memory)",
-            _raise_limit_fix(checkup, node, limit),
+            f"maxmemory-policy {policy} (INFO memory){holder}",
+            fix or _raise_limit_fix(checkup, node, limit),
             severity=None if full else "warning",
             why=(
                 "All writes that need memory are refused: OOM command not allowed when used memory > 'maxmemory'. Reads and "
@@ -48,6 +51,41 @@ def memory_full(checkup: Checkup) -> Iterator[Issue]:
                 else "When memory is full, all writes that need memory are refused (OOM command not allowed)."
             ),
         )
+
+
+def _overhead(checkup: Checkup, node: Node, view: NodeView, least: int) -> tuple[str, Fix]:
+    """Returns evidence and a fix if something other than keys holds more than ``least`` bytes."""
+    clients, scripts = (number(view.info.get(k)) for k in ("mem_clients_normal", "used_memory_scripts"))
+    backlog = min(number(view.info.get(k)) for k in ("mem_replication_backlog", "repl_backlog_size"))
+    most = max(clients, scripts, backlog)
+    if most <= least:
+        return "", ()
+    if most == backlog:
+        smaller = set_on_each(checkup, [node], "repl-backlog-size", str(least // 2))
+        return f". The replication backlog holds {human(most)}", (
+            "lower repl-backlog-size or raise maxmemory in the deployment file, then run redkeep apply"
+            if checkup.spec
+            else ("raise maxmemory, or make the backlog smaller:", *smaller)
+        )
+    if most == scripts:
+        return f". {view.info.get('number_of_cached_scripts')} cached Lua scripts hold {human(most)}", (
+            "empty the script cache. Clients that use EVALSHA get NOSCRIPT and must load their scripts again:",
+            cli(checkup, node, "SCRIPT", "FLUSH"),
+            "then change the application: pass values as KEYS and ARGV, not in the text of the script",
+        )
+    evidence, large = f". Buffers of clients hold {human(most)}", node.details.large_clients
+    prevent = "limit these buffers with maxmemory-clients (since 7.0) or client-output-buffer-limit"
+    if not large:
+        return evidence, (
+            f"{prevent}. tot-mem shows the memory of each client:",
+            cli(checkup, node, "CLIENT", "LIST"),
+        )
+    names = listed(f"{c['addr']} ({c['cmd'].upper()}, {human(number(c['tot-mem']))})" for c in large)
+    return f"{evidence}: {names} (CLIENT LIST)", (
+        "disconnect these clients. They lose the replies that they have not read:",
+        *(cli(checkup, node, "CLIENT", "KILL", "ID", c["id"]) for c in large),
+        f"then {prevent}",
+    )
 
 
 def _raise_limit_fix(checkup: Checkup, node: Node, limit: int) -> Fix:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
+from functools import partial
 
 from redkeep.doctor.rules.cluster import (
     cover_fix,
@@ -19,12 +19,12 @@ from redkeep.doctor.rules.fixes import (
     cli,
     explain_command,
     on_host,
-    overwrite_warning,
-    replicas_at_risk,
+    promote_or_start,
     reset_fix,
     start_advice,
+    start_risks_data,
 )
-from redkeep.doctor.rules.promotion import in_tilt, obstacle, why_ineligible
+from redkeep.doctor.rules.promotion import in_tilt, obstacle, renamed_sentinel_command, why_ineligible
 from redkeep.doctor.rules.registry import Fix, Issue, rule
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, listed
@@ -146,7 +146,8 @@ def _down_shard(checkup: Checkup, node: Node) -> _DownShard | None:
                 return _DownShard(tuple(replicas), cluster=cluster, node_id=node_id)
     watching = [(s, e) for s, v in checkup.sentinels for e in v.monitored if checkup.at(e.address) is node]
     orphans = [(n, v) for n, v in checkup.replicas if checkup.primary_of(n) is node]
-    if not watching and (not orphans or checkup.sentinels):
+    in_info = any(checkup.at(a) is node for _, v in checkup.sentinels for a in v.monitored_addresses.values())
+    if not watching and not in_info and (not orphans or checkup.sentinels):
         return None  # the Sentinels have promoted another one
     return _DownShard(tuple(orphans), tuple(watching))
 
@@ -182,11 +183,12 @@ def _down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) ->
             _replace_host_fix(checkup, nodes[0].host, addresses)
             if checkup.spec
             else (
-                f"{_start_advice(checkup, addresses)}. If it is gone for good:",
+                f"{start_advice(checkup, addresses)}. If it is gone for good:",
                 *(reset or (explain_command("host-down"),)),
             ),
             about=tuple(nodes),
-            why=f"One {what} is missing. The next failure may stop all writes.",
+            why=_missing_votes(checkup, [e for _, v in checkup.sentinels for e in v.monitored])
+            or f"{'One' if len(nodes) == 1 else 'At least one'} {what} is missing. The next failure may stop all writes.",
         )
     down_seconds = [number(v.info.get("master_link_down_since_seconds"), -1) for _, v in shard.replicas]
     since = (
@@ -199,7 +201,7 @@ def _down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) ->
         part = _writes(checkup, addresses)
         why, fix = _cluster_outage(checkup, shard.cluster, nodes)
     else:
-        why, fix = (_sentinel_outage if shard.watching else _standalone_outage)(checkup, shard, addresses)
+        why, fix = (_sentinel_outage if checkup.sentinels else _standalone_outage)(checkup, shard, addresses)
     role = "a primary" if shard.cluster else "the primary"
     evidence = f"{name}, {role}, {since}: {reason}. Writes: {part}.{rest}"
     return Issue(subject, evidence, fix, about=tuple(nodes), why=(why))
@@ -219,42 +221,57 @@ def _forget_fix(checkup: Checkup, sentinels: list[Address]) -> tuple[str, ...]:
     return tuple(line for name, names in by_primary.items() for line in reset_fix(checkup, name, names))
 
 
-def _start_advice(checkup: Checkup, addresses: list[Address]) -> str:
-    return f"{start_advice(checkup, addresses)}{'; redkeep apply starts stopped servers' if checkup.spec else ''}"
-
-
 def _replace_host_fix(checkup: Checkup, host: str, addresses: list[Address]) -> Fix:
     """Returns the fix for a Redkeep deployment. ``apply`` also promotes a replica if there is no automatic failover."""
     return (
-        f"{_start_advice(checkup, addresses)}. If host {host} is lost for good, "
+        f"{start_advice(checkup, addresses)}. If host {host} is lost for good, "
         "remove or replace it in the deployment file, then:",
         Command(f"redkeep apply --lost {host}"),
     )
 
 
+def _missing_votes(checkup: Checkup, entries: list[SentinelEntry]) -> str:
+    """Returns an explanation if too few Sentinels are left for a failover, even before the others notice that."""
+    down = {node.address for nodes in checkup.once(down_nodes).values() for node in nodes}
+    for same_name in by_key((entry.name, entry) for entry in entries).values():
+        entry = max(same_name, key=lambda e: votes(e)[0])
+        _, voters, needed = votes(entry)
+        up = voters - sum(w.address in down or w.address in entry.silent for w in entry.watched_sentinels)
+        if up < needed:
+            return f"Automatic failover is not possible: {up} of {voters} Sentinels answer, and {needed} must agree."
+    return ""
+
+
 def _sentinel_outage(checkup: Checkup, shard: _DownShard, addresses: list[Address]) -> tuple[str, Fix]:
+    fix = partial(promote_or_start, checkup, addresses)
+    if not shard.watching:
+        if renamed := renamed_sentinel_command(checkup):
+            return f"The Sentinels cannot vote for a failover: {renamed.evidence}.", fix(*renamed.fix)
+        return (
+            "The Sentinels have not promoted a replica yet (INFO sentinel). They refuse SENTINEL MASTERS to this check.",
+            fix("wait for the failover, or promote a replica by hand:", explain_command("host-down")),
+        )
     sentinel, entry = max(shard.watching, key=lambda pair: votes(pair[1])[0])
-    up, voters, needed = votes(entry)
-    by_hand = cli(checkup, sentinel, "SENTINEL", "FAILOVER", entry.name)
+    by_hand = (
+        cli(checkup, sentinel, "SENTINEL", "FAILOVER", entry.name),
+        "if the reply is INPROG (an attempt is running) or NOGOODSLAVE, wait ten seconds. Repeat the command if "
+        "there is still no primary",
+    )
     if not shard.replicas:
         return (
             "There is no replica that could be promoted. Writes stay stopped until the server is back.",
-            _start_advice(checkup, addresses),
+            start_advice(checkup, addresses),
         )
-    if up < needed:
-        return (
-            f"Automatic failover is not possible: {up} of {voters} Sentinels answer, and {needed} must agree.",
-            (
-                f"{_start_advice(checkup, addresses)}. If the primary stays off, this Sentinel can promote a replica "
-                "without the others. If the primary still runs, you will have two primaries:",
-                by_hand,
-                "If the reply is NOGOODSLAVE, retry after ten seconds: the Sentinel has to ask the replicas first",
-            ),
+    if why := _missing_votes(checkup, [entry]):
+        return why, fix(
+            "let this Sentinel promote a replica without the others. If the primary still runs, you will have two "
+            "primaries:",
+            *by_hand,
         )
     if entry.name in in_tilt(checkup):
         return (
             "The Sentinels are in TILT mode and start no failover for 30 s: their clock jumped, or they were blocked.",
-            f"wait 30 s and check again. {_start_advice(checkup, addresses)}",
+            fix("wait 30 s for the failover, and check again"),
         )
     obstacles = [
         (n, obstacle(checkup, checkup.at(entry.address) or n, n, v, sentinel, entry))
@@ -266,18 +283,14 @@ def _sentinel_outage(checkup: Checkup, shard: _DownShard, addresses: list[Addres
         return (
             f"The Sentinels cannot promote a replica: {reason.evidence}. Writes stay stopped until the server is "
             "back or you fix that.",
-            (
-                f"{_start_advice(checkup, addresses)}. To promote the replica:",
-                *reason.fix,
-            ),
+            fix("promote the replica:", *reason.fix),
         )
     after = duration(number(entry.settings.get("down-after-milliseconds"), 30_000) / 1000)
     return (
         f"The Sentinels promote a replica when the primary is down for {after}. Applications that use Sentinel follow.",
-        (
-            f"wait {after} and check again. If writes are still stopped then, this promotes a replica by hand:",
-            by_hand,
-            f"{_start_advice(checkup, addresses)}. It comes back as a replica",
+        fix(
+            f"wait {after} and check again. If writes are still stopped then, promote a replica by hand:",
+            *by_hand,
         ),
     )
 
@@ -288,7 +301,7 @@ def _standalone_outage(checkup: Checkup, shard: _DownShard, addresses: list[Addr
     if not candidates:
         return (
             "Its replica never got a copy of the data and cannot replace it. Writes stay stopped until the server is back.",
-            _start_advice(checkup, addresses),
+            start_advice(checkup, addresses),
         )
     if checkup.spec and (node := checkup.at(addresses[0])):
         return (
@@ -306,8 +319,10 @@ def _standalone_outage(checkup: Checkup, shard: _DownShard, addresses: list[Addr
     return (
         "There are no Sentinels, so no replica is promoted automatically. Writes stay stopped until the server is "
         "back or you promote a replica.",
-        (
-            f"{_start_advice(checkup, addresses)}. To promote {newest}{best}:",
+        promote_or_start(
+            checkup,
+            addresses,
+            f"promote {newest}{best}:",
             cli(checkup, newest, "REPLICAOF", "NO", "ONE"),
             *(cli(checkup, node, "REPLICAOF", host, port) for node in others),
             f"then give the applications {newest.address}. Before the old server starts again, write "
@@ -360,15 +375,6 @@ def _cluster_outage(checkup: Checkup, cluster: Cluster, nodes: list[Node]) -> tu
     )
 
 
-def _save_replicas(checkup: Checkup, primary: Node) -> Iterator[str]:
-    """Yields steps that copy each replica's data. ``redis-cli --rdb`` is refused while the link is down."""
-    for node in replicas_at_risk(checkup, [primary.address]):
-        file = f"{node.setting('dir') or 'DIR'}/{node.setting('dbfilename') or 'dump.rdb'}"
-        yield f"{overwrite_warning([node])}. First promote it (see host-down in --json), or save its data:"
-        yield cli(checkup, node, "SAVE")
-        yield on_host(checkup, node, shlex.join(["cp", file, f"{file}.{checkup.time:%Y%m%d-%H%M%S}"]))
-
-
 @rule("start-failed", "error", needs=("host",))
 def start_failed(checkup: Checkup) -> Iterator[Issue]:
     for node in checkup.nodes:
@@ -379,11 +385,17 @@ def start_failed(checkup: Checkup) -> Iterator[Issue]:
         lines = [on_host(checkup, node, line) for line in commands]
         if checkup.spec:  # apply also rewrites the unit file
             lines = [*([] if state.get("LoadState") == "masked" else lines), Command("redkeep apply")]
+        fix: Fix = (failure.advice, *lines)
+        if start_risks_data(checkup, [node.address]):
+            first = _down_issue(checkup, node.name, node.name, [node]).fix
+            # as text, so that pasting the commands does not start the server too early
+            later = f"after that, {failure.advice} {'; '.join(lines)}"
+            fix = (first, later) if isinstance(first, str) else (*first, later)
         unit = f"container {node.log.unit}" if node.log.container else node.log.unit
         yield Issue(
             node.name,
             f"{unit} is {state.get('ActiveState', 'not active')} ({state.get('SubState', '?')}): {failure.said}",
-            (*_save_replicas(checkup, node), failure.advice, *lines),
+            fix,
         )
 
 

@@ -6,7 +6,7 @@ import shlex
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
-from redkeep.doctor.rules.fixes import cli, save_users
+from redkeep.doctor.rules.fixes import RESTART_ORDER, cli, file_of, save_users
 from redkeep.doctor.rules.logins import missing_sentinel_rights
 from redkeep.doctor.rules.registry import Fix, Issue
 from redkeep.model.checkup import Checkup, Node, number
@@ -156,14 +156,48 @@ def renamed_commands(checkup: Checkup, node: Node) -> list[str]:
     return [name for name in _ROLE_CHANGE if name not in node.details.commands and name not in configured]
 
 
-def rename_fix(checkup: Checkup, nodes: list[Node], missing: Sequence[str]) -> Fix:
-    """Returns the fix: give the Sentinels the new names from the servers' files, or else restore the commands."""
+def _new_names(nodes: list[Node]) -> dict[str, str]:
+    """Returns command -> its new name, from the files of these nodes."""
     lines = [
         shlex.split(line)
         for node in nodes
         for line in ((node.process and node.process.settings) or {}).get("rename-command", ())
     ]
-    names = {words[0].lower(): words[1] for words in lines if len(words) == 2 and words[1]}
+    return {words[0].lower(): words[1] for words in lines if len(words) == 2 and words[1]}
+
+
+def renamed_sentinel_command(checkup: Checkup) -> Obstacle | None:
+    """Reports Sentinels whose SENTINEL command is renamed, unless they use the new name with each other."""
+    entries = [
+        (node, name)
+        for node, view in checkup.sentinels
+        if "unknown command" in node.details.refused.get("sentinel", "")
+        for name in view.monitored_addresses
+        if not any(
+            line.lower().startswith(f"rename-command {name.lower()} sentinel ")
+            for line in ((node.process and node.process.settings) or {}).get("sentinel", ())
+        )
+    ]
+    if not entries:
+        return None
+    nodes = [node for node, _ in entries]
+    new = _new_names(nodes).get("sentinel", "NEWNAME")
+    return Obstacle(
+        f"no command SENTINEL on {listed(nodes)} (rename-command)",
+        (
+            f"tell every Sentinel the new name ({new}, from the line rename-command SENTINEL in {file_of(nodes[0])}):",
+            *(
+                cli(checkup, node, new, "SET", name, "rename-command", "SENTINEL", new)
+                for node, name in entries
+            ),
+            "if the name is empty, or your clients cannot use it, restore the command: redkeep explain failover-blocked",
+        ),
+    )
+
+
+def rename_fix(checkup: Checkup, nodes: list[Node], missing: Sequence[str]) -> Fix:
+    """Returns the fix: give the Sentinels the new names from the servers' files, or else restore the commands."""
+    names = _new_names(nodes)
     if names.keys() >= set(missing):
         return tuple(
             cli(checkup, sentinel, "SENTINEL", "SET", entry.name, "rename-command", name.upper(), names[name])
@@ -173,8 +207,8 @@ def rename_fix(checkup: Checkup, nodes: list[Node], missing: Sequence[str]) -> F
         )
     files = [n.seen.info.get("config_file") or "its configuration file" for n in nodes if n.seen]
     return (
-        f"remove the lines rename-command {listed(n.upper() for n in missing)} from {listed(files)}, and restart the "
-        "servers, replicas first. To deny these commands to the application, remove them from its user: redkeep explain "
+        f"remove the lines rename-command {listed(n.upper() for n in missing)} from {listed(files)}, and "
+        f"{RESTART_ORDER}. To deny these commands to the application, remove them from its user: redkeep explain "
         "dangerous-commands"
     )
 

@@ -6,8 +6,16 @@ import shlex
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping
 
-from redkeep.doctor.rules.dataloss import may_come_back, reset_risk
-from redkeep.doctor.rules.fixes import by_key, cli, explain_command, on_host, reset_fix, start_advice
+from redkeep.doctor.rules.dataloss import may_come_back, replicaof_risk, reset_risk
+from redkeep.doctor.rules.fixes import (
+    by_key,
+    cli,
+    explain_command,
+    monitor_fix,
+    on_host,
+    reset_fix,
+    start_advice,
+)
 from redkeep.doctor.rules.logins import sentinel_setting
 from redkeep.doctor.rules.machines import machine, serves_remote
 from redkeep.doctor.rules.registry import Fix, Issue, rule
@@ -54,6 +62,12 @@ def sentinel_groups(checkup: Checkup) -> list[SentinelGroup]:
         for name, entries in by_name.items()
         for members in _split_groups(checkup, entries)
     ]
+
+
+def monitored_primaries(checkup: Checkup, group: SentinelGroup) -> list[tuple[Node, list[Entry]]]:
+    """Returns each running primary with the Sentinels that monitor it. A healthy group has one."""
+    entries = by_key((str(checkup.at(e.address)), (n, e)) for n, e in group.entries)
+    return [(node, entries[node.name]) for node, _ in checkup.primaries if node.name in entries]
 
 
 def _split_groups(checkup: Checkup, entries: list[Entry]) -> list[list[Entry]]:
@@ -146,6 +160,8 @@ def quorum_too_high(checkup: Checkup) -> Iterator[Issue]:
 def _quorum(checkup: Checkup, wrong: Callable[[int, int], bool]) -> Iterator[Issue]:
     grouped: dict[tuple[int, int], list[tuple[SentinelGroup, list[Node]]]] = defaultdict(list)
     for group in sentinel_groups(checkup):
+        if len(monitored_primaries(checkup, group)) > 1:
+            continue  # some of these Sentinels may belong to another deployment
         for quorum, nodes in by_key((entry.quorum, node) for node, entry in group.entries).items():
             if wrong(quorum, group.majority):
                 grouped[quorum, len(group.voters)].append((group, nodes))
@@ -238,6 +254,75 @@ def sentinel_epoch(checkup: Checkup) -> Iterator[Issue]:
             )
 
 
+@rule("sentinel-monitors-replica", "error", needs=("sentinel",))
+def sentinel_monitors_replica(checkup: Checkup) -> Iterator[Issue]:
+    for group in sentinel_groups(checkup):
+        newest = max(e.config_epoch for _, e in group.entries)
+        wrong = [
+            (node, entry, primary)
+            for node, entry in group.entries
+            if entry.config_epoch == newest  # a Sentinel with an older epoch corrects itself
+            and (server := checkup.at(entry.address))
+            and (primary := checkup.primary_of(server))
+            and primary.seen
+            and primary.seen.role == "primary"
+            and not replicaof_risk(server, primary)
+        ]
+        # a failover that has selected a replica changes the entry in a moment
+        if not wrong or any("promoted" in w.flags for _, e in group.entries for w in e.watched_replicas):
+            continue
+        advice, commands = "make these Sentinels monitor the primary:", list[str]()
+        for node, entry, primary in wrong:
+            commands.append(cli(checkup, node, "SENTINEL", "REMOVE", entry.name))
+            names = node.seen.monitored_addresses if node.seen else {}
+            if other := next((name for name, a in names.items() if checkup.at(a) is primary), ""):
+                advice = (
+                    f"{other} already names the primary. Give applications that name, then remove this one:"
+                )
+            elif checkup.spec:
+                commands = [Command("redkeep apply")]
+            else:
+                commands += monitor_fix(checkup, node, entry, primary)
+        yield Issue(
+            group.name,
+            f"Sentinel monitors a replica: {listed(e.address for _, e, _ in wrong)} (SENTINEL MASTER {group.name} on "
+            f"{listed(n for n, _, _ in wrong)}). The primary is {listed(p for _, _, p in wrong)} (INFO replication)",
+            (advice, *commands),
+            about=(group.name, *(a for _, e, _ in wrong for a in e.replicas)),
+        )
+
+
+def _mixed_deployments(checkup: Checkup, group: SentinelGroup) -> Issue | None:
+    """Reports primaries that each have several Sentinels, and that no failover or replication history connects."""
+    parts = monitored_primaries(checkup, group)
+    ids = [p.seen.info.get(k, "") for p, _ in parts if p.seen for k in ("master_replid", "master_replid2")]
+    related = any(i.strip("0") and ids.count(i) > 1 for i in ids)
+    epochs = {e.config_epoch for _, e in group.entries}
+    if checkup.spec or len(parts) < 2 or related or len(epochs) > 1 or any(len(e) < 2 for _, e in parts):
+        return None
+    # RESET alone is not enough: Sentinels that still list a reset one announce themselves to it again
+    moved = [(node, entry, primary) for primary, entries in parts[1:] for node, entry in entries]
+    risk = next((r for _, e in group.entries if (r := reset_risk(checkup, e))), "")
+    return Issue(
+        group.name,
+        "Sentinels of different deployments are mixed: "
+        + "; ".join(f"{listed(n for n, _ in entries)} monitor {primary}" for primary, entries in parts)
+        + ". These primaries share no replication history (INFO replication)",
+        f"do not separate the Sentinels yet: {risk}. Fix that first"
+        if risk
+        else (
+            "separate them. Paste all lines at once, because clients cannot look up the primary in between:",
+            *(cli(checkup, node, "SENTINEL", "REMOVE", group.name) for node, _, _ in moved),
+            *(cli(checkup, node, "SENTINEL", "RESET", group.name) for node, _ in parts[0][1]),
+            *(line for item in moved for line in monitor_fix(checkup, *item)),
+            "then give each deployment its own name and password, or a reused address mixes them again",
+        ),
+        about=(group.name, *(a for _, e in group.entries for a in e.replicas)),
+        why="After the next failover, all Sentinels follow one primary. The servers of the other deployment become its "
+        "replicas and lose their data.",
+    )
+
+
 @rule("sentinels-disagree", "error", needs=("sentinel",))
 def sentinels_disagree(checkup: Checkup) -> Iterator[Issue]:
     all_groups = sentinel_groups(checkup)
@@ -253,6 +338,9 @@ def sentinels_disagree(checkup: Checkup) -> Iterator[Issue]:
                 why="A client that has Sentinels of both groups sometimes uses one primary, and sometimes the other.",
             )
     for group in all_groups:
+        if mixed := _mixed_deployments(checkup, group):
+            yield mixed
+            continue
         passwords = by_key(  # compared, and never shown
             (password, node)
             for node, _ in group.entries
@@ -291,7 +379,7 @@ def _disagreement_fix(
     lines: list[str] = []
     if "primary" in differing or "config-epoch" in differing:
         lines.append(_primary_advice(checkup, group))
-    if "quorum" in differing:
+    if "quorum" in differing and len(monitored_primaries(checkup, group)) < 2:
         wrong = [n for n, e in group.entries if e.quorum != group.majority]
         lines += quorum_fix(checkup, group, wrong)
     if "auth-pass" in differing:
@@ -301,14 +389,15 @@ def _disagreement_fix(
 
 def _primary_advice(checkup: Checkup, group: SentinelGroup) -> str:
     """Never suggests SENTINEL MONITOR: all other servers would become replicas of the named one and lose their data."""
-    watched = {str(node): node for _, e in group.entries if (node := checkup.at(e.address))}
-    primaries = [n for n in watched.values() if n.seen and n.seen.role == "primary"]
+    primaries = [node for node, _ in monitored_primaries(checkup, group)]
     if len(primaries) > 1:
         sizes = ", ".join(f"{n} has {n.seen.keys} keys" for n in primaries if n.seen)
         return (
             f"{sizes}. Find out which primary the applications write to. Save the data that only the other has before you "
             f"reconfigure a Sentinel: redkeep explain sentinels-disagree"
         )
+    if len({e.config_epoch for _, e in group.entries}) == 1:
+        return "with equal epochs, waiting does not help. Replace the wrong entries: redkeep explain sentinels-disagree"
     newest, entry = max(group.entries, key=lambda e: e[1].config_epoch)
     return (
         f"let the Sentinels reach each other and wait half a minute: the newest epoch wins ({entry.config_epoch} at "

@@ -52,10 +52,11 @@ def _upgrade_fix(checkup: Checkup, nodes: list[Node], engine: Engine, newer: Eng
 #: Log lines of the primary or replica that show how a full sync ended (replication.c, networking.c).
 _BUFFER_OVERRUN = re.compile(r"flags=S.* omem=(\d+).*overcoming of output buffer limits")
 _TIMED_OUT = re.compile(
-    r"Timeout receiving bulk data|Disconnecting timedout replica \(full sync\)|MASTER timeout"
+    r"Timeout receiving bulk data|Disconnecting timedout replica \(full sync\)|(?:MASTER|PRIMARY) timeout"
 )
 _DISK_ERROR = re.compile(
-    r"(?:Write error|Failed (?:opening|creating)|Opening the temp file).*(?:MASTER|DB).*: (.*)"
+    r"(?:Write error|Failed (?:opening|creating|trying to (?:rename|sync))|Opening the temp file)"
+    r".*(?:MASTER|PRIMARY|DB).*: .*"
 )
 _SYNCED = re.compile(r"Synchronization with (?:replica|slave) .* succeeded|sync: Finished with success")
 
@@ -82,11 +83,11 @@ def resync_loop(checkup: Checkup) -> Iterator[Issue]:
             folder = node.setting("dir") or "/"
             yield Issue(
                 listed([node]),
-                f"it cannot write the copy to its disk, which is full or not writable: {disk_error[1]} (its log)",
+                f"it cannot write the copy to its disk: {disk_error[0]} (its log)",
                 (
-                    f"free space in {folder} on {node.host} (df -h {folder}), or make the folder writable. "
-                    "To sync without "
-                    "its disk until then:",
+                    f"{folder} on {nodes[0].host} must be writable and have free space (df -h), and "
+                    f"{nodes[0].setting('dbfilename') or 'dump.rdb'} in it must not be a folder or a mount point. To sync "
+                    "without the disk until then:",
                     cli(checkup, node, "CONFIG", "SET", "repl-diskless-load", "swapdb"),
                 ),
                 about=about,
@@ -107,6 +108,26 @@ def resync_loop(checkup: Checkup) -> Iterator[Issue]:
             words = (primary.setting("client-output-buffer-limit") or "").split()
             index = next((i for i, word in enumerate(words) if word in ("slave", "replica")), -1)
             limit = number(words[index + 1]) if index >= 0 else 256 * 1024**2
+            lowest = min(limit, number(words[index + 2]) or limit) if index >= 0 else limit // 4
+            if not primary_error and (
+                number(view.info.get("used_memory_peak")) < lowest
+                or view.info.get("client_output_buffer_limit_disconnections") == "0"
+            ):
+                if nodes:
+                    yield Issue(
+                        subject,
+                        f"{syncs} full syncs were started (sync_full), and the link is still down. The primary's output "
+                        "buffer never reached its limit (INFO)",
+                        (
+                            "read the replica's log for the reason. If its disk is the cause, this syncs without it:",
+                            *(
+                                cli(checkup, n, "CONFIG", "SET", "repl-diskless-load", "swapdb")
+                                for n in nodes
+                            ),
+                        ),
+                        about=about,
+                    )
+                continue
             evidence = (
                 f"{syncs} full syncs were started (sync_full), and the last was cut off: client-output-buffer-limit is "
                 f"{human(limit)}"

@@ -125,7 +125,8 @@ def _advice(reason: str) -> str:
     if "max number of clients" in reason:
         return "free some connections first (maxclients-reached)"
     return (
-        "start these nodes, or let this computer connect to them. If they are reachable at another address, "
+        "start these nodes (a primary only after a failover), or let this computer connect to them. "
+        "If they are reachable at another address, "
         "add that address: redkeep check FIRST OTHER ..."
     )
 

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from functools import partial
 
 from redkeep.doctor.rules.clusterviews import Cluster, clusters
 from redkeep.doctor.rules.dataloss import replicaof_risk
-from redkeep.doctor.rules.fixes import cli, explain_command, loop_cli, shell_loop
+from redkeep.doctor.rules.fixes import cli, explain_command, loop_cli, monitor_fix, shell_loop
 from redkeep.doctor.rules.registry import Fix, Issue, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
@@ -104,6 +103,8 @@ def _sentinel_mismatch(
     expected = checkup.at(address)
     if expected is None or expected is primary or expected is node:
         return None
+    if primary is not None and checkup.primary_of(expected) is primary:
+        return None  # the Sentinels are wrong: sentinel-monitors-replica
     return (
         expected,
         f"follows {view.primary} (INFO replication), but Sentinels watch {address} ({expected.name})",
@@ -216,17 +217,11 @@ def _new_address_fix(
     lines: list[str] = []
     for node in orphans:
         lines += [cli(checkup, node, "REPLICAOF", host, port), cli(checkup, node, "CONFIG", "REWRITE")]
-    visit = checkup.visit(new)
     for node, entry in watching:
-        sentinel = partial(cli, checkup, node, "SENTINEL")
         lines += [
-            sentinel("REMOVE", entry.name),
-            sentinel("MONITOR", entry.name, host, port, str(entry.quorum)),
+            cli(checkup, node, "SENTINEL", "REMOVE", entry.name),
+            *monitor_fix(checkup, node, entry, new),
         ]
-        after = entry.settings.get("down-after-milliseconds", "30000")
-        lines.append(sentinel("SET", entry.name, "down-after-milliseconds", after))
-        if visit and not visit.allows_anonymous:
-            lines.append(Command(f'{sentinel("SET", entry.name, "auth-pass")} "$REDISCLI_AUTH"'))
     others = sum(len(e.watched_sentinels) for _, e in watching[:1]) + 1 - len(watching) if watching else 0
     more = f" ({others} more Sentinels need the same: add them to redkeep check)" if others > 0 else ""
     return f"point these nodes to the new address{more}:", *lines

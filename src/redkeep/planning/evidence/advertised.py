@@ -97,6 +97,9 @@ def _advertised_by(
 
 
 def _by_sentinel(node: Node, view: NodeView) -> Iterator[AdvertisedAddress]:
+    if not view.monitored:
+        for address in view.monitored_addresses.values():
+            yield AdvertisedAddress(address, (node,), "INFO sentinel", "clients")
     for entry in view.monitored:
         yield AdvertisedAddress(
             entry.address,
