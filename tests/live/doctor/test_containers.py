@@ -105,3 +105,12 @@ def test_a_container_that_does_not_start(image: str, tmp_path: Path) -> None:
         until(client.ping)
         assert client.get("k") == "v"
         assert not look().of("start-failed")
+
+        other.client().replicaof("127.0.0.1", port)
+        until(lambda: other.client().get("k"), seconds=30)
+        sh("docker stop shop")
+        found = first("container shop is inactive")
+        assert found.fix.index("REPLICAOF NO ONE") < found.fix.index("docker ")
+        run_fix(found)
+        assert other.client().role()[0] == "master"
+        assert not sh("docker ps -q").strip()
