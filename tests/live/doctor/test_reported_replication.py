@@ -146,6 +146,7 @@ def test_a_replica_cannot_store_the_copy(binary: Binary, tmp_path: Path, log: st
         running(binary, tmp_path / "a", "repl-diskless-sync-delay 0\n") as primary,
         running(binary, tmp_path / "b", log) as replica,
     ):
+        until(replica.client().ping)  # it would not start with this folder
         (replica.folder / "dump.rdb").mkdir()
         replica.client().replicaof("127.0.0.1", primary.port)
         until(lambda: primary.client().info("stats")["sync_full"] > 4)
