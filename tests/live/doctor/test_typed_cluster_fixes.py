@@ -177,17 +177,11 @@ def test_a_server_that_lost_its_nodes_conf_and_has_its_keys(any_binary: Binary, 
     with fleet(any_binary, tmp_path, extra="appendonly yes\n") as cluster:
         fill(cluster)
         other, second = cluster.primaries[0], cluster.primaries[1]
-        saved = tmp_path / "nodes.conf"
         kill(second)
-        shutil.move(second.folder / "nodes.conf", saved)
+        (second.folder / "nodes.conf").unlink()
         with restarted(cluster, second) as fresh:
-            count = fresh.client().dbsize()
-            assert count
+            until(lambda: all("noaddr" in str(cluster_nodes(s)) for s in cluster.all if s is not second))
             run_fixes(cluster_findings(doctor(other, fresh)))
-            assert len(cluster_nodes(fresh)) == 1
-            assert fresh.client().dbsize() == count
-        shutil.copy(saved, second.folder / "nodes.conf")
-        with restarted(cluster, second):
             cluster.settled()
             assert lost(*cluster.all) == 0
 

@@ -162,7 +162,7 @@ def cluster_tool(checkup: Checkup, node: Node) -> str:
 
 def cluster_cli(checkup: Checkup, node: Node, verb: str, *words: str) -> Command:
     """Returns a ``redis-cli --cluster`` command that starts from this node."""
-    return Command(" ".join((cluster_tool(checkup, node), verb, str(node.address), *words)))
+    return Command(f"{cluster_tool(checkup, node)} {shlex.join((verb, str(node.address), *words))}")
 
 
 def meet(checkup: Checkup, cluster: Cluster, node: Node, other: str) -> Command:

@@ -170,7 +170,7 @@ def _down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) ->
                 why = (
                     "Its primary was removed from the Cluster, so the hash slots of that shard have no owner."
                 )
-                evidence = f"{name} does not answer: {reason}.{writes}{rest}"
+                evidence = f"{name} does not answer: {reason}.{rest}{writes}"
                 return Issue(subject, evidence, cover_fix(checkup, cluster), why, about=tuple(nodes))
         sentinels = [
             w.address for _, v in checkup.sentinels for e in v.monitored for w in e.watched_sentinels
@@ -179,7 +179,7 @@ def _down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) ->
         reset = _forget_fix(checkup, addresses) if what == "Sentinel" else ()
         return Issue(
             subject,
-            f"{name} does not answer: {reason}.{writes}{rest}",
+            f"{name} does not answer: {reason}.{rest}{writes}",
             _replace_host_fix(checkup, nodes[0].host, addresses)
             if checkup.spec
             else (
@@ -203,7 +203,7 @@ def _down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) ->
     else:
         why, fix = (_sentinel_outage if checkup.sentinels else _standalone_outage)(checkup, shard, addresses)
     role = "a primary" if shard.cluster else "the primary"
-    evidence = f"{name}, {role}, {since}: {reason}. Writes: {part}.{rest}"
+    evidence = f"{name}, {role}, {since}: {reason}.{rest} Writes: {part}."
     return Issue(subject, evidence, fix, about=tuple(nodes), why=(why))
 
 
