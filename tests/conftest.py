@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+from fnmatch import fnmatch
 from pathlib import Path
 
 import pytest
@@ -28,3 +29,13 @@ ROOT = Path(__file__).parent.parent
 def root() -> Path:
     """The project's folder."""
     return ROOT
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Marks the tests that ``long.txt`` lists."""
+    lines = (ROOT / "tests/long.txt").read_text().splitlines()
+    patterns = [f"tests/{line}*" for line in lines if line and not line.startswith("#")]
+    for item in items:
+        if any(fnmatch(item.nodeid, pattern) for pattern in patterns):
+            item.add_marker("long")
