@@ -354,7 +354,7 @@ class DatabaseServer:
         return _tail(self._errors)
 
     def why(self, otherwise: str) -> str:
-        return self._kill_reason or ("it crashed the server" if self.has_exited() else otherwise)
+        return self._kill_reason or ("the server died while reading it" if self.has_exited() else otherwise)
 
     def has_exited(self) -> bool:
         """Whether the server is dead."""
