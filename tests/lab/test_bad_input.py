@@ -280,7 +280,7 @@ def test_ports_of_another_redis_and_of_another_program(site: Site) -> None:
             "port 6379 is taken",
             f"redis-server, pid {pid} listens on 10.77.0.11",
             "a11:6379",
-            "another port:",
+            "different port:",
         )
         site.run("apply", "--yes").error(4, *words)
         site.run("status")
@@ -348,7 +348,7 @@ def test_private_addresses_that_are_not_routed(site: Site) -> None:
     )
     write(site, STANDALONE)
     site.run.write(site.run.file.read_text().replace("private: 10.77.0.11", "private: 10.77.0.99"))
-    site.run("apply", "--yes").error(2, "10.77.0.99 is not an address of a11", "it has 10.77.0.11")
+    site.run("apply", "--yes").error(2, "10.77.0.99 is not an address of a11", "has 10.77.0.11")
     assert_untouched(site.lab)
 
 
@@ -452,7 +452,7 @@ def test_what_a_running_deployment_refuses(site: Site) -> None:
     second = site.run.file.read_text().replace(f"name: {NAME}\n", "name: second\n")
     site.run.write(second)
     site.run("apply", "--yes").error(
-        4, "port 6379 is taken: redis-server", "leaves it alone", "another port:"
+        4, "port 6379 is taken: redis-server", "leaves it alone", "different port:"
     )
     assert lab.exec("a11", "ls /var/lib/redkeep").stdout.split() == [NAME]
     write(site, f"{CLUSTER}\nsettings: {{nonsense: 1}}", THREE)

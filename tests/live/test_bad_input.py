@@ -294,7 +294,7 @@ def test_confirmation_without_a_terminal(here: Standalone) -> None:
 
 def test_a_port_taken_by_another_program(here: Standalone) -> None:
     with socket.create_server(("127.0.0.1", here.port)):
-        words = f"port {here.port} is taken", f"pid {os.getpid()}", f"local:{here.port}", "another port:"
+        words = f"port {here.port} is taken", f"pid {os.getpid()}", f"local:{here.port}", "different port:"
         here("apply", "--yes").error(4, *words)
         here("apply", "--yes", "--json").error(4, *words)
     assert not here.base.exists()
@@ -350,7 +350,7 @@ def test_a_second_deployment_on_the_same_port(here: Standalone, tmp_path: Path) 
     second = Standalone(tmp_path / "second")
     second.port = here.port
     second.standalone()
-    second("apply", "--yes").error(4, f"port {here.port} is taken", "another port:")
+    second("apply", "--yes").error(4, f"port {here.port} is taken", "different port:")
     assert not second.base.exists()
     here.unchanged()
 
