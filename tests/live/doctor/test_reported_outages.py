@@ -138,7 +138,7 @@ def test_a_primary_that_listens_on_loopback_alone(binary: Binary, tmp_path: Path
             with server_at(binary, tmp_path / "b", "10.1.0.2", text, port, STRONG) as replica:
                 look = partial(doctor, f"10.1.0.2:{port}", password=STRONG)
                 found = first_finding(look(), "host-down")
-                assert "listens on 127.0.0.1 alone" in found.evidence
+                assert "listens only on 127.0.0.1" in found.evidence
                 run_fix(found, auth=STRONG)
                 until(lambda: linked(replica, STRONG), seconds=30)
                 assert not look().of("host-down")

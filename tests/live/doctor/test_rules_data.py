@@ -122,7 +122,7 @@ def test_maxmemory_over_host(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path, primary=limit, replicas=(limit,)) as (primary, replica):
         found = doctor(primary).only("maxmemory-over-host")
         assert found.severity == "error"
-        assert "maxmemory of 2 servers together" in found.evidence
+        assert "maxmemory of 2 servers adds up" in found.evidence
         assert "/proc/meminfo" in found.evidence
         assert f"-p {primary.port} CONFIG SET maxmemory" in found.fix
         replica.client().config_set("maxmemory", int(total * 0.3))
