@@ -11,7 +11,7 @@
     ├── WireError             exit 1   one server
     │   ├── NodeUnreachable            no connection, or a timeout
     │   └── ReplyError                 the server answered with an error
-    ├── EvidenceError         exit 1   a dead server's disk is damaged or unreadable
+    ├── UnreadableData        exit 1   a dead server's disk is damaged or unreadable
     ├── LockedError           exit 1   another operator holds the lock
     └── StuckError            exit 1   the same plan twice without progress
 
@@ -111,8 +111,8 @@ class ReplyError(WireError):
         return self.what.split(" ", 1)[0]
 
 
-class EvidenceError(RedkeepError):
-    """A disk or image is unreadable. ``where`` names the disk and the affected part."""
+class UnreadableData(RedkeepError):
+    """A disk, image or data file is damaged or unreadable. ``where`` names it and the affected part."""
 
 
 class LockedError(RedkeepError):

@@ -18,7 +18,7 @@ import pytest
 
 from redkeep.rescue.disk import helper
 from redkeep.rescue.disk.mounted import CONNECTION
-from redkeep.rescue.disk.source import Evidence, open_evidence
+from redkeep.rescue.disk.source import OldDisk, open_disk
 
 MIB = 1 << 20
 FIRST = 2048  # sectors: where a first partition usually begins
@@ -245,7 +245,7 @@ def _write_labels(image: Path, size: int, metadata: bytes) -> None:
 
 
 @contextmanager
-def mounted(*paths: Path, partition: str = "") -> Iterator[Evidence]:
+def mounted(*paths: Path, partition: str = "") -> Iterator[OldDisk]:
     """Mounts and reads disks locally, with the program for helper hosts."""
     if os.geteuid() != 0:
         pytest.skip("only root mounts")
@@ -265,7 +265,7 @@ def mounted(*paths: Path, partition: str = "") -> Iterator[Evidence]:
     theirs.close()
     os.environ[CONNECTION] = str(ours.fileno())
     try:
-        with open_evidence(Path(f"helper:{paths[0]}"), partition=partition) as evidence:
+        with open_disk(Path(f"helper:{paths[0]}"), partition=partition) as evidence:
             yield evidence
     finally:
         del os.environ[CONNECTION]

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.errors import EvidenceError, RedkeepError, UsageError
-from redkeep.rescue.disk.source import Evidence, is_inside, open_evidence
+from redkeep.errors import RedkeepError, UnreadableData, UsageError
+from redkeep.rescue.disk.source import OldDisk, is_inside, open_disk
 from redkeep.rescue.disk.tree import read_all, walk
 from tests.cli import Redkeep
 from tests.rescue import disks
@@ -42,7 +42,7 @@ def digest(path: Path) -> str:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
 
-def look(evidence: Evidence, root: Path) -> None:
+def look(evidence: OldDisk, root: Path) -> None:
     assert read_all(evidence.tree, b"/etc/hostname") == b"victim\n"
     assert read_all(evidence.tree, b"/var/big") == (root / "var/big").read_bytes()
 
@@ -139,7 +139,7 @@ def test_a_hundred_thousand_files_in_a_directory(tmp_path: Path) -> None:
     (top / "many").mkdir(parents=True)
     for i in range(100_000):
         os.close(os.open(top / f"many/{i:06}", os.O_CREAT | os.O_WRONLY))
-    with open_evidence(top) as evidence:
+    with open_disk(top) as evidence:
         assert len(list(walk(evidence.tree, b"/many", skipped=lambda s: None))) == 100_000
     with mounted(top) as evidence:
         assert len(list(walk(evidence.tree, b"/many", skipped=lambda s: None))) == 100_000
@@ -159,7 +159,7 @@ def test_a_boot_partition_is_not_taken_for_the_system(
             file.write(b"\xff\xff\xff\xff")
     boot = disks.ext4(data, tmp_path / "boot", 16 * MIB)
     image = disks.partitioned(tmp_path / "disk", ("83", boot), ("83", other))
-    with pytest.raises(EvidenceError) as caught, mounted(image):
+    with pytest.raises(UnreadableData) as caught, mounted(image):
         pass
     assert told in caught.value.next
     assert caught.value.next.endswith("--partition 1")
@@ -182,7 +182,7 @@ def test_image_with_a_backing_file_is_refused(tmp_path: Path) -> None:
     secret, image = tmp_path / "secret", tmp_path / "disk.qcow2"
     secret.write_bytes(bytes(MIB))
     disks.run("qemu-img", "create", "-q", "-f", "qcow2", "-b", secret, "-F", "raw", image)
-    with pytest.raises(EvidenceError, match="has a backing file"), mounted(image):
+    with pytest.raises(UnreadableData, match="has a backing file"), mounted(image):
         pass
 
 

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from redkeep.errors import EngineError, EvidenceError, NodeUnreachable, RedkeepError, ReplyError
+from redkeep.errors import EngineError, NodeUnreachable, RedkeepError, ReplyError, UnreadableData
 from redkeep.keys.enginelog import error_offset, failure_reason
 from redkeep.keys.primaries import Primaries, primaries_of_client
 from redkeep.model.engine import Capability, Engine, Flavor
@@ -85,7 +85,7 @@ class LoadOptions:
     settings: tuple[str, ...] = ()
 
 
-class ReadingFailed(EvidenceError):
+class ReadingFailed(UnreadableData):
     """The engine failed to load the data. ``offset``: position in the file, if logged; ``reason``: from its log."""
 
     def __init__(self, what: str, *, where: str, next: str, offset: int | None, reason: str) -> None:
@@ -137,7 +137,7 @@ class CleanEngine:
             info = os.fstat(descriptor)
             if not stat.S_ISREG(info.st_mode) or info.st_nlink != 1:
                 what = "the engine's output is a link or a special file"
-                raise EvidenceError(what, where=str(path), next="run it again")
+                raise UnreadableData(what, where=str(path), next="run it again")
             if os.geteuid() == 0:
                 os.fchown(descriptor, 0, 0)
             os.fchmod(descriptor, 0o600)

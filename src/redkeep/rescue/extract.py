@@ -1,4 +1,4 @@
-"""Extracts files from a victim's disk into a bundle, and verifies the copies."""
+"""Extracts files from the old disk into a bundle, and verifies the copies."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.bundle import Bundle, ManifestEntry
 from redkeep.rescue.disk.helperhost import absolute
 from redkeep.rescue.disk.mounted import directory_tree
-from redkeep.rescue.disk.source import Evidence, open_evidence, refuse_inside, require_space
+from redkeep.rescue.disk.source import OldDisk, open_disk, refuse_inside, require_space
 from redkeep.rescue.disk.tree import (
     MAX_HOLE_BYTES,
     Skipped,
@@ -46,7 +46,7 @@ def job(
     """Runs in the isolated process and returns the ``--json`` document. ``only``: extract just these paths.
 
     A rerun resumes an interrupted extraction, or verifies a complete one without changing it. Raises ``RefusedError``
-    if the bundle is inside the evidence or its disk is too small, and ``RedkeepError`` if that disk fills up.
+    if the bundle is inside the old disk or its disk is too small, and ``RedkeepError`` if that disk fills up.
     """
     for given in (*only, *also):
         if not given.startswith("/"):
@@ -55,52 +55,50 @@ def job(
     command = ["redkeep", "rescue", "extract", *(absolute(Path(place)) for place in (source, bundle))]
     command += [word for given in only for word in ("--only", given)]
     command += ["--partition", partition] if partition else []
-    with open_evidence(Path(source), partition=partition) as evidence:
-        command += ["--mount"] if evidence.mounted_here else []
-        refuse_inside(evidence.where, Path(bundle), "bundle")
-        extractor = _Extractor(evidence.tree, emit)
+    with open_disk(Path(source), partition=partition) as disk:
+        command += ["--mount"] if disk.mounted_here else []
+        refuse_inside(disk.where, Path(bundle), "bundle")
+        extractor = _Extractor(disk.tree, emit)
         for given in (*only, *also):
             extractor.add_path(os.fsencode(given), requested=True)
         not_finished = []
         if not only:
-            scan = survey(evidence, emit)[1]
+            scan = survey(disk, emit)[1]
             for path in dict.fromkeys(scan.to_extract):
                 extractor.add_path(path)
             not_finished = scan.not_finished
-        document = _extract(evidence, Path(bundle), extractor, command)
+        document = _extract(disk, Path(bundle), extractor, command)
         document["not_finished"] = not_finished
         document["complete"] = document["complete"] and not not_finished
         return document
 
 
-def _extract(
-    evidence: Evidence, bundle: Path, extractor: _Extractor, command: Sequence[str]
-) -> dict[str, Any]:
+def _extract(disk: OldDisk, bundle: Path, extractor: _Extractor, command: Sequence[str]) -> dict[str, Any]:
     """``command``: the command line that repeats this extraction."""
     began = time.monotonic()
     extractor.items.pop(b"/", None)
     if not extractor.items:
         hint = "redkeep rescue inspect shows what is on the disk; --only /PATH extracts any path"
-        raise UsageError("nothing there to extract", where=evidence.tree.where, next=hint)
+        raise UsageError("nothing there to extract", where=disk.tree.where, next=hint)
     # Identify the disk by its file system UUIDs, or by its machine ID if the source is a directory.
-    disk = " ".join(p.uuid for p in evidence.partitions if p.uuid)
+    disk_id = " ".join(p.uuid for p in disk.partitions if p.uuid)
     with suppress(OSError):
-        disk = disk or read_text(evidence.tree, b"/etc/machine-id").strip()
-    identity: dict[str, Any] = {"source": absolute(evidence.where), "disk": disk or evidence.form}
-    if evidence.journal:  # so that commands on the bundle also warn about it
-        identity["unreplayed_journal"] = evidence.journal["partitions"]
+        disk_id = disk_id or read_text(disk.tree, b"/etc/machine-id").strip()
+    identity: dict[str, Any] = {"source": absolute(disk.where), "disk": disk_id or disk.form}
+    if disk.journal:  # so that commands on the bundle also warn about it
+        identity["unreplayed_journal"] = disk.journal["partitions"]
     is_new = not (bundle / "bundle.json").exists()
     into = Bundle(bundle, identity)
     try:
         todo = extractor.compare(into.begin())
         if is_new:  # a resumed run overwrites the files of the interrupted one
-            _require_space(evidence.tree, into, todo, len(extractor.items))
+            _require_space(disk.tree, into, todo, len(extractor.items))
         copied = extractor.copy(into, todo)
         manifest = into.finish(extractor.items)
         written = time.monotonic()
         extractor.verify(into)
         files = [i for i in extractor.items.values() if i.kind == "file" and i.hash]
-        skipped = not_taken(evidence, (item.path for item in files)) | {"command": list(command)}
+        skipped = not_taken(disk, (item.path for item in files)) | {"command": list(command)}
         into.write_not_taken(skipped)
     except OSError as error:
         full = error.errno in (errno.ENOSPC, errno.EDQUOT)
@@ -108,13 +106,13 @@ def _extract(
         hint = "free some disk space, then run the command again to resume"
         raise RedkeepError(what, where=str(bundle), next=hint) from None
     return {
-        "source": str(evidence.where),
+        "source": str(disk.where),
         "bundle": str(bundle),
         "files": len(files),
         "bytes": sum(i.size for i in files),
         "copied_files": copied,
-        "complete": not extractor.problems and not evidence.journal,
-        "unreplayed_journal": evidence.journal,
+        "complete": not extractor.problems and not disk.journal,
+        "unreplayed_journal": disk.journal,
         "not_taken": skipped,
         "problems": [{"path": text_of(p.path), "why": p.why} for p in extractor.problems],
         "manifest_sha256": hashlib.sha256(manifest.read_bytes()).hexdigest(),
@@ -259,7 +257,7 @@ def _require_space(tree: Tree, into: Bundle, todo: Sequence[ManifestEntry], item
 
 
 def _copy_file(tree: Tree, item: ManifestEntry, top: Path) -> ManifestEntry:
-    """Copies a file, keeping the holes that it has on the victim's disk."""
+    """Copies a file, keeping the holes that it has on the old disk."""
     with tree.open(item.path) as content, open_private(top / os.fsdecode(item.path.lstrip(b"/"))) as out:
 
         def write(offset: int, data: bytes) -> None:

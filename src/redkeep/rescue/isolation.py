@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep import errors
-from redkeep.errors import EvidenceError, RedkeepError
+from redkeep.errors import RedkeepError, UnreadableData
 from redkeep.hosts.hostkeys import refuse
 from redkeep.model.events import Approve, Emit, Note, Progress
 from redkeep.rescue.disk.helperhost import connect_helper, parse_remote
@@ -39,7 +39,7 @@ async def run_isolated(
 ) -> Any:
     """Calls ``job`` (``module:function``) with the arguments and ``emit``. Its result must be JSON-serializable.
 
-    Re-raises the job's Redkeep errors, and raises ``EvidenceError`` if the process dies.
+    Re-raises the job's Redkeep errors, and raises ``UnreadableData`` if the process dies.
     ``approve`` confirms the host key of an unknown helper host; without it, such a host is refused.
     """
     source = str(arguments.get("source", ""))
@@ -90,7 +90,7 @@ async def _run_child(
         stderr.cancel()
 
 
-def _exit_error(status: int, stderr: str, arguments: Mapping[str, Any]) -> EvidenceError:
+def _exit_error(status: int, stderr: str, arguments: Mapping[str, Any]) -> UnreadableData:
     where = str(arguments.get("source", ""))
     lines = stderr.strip().splitlines()
     if "MemoryError" in stderr:
@@ -102,7 +102,7 @@ def _exit_error(status: int, stderr: str, arguments: Mapping[str, Any]) -> Evide
     else:
         what = "the reader failed: " + (lines[-1] if lines else f"exit status {status}")
     hint = "repair a copy of the disk (e2fsck, xfs_repair), or mount it on a temporary host and use that directory"
-    return EvidenceError(what, where=where, next=hint)
+    return UnreadableData(what, where=where, next=hint)
 
 
 def main(job: str, parent: int) -> None:
@@ -132,11 +132,11 @@ def main(job: str, parent: int) -> None:
     except MemoryError:
         raise
     except Exception as error:
-        # Report unexpected errors without a traceback, which could contain the victim's data.
+        # Report unexpected errors without a traceback, which could contain the old server's data.
         if not isinstance(error, RedkeepError):
             what = f"{type(error).__name__}: {' '.join(str(error).split())[:300]}"
             hint = "this is a Redkeep bug, or an unknown kind of disk damage"
-            error = EvidenceError(what, where=str(arguments.get("source", "")), next=hint)
+            error = UnreadableData(what, where=str(arguments.get("source", "")), next=hint)
         kind = type(error).__name__
         send({"error": {"kind": kind, "what": error.what, "where": error.where, "next": error.next}})
 

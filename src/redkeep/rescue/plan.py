@@ -38,7 +38,7 @@ async def plan(
     ``hosts``: as for ``redkeep init``. A rerun produces the same files, and overwrites edited ones only with
     ``force``.
 
-    Raises ``UsageError``, ``RefusedError`` (output inside the evidence, or an edited file) and ``EvidenceError``.
+    Raises ``UsageError``, ``RefusedError`` (output inside the old disk, or an edited file) and ``UnreadableData``.
     """
     new_hosts = [parse_host(text, index) for index, text in enumerate(hosts, start=1)]
     address = _ssh_source(ssh_from) if ssh_from else ""

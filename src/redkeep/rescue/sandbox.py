@@ -1,4 +1,4 @@
-"""Runs a program on a victim's data in a sandbox (package ``bubblewrap``).
+"""Runs a program on the old server's data in a sandbox (package ``bubblewrap``).
 
 The program has no network and few system calls (``keys/syscalls.py``). It sees no host processes, and no host files
 except programs and libraries (read-only). The directory ``work_dir`` is mounted as ``/work``. The program exits with its

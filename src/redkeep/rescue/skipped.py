@@ -14,7 +14,7 @@ from shlex import join, quote
 from typing import Any
 
 from redkeep.model.sizes import human
-from redkeep.rescue.disk.source import Evidence, fstab_entries
+from redkeep.rescue.disk.source import OldDisk, fstab_entries
 from redkeep.rescue.disk.tree import Tree, names, raw_of, read_text, text_of, walk
 from redkeep.rescue.inspection.databases import configurations
 
@@ -41,13 +41,13 @@ _WEB_ROOT = b"/usr/share/nginx/html"
 _MAX_ENTRIES = 1_000
 
 
-def not_taken(evidence: Evidence, taken: Iterable[bytes] | None) -> dict[str, Any]:
+def not_taken(disk: OldDisk, taken: Iterable[bytes] | None) -> dict[str, Any]:
     """``taken``: real paths of the extracted files and directory trees, or None for the default of ``extract``.
 
     Returns ``entries`` (``path``, ``bytes``, ``files``, ``what``, and ``missing`` for an absent disk or database),
     ``more`` (totals of unlisted entries) and ``installed`` (sizes of the ``LEFT_OUT`` paths).
     """
-    groups, left_out, special = _groups(evidence.tree, frozenset(taken or ()))
+    groups, left_out, special = _groups(disk.tree, frozenset(taken or ()))
     rows: list[dict[str, Any]] = [
         {"path": text_of(path), "bytes": size, "files": files, "what": ""}
         for path, (size, files) in (groups.items() if taken is not None else ())
@@ -62,13 +62,13 @@ def not_taken(evidence: Evidence, taken: Iterable[bytes] | None) -> dict[str, An
             "files": 0,
             "what": f"{p.kind or 'unknown'}, not looked into",
         }
-        for p in evidence.partitions
+        for p in disk.partitions
         if not p.mounted_at
         and p.kind not in ("swap", "lvm")
         and (p.kind not in ("", "fat") or p.size_bytes >> 30)
     ]
     rows.sort(key=lambda row: (-row["bytes"], row["path"]))
-    rows = [*_missing_disks(evidence), *_missing_databases(evidence.tree), *rows]
+    rows = [*_missing_disks(disk), *_missing_databases(disk.tree), *rows]
     rest = rows[_MAX_ENTRIES:]
     return {
         "bytes": sum(row["bytes"] for row in rows),
@@ -81,19 +81,17 @@ def not_taken(evidence: Evidence, taken: Iterable[bytes] | None) -> dict[str, An
     }
 
 
-def _missing_disks(evidence: Evidence) -> Iterator[dict[str, Any]]:
+def _missing_disks(disk: OldDisk) -> Iterator[dict[str, Any]]:
     """Yields the disks in fstab(5) that are not mounted here; their size is unknown. A bundle is a single file
     system, so there only an empty mount point shows a missing disk.
     """
-    tree = evidence.tree
+    tree = disk.tree
     for device, path, kind, options in fstab_entries(tree):
         if not kind or kind in _NO_DISKS:
             continue
         empty = not set(names(tree, path)) - {b"lost+found"}
         # Compare with /etc, because the root directory has a synthetic device number.
-        if empty or (
-            evidence.form != "bundle" and tree.stat(path).identity[0] == tree.stat(b"/etc").identity[0]
-        ):
+        if empty or (disk.form != "bundle" and tree.stat(path).identity[0] == tree.stat(b"/etc").identity[0]):
             what = "a disk that is not here" if empty else "perhaps a disk that is not here"
             about = f"{what}: {device[:100]} in /etc/fstab"
             other = kind in _EXTERNAL_FS or "noauto" in options.split(",") or path.startswith(b"/boot")

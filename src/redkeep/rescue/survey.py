@@ -10,7 +10,7 @@ from typing import Any
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.bundle import read_not_taken
 from redkeep.rescue.disk.helperhost import absolute
-from redkeep.rescue.disk.source import Evidence, open_evidence
+from redkeep.rescue.disk.source import OldDisk, open_disk
 from redkeep.rescue.disk.tree import text_of
 from redkeep.rescue.inspection.applications import applications
 from redkeep.rescue.inspection.databases import databases
@@ -26,17 +26,17 @@ from redkeep.rescue.skipped import not_taken
 _MAX_TIMEOUTS = 5
 
 
-def survey(evidence: Evidence, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
+def survey(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
     """Returns the ``inspect --json`` document and the scan that produced it."""
     began = time.monotonic()
-    disk_index = index(evidence.tree, lambda n: emit(Note(f"looked at {n:,} files")))
-    scan = DiskScan(evidence.tree, disk_index)
+    disk_index = index(disk.tree, lambda n: emit(Note(f"looked at {n:,} files")))
+    scan = DiskScan(disk.tree, disk_index)
     document: dict[str, Any] = {
-        "source": str(evidence.where),
-        "form": evidence.form,
-        "notes": list(evidence.notes),
-        "unreplayed_journal": evidence.journal,
-        "partitions": [p.as_json() for p in evidence.partitions],
+        "source": str(disk.where),
+        "form": disk.form,
+        "notes": list(disk.notes),
+        "unreplayed_journal": disk.journal,
+        "partitions": [p.as_json() for p in disk.partitions],
     }
     scan.mark_to_extract(b"/", *filter(scan.is_directory, [b"/usr/share/nginx/html"]))
     for section, find, fallback in (
@@ -54,11 +54,11 @@ def survey(evidence: Evidence, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
     not_looked_at = [f"{text_of(s.path)}: {s.why}" for s in disk_index.skipped] + scan.not_looked_at
     document["not_looked_at"] = list(dict.fromkeys(not_looked_at))
     document["not_finished"] = scan.not_finished
-    if evidence.form == "bundle":  # use the bundle's own record, or ``None`` if it has none
-        document["not_taken"] = read_not_taken(evidence.where)
+    if disk.form == "bundle":  # use the bundle's own record, or ``None`` if it has none
+        document["not_taken"] = read_not_taken(disk.where)
     else:
-        command = ["redkeep", "rescue", "extract", absolute(evidence.where), "bundle"]
-        document["not_taken"] = not_taken(evidence, None) | {"command": command}
+        command = ["redkeep", "rescue", "extract", absolute(disk.where), "bundle"]
+        document["not_taken"] = not_taken(disk, None) | {"command": command}
     document["seconds"] = round(time.monotonic() - began, 2)
     return document, scan
 
@@ -114,5 +114,5 @@ def try_section(scan: DiskScan, section: str, find: Callable[[DiskScan], Any], f
 
 def job(source: str, partition: str, emit: Emit) -> dict[str, Any]:
     """Entry point for the isolated process."""
-    with open_evidence(Path(source), partition=partition) as evidence:
-        return survey(evidence, emit)[0]
+    with open_disk(Path(source), partition=partition) as disk:
+        return survey(disk, emit)[0]

@@ -11,7 +11,7 @@ from pathlib import Path
 from posixpath import dirname, join, normpath
 from typing import IO, cast
 
-from redkeep.errors import EvidenceError, UsageError
+from redkeep.errors import UnreadableData, UsageError
 from redkeep.rescue.disk.bundle import bundle_tree, is_bundle
 from redkeep.rescue.disk.tree import Content, Stat, Tree, chunks, read_text, reason, text_of, walk
 from redkeep.rescue.inspection.applications import ArchiveFile
@@ -21,10 +21,10 @@ def write_tar(bundle: Path, named: Sequence[str], out: IO[bytes]) -> list[str]:
     """Archives the named paths recursively. Returns what was skipped, and why.
 
     A link that points outside these paths is skipped unless it is named itself: on a new host, an intruder's link
-    could publish any file. Raises ``UsageError`` and ``EvidenceError``.
+    could publish any file. Raises ``UsageError`` and ``UnreadableData``.
     """
     if not is_bundle(bundle):
-        raise EvidenceError(
+        raise UnreadableData(
             "not a bundle", where=str(bundle), next="create one: redkeep rescue extract SOURCE BUNDLE"
         )
     tree = bundle_tree(bundle)

@@ -1,4 +1,4 @@
-"""Finds a data directory in the evidence, and dumps a copy of it with a clean server. Runs in the isolated process.
+"""Finds a data directory in the old disk, and dumps a copy of it with a clean server. Runs in the isolated process.
 
 DIRECTORY/data/SCHEMA.sql         tables that are proven exact
 DIRECTORY/uncertain/SCHEMA.sql    all other tables
@@ -29,7 +29,7 @@ from redkeep.rescue.databases.postgres import dump as dump_postgres
 from redkeep.rescue.databases.result import DumpResult, display_name
 from redkeep.rescue.databases.server import DatabaseServer, DataDirectory, ReadError
 from redkeep.rescue.disk.helperhost import absolute
-from redkeep.rescue.disk.source import Evidence, open_evidence, refuse_inside, require_space
+from redkeep.rescue.disk.source import OldDisk, open_disk, refuse_inside, require_space
 from redkeep.rescue.disk.tree import text_of
 from redkeep.rescue.inspection.databases import binlog_command
 from redkeep.rescue.inspection.diskscan import DiskScan, Index, index
@@ -58,22 +58,22 @@ def job(
     """Returns the ``--json`` document."""
     began = time.monotonic()
     into = Path(out).absolute()
-    with open_evidence(Path(source), partition=partition) as evidence:
-        refuse_inside(evidence.where, into, "dump")
-        data = _find_datadir(evidence, datadir, KINDS[kind][0], emit)
+    with open_disk(Path(source), partition=partition) as disk:
+        refuse_inside(disk.where, into, "dump")
+        data = _find_datadir(disk, datadir, KINDS[kind][0], emit)
         files = b"".join(
             b"%d %d %b\0" % (data_file.size, data_file.mtime, data_file.name) for data_file in data.files
         )
         identity = {
-            "source": absolute(evidence.where),
+            "source": absolute(disk.where),
             "datadir": text_of(data.path) or "/",
             "files": hashlib.sha256(files).hexdigest(),
-            "journal": evidence.journal["partitions"] if evidence.journal else [],
+            "journal": disk.journal["partitions"] if disk.journal else [],
         }
         argv = ["redkeep", "rescue", kind, source, "--out", out]
         for option, value in {"--datadir": datadir, "--partition": partition}.items():
             argv += [option, value] if value else []
-        argv += ["--mount"] if evidence.mounted_here else []
+        argv += ["--mount"] if disk.mounted_here else []
         with lock_output(into, identity, "--out"):
             programs = str(Path(server).resolve()) if server else ""
             if (into / RESULT).exists() and not again:
@@ -89,10 +89,10 @@ def job(
                     into, data.size * 2 + (256 << 20), "choose a directory on a larger disk with --out"
                 )
                 command = shlex.join(argv)
-                document = _rescue(kind, data, evidence, into, server, patience, command, emit)
-                document |= {"source": str(evidence.where), "datadir": identity["datadir"], "out": str(into)}
-                document |= {"programs": programs, "again": False, "unreplayed_journal": evidence.journal}
-                document["complete"] = document["complete"] and not evidence.journal
+                document = _rescue(kind, data, disk, into, server, patience, command, emit)
+                document |= {"source": str(disk.where), "datadir": identity["datadir"], "out": str(into)}
+                document |= {"programs": programs, "again": False, "unreplayed_journal": disk.journal}
+                document["complete"] = document["complete"] and not disk.journal
                 document["seconds"] = round(time.monotonic() - began, 2)
                 write_atomic(into / RESULT, json.dumps(document, indent=1) + "\n")
                 return document
@@ -107,7 +107,7 @@ def job(
 def _rescue(
     kind: str,
     data: DataDirectory,
-    evidence: Evidence,
+    disk: OldDisk,
     into: Path,
     server: str,
     patience: float,
@@ -128,7 +128,7 @@ def _rescue(
     instance = database(into, data, folders, patience, emit)
     result = DumpResult(left_out=[(text_of(s.path), s.why) for s in data.left_out])
     try:
-        refused = instance.recover(evidence.tree)
+        refused = instance.recover(disk.tree)
         version = dump(instance, into, result, emit)
     except ReadError as error:
         where = f"{text_of(data.path) or '/'}: {written_by} ({description['state']})"
@@ -145,7 +145,7 @@ def _rescue(
     for schema, table in tables:
         if NOTE_NAME.search(os.fsencode(f"{schema.name}/{table.name}")):
             result.look_at.append((f"table {schema.name}.{table.name}", "its name looks like a ransom note"))
-    top = evidence.where / "files" if evidence.form == "bundle" else evidence.where
+    top = disk.where / "files" if disk.form == "bundle" else disk.where
     logs = binlog_command(description["binary_logs"], str(top) if top.is_dir() else "bundle/files")
     states = [table.state for _, table in tables]
     same_version = (
@@ -168,11 +168,9 @@ def _rescue(
     }
 
 
-def _find_datadir(
-    evidence: Evidence, requested: str, kind: type[DatabaseServer], emit: Emit
-) -> DataDirectory:
+def _find_datadir(disk: OldDisk, requested: str, kind: type[DatabaseServer], emit: Emit) -> DataDirectory:
     """Returns the requested data directory, or the only one on the disk."""
-    where, tree = str(evidence.where), evidence.tree
+    where, tree = str(disk.where), disk.tree
     path = os.fsencode(requested).strip(b"/")
     path = b"/" + path if path else b""
     scan = DiskScan(tree, Index())

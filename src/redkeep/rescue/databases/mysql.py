@@ -1,4 +1,4 @@
-"""Runs a clean MySQL or MariaDB server on a copy of a victim's data: no network, accounts, plugins or settings."""
+"""Runs a clean MySQL or MariaDB server on a copy of the old server's data: no network, accounts, plugins or settings."""
 
 from __future__ import annotations
 

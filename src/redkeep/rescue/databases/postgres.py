@@ -1,4 +1,4 @@
-"""Runs a clean PostgreSQL server of the same major version on a copy of a victim's data, without its settings. Writes
+"""Runs a clean PostgreSQL server of the same major version on a copy of the old server's data, without its settings. Writes
 one dump per database, and reports for each table whether it is complete.
 """
 

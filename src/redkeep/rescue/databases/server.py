@@ -1,4 +1,4 @@
-"""Runs a database server and its clients on a copy of a victim's data, in a sandbox (``sandbox.py``).
+"""Runs a database server and its clients on a copy of the old server's data, in a sandbox (``sandbox.py``).
 
 The server is killed after ``patience`` seconds without I/O or output, or when it runs far too long for the amount of
 data. It always exits with this process.
@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Any, ClassVar
 
-from redkeep.errors import EngineError, EvidenceError
+from redkeep.errors import EngineError, UnreadableData
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.tree import Skipped, Stat, Tree, data_of, reason, text_of, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
@@ -107,7 +107,7 @@ class DataDirectory:
         self.files.append(DataFile(path, name, entry.size, data, entry.mtime))
         if len(self.files) > MAX_FILES:
             what = f"more than {MAX_FILES:,} files"
-            raise EvidenceError(
+            raise UnreadableData(
                 what, where=text_of(self.path), next="choose another directory with --datadir PATH"
             )
 

@@ -1,1 +1,1 @@
-"""Access to a victim's disk: partitions, file systems, and a read-only file tree over them."""
+"""Access to the old disk: partitions, file systems, and a read-only file tree over them."""

@@ -1,4 +1,4 @@
-"""A bundle: the files extracted from a victim's disk, stored as plain non-executable files with a manifest.
+"""A bundle: the files extracted from the old disk, stored as plain non-executable files with a manifest.
 
 BUNDLE/bundle.json      identifies the source
 BUNDLE/files/...        the files under their original paths; mode 0600, no links, no devices
@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TextIO
 
-from redkeep.errors import EvidenceError, RefusedError
+from redkeep.errors import RefusedError, UnreadableData
 from redkeep.rescue.disk.files import Files
 from redkeep.rescue.disk.mounted import call_local, journal_warning
 from redkeep.rescue.disk.tree import Tree, text_of
@@ -136,7 +136,7 @@ def _read_json(path: Path) -> Any:
         return None
 
 
-#: Names allowed in a bundle's directory. A victim's root that poses as a bundle has other entries too.
+#: Names allowed in a bundle's directory. The old server's root that poses as a bundle has other entries too.
 _NAMES = {"progress.jsonl", "files"}
 _NAMES |= {name + new for name in ("bundle.json", "manifest.jsonl", NOT_TAKEN) for new in ("", ".new")}
 _MAX_MARKER_BYTES = 1 << 20
@@ -170,7 +170,7 @@ def journal_of(where: Path) -> dict[str, Any] | None:
 def bundle_tree(where: Path) -> Tree:
     """Returns the bundle as a tree like the original disk, with links, modes, owners and times from the manifest.
 
-    Raises ``EvidenceError`` if the bundle is unfinished.
+    Raises ``UnreadableData`` if the bundle is unfinished.
     """
     hint = "run redkeep rescue extract again"
     try:
@@ -181,10 +181,10 @@ def bundle_tree(where: Path) -> Tree:
                 if item.hash or item.kind != "file"
             }
     except FileNotFoundError:
-        raise EvidenceError("the bundle was never finished", where=str(where), next=hint) from None
+        raise UnreadableData("the bundle was never finished", where=str(where), next=hint) from None
     except (OSError, ValueError, KeyError, TypeError) as error:
         what = f"its manifest cannot be read: {type(error).__name__}"
-        raise EvidenceError(what, where=str(where / "manifest.jsonl"), next=hint) from None
+        raise UnreadableData(what, where=str(where / "manifest.jsonl"), next=hint) from None
     links: dict[bytes, list[ManifestEntry]] = {}
     for item in items.values():
         if item.kind == "symlink":

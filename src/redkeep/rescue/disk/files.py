@@ -1,4 +1,4 @@
-"""Cached access to a victim's files by their mounted paths. ``tree.py`` resolves the victim's paths to these.
+"""Cached access to the old server's files by their mounted paths. ``tree.py`` resolves the old server's paths to these.
 
 SSH round trips are slow, so many directories are listed at once, and small files are read ahead.
 """

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from redkeep.errors import EvidenceError
+from redkeep.errors import UnreadableData
 from redkeep.rescue.disk import helper
 from redkeep.rescue.disk.files import Files
 from redkeep.rescue.disk.tree import Tree
@@ -71,7 +71,7 @@ _TIMEOUT, _MOUNT_TIMEOUT = 600.0, 4 * 3600.0
 
 
 class HelperConnection:
-    """A connection to ``helper.py``, with the ``partitions`` it reports. Raises ``EvidenceError``."""
+    """A connection to ``helper.py``, with the ``partitions`` it reports. Raises ``UnreadableData``."""
 
     def __init__(self, where: str) -> None:
         self._where = where
@@ -81,7 +81,7 @@ class HelperConnection:
         greeting = json.loads(self._line())
         if "error" in greeting:
             self.close()
-            raise EvidenceError(
+            raise UnreadableData(
                 greeting["error"],
                 where=where,
                 next=greeting.get("next", "fix this on the helper host, then run the command again"),
@@ -119,8 +119,8 @@ class HelperConnection:
             raise self._connection_lost()
         return line
 
-    def _connection_lost(self) -> EvidenceError:
-        return EvidenceError(
+    def _connection_lost(self) -> UnreadableData:
+        return UnreadableData(
             "the program that reads the disk ended, or its host does not answer",
             where=self._where,
             next="check that the login is root or has sudo without a password. Then run the command again: extract resumes",
@@ -133,7 +133,7 @@ def call_local(name: str, *arguments: Any) -> tuple[Any, bytes]:
 
 
 def directory_tree(where: Path) -> Tree:
-    """Returns a local directory as a victim's root. Raises ``OSError`` if it is unreadable."""
+    """Returns a local directory as the old server's root. Raises ``OSError`` if it is unreadable."""
     root = os.fsencode(where.resolve()).rstrip(b"/")
     files = Files(call_local, root)
     files.children(root)

@@ -1,4 +1,4 @@
-"""Opens a victim's root (the evidence): a directory, a bundle, or disks that ``helper.py`` has mounted. Partitions
+"""Opens the old server's root: a directory, a bundle, or disks that ``helper.py`` has mounted. Partitions
 are combined according to the root's fstab(5).
 """
 
@@ -14,7 +14,7 @@ from pathlib import Path
 from shlex import quote
 from typing import Any
 
-from redkeep.errors import EngineError, EvidenceError, RefusedError, UsageError
+from redkeep.errors import EngineError, RefusedError, UnreadableData, UsageError
 from redkeep.rescue.disk.bundle import bundle_tree, is_bundle, journal_of
 from redkeep.rescue.disk.files import Files
 from redkeep.rescue.disk.helperhost import parse_remote
@@ -102,7 +102,7 @@ def _matches(spec: str, partition: Partition) -> bool:
 _KINDS = {"crypto_LUKS": "luks", "LVM2_member": "lvm", "linux_raid_member": "raid"}
 #: Hints for partitions that the kernel cannot mount directly.
 _UNMOUNTABLE = {
-    "luks": "it is encrypted: on that host, cryptsetup open DEVICE victim, then use /dev/mapper/victim",
+    "luks": "it is encrypted: on that host, cryptsetup open DEVICE old, then use /dev/mapper/old",
     "raid": "it is part of a RAID: on that host, mdadm --assemble /dev/md9 DEVICES, then use /dev/md9",
 }
 #: The inode of every subvolume's root (BTRFS_FIRST_FREE_OBJECTID).
@@ -110,7 +110,7 @@ _SUBVOLUME = 256
 
 
 @dataclass(frozen=True)
-class Evidence:
+class OldDisk:
     """``form``: ``directory``, ``bundle`` or ``mounted``. ``journal``: a warning if a journal was not replayed."""
 
     where: Path
@@ -127,10 +127,10 @@ class Evidence:
 
 
 @contextmanager
-def open_evidence(where: Path, *, partition: str = "") -> Iterator[Evidence]:
+def open_disk(where: Path, *, partition: str = "") -> Iterator[OldDisk]:
     """Opens the source. ``partition`` selects the root partition if that is ambiguous.
 
-    Raises ``UsageError``, ``RefusedError`` and ``EvidenceError``.
+    Raises ``UsageError``, ``RefusedError`` and ``UnreadableData``.
     """
     if CONNECTION in os.environ:
         with closing(HelperConnection(str(where))) as connection:
@@ -145,7 +145,7 @@ def open_evidence(where: Path, *, partition: str = "") -> Iterator[Evidence]:
             hint = "run the same command with sudo"
             raise UsageError(f"cannot be read: {error.strerror}", where=str(where), next=hint) from None
         with _journal_in_errors(where, journal):
-            yield Evidence(where, form, tree, journal=journal)
+            yield OldDisk(where, form, tree, journal=journal)
     elif not where.exists():
         raise UsageError("no such file or directory", where=str(where), next="check the path")
     else:
@@ -162,7 +162,7 @@ def _journal_in_errors(where: Path, journal: dict[str, Any] | None) -> Iterator[
     """Adds a note to errors: a missing or unreadable file may be intact once the journal is replayed."""
     try:
         yield
-    except (UsageError, EvidenceError, EngineError) as error:
+    except (UsageError, UnreadableData, EngineError) as error:
         if journal:
             error.what += ", but the disk's journal was not replayed, so files may be missing or damaged"
             command = f"redkeep rescue inspect {quote(str(where))}"
@@ -170,7 +170,7 @@ def _journal_in_errors(where: Path, journal: dict[str, Any] | None) -> Iterator[
         raise
 
 
-def _open_mounted(where: Path, connection: HelperConnection, requested: str) -> Evidence:
+def _open_mounted(where: Path, connection: HelperConnection, requested: str) -> OldDisk:
     files = Files(
         connection.call_helper, *(b"/%d" % p["system"] for p in connection.partitions if "system" in p)
     )
@@ -207,7 +207,7 @@ def _open_mounted(where: Path, connection: HelperConnection, requested: str) -> 
         for partition in placed
         if partition.root and not partition.mounted_at
     ]
-    return Evidence(where, "mounted", tree, placed, tuple(notes))
+    return OldDisk(where, "mounted", tree, placed, tuple(notes))
 
 
 def _subvolumes(files: Files, partition: Partition) -> list[Partition]:
@@ -241,13 +241,13 @@ def _root(where: Path, partitions: Sequence[Partition], files: Files, requested:
             hint = _UNMOUNTABLE.get(part.kind, hint) + (
                 f". What can be read: --partition {names}" if names else ""
             )
-            raise EvidenceError(what, where=f"{where}, {part.name}", next=hint)
+            raise UnreadableData(what, where=f"{where}, {part.name}", next=hint)
     if not best:
         kinds = ", ".join(f"{part.name}: {part.kind or 'unknown'}" for part in partitions[:8])
         hint = (
             "check that it is the right disk, and complete. To list the disks, run on that host: lsblk --fs"
         )
-        raise EvidenceError("the disk has no file system", where=f"{where} ({kinds})", next=hint)
+        raise UnreadableData("the disk has no file system", where=f"{where} ({kinds})", next=hint)
     return best
 
 
@@ -261,7 +261,7 @@ def _root_score(files: Files, partition: Partition) -> int:
 
 
 def refuse_inside(source: Path, output: Path, what: str) -> None:
-    """Raises ``RefusedError`` if the output is inside the evidence, and ``UsageError`` if it is not a directory."""
+    """Raises ``RefusedError`` if the output is inside the old disk, and ``UsageError`` if it is not a directory."""
     if source.is_dir() and is_inside(output, source):
         hint = "choose a directory on another disk"
         raise RefusedError(

@@ -1,7 +1,7 @@
-"""A read-only tree of a victim's files, and functions to read them.
+"""A read-only tree of the old server's files, and functions to read them.
 
 Paths are absolute bytes (``b"/etc/passwd"``); names may contain any byte except ``/`` and NUL. Symbolic links always
-resolve inside the victim's root, or raise ``OSError``. An ``OSError`` (``FileNotFoundError``, ``NotADirectoryError``,
+resolve inside the old server's root, or raise ``OSError``. An ``OSError`` (``FileNotFoundError``, ``NotADirectoryError``,
 ``ELOOP``, ``EIO`` for damage) concerns one file only: the rest of the tree stays readable.
 """
 
@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from redkeep.errors import EvidenceError
+from redkeep.errors import UnreadableData
 from redkeep.rescue.disk.files import CHUNK as CHUNK
 from redkeep.rescue.disk.files import Content as Content
 from redkeep.rescue.disk.files import Files, Kind
@@ -32,7 +32,7 @@ MAX_TEXT = 4 << 20
 
 
 class Tree:
-    """A victim's file systems as one tree. ``where`` is the source's display name. A "place" is a path in ``Files``."""
+    """The old server's file systems as one tree. ``where`` is the source's display name."""
 
     def __init__(
         self, where: str, files: Files, root: bytes, mounts: Mapping[bytes, bytes] | None = None
@@ -86,7 +86,7 @@ class Tree:
             return frozenset()
 
     def _mounted_path(self, path: bytes, *, follow: bool = True) -> bytes:
-        """Resolves a path. Directories are cached, since a victim's disk does not change."""
+        """Resolves a path. Directories are cached, since the old disk does not change."""
         parent, _, name = path.rpartition(b"/")
         if not name or name in (b".", b".."):
             return self._resolve(path, follow=follow)[0]
@@ -250,11 +250,11 @@ def parts_of(path: bytes) -> list[bytes]:
 
 
 def chunks(content: Content, begin: int, end: int) -> Iterator[bytes]:
-    """Yields a byte range in pieces of at most ``CHUNK``. Raises ``EvidenceError`` if the file ends early."""
+    """Yields a byte range in pieces of at most ``CHUNK``. Raises ``UnreadableData`` if the file ends early."""
     while begin < end:
         data = content.read(begin, min(CHUNK, end - begin))
         if not data:
-            raise EvidenceError(
+            raise UnreadableData(
                 "a file became shorter while it was read", next="rescue from a copy of the disk"
             )
         yield data

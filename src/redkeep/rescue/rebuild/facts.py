@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.model.events import Emit
-from redkeep.rescue.disk.source import open_evidence
+from redkeep.rescue.disk.source import open_disk
 from redkeep.rescue.disk.tree import is_directory, is_file, names, raw_of, text_of, walk
 from redkeep.rescue.inspection.databases import configurations
 from redkeep.rescue.inspection.diskscan import DiskScan
@@ -239,13 +239,13 @@ def owners(scan: DiskScan, paths: Iterable[str], named: Iterable[str]) -> dict[s
 
 def job(source: str, partition: str, emit: Emit) -> dict[str, Any]:
     """Entry point for the isolated process."""
-    with open_evidence(Path(source), partition=partition) as evidence:
-        document, scan = survey(evidence, emit)
+    with open_disk(Path(source), partition=partition) as disk:
+        document, scan = survey(disk, emit)
         scan.not_looked_at.clear()
         public = try_section(scan, "sites", lambda scan: site_directories(scan, document["sites"]), NO_SITES)
         web = try_section(scan, "nginx", nginx, NO_NGINX)
         return {
-            "form": evidence.form,
+            "form": disk.form,
             "inspect": document,
             "exposed": try_section(scan, "secrets", lambda scan: exposed_secrets(scan, document), []),
             "published": public,

@@ -15,7 +15,7 @@ from pathlib import Path
 from shlex import quote
 from typing import Any
 
-from redkeep.errors import EvidenceError, UsageError
+from redkeep.errors import UnreadableData, UsageError
 from redkeep.rescue.disk.tree import Content, Tree, is_file, names, read_text, reason, text_of
 from redkeep.rescue.redis.aof import is_aof
 from redkeep.rescue.redis.rdb import is_rdb, read_rdb
@@ -147,11 +147,11 @@ def dataset_at(tree: Tree, path: bytes) -> DataSet:
             header, size = content.read(0, 32), content.size
             is_log = bool(size) and is_aof_file(content, path)
     except OSError as error:
-        raise EvidenceError(
+        raise UnreadableData(
             f"cannot be read: {reason(error)}", where=where, next="repair a copy of the file system"
         ) from None
     if not size:
-        raise EvidenceError(
+        raise UnreadableData(
             "the file is empty", where=where, next="use another file, or an older copy of this one"
         )
     if is_log and (is_rdb(header) or is_aof(header)):
@@ -160,7 +160,7 @@ def dataset_at(tree: Tree, path: bytes) -> DataSet:
         return _dataset("aof", path, (path,), notes)
     if is_rdb(header):
         return _dataset("rdb", path, (path,))
-    raise EvidenceError(
+    raise UnreadableData(
         "neither an RDB nor an append-only file of Redis or Valkey",
         where=where,
         next="redkeep rescue inspect shows what is on the disk; a compressed backup must be unpacked first",
@@ -173,7 +173,7 @@ def group_files(tree: Tree, paths: Sequence[bytes]) -> Iterator[DataSet]:
     manifests = [path for path in paths if path.endswith(b".manifest")]
     datasets = []
     for path in manifests:
-        with suppress(EvidenceError):  # none of its files exists
+        with suppress(UnreadableData):  # none of its files exists
             datasets.append(_from_manifest(tree, path))
     parts = {path.rpartition(b"/")[0] for path in ungrouped if _PART.fullmatch(path.rpartition(b"/")[2])}
     for directory in sorted(parts - {path.rpartition(b"/")[0] for path in manifests}):
@@ -248,7 +248,7 @@ def _from_manifest(tree: Tree, path: bytes) -> DataSet:
         rest = list(_without_manifest(tree, directory))
         if rest:
             return _dataset("aof", path, rest[0].files, (*notes, *rest[0].notes))
-        raise EvidenceError(
+        raise UnreadableData(
             "none of the manifest's files exists",
             where=f"{tree.where}: {text_of(path)}",
             next="give the path of the RDB file, if there is one",

@@ -19,9 +19,9 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import IO, Any
 
-from redkeep.errors import EvidenceError, RedkeepError, UsageError
+from redkeep.errors import RedkeepError, UnreadableData, UsageError
 from redkeep.model.events import Emit, Note
-from redkeep.rescue.disk.source import Evidence, open_evidence, refuse_inside, require_space
+from redkeep.rescue.disk.source import OldDisk, open_disk, refuse_inside, require_space
 from redkeep.rescue.disk.tree import Content, chunks, raw_of, reason, text_of
 from redkeep.rescue.inspection.diskscan import DiskScan, index
 from redkeep.rescue.inspection.redis import redis_data, saved_for_intruder
@@ -53,26 +53,24 @@ def job(
     ``flush``: cut an append-only file before this flush (0: do not cut, -1: the flush that removed the most keys).
     ``find_attack``: search the disk for files that an intruder made Redis save, even if ``path`` is given.
 
-    Raises ``UsageError`` if the choice of data is ambiguous, ``EvidenceError`` if it is unreadable, and
-    ``RefusedError`` if ``work`` is inside the evidence.
+    Raises ``UsageError`` if the choice of data is ambiguous, ``UnreadableData`` if it is unreadable, and
+    ``RefusedError`` if ``work`` is inside the old disk.
     """
     where, inner = Path(source), path
     if where.is_file() and is_redis_file(where):
         where, inner = where.parent, where.name
-    with open_evidence(where, partition=partition) as evidence:
+    with open_disk(where, partition=partition) as disk:
         if not is_redis_file(Path(source)):
-            refuse_inside(evidence.where, Path(work), "working directory")
+            refuse_inside(disk.where, Path(work), "working directory")
         configurations: list[dict[str, Any]] = []
         files: list[dict[str, Any]] = []
         datasets: list[DataSet] = []
         if not inner or (find_attack and path):
             emit(Note("looking for data of Redis"))
-            disk_index = index(evidence.tree, lambda n: emit(Note(f"looked at {n:,} files")))
-            configurations, files, datasets = redis_data(DiskScan(evidence.tree, disk_index))
+            disk_index = index(disk.tree, lambda n: emit(Note(f"looked at {n:,} files")))
+            configurations, files, datasets = redis_data(DiskScan(disk.tree, disk_index))
         data = (
-            dataset_at(evidence.tree, os.fsencode(inner))
-            if inner
-            else default_dataset(datasets, evidence.tree.where)
+            dataset_at(disk.tree, os.fsencode(inner)) if inner else default_dataset(datasets, disk.tree.where)
         )
         others = (
             []
@@ -90,9 +88,9 @@ def job(
             )
         data = replace(data, notes=tuple(notes))
         try:
-            prepared = _Preparation(evidence, data, Path(work), with_scripts, with_modules, emit).run(flush)
+            prepared = _Preparation(disk, data, Path(work), with_scripts, with_modules, emit).run(flush)
             return prepared | {
-                "unreplayed_journal": evidence.journal,
+                "unreplayed_journal": disk.journal,
                 "other_data": [item.as_json() for item in others],
                 "attacked": saved_for_intruder(configurations, [raw_of(item["path"]) for item in files]),
             }
@@ -129,14 +127,14 @@ class _ReadablePrefix(Content):
 class _Preparation:
     def __init__(
         self,
-        evidence: Evidence,
+        disk: OldDisk,
         data: DataSet,
         work: Path,
         with_scripts: bool,
         with_modules: bool,
         emit: Emit,
     ) -> None:
-        self._tree, self._data, self._work, self._emit = evidence.tree, data, work, emit
+        self._tree, self._data, self._work, self._emit = disk.tree, data, work, emit
         self._with_scripts, self._with_modules = with_scripts, with_modules
         self._notes = list(data.notes)
         self._keys = KeyCounter()
@@ -194,7 +192,7 @@ class _Preparation:
             16, log.databases if log else 0, *(number + 1 for number in (base.keys if base else ()))
         )
         if databases > _MAX_DATABASES:
-            raise EvidenceError(
+            raise UnreadableData(
                 f"it names database {databases - 1}, which is implausibly high",
                 where="the data",
                 next="the file is damaged: try an older copy",
@@ -223,7 +221,7 @@ class _Preparation:
             return _ReadablePrefix(self._tree.open(path))
         except OSError as error:
             where = f"{self._tree.where}: {text_of(path)}"
-            raise EvidenceError(
+            raise UnreadableData(
                 f"cannot be read: {reason(error)}", where=where, next="repair a copy of the file system"
             ) from None
 
@@ -254,7 +252,7 @@ class _Preparation:
             rdb, kept = select_ranges(content, keep)
         except DamagedRdb as error:
             where = f"{self._tree.where}: {path}"
-            raise EvidenceError(
+            raise UnreadableData(
                 f"not an RDB file: {error}", where=where, next="choose another file"
             ) from None
         if rdb.newer_format and not rdb.reached_end:
@@ -297,7 +295,7 @@ class _Preparation:
                 reader.read(content, begin, path)
             except OSError as error:
                 what, hint = f"cannot be read: {reason(error)}", "repair a copy of the file system"
-                raise EvidenceError(what, where=path, next=hint) from None
+                raise UnreadableData(what, where=path, next=hint) from None
             begin = 0
             self._done += content.size
         return reader.summary

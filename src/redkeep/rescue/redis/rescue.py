@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from redkeep.errors import EvidenceError, RedkeepError, UsageError, WireError
+from redkeep.errors import RedkeepError, UnreadableData, UsageError, WireError
 from redkeep.keys.comparing import Difference, compare
 from redkeep.keys.copying import copy, copy_functions
 from redkeep.keys.engine import Binary, CleanEngine, LoadOptions, ReadingFailed, binary_at, run_engine
@@ -44,7 +44,7 @@ class LoadState:
 
 
 def plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
-    """Chooses load options. Raises ``EvidenceError``, naming a suitable version, if the engine cannot read the file."""
+    """Chooses load options. Raises ``UnreadableData``, naming a suitable version, if the engine cannot read the file."""
     loading = LoadState(LoadOptions(prepared["kind"] == "aof", prepared["databases"]))
     rdb = prepared["rdb"]
     if rdb is None:
@@ -67,7 +67,7 @@ def plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
         if oldest
         else "the one that wrote it"
     )
-    raise EvidenceError(
+    raise UnreadableData(
         f"{origin}: {engine.name} reads {rdb['flavor'].capitalize()}'s up to version {max_version}",
         where=prepared["files"][0]["path"],
         next=f"use a server that reads it, {which}: --server PATH"
@@ -102,7 +102,7 @@ async def load_copy(
             if "handle rdb format" in reason:
                 what = f"the file is of a later version than the engine reads: {failed.reason}"
                 hint = "use the server that wrote it, or a later one: --server PATH"
-                raise EvidenceError(what, where=failed.where, next=hint) from None
+                raise UnreadableData(what, where=failed.where, next=hint) from None
             if failed.offset is None or len(loading.refused) >= _MAX_REFUSED:
                 raise
             file = "engine/appendonly.aof" if loading.load.aof else "engine/dump.rdb"
@@ -161,7 +161,7 @@ async def rescue_redis(
 ) -> dict[str, Any]:
     """Returns the ``--json`` document. Without a target, only writes the file. A rerun copies what the target lacks.
 
-    Raises ``UsageError`` if the choice of data is ambiguous, ``EvidenceError`` if it is unreadable, ``RefusedError``
+    Raises ``UsageError`` if the choice of data is ambiguous, ``UnreadableData`` if it is unreadable, ``RefusedError``
     (working directory inside the evidence, no space, database missing in a Cluster), and errors from the target.
     """
     began = time.monotonic()
