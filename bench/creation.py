@@ -35,7 +35,7 @@ from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.cluster import cluster
 from redkeep.planning.desired import Desired
 from redkeep.planning.hostfiles.acl import ADMIN
-from redkeep.planning.settings import settings
+from redkeep.planning.reconfigure import settings
 from redkeep.run.converge import Round, converge
 from redkeep.run.deployment import Deployment
 from redkeep.run.journal import Journal

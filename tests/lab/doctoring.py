@@ -19,7 +19,7 @@ from redkeep.observe.discovery import explore
 from redkeep.observe.hostfacts import with_processes
 from redkeep.observe.routes import Visitors
 from redkeep.observe.visits import Visitor
-from redkeep.planning.evidence.trust import PasswordPolicy
+from redkeep.planning.analysis.trust import PasswordPolicy
 from redkeep.wire.client import Login
 
 from . import Lab

@@ -71,7 +71,7 @@ def test_apply_promotes_the_old_primary_if_the_other_host_died(fresh_lab: LabFac
     new = next(n["host"] for n in site.status()["nodes"] if n["role"] == "replica")
     base = "/var/lib/redkeep/shop"
     for words in (f"REPLICAOF {site.lab[new].public} 6379", "CONFIG REWRITE"):
-        ask = f"set -a; . {base}/6379/conf/gate.env; bash {base}/bin/gate --ask 127.0.0.1 6379 {words}"
+        ask = f"set -a; . {base}/6379/conf/gate.env; bash {base}/bin/gate --query 127.0.0.1 6379 {words}"
         site.lab.exec(old, f"bash -c '{ask}'")
     site.lab.power_cut(new)
     assert site.primaries() == []

@@ -22,7 +22,7 @@ from redkeep.model.topology import Address, Unreachable
 from redkeep.observe.discovery import explore
 from redkeep.observe.routes import Visitors
 from redkeep.observe.visits import Visitor
-from redkeep.planning.evidence.trust import PasswordPolicy
+from redkeep.planning.analysis.trust import PasswordPolicy
 from tests.live.servers import Binary, Server, running, until
 
 

@@ -116,7 +116,9 @@ def test_apply_renews_expired_certificates(site: ExpiringSite) -> None:
     until(lambda: not site.linked(), what="links that cannot come back")
     if site.mode != "standalone":
         node = Path(site.admin(site.port).config_get("dir")["dir"]).parent
-        told = subprocess.run([node.parent / "bin/leave", node], capture_output=True, text=True, check=True)
+        told = subprocess.run(
+            [node.parent / "bin/switchover", node], capture_output=True, text=True, check=True
+        )
         assert "certificates are not accepted" in told.stderr  # no switchover before the primary stops
 
     site.apply()

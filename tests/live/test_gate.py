@@ -960,7 +960,7 @@ def test_plain_primary_gets_newer_writes_back(
     lab: Lab, installed: Installed, persistence: Persistence
 ) -> None:
     """Applications use its address. Regression: it waited for an operator, who could only promote another server."""
-    primary, second = replication(lab, installed, persistence, wait_peers_seconds=60, ask_seconds=20)
+    primary, second = replication(lab, installed, persistence, wait_peers_seconds=60, query_seconds=20)
     keys = write_confirmed(primary.port)
     primary.kill()
     primary.start()
@@ -976,7 +976,7 @@ def test_plain_primary_gets_newer_writes_back(
 def test_plain_primary_that_crashes_repeatedly_while_it_copies_newer_writes(
     lab: Lab, installed: Installed
 ) -> None:
-    primary, second = replication(lab, installed, "rdb", wait_peers_seconds=60, ask_seconds=20)
+    primary, second = replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
     keys = write_confirmed(primary.port)
     for i in range(8):
         primary.kill()
@@ -992,7 +992,7 @@ def test_plain_primary_that_crashes_repeatedly_while_it_copies_newer_writes(
 
 @on_engines()
 def test_plain_primary_follows_a_replica_that_the_operator_promoted(lab: Lab, installed: Installed) -> None:
-    primary, second = replication(lab, installed, "rdb", wait_peers_seconds=60, ask_seconds=20)
+    primary, second = replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
     keys = write_confirmed(primary.port)
     primary.kill()
     ask_all(second.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
@@ -1006,7 +1006,7 @@ def test_plain_primary_follows_a_replica_that_the_operator_promoted(lab: Lab, in
 @on_engines()
 def test_plain_primary_that_was_cut_off_is_fenced(lab: Lab, installed: Installed) -> None:
     """The operator promoted its replica. Regression: both accepted writes until the next apply."""
-    old, new = replication(lab, installed, "rdb", ask_seconds=20)
+    old, new = replication(lab, installed, "rdb", query_seconds=20)
     keys = write_confirmed(old.port)
     old.processes[0].send_signal(signal.SIGSTOP)
     ask_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
@@ -1027,7 +1027,7 @@ def test_plain_primary_that_was_promoted_restarts_beside_the_former_one(
     lab: Lab, installed: Installed
 ) -> None:
     """Regression: it replicated from the returning old primary, and lost all writes since its promotion."""
-    old, new = replication(lab, installed, "aof", ask_seconds=20)
+    old, new = replication(lab, installed, "aof", query_seconds=20)
     write_confirmed(old.port)
     old.processes[0].send_signal(signal.SIGSTOP)
     ask_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
@@ -1049,7 +1049,7 @@ def test_plain_primary_whose_host_was_restored_from_an_older_copy(lab: Lab, inst
     """The copy was taken after a clean shutdown. Regression: the primary started with old data and overwrote its
     replica.
     """
-    primary, second = replication(lab, installed, "aof", wait_peers_seconds=60, ask_seconds=20)
+    primary, second = replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
     primary.kill(signal.SIGTERM)
     copy = lab.base / "copy"
     shutil.copytree(primary.data, copy)
@@ -1075,7 +1075,7 @@ def test_plain_primary_keeps_a_newer_snapshot_than_that_of_its_replica(
     """The replica crashes while its newer writes are copied, and restarts with an older snapshot than the primary's.
     Regression: the primary copied that snapshot.
     """
-    primary, second = replication(lab, installed, "rdb", wait_peers_seconds=60, ask_seconds=20)
+    primary, second = replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
     save(second)
     keys = write_confirmed(primary.port)
     save(primary)
@@ -1101,7 +1101,7 @@ def test_plain_primary_waits_for_the_replica_that_crashed_with_newer_writes(
     """That replica restarts with all writes, but without its replication offset. Regression: the primary copied
     another replica, whose link had long been down.
     """
-    primary, second, third = replication(lab, installed, "aof", 2, wait_peers_seconds=60, ask_seconds=20)
+    primary, second, third = replication(lab, installed, "aof", 2, wait_peers_seconds=60, query_seconds=20)
     write_confirmed(primary.port, "first")
     until(lambda: all(info(n.port)["aof_rewrite_in_progress"] == "0" for n in (second, third)))
     ask(third.port, "CONFIG", "SET", "masterauth", "wrong")
@@ -1126,7 +1126,7 @@ def test_plain_primary_waits_for_the_replica_that_crashed_with_newer_writes(
 @on_engines()
 def test_plain_primary_that_died_before_its_replica_followed_it_again(lab: Lab, installed: Installed) -> None:
     """It dies in the last step of recovering its writes. Regression: the replica had no primary until the next apply."""
-    primary, second = replication(lab, installed, "aof", ask_seconds=20)
+    primary, second = replication(lab, installed, "aof", query_seconds=20)
     ask_all(second.port, ("REPLICAOF", HOST, 1), ("CONFIG", "REWRITE"))
     primary.kill()
     (primary.data / "gate.returns").write_text(f"{HOST},{second.port}\n")
@@ -1176,7 +1176,7 @@ def test_plain_primary_that_returns_after_another_one_took_over(lab: Lab, instal
 @on_engines(engines=BUNDLED)
 def test_plain_primary_whose_disk_is_full(lab: Lab, installed: Installed) -> None:
     """Regression: its node.conf was replaced by an empty file, so it served old data and overwrote its replica."""
-    primary, _second = replication(lab, installed, "rdb", wait_peers_seconds=60, ask_seconds=20)
+    primary, _second = replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
     write_confirmed(primary.port)
     primary.kill()
     own = (primary.data / "node.conf").read_text()
@@ -1342,7 +1342,7 @@ def test_plain_primary_does_not_wait_for_an_outdated_replica(lab: Lab, installed
 
 @on_engines()
 def test_append_only_file_may_lack_writes_after_a_power_failure(lab: Lab, installed: Installed) -> None:
-    primary, _second = replication(lab, installed, "aof", wait_peers_seconds=60, ask_seconds=20)
+    primary, _second = replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
     assert ask_all(primary.port, ("SET", "k", "v"), ("WAIT", 1, 8_000))[-1] == 1  # WAIT is per connection
     state = primary.data / "gate.boot"
     primary.kill()

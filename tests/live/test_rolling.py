@@ -100,7 +100,7 @@ def test_restart_on_request(tmp_path: Path) -> None:
             done = site.run("restart", "--yes", "--json").ok().json
         assert done["verified"]["ok"], done
         assert not set(before.values()) & set(run_ids(site).values())
-        assert [s["action"] for s in done["steps"]][:2] == ["hand-over", "restart"]
+        assert [s["action"] for s in done["steps"]][:2] == ["switchover", "restart"]
         assert site.roles() != roles
         assert traffic.lost(site.client()) == []
         assert traffic.unexpected(site.mode) == []

@@ -34,7 +34,7 @@ def assert_order(steps: list[dict[str, Any]], roles: dict[int, str]) -> None:
     turn = [(s["action"], int(s["node"].partition(":")[2])) for s in steps if s["stage"] == "restart"]
     for at, (action, port) in enumerate(turn):
         if action == "restart" and roles.get(port) == "master":
-            assert turn[at - 1] == ("hand-over", port)
+            assert turn[at - 1] == ("switchover", port)
             replica = turn[at - 2]
             assert replica[0] == "restart"
             assert roles[replica[1]] == "slave"

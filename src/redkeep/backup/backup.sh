@@ -19,7 +19,7 @@ set -o pipefail
 export LC_ALL=C
 umask 077
 
-#include talk.sh
+#include client.sh
 
 BASE=$(cd "${BASH_SOURCE[0]%/*}/.." && pwd)
 # shellcheck source=/dev/null
@@ -86,7 +86,7 @@ open_node() {
     . "$1/conf/gate.env"
     line=$(sed -n 's/^\(masterauth\|primaryauth\) "\(.*\)"$/\2/p' "$1/conf/managed.conf")
     printf -v PASSWORD '%b' "$line"
-    ASK_SECONDS=20 # overrides the start gate's timeout
+    QUERY_SECONDS=20 # overrides the start gate's timeout
     CLI_OPTIONS=(${GATE_USER:+--user "$GATE_USER"} ${TLS_CA:+--tls --cacert "$TLS_CA" --cert "$TLS_CERT" --key "$TLS_KEY"})
 }
 
@@ -127,9 +127,9 @@ snapshot() {
 shard_slots() {
     local nodes primary
     [ "$MODE" = cluster ] || { echo all && return; }
-    nodes=$(ask "127.0.0.1,$PORT" CLUSTER NODES)
+    nodes=$(query "127.0.0.1,$PORT" CLUSTER NODES)
     primary=$(sed -n 's/.* myself,slave[^ ]* \([^ ]*\) .*/\1/p' <<<"$nodes")
-    [ -z "$primary" ] || nodes=$(ask "$(sed -n "s/^$primary \([^@ ]*\):\([0-9]*\).*/\1,\2/p" <<<"$nodes")" CLUSTER NODES)
+    [ -z "$primary" ] || nodes=$(query "$(sed -n "s/^$primary \([^@ ]*\):\([0-9]*\).*/\1,\2/p" <<<"$nodes")" CLUSTER NODES)
     [ $(($(grep -c ' \(myself,\)*master - .* connected [0-9]' <<<"$nodes") * 2)) -gt \
         "$(grep -c ' [^ ]*master[^ ]* - .*connected [0-9]' <<<"$nodes")" ] || return
     sed -n '/ myself,master/{/\[/!s/^\([^ ]* \)\{8\}//p}' <<<"$nodes" | tr ' ' ,
@@ -261,12 +261,12 @@ chosen() {
     open_node "$1"
     local me=127.0.0.1,$PORT mine others first
     if [ "$MODE" = cluster ]; then
-        chosen_of_shard "$(ask "$me" CLUSTER NODES)"
+        chosen_of_shard "$(query "$me" CLUSTER NODES)"
         return
     fi
-    mine=$(ask "$me" INFO)
+    mine=$(query "$me" INFO)
     others=$mine
-    [ "$(field role "$mine")" != slave ] || others=$(ask "$(field master_host "$mine"),$(field master_port "$mine")" INFO)
+    [ "$(field role "$mine")" != slave ] || others=$(query "$(field master_host "$mine"),$(field master_port "$mine")" INFO)
     elected "$(field run_id "$others")" || { echo "$HOST:$PORT: most Sentinels do not follow its primary" >&2 && exit 2; }
     first=$(grep -o 'ip=[^,]*,port=[0-9]*,state=online' <<<"$others" | sort | head -n 1)
     if [ "$(field role "$mine")" = master ]; then
@@ -282,8 +282,8 @@ elected() {
     local answer count=0
     [ "$MODE" = sentinel ] || return 0
     TARGETS=($SENTINELS)
-    ask_all SENTINEL MASTER "$PRIMARY_NAME"
-    for answer in "${ANSWERS[@]}"; do [[ -z $1 || $answer != *"$1"* ]] || ((count++)); done
+    query_all SENTINEL MASTER "$PRIMARY_NAME"
+    for answer in "${REPLIES[@]}"; do [[ -z $1 || $answer != *"$1"* ]] || ((count++)); done
     [ $((count * 2)) -gt ${#TARGETS[@]} ]
 }
 

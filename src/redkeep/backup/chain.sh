@@ -38,7 +38,7 @@ ship() {
     exec {lock}>"$folder/lock"
     flock -w 50 "$lock" || fail "an earlier upload of the writes of $HOST:$PORT is still running"
     now=$(date +%s)
-    info=$(ask "127.0.0.1,$PORT" INFO)
+    info=$(query "127.0.0.1,$PORT" INFO)
     ahead=$(clock_ahead "$folder" "$now" "$(field run_id "$info")") || exit
     slots=$(shard_slots)
     [ -z "$slots" ] || [ "$slots" = "$(cat "$folder/slots" 2>/dev/null)" ] || echo "$slots" >"$folder/slots"
@@ -60,7 +60,7 @@ ship() {
     case $base in
         *.rdb) ;;
         appendonly.aof) # written by the start gate's keep_snapshot
-            ask "127.0.0.1,$PORT" BGREWRITEAOF >/dev/null
+            query "127.0.0.1,$PORT" BGREWRITEAOF >/dev/null
             return
             ;;
         *) fail "the append-only file of $HOST:$PORT has no snapshot as its base: aof-use-rdb-preamble is off" ;;
@@ -71,7 +71,7 @@ ship() {
             send "$folder" $((now - WRITTEN))
             report_clock "$ahead" "$now"
             [ $((now - $(date -u -d "$(moment "$(<"$folder/id")")" +%s))) -lt $DAY ] ||
-                ask "127.0.0.1,$PORT" BGREWRITEAOF >/dev/null
+                query "127.0.0.1,$PORT" BGREWRITEAOF >/dev/null
             return
         fi
         end_chain "$data" "$folder" "$manifest" "$(field run_id "$info") $slots"
@@ -79,7 +79,7 @@ ship() {
     rm -f "$folder"/{*.rdb,*.aof}
     # After a restart, the server appends to a file that still has future timestamps.
     [ -z "$ahead" ] || [ "$ahead" -gt "$now" ] || [ "$(base_time "$data/$base")" -ge "$ahead" ] || {
-        ask "127.0.0.1,$PORT" BGREWRITEAOF >/dev/null
+        query "127.0.0.1,$PORT" BGREWRITEAOF >/dev/null
         report "the clock of $HOST was ahead; $HOST:$PORT writes a new base first"
     }
     hold "$data" "$folder" "$manifest"
@@ -218,7 +218,7 @@ prove_chain() {
     [ -e "$ended/id" ] && [ -z "$(find "$ended/tried" -mmin -60 2>/dev/null)" ] || return 0
     has_room "$ended" || { rm -rf "$ended" && return 1; }
     open_node "$BASE/$1"
-    needed=$(field used_memory "$(ask "127.0.0.1,$PORT" INFO)")
+    needed=$(field used_memory "$(query "127.0.0.1,$PORT" INFO)")
     [ "$(sed -n 's/^MemAvailable: *\([0-9]*\) kB/\1/p' /proc/meminfo)" -gt $((${needed:-0} / 1024 * 5 / 4)) ] ||
         fail "a clean server needs $((needed >> 20)) MB of memory to load the writes of $HOST:$1; free some"
     touch "$ended/tried"
@@ -260,11 +260,11 @@ auto-aof-rewrite-percentage 0
 CONF
     ) &
     SERVER_PID=$!
-    GATE_USER='' GATE_PASSWORD=$secret CLI='' ASK_SECONDS=3600 DIGEST=
+    GATE_USER='' GATE_PASSWORD=$secret CLI='' QUERY_SECONDS=3600 DIGEST=
     while kill -0 $SERVER_PID 2>/dev/null && [ -z "$DIGEST" ]; do
         sleep 0.5
-        ask "127.0.0.1,$port" PING | grep -q '^+PONG$' || continue # DEBUG also answers while only a part is loaded
-        DIGEST=$(ask "127.0.0.1,$port" DEBUG DIGEST | grep -o '^+[0-9a-f]\{40\}$')
+        query "127.0.0.1,$port" PING | grep -q '^+PONG$' || continue # DEBUG also answers while only a part is loaded
+        DIGEST=$(query "127.0.0.1,$port" DEBUG DIGEST | grep -o '^+[0-9a-f]\{40\}$')
     done
     kill -9 $SERVER_PID 2>/dev/null
     wait $SERVER_PID 2>/dev/null

@@ -31,7 +31,7 @@ def event_line(event: Event, *, verbose: bool) -> str | None:
     if isinstance(event, StageStarted):
         names = listed((step.node or step.host for step in event.steps), 4)
         # A primary's switchover is part of the restart stage, just before its own restart.
-        name = "hand-over" if {s.action for s in event.steps} == {"hand-over"} else event.name
+        name = "switchover" if {s.action for s in event.steps} == {"switchover"} else event.name
         return wrapped(": ".join(filter(None, (STAGES.get(name, name), names))), "", "  ")
     if isinstance(event, Progress):
         return _progress(event) if event.done >= event.total else None

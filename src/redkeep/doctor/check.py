@@ -20,8 +20,8 @@ from redkeep.model.values import Value
 from redkeep.observe.routes import Visitors
 from redkeep.observe.vantages import HostSelection, VantagePoints, vantage_points
 from redkeep.observe.visits import Visitor, visitor_for
-from redkeep.planning.evidence.advertised import advertised_addresses
-from redkeep.planning.evidence.trust import PasswordPolicy
+from redkeep.planning.analysis.advertised import advertised_addresses
+from redkeep.planning.analysis.trust import PasswordPolicy
 
 if TYPE_CHECKING:
     from redkeep.model.checkup import Checkup

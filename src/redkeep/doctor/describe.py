@@ -18,10 +18,10 @@ from redkeep.model.spec import Eviction
 from redkeep.model.targets import Access, Target
 from redkeep.model.topology import Address, Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.evidence.trust import is_loopback, is_public
+from redkeep.planning.analysis.trust import is_loopback, is_public
 from redkeep.planning.hostfiles.acl import APP, open_to_all
-from redkeep.planning.hostfiles.config import SAVE_POINTS
 from redkeep.planning.hostfiles.layout import deployment_of
+from redkeep.planning.hostfiles.redisconf import SAVE_POINTS
 from redkeep.usecases.init import one_line, scalar
 
 if TYPE_CHECKING:

@@ -19,7 +19,7 @@
 set -u
 export LC_ALL=C
 
-#include talk.sh
+#include client.sh
 
 IFS= read -r -d '' settings
 eval "$settings"
@@ -40,7 +40,7 @@ tell() {
         OPEN[$server]=$fd
         [ -z "${!password}" ] || tell "$server" AUTH ${!user:+"${!user}"} "${!password}"
     fi
-    request "$@"
+    append_request "$@"
     printf '%s' "$REQUESTS" >&"$fd" && IFS= read -r -t 5 -u "$fd" REPLY || hang_up "$server"
     [[ $REPLY != \$* ]] || IFS= read -r -t 5 -u "$fd" -N $((${REPLY//[!0-9]/} + 2)) REPLY || hang_up "$server"
     if [[ $REPLY == \** ]]; then # CONFIG GET: the value follows its name

@@ -17,8 +17,8 @@ from redkeep.model.plan import Step
 from redkeep.model.targets import Access, parse_target
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
-from redkeep.planning.evidence.trust import is_loopback
-from redkeep.planning.hostfiles.config import server_file
+from redkeep.planning.analysis.trust import is_loopback
+from redkeep.planning.hostfiles.redisconf import server_file
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_majority

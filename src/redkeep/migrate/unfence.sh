@@ -7,7 +7,7 @@
 set -u
 export LC_ALL=C
 
-#include talk.sh
+#include client.sh
 
 exec 8>>"$1"
 for _ in {1..720}; do # an old server may be down or unreachable: try for an hour
@@ -21,10 +21,10 @@ for _ in {1..720}; do # an old server may be down or unreachable: try for an hou
         [ ! -e cert ] || CLI_OPTIONS+=(--cert cert)
         [ ! -e key ] || CLI_OPTIONS+=(--key key)
     fi
-    TARGETS=($SERVERS) ASK_SECONDS=2 failed=''
-    ask_all CONFIG SET min-replicas-to-write "$MIN_REPLICAS"
-    for answer in "${ANSWERS[@]}"; do [[ $answer == *OK* ]] || failed=yes; done
-    ask_all CONFIG SET min-replicas-max-lag "$MAX_LAG"
+    TARGETS=($SERVERS) QUERY_SECONDS=2 failed=''
+    query_all CONFIG SET min-replicas-to-write "$MIN_REPLICAS"
+    for answer in "${REPLIES[@]}"; do [[ $answer == *OK* ]] || failed=yes; done
+    query_all CONFIG SET min-replicas-max-lag "$MAX_LAG"
     [ "$failed" ] || break
     flock -u 8
     sleep 10

@@ -28,7 +28,7 @@ STAGES = {
     "settings": "change settings",  # at run time
     "settle": "repair interrupted moves of hash slots",
     "move": "move hash slots",
-    "hand-over": "switch over a primary",  # one shard after the other
+    "switchover": "switch over a primary",  # one shard after the other
     "in-turn": "change one node after the other",  # the other nodes depend on these changes
     "restart": "restart servers",  # for settings that cannot be changed at run time
     "remove": "stop removed servers",

@@ -18,9 +18,9 @@ from redkeep.model.topology import Address, NodeView
 from redkeep.observe.guesses import Guesses
 from redkeep.observe.routes import Visitors
 from redkeep.observe.visits import NodeReport, Visitor
-from redkeep.planning.evidence.advertised import advertised_addresses, advertised_by
-from redkeep.planning.evidence.aliases import merge_aliases
-from redkeep.planning.evidence.trust import is_loopback, is_public
+from redkeep.planning.analysis.advertised import advertised_addresses, advertised_by
+from redkeep.planning.analysis.aliases import merge_aliases
+from redkeep.planning.analysis.trust import is_loopback, is_public
 from redkeep.planning.placing.probes import HERE
 from redkeep.wire.contact import contact_bus
 from redkeep.wire.examine import hello_sentinels, hello_subscribers

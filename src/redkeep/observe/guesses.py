@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from redkeep.model.checkup import Details, Node, Visit
 from redkeep.model.topology import Address, NodeView
 from redkeep.observe.visits import NodeReport
-from redkeep.planning.evidence.advertised import AdvertisedAddress
-from redkeep.planning.evidence.trust import is_loopback
+from redkeep.planning.analysis.advertised import AdvertisedAddress
+from redkeep.planning.analysis.trust import is_loopback
 
 #: A broken or hostile server may invent Sentinels.
 _MAX_GUESSES = 500

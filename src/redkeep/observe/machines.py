@@ -15,7 +15,7 @@ from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.observe.hostfacts import facts_of, with_processes
 from redkeep.observe.visits import resolve_host
-from redkeep.planning.evidence.trust import is_loopback
+from redkeep.planning.analysis.trust import is_loopback
 
 
 async def with_machines(checkup: Checkup, machines: Mapping[str, Host], spec: Spec | None) -> Checkup:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from redkeep.model.checkup import Visit
 from redkeep.model.topology import Address
 from redkeep.observe.visits import NodeReport, Visitor
-from redkeep.planning.evidence.trust import is_loopback
+from redkeep.planning.analysis.trust import is_loopback
 from redkeep.planning.placing.probes import HERE
 from redkeep.wire.client import Opener
 

@@ -16,9 +16,9 @@ from redkeep.model.checkup import UNKNOWN_NAME, Details, LoginState, Visit
 from redkeep.model.targets import Access, Target
 from redkeep.model.topology import Address, NodeView, Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.evidence.passwords import weakness
-from redkeep.planning.evidence.replicationrate import needs_second_sample
-from redkeep.planning.evidence.trust import PasswordPolicy, Peer, is_loopback
+from redkeep.planning.analysis.passwords import weakness
+from redkeep.planning.analysis.replicationrate import needs_second_sample
+from redkeep.planning.analysis.trust import PasswordPolicy, Peer, is_loopback
 from redkeep.wire.client import Client, Login, Opener, direct
 from redkeep.wire.contact import ContactResult, Trust, contact, log_in
 from redkeep.wire.examine import COMMANDS, examine, resample_replication

@@ -8,7 +8,7 @@ from redkeep.model.plan import Plan
 from redkeep.model.topology import Address, Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.acl import APP, open_to_all, revoked_rights
-from redkeep.planning.hostfiles.config import events
+from redkeep.planning.hostfiles.redisconf import events
 from redkeep.planning.identity import recorded_addresses
 from redkeep.planning.switchover import is_primary
 from redkeep.planning.takeover import application_notes
@@ -18,7 +18,7 @@ def application_changes(
     desired: Desired, observed: Observed, plan: Plan, *, rotating: Collection[str] = ()
 ) -> tuple[str, ...]:
     """Returns a line for each change that affects applications. ``rotating``: password changes already approved."""
-    switchovers = [(s.args["from"], s.args["to"]) for s in plan if s.action == "hand-over"]
+    switchovers = [(s.args["from"], s.args["to"]) for s in plan if s.action == "switchover"]
     changes = [
         *application_notes(desired, observed),
         *_addresses(desired, observed),

@@ -13,7 +13,7 @@ from redkeep.model.spec import Spec
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
-from redkeep.planning.hostfiles import acl, config, units
+from redkeep.planning.hostfiles import acl, redisconf, units
 from redkeep.planning.hostfiles.gate import (
     GateSettings,
     TlsFiles,
@@ -124,7 +124,7 @@ def _host(inputs: ComposeInputs, name: str) -> DesiredHost:
     files = [
         RemoteFile(layout.identity, (inputs.identity.text() + "\n").encode(), 0o600),
         RemoteFile(layout.gate, hook("gate").encode(), 0o755),
-        RemoteFile(layout.leave, hook("leave").encode(), 0o755),
+        RemoteFile(layout.switchover, hook("switchover").encode(), 0o755),
         RemoteFile(layout.crashed, hook("crashed").encode(), 0o755),
         RemoteFile(layout.secrets, inputs.secrets_file, 0o600),
     ]
@@ -181,7 +181,7 @@ def _node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
         installed.engine if installed else inputs.expected_engine
     )
     host = inputs.all_addresses[placed.host]
-    network = config.NodeNetwork(placed.port, host.bind, host.announce, host.client_announce, inputs.tls)
+    network = redisconf.NodeNetwork(placed.port, host.bind, host.announce, host.client_announce, inputs.tls)
     server = installed.server if installed else f"/usr/bin/{engine.server}"
     if sentinel:
         users = acl.sentinel_users(
@@ -191,7 +191,7 @@ def _node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
             open_to_all=inputs.spec.sentinel_auth == "none",
         )
         settings: dict[str, str] = {}
-        initial_config = config.sentinel_file(
+        initial_config = redisconf.sentinel_file(
             inputs.spec,
             network,
             inputs.layout,
@@ -209,7 +209,7 @@ def _node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
             gate_rules=gate_acl_rules(engine, inputs.spec.mode),
             application=inputs.spec.application,
         )
-        settings = config.server_settings(
+        settings = redisconf.server_settings(
             inputs.spec,
             network,
             engine,
@@ -254,7 +254,7 @@ def _node_files(
     if users:
         files.append(RemoteFile(paths.acl, acl.aclfile(users).encode(), 0o400, owner))
     if placed.kind == "server":
-        files.append(RemoteFile(paths.managed, config.server_file(settings).encode(), 0o400, owner))
+        files.append(RemoteFile(paths.managed, redisconf.server_file(settings).encode(), 0o400, owner))
         files.append(RemoteFile(paths.gate_env, gate_env(_gate(inputs, placed, installed)).encode(), 0o600))
     if inputs.systemd:
         kind = "Sentinel" if placed.kind == "sentinel" else "server"

@@ -13,8 +13,8 @@ from redkeep.model.plan import Step
 from redkeep.model.spec import Spec
 from redkeep.model.topology import Address, NodeView, Role, SentinelEntry, Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.hostfiles.config import NodeNetwork
 from redkeep.planning.hostfiles.layout import Layout, NodePaths
+from redkeep.planning.hostfiles.redisconf import NodeNetwork
 
 
 class DesiredNode(Value):

@@ -23,7 +23,7 @@ from redkeep.planning.upgrade import check_upgrade
 class Identity(Value):
     """The contents of BASE/identity on every host: one line of JSON.
 
-    ``places``: node -> shard (``None`` for a Sentinel) and initial role. Reordering or adding hosts does not change
+    ``nodes``: node -> shard (``None`` for a Sentinel) and initial role. Reordering or adding hosts does not change
     them. During a change, ``leaving`` holds the nodes still to be removed, and ``joining`` the new shards that still
     need hash slots.
     """
@@ -31,7 +31,7 @@ class Identity(Value):
     id: str
     name: str
     mode: str
-    places: Mapping[str, tuple[int | None, Role]]
+    nodes: Mapping[str, tuple[int | None, Role]]
     hosts: Mapping[str, HostEntry]
     tls: bool = False
     leaving: Mapping[str, tuple[int | None, Role]] = field(default_factory=dict)
@@ -83,9 +83,7 @@ class Identity(Value):
         )
 
     def text(self) -> str:
-        record = dict(vars(self))
-        record["way"] = record.pop("address_mode")  # the key that hosts store
-        return json.dumps(record, default=sorted, sort_keys=True)  # sets become sorted lists
+        return json.dumps(vars(self), default=sorted, sort_keys=True)  # sets become sorted lists
 
     def after(
         self, former: Iterable[Identity], lost: Iterable[str], cleaned: Collection[str] = ()
@@ -121,15 +119,15 @@ class Identity(Value):
                 data["id"],
                 data["name"],
                 data["mode"],
-                _places(data["places"]),
+                _nodes(data["nodes"]),
                 dict(data["hosts"]),
                 data["tls"] is True,
-                _places(data["leaving"]),
+                _nodes(data["leaving"]),
                 frozenset(map(int, data["joining"])),
                 (int(port), int(sentinel_port)),
                 int(data["serial"]),
                 {host: [str(ip_address(a)) for a in addrs] for host, addrs in data["retired"].items()},
-                str(data["way"]),
+                str(data["address_mode"]),
                 str(data["clients"]),
             )
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
@@ -146,7 +144,7 @@ def _keep_public_address(entry: HostEntry, before: HostEntry) -> HostEntry:
     return {**entry, "public": before["public"]} if keep else entry
 
 
-def _places(records: Any) -> dict[str, tuple[int | None, Role]]:
+def _nodes(records: Any) -> dict[str, tuple[int | None, Role]]:
     return {str(n): (shard, role) for n, (shard, role) in records.items()}
 
 
@@ -159,18 +157,18 @@ def stored_membership(hosts: Mapping[str, HostFacts | Unreachable]) -> StoredMem
 
 def merge_identities(records: Iterable[Identity]) -> StoredMembership | None:
     """Merges the hosts' records, which may differ after an interrupted change. Returns ``None`` if there are none."""
-    places: dict[str, tuple[int | None, Role]] = {}
+    nodes: dict[str, tuple[int | None, Role]] = {}
     entries: dict[str, HostEntry] = {}
     leaving: set[str] = set()
     joining: set[int] = set()
     for identity in records:
-        for name, (shard, role) in {**identity.places, **identity.leaving}.items():
-            before = places.get(name)
-            places[name] = before if before and before[1] == "primary" else (shard, role)
+        for name, (shard, role) in {**identity.nodes, **identity.leaving}.items():
+            before = nodes.get(name)
+            nodes[name] = before if before and before[1] == "primary" else (shard, role)
         leaving |= identity.leaving.keys()
         joining |= identity.joining
         entries |= {n: e for n, e in identity.hosts.items() if e or n not in entries}
-    return StoredMembership(places, frozenset(leaving), frozenset(joining), entries) if places else None
+    return StoredMembership(nodes, frozenset(leaving), frozenset(joining), entries) if nodes else None
 
 
 def identities(hosts: Mapping[str, Any]) -> dict[str, Identity]:
@@ -243,7 +241,7 @@ def removed_by(records: Mapping[str, Identity]) -> dict[str, list[str]]:
 def without_old_servers(name: str, facts: HostFacts) -> HostFacts:
     """Predicts the facts of a removed host after its old servers are stopped and their data is moved aside."""
     identity = Identity.parse(facts.identity)
-    nodes = {**identity.places, **identity.leaving} if identity else {}
+    nodes = {**identity.nodes, **identity.leaving} if identity else {}
     ports = {port_of(n) + offset for n in nodes if host_of(n) == name for offset in (0, BUS_OFFSET)}
     return replace(
         facts,

@@ -10,11 +10,11 @@ from redkeep.planning.clientlimit import close_connection_steps
 from redkeep.planning.cluster import cluster
 from redkeep.planning.desired import Desired
 from redkeep.planning.provision import locked_out, provision
+from redkeep.planning.reconfigure import settings
 from redkeep.planning.removal import removal_steps
 from redkeep.planning.replication import monitoring, replication, sentinel_address_steps
 from redkeep.planning.reshard import settle_steps
 from redkeep.planning.scaling import scaling_steps
-from redkeep.planning.settings import settings
 from redkeep.planning.takeover import takeover
 from redkeep.planning.upgrade import awaits_engine
 

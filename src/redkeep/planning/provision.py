@@ -21,7 +21,7 @@ _CONTENTS = {
     "node.crt": "certificates",
     "node.key": "certificates",
     "gate": "scripts",
-    "leave": "scripts",
+    "switchover": "scripts",
     "crashed": "scripts",
     "supervise": "scripts",
     "90-redkeep.conf": "kernel settings",

@@ -10,7 +10,7 @@ from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.cluster import in_creation
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.acl import acl_changes
-from redkeep.planning.hostfiles.config import SECRET_SETTINGS, creation_settings, same_value
+from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, creation_settings, same_value
 from redkeep.planning.rolling import rolling_restart
 from redkeep.planning.upgrade import upgrade_reason
 

@@ -14,7 +14,7 @@ from redkeep.errors import RefusedError
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.hostfiles.config import same_value, sentinel_settings
+from redkeep.planning.hostfiles.redisconf import same_value, sentinel_settings
 from redkeep.planning.switchover import replica_to_promote
 
 

@@ -42,7 +42,9 @@ class PrimaryChange(Value):
 def switchover_step(desired: Desired, primary: str, replica: str, why: str) -> Step:
     """The step for ``run/steps/switchover.py``."""
     node = desired.node(primary)
-    return Step("hand-over", "hand-over", node.host, primary, why=why, args={"from": primary, "to": replica})
+    return Step(
+        "switchover", "switchover", node.host, primary, why=why, args={"from": primary, "to": replica}
+    )
 
 
 def primary_of_shard(desired: Desired, observed: Observed, shard: int) -> DesiredNode | None:

@@ -18,8 +18,8 @@ from redkeep.model.engine import Capability
 from redkeep.model.plan import Step
 from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, NodeView, Observed, Role, Unreachable
+from redkeep.planning.analysis.trust import is_loopback
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.evidence.trust import is_loopback
 from redkeep.planning.hostfiles.acl import APP, acl_changes, open_to_all
 from redkeep.planning.placing.membership import ObservedRole, StoredMembership
 from redkeep.planning.rolling import rolling_restart
@@ -55,14 +55,14 @@ def existing_members(
 ) -> StoredMembership:
     """Returns the nodes that already listen on the deployment file's ports, as input for the placement."""
     ports = {spec.port: 0} | ({spec.sentinel_port: None} if spec.mode == "sentinel" else {})
-    places: dict[str, tuple[int | None, Role]] = {}
+    nodes: dict[str, tuple[int | None, Role]] = {}
     for host, facts in hosts.items():
         taken = {sock.port for sock in facts.listeners} if isinstance(facts, HostFacts) else set()
         for port in taken & ports.keys():
             name = f"{host}:{port}"
             role = actual_roles[name].role if name in actual_roles else "replica"
-            places[name] = (ports[port], "sentinel" if ports[port] is None else role)
-    return StoredMembership(places)
+            nodes[name] = (ports[port], "sentinel" if ports[port] is None else role)
+    return StoredMembership(nodes)
 
 
 def takeover(desired: Desired, observed: Observed) -> Iterator[Step]:
@@ -80,7 +80,7 @@ def takeover(desired: Desired, observed: Observed) -> Iterator[Step]:
         desired, observed, {n.name: why[n.name] for n in desired.servers if n.name in why}
     ):
         yield replace(step, action="take-over") if step.action == "restart" else step
-        if step.action == "hand-over":
+        if step.action == "switchover":
             back = switchover_step(
                 desired, step.args["to"], step.args["from"], "the original primary gets its role back"
             )

@@ -17,8 +17,8 @@ from redkeep.observe.hostfacts import with_processes
 from redkeep.observe.reachability import probe
 from redkeep.observe.vantages import VantagePoints
 from redkeep.observe.visits import TIMEOUT, NodeReport, Route, Visitor, examine_node
+from redkeep.planning.analysis.trust import PasswordPolicy
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.evidence.trust import PasswordPolicy
 from redkeep.planning.placing.probes import HERE, THE_HOSTS, wanted_probes
 from redkeep.planning.planner import steps_left
 from redkeep.run.backuptimes import backup_times

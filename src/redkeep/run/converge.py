@@ -15,7 +15,7 @@ from redkeep.model.values import Value
 from redkeep.run.journal import Journal
 
 #: Stages whose steps run one at a time, with a new observation after each.
-ONE_BY_ONE = frozenset({"restart", "in-turn", "hand-over", "reset"})
+ONE_BY_ONE = frozenset({"restart", "in-turn", "switchover", "reset"})
 #: Maximum number of concurrent steps, so that a large deployment does not overload the operator's machine.
 MAX_PARALLEL = 64
 #: Maximum number of runs of one step. If it is needed again, other stages keep undoing it.

@@ -37,8 +37,8 @@ def save(vault: Vault, identity: Identity, *, done: bool, unreachable: Collectio
     unreachable (``unreachable``) are kept longer, since their servers may still run (``removed.py``).
     """
     before = read(vault)
-    nodes = frozenset(identity.places) | (frozenset() if done else before.nodes)
-    staying = {host_of(node) for node in identity.places}
+    nodes = frozenset(identity.nodes) | (frozenset() if done else before.nodes)
+    staying = {host_of(node) for node in identity.nodes}
     entries = {
         name: entry["entry"]
         for name, entry in identity.hosts.items()

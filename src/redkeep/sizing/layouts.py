@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from redkeep.model.spec import Mode
 from redkeep.model.values import Value
-from redkeep.planning.hostfiles.config import BACKLOG
+from redkeep.planning.hostfiles.redisconf import BACKLOG
 from redkeep.planning.placing.preflight import LEAST_DISK, MEMORY_SHARE
 from redkeep.sizing.catalogue import ServerType
 from redkeep.sizing.measuring import MemoryModel

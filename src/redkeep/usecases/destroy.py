@@ -165,7 +165,7 @@ def _nodes(deployment: Deployment, host: str, facts: HostFacts) -> list[NodePath
     """Returns the host's nodes from the deployment file, the identity file and the node folders, so all get stopped."""
     wanted = {(n.port, n.kind == "sentinel") for n in deployment.placement.on(host)}
     if identity := Identity.parse(facts.identity):
-        places = {**identity.places, **identity.leaving}
+        places = {**identity.nodes, **identity.leaving}
         wanted |= {(port_of(n), role == "sentinel") for n, (_, role) in places.items() if host_of(n) == host}
     for folder in facts.started_folders:
         kind, _, port = folder.rpartition("-")

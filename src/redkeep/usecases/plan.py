@@ -218,7 +218,7 @@ def _roles(state: State, plan: Plan) -> dict[str, Role]:
     starting = {s.node for s in plan if s.action == "start"}
     roles |= {n.name: n.initial_role for n in state.desired.nodes if n.name in starting}
     for step in plan:
-        if step.action == "hand-over":
+        if step.action == "switchover":
             roles |= {step.args["from"]: "replica", step.args["to"]: "primary"}
     return roles
 

@@ -95,7 +95,7 @@ async def _install_plain_units(
 
 async def _remove_own_files(deployment: Deployment, host: DesiredHost) -> None:
     layout, base = host.layout, shlex.quote(host.layout.base)
-    scripts = [layout.gate, layout.leave, layout.crashed, f"{layout.base}/bin/backup"]
+    scripts = [layout.gate, layout.switchover, layout.crashed, f"{layout.base}/bin/backup"]
     records = [layout.unfinished, layout.secrets, layout.identity]
     await deployment.fleet.hosts[host.name].run(
         f"rm -f {shlex.join([*scripts, *records])}; rmdir {base}/bin {base}/tls 2>/dev/null; true"

@@ -319,7 +319,7 @@ async def _converge(
             emit=emit,
             journal=deployment.journal("switchover"),
             done=done,
-            actions={**ACTIONS, "hand-over": switch},
+            actions={**ACTIONS, "switchover": switch},
         )
     except RefusedError:
         await deployment.unfinished.put_switchover(())  # nothing was changed: the next request is a new one
@@ -334,7 +334,7 @@ async def _run_and_measure(
     slots = {name: (await primaries(deployment, state))[name][1]} if probe else {}
     async with probing(deployment, state, slots) if probe else nullcontext() as probed:
         started = time.monotonic()
-        await ACTIONS["hand-over"](context, step)
+        await ACTIONS["switchover"](context, step)
         seconds = time.monotonic() - started
     result = ShardResult(move.shard, move.primary, move.replica, seconds)
     if probed is None:

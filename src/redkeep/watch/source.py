@@ -138,7 +138,7 @@ async def _probe_managed(
 async def _probe_external(
     targets: Sequence[Target], access: Access, probes: dict[int, Probe]
 ) -> AsyncIterator[WatchSource]:
-    """Passwords go only to servers that ``PasswordPolicy`` allows (``planning/evidence/trust.py``)."""
+    """Passwords go only to servers that ``PasswordPolicy`` allows (``planning/analysis/trust.py``)."""
     from redkeep.observe.discovery import explore
     from redkeep.observe.routes import Visitors
     from redkeep.observe.visits import visitor_for

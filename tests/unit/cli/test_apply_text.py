@@ -31,6 +31,6 @@ def test_apply_reports_a_full_disk_like_status() -> None:
 
 
 def test_restart_of_a_former_primary_is_listed_once() -> None:
-    steps = [Step("restart", action, "h1", "h1:6379") for action in ("hand-over", "restart")]
+    steps = [Step("restart", action, "h1", "h1:6379") for action in ("switchover", "restart")]
     lines = [event_line(StageStarted("restart", (step,)), verbose=False) for step in steps]
     assert lines == ["switch over a primary: h1:6379", "restart servers: h1:6379"]

@@ -12,7 +12,7 @@ from redkeep.doctor.rules.logins import ReplicaLogin, refusal
 from redkeep.model.checkup import Checkup, Details, Node
 from redkeep.model.engine import Engine, Version
 from redkeep.model.topology import Address, NodeView, ReplicaLine
-from redkeep.planning.evidence.replicationrate import write_rate
+from redkeep.planning.analysis.replicationrate import write_rate
 
 OLD = Engine("redis", Version(5, 0, 14))
 MIB = 1024**2

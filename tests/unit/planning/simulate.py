@@ -37,8 +37,8 @@ from redkeep.planning.cluster import in_creation
 from redkeep.planning.compose import ComposeInputs, HostCertificate, compose
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
 from redkeep.planning.hostfiles.acl import Secrets
-from redkeep.planning.hostfiles.config import creation_settings, sentinel_settings
 from redkeep.planning.hostfiles.layout import Layout
+from redkeep.planning.hostfiles.redisconf import creation_settings, sentinel_settings
 from redkeep.planning.identity import Identity, merge_identities
 from redkeep.planning.placing.addresses import addresses, decide_tls
 from redkeep.planning.placing.membership import Membership, ObservedRole, StoredMembership, plan_membership
@@ -177,7 +177,7 @@ def lineup_of(setup: Setup, world: World) -> Membership:
         return Membership(setup.placement)
     identities = tuple(world.machines[h.name].identity for h in setup.spec.hosts)
     memory = _memory(identities)
-    shards = {n: p[0] for n, p in memory.places.items()} if memory else {}
+    shards = {n: p[0] for n, p in memory.nodes.items()} if memory else {}
     ids = {s.id: n for n, s in world.servers.items() if s.id}
     seen = {
         n: ObservedRole(
@@ -703,7 +703,7 @@ _ACTIONS: dict[str, Callable[[Setup, World, Desired, Step], World]] = {
     "set-sentinel-password": _set_sentinel_password,
     "forget": _forget,
     "move-slots": _move_slots,
-    "hand-over": _switchover,
+    "switchover": _switchover,
     "remove-node": _remove_node,
     "reset-sentinel": _reset_sentinel,
     "clean-host": _clean_host,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from redkeep.planning.evidence.aclrights import harmless, permitted, users
+from redkeep.planning.analysis.aclrights import harmless, permitted, users
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from redkeep.model.checkup import Node
 from redkeep.model.engine import Engine, Version
 from redkeep.model.process import ProcessFacts
 from redkeep.model.topology import Address, NodeView
-from redkeep.planning.evidence.drift import differences
+from redkeep.planning.analysis.drift import differences
 
 
 def names(

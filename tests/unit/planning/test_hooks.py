@@ -25,7 +25,7 @@ def function(file: str, name: str) -> str:
 @pytest.mark.parametrize(("down", "ahead"), [("a[$(touch HERE)]", False), ("3", False), ("0", True)])
 def test_a_replica_that_sends_a_command_instead_of_seconds(down: str, ahead: bool, tmp_path: Path) -> None:
     info = f"x\nrole:slave\nmaster_link_status:down\nmaster_link_down_since_seconds:{down}\nend:1"
-    script = function("talk.sh", "field") + function("gate.sh", "is_ahead") + IS_AHEAD
+    script = function("client.sh", "field") + function("gate.sh", "is_ahead") + IS_AHEAD
     done = subprocess.run(["bash", "-c", script], cwd=tmp_path, env={"INFO": info, "PATH": "/usr/bin:/bin"})
     assert (done.returncode == 0) == ahead
     assert not list(tmp_path.iterdir())

@@ -74,7 +74,7 @@ def test_users_have_names_that_linux_accepts() -> None:
     assert {len(user) for user in long} == {32}
 
 
-@given(st.one_of(st.text(), st.sampled_from(["{}", "[]", "null", "7", '{"id": 1}', '{"places": []}'])))
+@given(st.one_of(st.text(), st.sampled_from(["{}", "[]", "null", "7", '{"id": 1}', '{"nodes": []}'])))
 def test_garbage_is_no_identity(text: str) -> None:
     assert Identity.parse(text) is None
 

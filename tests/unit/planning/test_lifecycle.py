@@ -8,7 +8,7 @@ import pytest
 
 from redkeep.model.engine import Engine, Flavor, Version
 from redkeep.model.process import Package
-from redkeep.planning.evidence.lifecycle import (
+from redkeep.planning.analysis.lifecycle import (
     VULNERABILITIES,
     end_of_distribution,
     end_of_fixes,

@@ -10,7 +10,8 @@ from hypothesis import strategies as st
 
 from redkeep.model.engine import Engine, Version
 from redkeep.model.spec import Spec
-from redkeep.planning.hostfiles.config import (
+from redkeep.planning.hostfiles.layout import Layout
+from redkeep.planning.hostfiles.redisconf import (
     CREATION_SETTINGS,
     SECRET_SETTINGS,
     NodeNetwork,
@@ -21,7 +22,6 @@ from redkeep.planning.hostfiles.config import (
     server_file,
     server_settings,
 )
-from redkeep.planning.hostfiles.layout import Layout
 
 LAYOUT = Layout("/var/lib/redkeep/main", "main")
 PATHS = LAYOUT.node(6379, sentinel=False)

@@ -117,7 +117,7 @@ def check_resume(
     """
 
     def ids_of(plan: Plan) -> set[str]:
-        return {i for i in plan.ids if not (ignore_switchovers and i.startswith("hand-over:"))}
+        return {i for i in plan.ids if not (ignore_switchovers and i.startswith("switchover:"))}
 
     plan = plan_of(setup, world)
     while plan:
@@ -247,14 +247,14 @@ def test_an_upgrade_of_the_engine(setup: Setup, data: st.DataObject) -> None:
     done: set[str] = set()
     for step in turn:
         server = world.servers[step.node]
-        if step.action == "hand-over":
+        if step.action == "switchover":
             followers = {n for n, s in world.servers.items() if _follows(wanted, world, n, step.node)}
             assert followers <= done, "the replicas first"
             assert step.args["to"] in followers
         elif server.slots or (not server.follows and not server.primary and not server.watched):
             alone = not any(_follows(wanted, world, n, step.node) for n in world.servers)
             in_place = alone or wanted.spec.mode == "standalone"
-            assert in_place or turn[turn.index(step) - 1].action == "hand-over"
+            assert in_place or turn[turn.index(step) - 1].action == "switchover"
         done.add(step.node)
     world = check_resume(wanted, world, data)
     assert {s.engine for s in world.servers.values()} == {newer}

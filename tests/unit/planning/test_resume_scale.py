@@ -163,7 +163,7 @@ def test_a_replaced_host_moves_no_slots() -> None:
     assert not [s for s in plan if s.action in ("move-slots", "assign-slots")]
     left = [n.name for n in before.placement.servers if n.host == "h3"]
     assert {s.node for s in plan if s.action == "remove-node"} == set(left)
-    assert {s.node for s in plan if s.action == "hand-over"} == {
+    assert {s.node for s in plan if s.action == "switchover"} == {
         n.name for n in before.placement.servers if n.host == "h3" and n.initial_role == "primary"
     }
     assert [s.host for s in plan if s.action == "clean-host"] == ["h3"]
@@ -214,7 +214,7 @@ def test_leaving_primary_switches_over_first(mode: str) -> None:
     after = Setup.of(Spec.model_validate(values | {"hosts": rest}))
     world = with_new_nodes(after, world)
     stages = [s.name for s in plan_of(after, world).stages]
-    assert stages.index("hand-over") < stages.index("remove")
+    assert stages.index("switchover") < stages.index("remove")
     assert_scaled(after, apply_all(after, world))
 
 

@@ -286,7 +286,7 @@ class Model:
             yield after[0], after[1]._replace(command=state.command + 1)
 
     def sentinel_steps(self) -> list[Callable[[State], tuple[str, State] | None]]:
-        """run/steps/sentinelswitchover.py, and ``leave_sentinel`` in hooks/leave.sh"""
+        """run/steps/sentinelswitchover.py, and ``switchover_sentinel`` in hooks/switchover.sh"""
 
         def to(primary: int) -> Callable[[State], tuple[str, State] | None]:
             def step(state: State) -> tuple[str, State] | None:

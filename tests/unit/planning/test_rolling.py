@@ -46,9 +46,9 @@ def test_shard_by_shard() -> None:
     assert len(steps) == 9
     servers = {n.name: n for n in setup.placement.servers}
     for at in (0, 3, 6):
-        replica, hand_over, primary = (step.split() for step in steps[at : at + 3])
-        assert (replica[0], hand_over[0], primary[0]) == ("restart", "hand-over", "restart")
-        assert hand_over[1] == primary[1]
+        replica, switchover, primary = (step.split() for step in steps[at : at + 3])
+        assert (replica[0], switchover[0], primary[0]) == ("restart", "switchover", "restart")
+        assert switchover[1] == primary[1]
         assert servers[replica[1]].shard == servers[primary[1]].shard
 
 
@@ -56,7 +56,7 @@ def test_sentinels_restart_after_the_servers() -> None:
     setup = setup_of(mode="sentinel", replicas=2, sentinels=3)
     world = apply_all(setup, bare(setup))
     steps = restart_order(setup, world)
-    assert [s.split()[0] for s in steps] == ["restart", "restart", "hand-over", *["restart"] * 4]
+    assert [s.split()[0] for s in steps] == ["restart", "restart", "switchover", *["restart"] * 4]
     assert {s.split()[1] for s in steps[-3:]} == {n.name for n in setup.placement.sentinels}
 
 
@@ -85,7 +85,7 @@ def test_requested_restart_is_done_once_the_process_is_new() -> None:
     desired = desired_of(setup, world)
     observed = observe(setup, world)
     name = setup.placement.servers[1].name
-    from redkeep.planning.settings import settings
+    from redkeep.planning.reconfigure import settings
 
     def steps(run_id: str) -> list[str]:
         return [s.id for s in settings(replace(desired, to_restart={name: run_id}), observed)]
@@ -131,7 +131,7 @@ def test_switchover_step_knows_that_there_is_no_way_back() -> None:
     for host in world.machines:
         world = world.with_machine(host, engine=VALKEY_9)
     after = setup_of(VALKEY_9, mode="sentinel", replicas=1, sentinels=3)
-    (step,) = [s for s in plan_of(after, world) if s.action == "hand-over"]
+    (step,) = [s for s in plan_of(after, world) if s.action == "switchover"]
     assert step.args["one_way"] is True
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from redkeep.model.checkup import ServerLog
 from redkeep.model.deploymentfile import load
 from redkeep.observe.hostfacts import by_port
-from redkeep.planning.evidence.startfailures import start_failure
+from redkeep.planning.analysis.startfailures import start_failure
 
 
 def test_selinux_refuses_a_port() -> None:

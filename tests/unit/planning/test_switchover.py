@@ -219,8 +219,8 @@ def test_interrupted_switchover_is_suggested_again() -> None:
 def test_switchover_step_names_both_nodes() -> None:
     step = switchover_step(desired_of(PLAIN, UP["standalone"]), ONE, TWO, "asked for")
     assert (step.stage, step.action, step.node, dict(step.args)) == (
-        "hand-over",
-        "hand-over",
+        "switchover",
+        "switchover",
         ONE,
         {"from": ONE, "to": TWO},
     )

@@ -34,10 +34,10 @@ def before_takeover(
 def test_sentinels_then_replicas_then_the_primary_which_gets_its_role_back() -> None:
     desired, observed = before_takeover()
     check_takeover(desired, observed)
-    steps = [s for s in plan(desired, observed) if s.action in ("take-over", "hand-over")]
+    steps = [s for s in plan(desired, observed) if s.action in ("take-over", "switchover")]
     assert [s.node for s in steps[:3]] == [n.name for n in desired.sentinels]
     assert {steps[3].node, steps[4].node} == {n.name for n in desired.servers} - {ONE}
-    assert [(s.action, s.node) for s in steps[5:7]] == [("hand-over", ONE), ("take-over", ONE)]
+    assert [(s.action, s.node) for s in steps[5:7]] == [("switchover", ONE), ("take-over", ONE)]
     assert steps[7].args == {"from": steps[5].args["to"], "to": ONE}
 
 

@@ -229,7 +229,7 @@ def test_every_planned_action_is_implemented() -> None:
         "reload-tls",
         "restart",
         "forget",
-        "hand-over",
+        "switchover",
         "move-slots",
         "settle-slots",
         "announce",

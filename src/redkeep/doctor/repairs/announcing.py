@@ -19,9 +19,9 @@ from redkeep.doctor.rules.machines import announcing_peers, serves_remote
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.engine import Capability
 from redkeep.model.topology import Address, NodeView
-from redkeep.planning.evidence.advertised import advertised_addresses
-from redkeep.planning.evidence.aliases import listed_address
-from redkeep.planning.evidence.trust import is_loopback
+from redkeep.planning.analysis.advertised import advertised_addresses
+from redkeep.planning.analysis.aliases import listed_address
+from redkeep.planning.analysis.trust import is_loopback
 
 #: Default of Redis and Valkey, used if CONFIG GET was refused.
 _NODE_TIMEOUT_MS = 15_000

@@ -15,8 +15,8 @@ from redkeep.model.finding import Finding
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address, NodeView
 from redkeep.model.values import Value
-from redkeep.planning.evidence.advertised import advertised_addresses, advertised_by
-from redkeep.planning.evidence.trust import PasswordPolicy, Peer
+from redkeep.planning.analysis.advertised import advertised_addresses, advertised_by
+from redkeep.planning.analysis.trust import PasswordPolicy, Peer
 
 
 class Secret(Value):

@@ -19,7 +19,7 @@ from redkeep.doctor.rules.dataloss import forget_risk
 from redkeep.doctor.rules.logins import ReplicaLogin, login_of, refusal, refused_sentinels
 from redkeep.model.checkup import Node
 from redkeep.model.topology import ClusterView
-from redkeep.planning.evidence.drift import differences
+from redkeep.planning.analysis.drift import differences
 
 
 def primary_cannot_rejoin(case: RepairInput) -> Repairs:

@@ -15,10 +15,10 @@ from redkeep.model.checkup import Certificate, Checkup, Node
 from redkeep.model.engine import Capability
 from redkeep.model.finding import listed
 from redkeep.model.topology import NodeView
-from redkeep.planning.evidence.aclrights import AclUser, harmless, permitted, users
-from redkeep.planning.evidence.advertised import advertised_addresses
-from redkeep.planning.evidence.passwords import COMMON_DIGESTS, weakness
-from redkeep.planning.evidence.trust import is_loopback, is_public
+from redkeep.planning.analysis.aclrights import AclUser, harmless, permitted, users
+from redkeep.planning.analysis.advertised import advertised_addresses
+from redkeep.planning.analysis.passwords import COMMON_DIGESTS, weakness
+from redkeep.planning.analysis.trust import is_loopback, is_public
 
 #: Commands that applications do not need, and that can take over or stop a server.
 DANGEROUS = ("config", "module", "debug", "replicaof", "shutdown")

@@ -13,8 +13,8 @@ from redkeep.doctor.rules.registry import Fix, Issue, rule
 from redkeep.model.checkup import SILENT, Checkup, Node, Visit, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.topology import Address
-from redkeep.planning.evidence.advertised import AdvertisedAddress, advertised_addresses, live_addresses
-from redkeep.planning.evidence.trust import is_loopback
+from redkeep.planning.analysis.advertised import AdvertisedAddress, advertised_addresses, live_addresses
+from redkeep.planning.analysis.trust import is_loopback
 
 
 def _sources(announced: Iterable[AdvertisedAddress]) -> str:

@@ -14,7 +14,7 @@ from redkeep.model.checkup import FLUSH, AclLogEntry, Checkup, Node, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import duration
 from redkeep.model.topology import NodeView
-from redkeep.planning.evidence.aclrights import permitted
+from redkeep.planning.analysis.aclrights import permitted
 from redkeep.planning.hostfiles.acl import GATE, REPLICATION, SENTINEL
 
 #: Fewer errors than this may come from a command that was typed by hand.

@@ -16,7 +16,7 @@ from redkeep.model.finding import Command, listed
 from redkeep.model.slots import SLOTS, SlotRange, to_ranges
 from redkeep.model.topology import ClusterNode, ClusterView
 from redkeep.model.values import Value
-from redkeep.planning.evidence.clusterlines import ReportedLine, cluster_members, group_lines, reported_lines
+from redkeep.planning.analysis.clusterlines import ReportedLine, cluster_members, group_lines, reported_lines
 
 Member = tuple[Node, ClusterView]
 

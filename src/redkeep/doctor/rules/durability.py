@@ -15,7 +15,7 @@ from redkeep.model.engine import immutable_settings
 from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import duration
 from redkeep.model.values import Value
-from redkeep.planning.evidence.drift import Difference, differences
+from redkeep.planning.analysis.drift import Difference, differences
 
 if TYPE_CHECKING:
     from redkeep.model.checkup import Checkup, Node

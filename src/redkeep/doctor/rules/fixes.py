@@ -12,7 +12,7 @@ from typing import TypeVar
 from redkeep.model.checkup import UNKNOWN_NAME, Checkup, Node, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.topology import Address, NodeView, SentinelEntry
-from redkeep.planning.evidence.trust import is_loopback
+from redkeep.planning.analysis.trust import is_loopback
 from redkeep.planning.placing.probes import HERE, THE_HOSTS
 
 Key = TypeVar("Key")

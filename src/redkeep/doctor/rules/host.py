@@ -13,7 +13,7 @@ from redkeep.doctor.rules.registry import Issue, rule
 from redkeep.model.checkup import number
 from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import human
-from redkeep.planning.evidence.lifecycle import (
+from redkeep.planning.analysis.lifecycle import (
     VULNERABILITIES,
     Vulnerability,
     end_of_distribution,

@@ -10,7 +10,7 @@ from redkeep.doctor.rules.registry import Issue, rule
 from redkeep.model.checkup import BREAKS_OFF, NOT_THIS_PROTOCOL, Checkup, Node
 from redkeep.model.finding import listed
 from redkeep.model.topology import Address, NodeView
-from redkeep.planning.evidence.trust import is_public
+from redkeep.planning.analysis.trust import is_public
 
 #: A crontab line: a schedule (five fields with a star, or @daily and the like), then a download, shell or decoder.
 _SCHEDULE = r"(?:(?=[\d*/, \t-]*\*)(?:[\d*/,-]+[ \t]+){5}|@(?:reboot|hourly|daily|weekly|monthly)[ \t])"

@@ -9,7 +9,7 @@ from hashlib import sha256
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.topology import SentinelEntry
 from redkeep.model.values import Value
-from redkeep.planning.evidence.aclrights import AclUser, permitted, users
+from redkeep.planning.analysis.aclrights import AclUser, permitted, users
 from redkeep.wire.examine import NEEDED_BY_SENTINELS
 
 #: Commands that a replica sends to its primary.

@@ -9,8 +9,8 @@ from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
-from redkeep.planning.evidence.advertised import advertised_addresses
-from redkeep.planning.evidence.trust import is_loopback
+from redkeep.planning.analysis.advertised import advertised_addresses
+from redkeep.planning.analysis.trust import is_loopback
 
 
 class Machine(Value):

@@ -44,8 +44,8 @@ from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import duration
 from redkeep.model.topology import Address, NodeView, SentinelEntry, Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.evidence.startfailures import restart, start_failure
-from redkeep.planning.evidence.trust import is_loopback
+from redkeep.planning.analysis.startfailures import restart, start_failure
+from redkeep.planning.analysis.trust import is_loopback
 from redkeep.planning.quorum import votes
 
 #: Older replies do not prove that a node is up: Sentinels ping every second, primaries every ten seconds.

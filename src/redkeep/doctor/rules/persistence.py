@@ -15,7 +15,7 @@ from redkeep.model.finding import Command
 from redkeep.model.process import Disk
 from redkeep.model.sizes import duration, human
 from redkeep.model.topology import NodeView
-from redkeep.planning.evidence.startfailures import DEFAULT_DATA_DIR, allow_write_command, is_dedicated_folder
+from redkeep.planning.analysis.startfailures import DEFAULT_DATA_DIR, allow_write_command, is_dedicated_folder
 
 #: Delayed fsyncs are reported from this count on, and only at a rate of at least one per hour.
 _MIN_DELAYED, _HOUR = 3, 3600

@@ -23,7 +23,7 @@ from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
 from redkeep.model.topology import Address, SentinelEntry, SentinelPeer
 from redkeep.model.values import Value
-from redkeep.planning.evidence.trust import is_loopback
+from redkeep.planning.analysis.trust import is_loopback
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.quorum import HIGHEST_EPOCH, epoch_of, votes
 

@@ -13,7 +13,7 @@ from redkeep.model.engine import Engine, oldest_that_reads
 from redkeep.model.finding import listed
 from redkeep.model.sizes import human
 from redkeep.model.topology import NodeView, ReplicaLine
-from redkeep.planning.evidence.replicationrate import BACKLOG_S, MAX_LAG_BYTES, input_rate, write_rate
+from redkeep.planning.analysis.replicationrate import BACKLOG_S, MAX_LAG_BYTES, input_rate, write_rate
 
 
 @rule("cannot-load", "error")

@@ -13,7 +13,7 @@ from redkeep.doctor.rules.registry import Fix, Issue, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
 from redkeep.model.topology import Address, ClusterView, NodeView, SentinelEntry
-from redkeep.planning.evidence.trust import is_loopback
+from redkeep.planning.analysis.trust import is_loopback
 
 
 @rule("wrong-primary", "error")

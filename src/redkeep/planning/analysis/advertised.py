@@ -10,7 +10,7 @@ from typing import Literal
 from redkeep.model.checkup import Checkup, Node, SlotOwner
 from redkeep.model.topology import Address, ClusterView, NodeView
 from redkeep.model.values import Value
-from redkeep.planning.evidence.clusterlines import ReportedLine, cluster_members, group_lines, reported_lines
+from redkeep.planning.analysis.clusterlines import ReportedLine, cluster_members, group_lines, reported_lines
 
 Audience = Literal["clients", "servers", "sentinels"]
 

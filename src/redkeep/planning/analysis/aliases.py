@@ -12,8 +12,8 @@ from dataclasses import replace
 
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.topology import Address
-from redkeep.planning.evidence.advertised import advertised_addresses
-from redkeep.planning.evidence.trust import is_loopback
+from redkeep.planning.analysis.advertised import advertised_addresses
+from redkeep.planning.analysis.trust import is_loopback
 
 
 def merge_aliases(checkup: Checkup, named: Collection[Address]) -> Checkup:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from redkeep.model.checkup import Node
 from redkeep.model.values import Value
-from redkeep.planning.hostfiles.config import SECRET_SETTINGS, same_value
+from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, same_value
 
 #: Directives that do not predict the running value: lists of other things, values that depend on the start or the
 #: role, and values that the operating system lowers (rule file-limit).

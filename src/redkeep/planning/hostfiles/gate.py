@@ -1,6 +1,6 @@
 """Renders the scripts that run on the hosts (start gate, stop hook, crash hook, supervisor) and their settings.
 
-``hooks/gate.sh`` decides whether a server may start, ``hooks/leave.sh`` does a switchover before a primary stops, and
+``hooks/gate.sh`` decides whether a server may start, ``hooks/switchover.sh`` does a switchover before a primary stops, and
 ``hooks/crashed.sh`` requests a failover after a crash. All run as the server's user. If started as root, they switch
 to the owner of the data folder.
 """
@@ -54,7 +54,7 @@ class GateSettings:
     appendfsync: str = "everysec"
     #: Seconds to wait for unreachable peers (as after a power cut on all hosts), and for a single reply.
     wait_peers_seconds: int = 5
-    ask_seconds: int = 2
+    query_seconds: int = 2
 
     def __post_init__(self) -> None:
         if self.tls and not self.cli:
@@ -83,7 +83,7 @@ def gate_env(settings: GateSettings) -> str:
         "PERSISTENCE": settings.persistence,
         "APPENDFSYNC": settings.appendfsync,
         "WAIT_PEERS": str(settings.wait_peers_seconds),
-        "ASK_SECONDS": str(settings.ask_seconds),
+        "QUERY_SECONDS": str(settings.query_seconds),
     }
     return shell_variables(values)
 
@@ -129,6 +129,6 @@ def hook(name: str) -> str:
 
 
 def expand_includes(text: str) -> str:
-    """Replaces ``#include talk.sh`` with the shared code, so that each script is a single file on the host."""
-    shared = files("redkeep.planning.hostfiles").joinpath("hooks", "talk.sh").read_text(encoding="utf-8")
-    return text.replace("#include talk.sh\n", shared)
+    """Replaces ``#include client.sh`` with the shared code, so that each script is a single file on the host."""
+    shared = files("redkeep.planning.hostfiles").joinpath("hooks", "client.sh").read_text(encoding="utf-8")
+    return text.replace("#include client.sh\n", shared)

@@ -2,7 +2,8 @@
 
 BASE                        /var/lib/redkeep/<deployment>; without root ~/.local/share/redkeep/<deployment>
   identity                  which deployment this folder belongs to
-  bin/gate, leave, crashed  the start gate, the stop hook, the crash hook
+  bin/gate                  the start gate: delays a start that could lose data
+  bin/switchover, crashed   the stop hook and the crash hook
   bin/supervise             the supervisor for hosts without systemd
   tls/                      the CA's certificate, the host's certificate and key
   6379/conf/                Redkeep's files: managed.conf, users.acl, gate.env
@@ -94,7 +95,7 @@ class Layout(Value):
 
     identity = _Path("{base}/identity")
     gate = _Path("{base}/bin/gate")
-    leave = _Path("{base}/bin/leave")
+    switchover = _Path("{base}/bin/switchover")
     crashed = _Path("{base}/bin/crashed")
     supervise = _Path("{base}/bin/supervise")
     ca = _Path("{base}/tls/ca.crt")
@@ -119,7 +120,7 @@ class Layout(Value):
         """The host's files that Redkeep writes and checks for changes."""
         return (
             *(self.identity, self.secrets, self.ca, self.certificate, self.key),
-            *(self.gate, self.leave, self.crashed, self.supervise),
+            *(self.gate, self.switchover, self.crashed, self.supervise),
             *(self.sysctl, self.tmpfiles, self.logrotate),
             *(self.firewall, f"/etc/systemd/system/{self.firewall_unit}"),
         )

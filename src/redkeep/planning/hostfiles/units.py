@@ -63,7 +63,7 @@ def node_unit(layout: Layout, paths: NodePaths, server: str, title: str, *, clus
     gate = "" if paths.sentinel else f"ExecStartPre=+{layout.gate} {paths.folder}\n"
     post_start = f"ExecStartPost=+/bin/sh -c '{layout.gate} --after {paths.folder} &'\n"
     after = "" if paths.sentinel or cluster else post_start
-    leave = "" if paths.sentinel else f"ExecStop=-+{layout.leave} {paths.folder}\n"
+    leave = "" if paths.sentinel else f"ExecStop=-+{layout.switchover} {paths.folder}\n"
     crashed = "" if paths.sentinel else f"ExecStopPost=-+{layout.crashed} {paths.folder}\n"
     return f"""\
 # Written by Redkeep.

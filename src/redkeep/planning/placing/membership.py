@@ -22,12 +22,12 @@ HostEntry = Mapping[str, Any]
 
 
 class StoredMembership(Value):
-    """The merged membership records of all hosts. ``places`` includes the leaving nodes.
+    """The merged membership records of all hosts. ``nodes`` includes the leaving nodes.
 
     ``joining``: new shards that still need their share of the hash slots.
     """
 
-    places: Existing
+    nodes: Existing
     leaving: frozenset[str] = frozenset()
     joining: frozenset[int] = frozenset()
     entries: Mapping[str, HostEntry] = field(default_factory=dict)
@@ -70,13 +70,13 @@ def plan_membership(
         return Membership(place(spec))
     staying, leaving_names = _split_nodes(spec, stored, {})
     if actual_roles and (
-        leaving_names or {n.name for n in place(spec, staying).nodes} != stored.places.keys()
+        leaving_names or {n.name for n in place(spec, staying).nodes} != stored.nodes.keys()
     ):
         staying, leaving_names = _split_nodes(spec, stored, actual_roles)
     placement = place(spec, staying, taken=leaving_names)
     leaving = tuple(
         PlacedNode(n, host_of(n), port_of(n), "sentinel" if shard is None else "server", shard, role, 0)
-        for n, (shard, role) in sorted(stored.places.items())
+        for n, (shard, role) in sorted(stored.nodes.items())
         if n in leaving_names
     )
     named = {h.name for h in spec.hosts}
@@ -116,7 +116,7 @@ def _split_nodes(
     """Returns the nodes that stay, with shard and initial role, and the names of those that leave."""
     zones = spec.zones
     staying: dict[str, tuple[int | None, Role]] = {}
-    for name, (shard, role) in stored.places.items():
+    for name, (shard, role) in stored.nodes.items():
         actual = actual_roles.get(name)
         if shard is not None and actual is not None and actual.shard is not None:
             shard = actual.shard  # the engine may have moved the node to another shard
@@ -135,7 +135,7 @@ def _split_nodes(
             names.remove(surplus)
             load[host_of(surplus)] -= 1
             del staying[surplus]
-    return staying, stored.places.keys() - staying.keys()
+    return staying, stored.nodes.keys() - staying.keys()
 
 
 def _removal_rank(
@@ -168,7 +168,7 @@ def _joining(
         return frozenset()
     existing = {shard for shard, _ in staying.values()}
     existing |= {
-        stored.places[n][0] for n in leaving_names if n not in actual_roles or actual_roles[n].has_slots
+        stored.nodes[n][0] for n in leaving_names if n not in actual_roles or actual_roles[n].has_slots
     }
     fresh = {shard for shard in range(spec.shards) if shard not in existing}
     return frozenset(fresh | {shard for shard in stored.joining if shard < spec.shards})

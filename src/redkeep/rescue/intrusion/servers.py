@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from redkeep.planning.evidence.trust import is_public
+from redkeep.planning.analysis.trust import is_public
 from redkeep.rescue.disk.tree import raw_of
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.redis import in_suspicious_dir, saved_for_intruder

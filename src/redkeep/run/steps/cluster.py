@@ -12,7 +12,7 @@ from redkeep.model.slots import in_ranges
 from redkeep.model.topology import BUS_OFFSET, ClusterView
 from redkeep.planning.cluster import FULL_MESH, in_creation, introductions
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.hostfiles.config import creation_settings
+from redkeep.planning.hostfiles.redisconf import creation_settings
 from redkeep.run.steps.context import Context, reports_primary, role_of, until
 from redkeep.wire import replies
 

@@ -12,7 +12,7 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import HELLO
-from redkeep.planning.hostfiles.config import sentinel_settings
+from redkeep.planning.hostfiles.redisconf import sentinel_settings
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.quorum import HIGHEST_EPOCH
 from redkeep.run.steps.context import Context, in_failover, until

@@ -12,7 +12,7 @@ SENTINEL FAILOVER alone leaves the old primary writable for about ten seconds, a
 4. Run SENTINEL FAILOVER. It holds no vote, so the quorum is checked beforehand.
 
 Step 2 cannot be undone: REPLICAOF NO ONE could coincide with a promotion and give two primaries. The hosts' stop
-script uses the same protocol (``planning/hostfiles/hooks/leave.sh``).
+script uses the same protocol (``planning/hostfiles/hooks/switchover.sh``).
 
 Valkey 9's SENTINEL FAILOVER name COORDINATED also loses nothing, but if that Sentinel dies midway, no server accepts
 writes for 41 to 71 s (measured).

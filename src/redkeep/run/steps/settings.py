@@ -10,7 +10,7 @@ from redkeep.model.plan import Step
 from redkeep.planning.cluster import FULL_MESH
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import acl_changes
-from redkeep.planning.hostfiles.config import creation_settings
+from redkeep.planning.hostfiles.redisconf import creation_settings
 from redkeep.run.steps.context import POLL, Context
 from redkeep.wire.replies import cluster_view, text
 

@@ -1,4 +1,4 @@
-"""The switchover step (action ``hand-over``): makes a replica the primary without losing a write.
+"""The switchover step: makes a replica the primary without losing a write.
 
 Writes are paused until the replica has caught up. If that takes too long, the old primary resumes writes and the step
 fails. Every pause has a timeout in the server, so it ends even if Redkeep is killed. An interrupted step can be
@@ -257,4 +257,4 @@ async def _requesting_acks(context: Context, replica: DesiredNode) -> AsyncItera
         await asyncio.gather(task, return_exceptions=True)
 
 
-ACTIONS = {"hand-over": switch_over}
+ACTIONS = {"switchover": switch_over}

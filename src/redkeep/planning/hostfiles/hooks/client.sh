@@ -4,7 +4,7 @@
 SELF=${BASH_SOURCE[0]}
 
 # Appends one command in RESP format to REQUESTS.
-request() {
+append_request() {
     local word text
     printf -v text '*%d\r\n' $#
     REQUESTS+=$text
@@ -14,58 +14,58 @@ request() {
     done
 }
 
-# converse HOST PORT COMMAND...: sets REPLY to the raw reply, without starting a process. Connecting blocks until the
+# raw_query HOST PORT COMMAND...: sets REPLY to the raw reply, without starting a process. Connecting blocks until the
 # kernel gives up, so the caller needs its own timeout. A final invalid request makes the server disconnect, because a
 # Valkey Sentinel has no QUIT.
-converse() {
+raw_query() {
     local fd REQUESTS=
     REPLY=
     exec {fd}<>"/dev/tcp/$1/$2" || return 1
     shift 2
-    [ -z "$GATE_PASSWORD" ] || request AUTH ${GATE_USER:+"$GATE_USER"} "$GATE_PASSWORD"
-    request "$@"
+    [ -z "$GATE_PASSWORD" ] || append_request AUTH ${GATE_USER:+"$GATE_USER"} "$GATE_PASSWORD"
+    append_request "$@"
     printf '%s' "$REQUESTS"$'*x\r\n' >&"$fd"
-    IFS= read -r -d '' -t "${ASK_SECONDS-60}" -u "$fd" REPLY
+    IFS= read -r -d '' -t "${QUERY_SECONDS-60}" -u "$fd" REPLY
     exec {fd}<&-
     REPLY=${REPLY//$'\r'/}
     REPLY=${REPLY%-ERR Protocol error*}
 }
 
-# gate --ask HOST PORT COMMAND...: prints the raw reply, for engines without a command-line client. Runs as a separate
+# gate --query HOST PORT COMMAND...: prints the raw reply, for engines without a command-line client. Runs as a separate
 # process under `timeout`, since bash has no connect timeout.
-if [ "${1-}" = --ask ]; then
+if [ "${1-}" = --query ]; then
     shift
-    converse "$@" || exit 1
+    raw_query "$@" || exit 1
     printf '%s' "$REPLY"
     exit
 fi
 
-# ask HOST,PORT COMMAND...: prints the reply as lines, or the error. Passwords are passed in the environment.
-ask() {
+# query HOST,PORT COMMAND...: prints the reply as lines, or the error. Passwords are passed in the environment.
+query() {
     local host=${1%,*} port=${1##*,}
     shift
     if [ -n "$CLI" ]; then
         REDISCLI_AUTH=$GATE_PASSWORD VALKEYCLI_AUTH=$GATE_PASSWORD \
-            timeout "$ASK_SECONDS" "$CLI" -h "$host" -p "$port" "${CLI_OPTIONS[@]}" "$@" </dev/null 2>&1
+            timeout "$QUERY_SECONDS" "$CLI" -h "$host" -p "$port" "${CLI_OPTIONS[@]}" "$@" </dev/null 2>&1
     else
         GATE_USER=$GATE_USER GATE_PASSWORD=$GATE_PASSWORD \
-            timeout "$ASK_SECONDS" "$BASH" "$SELF" --ask "$host" "$port" "$@" </dev/null 2>&1
+            timeout "$QUERY_SECONDS" "$BASH" "$SELF" --query "$host" "$port" "$@" </dev/null 2>&1
     fi | tr -d '\r'
 }
 
-# ask_all COMMAND...: sends the command to all TARGETS in parallel. Sets ANSWERS, in the same order.
-ask_all() {
+# query_all COMMAND...: sends the command to all TARGETS in parallel. Sets REPLIES, in the same order.
+query_all() {
     local target fd fds=() text
-    ANSWERS=()
+    REPLIES=()
     for target in "${TARGETS[@]}"; do
-        exec {fd}< <(ask "$target" "$@")
+        exec {fd}< <(query "$target" "$@")
         fds+=("$fd")
     done
     for fd in "${fds[@]}"; do
         text=
         IFS= read -r -d '' -u "$fd" text
         exec {fd}<&-
-        ANSWERS+=("$text")
+        REPLIES+=("$text")
     done
 }
 
@@ -89,9 +89,9 @@ has_slots() { # FIELDS OF A LINE OF CLUSTER NODES
     return 1
 }
 
-# may_follow ID FIELDS OF A LINE OF NODES.CONF: true for a replica of the primary ID. Also true for a primary without
+# may_be_replica_of ID FIELDS OF A LINE OF NODES.CONF: true for a replica of the primary ID. Also true for a primary without
 # slots, since nodes.conf may still list one of our replicas that way.
-may_follow() {
+may_be_replica_of() {
     [ "${5-}" != "$1" ] || return 0
     [[ ,${4-}, == *,master,* && ,${4-}, != *,myself,* ]] && ! has_slots "${@:2}"
 }

@@ -14,13 +14,13 @@
 set -u
 export LC_ALL=C # lengths in bytes; messages in English
 
-#include talk.sh
+#include client.sh
 
-say() { echo "crashed: $*" >&2; }
+log() { echo "crashed: $*" >&2; }
 skip_failover() {
     # A role change reconnects all replication links, and each would fail the certificate check.
-    [[ ${ANSWERS[*]-} != *"certificate verify failed"* ]] || set -- "certificates are not accepted; redkeep apply renews them"
-    say "restarting without a failover: $*"
+    [[ ${REPLIES[*]-} != *"certificate verify failed"* ]] || set -- "certificates are not accepted; redkeep apply renews them"
+    log "restarting without a failover: $*"
     exit 0
 }
 
@@ -35,23 +35,23 @@ value() {
 
 number() { [[ ${1-} =~ ^[0-9]+$ ]] && NUMBER=$1 || NUMBER=0; }
 
-# query_all COMMAND...: sends the command to all TARGETS in parallel. Sets ANSWERS, in the same order.
-query_all() {
+# fast_query_all COMMAND...: sends the command to all TARGETS in parallel. Sets REPLIES, in the same order.
+fast_query_all() {
     local target fd i fds=() pids=() text
-    ANSWERS=()
+    REPLIES=()
     if [ ${#TARGETS[@]} = 1 ] && [ -z "$TLS_CA" ]; then
         # No other server can take over, so this call may block until the watchdog (below) ends the script.
         REPLY=
-        converse "${TARGETS[0]%,*}" "${TARGETS[0]##*,}" "$@" 2>/dev/null
-        ANSWERS=("$REPLY")
+        raw_query "${TARGETS[0]%,*}" "${TARGETS[0]##*,}" "$@" 2>/dev/null
+        REPLIES=("$REPLY")
         return
     fi
     for target in "${TARGETS[@]}"; do
         if [ -n "$TLS_CA" ]; then
-            exec {fd}< <(ask "$target" "$@")
+            exec {fd}< <(query "$target" "$@")
         else
             exec {fd}< <(
-                converse "${target%,*}" "${target##*,}" "$@" 2>/dev/null
+                raw_query "${target%,*}" "${target##*,}" "$@" 2>/dev/null
                 printf '%s' "$REPLY"
             )
         fi
@@ -59,21 +59,21 @@ query_all() {
     done
     for i in "${!fds[@]}"; do
         text= fd=${fds[i]}
-        IFS= read -r -d '' -t $((ASK_SECONDS + 1)) -u "$fd" text
+        IFS= read -r -d '' -t $((QUERY_SECONDS + 1)) -u "$fd" text
         [ $? -le 128 ] || kill "${pids[i]}" 2>/dev/null # the read timed out
         exec {fd}<&-
-        ANSWERS+=("$text")
+        REPLIES+=("$text")
     done
 }
 
-# tell HOST,PORT COMMAND...: sends a command to a server that has just answered.
-tell() {
+# send HOST,PORT COMMAND...: sends a command to a server that has just answered.
+send() {
     local target=$1
     shift
     if [ -n "$TLS_CA" ]; then
-        ask "$target" "$@" >/dev/null
+        query "$target" "$@" >/dev/null
     else
-        converse "${target%,*}" "${target##*,}" "$@" 2>/dev/null
+        raw_query "${target%,*}" "${target##*,}" "$@" 2>/dev/null
     fi
 }
 
@@ -83,7 +83,7 @@ search_log() { exec {LOG}< <(exec grep -aF -- "$1" data/server.log 2>/dev/null);
 # promoted_recently: true if the last promotion was less than ten minutes ago, or if its time cannot be read.
 promoted_recently() {
     local line= when now
-    IFS= read -r -d '' -t $((ASK_SECONDS + 1)) -u "$LOG" line
+    IFS= read -r -d '' -t $((QUERY_SECONDS + 1)) -u "$LOG" line
     [ $? -le 128 ] || return 0
     line=${line%$'\n'} line=${line##*$'\n'}
     [ -n "$line" ] || return 1
@@ -103,22 +103,22 @@ promoted_recently() {
 best_replica() {
     local i host furthest=-1
     BEST=
-    query_all INFO replication
+    fast_query_all INFO replication
     for i in "${!TARGETS[@]}"; do
-        value role "${ANSWERS[i]}"
+        value role "${REPLIES[i]}"
         [ "$VALUE" = slave ] || continue
-        value master_host "${ANSWERS[i]}"
+        value master_host "${REPLIES[i]}"
         host=$VALUE
-        value master_port "${ANSWERS[i]}"
+        value master_port "${REPLIES[i]}"
         is_self "$host" "$VALUE" || continue
-        value master_sync_in_progress "${ANSWERS[i]}"
+        value master_sync_in_progress "${REPLIES[i]}"
         [ "$VALUE" = 0 ] || continue
-        value master_link_status "${ANSWERS[i]}"
+        value master_link_status "${REPLIES[i]}"
         if [ "$VALUE" != up ]; then
-            value master_link_down_since_seconds "${ANSWERS[i]}"
+            value master_link_down_since_seconds "${REPLIES[i]}"
             [[ $VALUE =~ ^[0-9]+$ ]] && [ "$VALUE" -le 3 ] || continue
         fi
-        value slave_repl_offset "${ANSWERS[i]}"
+        value slave_repl_offset "${REPLIES[i]}"
         number "$VALUE"
         if [ "$NUMBER" -gt "$furthest" ]; then furthest=$NUMBER BEST=${TARGETS[i]}; fi
     done
@@ -128,17 +128,17 @@ best_replica() {
 wait_for_promotion() {
     local i
     while [ "$SECONDS" -lt 3 ]; do
-        query_all INFO replication
+        fast_query_all INFO replication
         for i in "${!TARGETS[@]}"; do
-            value role "${ANSWERS[i]}"
+            value role "${REPLIES[i]}"
             if [ "$VALUE" = master ]; then
-                say "${TARGETS[i]/,/:} is the primary now"
+                log "${TARGETS[i]/,/:} is the primary now"
                 return
             fi
         done
         sleep 0.05
     done
-    say "no replica was promoted in time; restarting the server"
+    log "no replica was promoted in time; restarting the server"
 }
 
 crashed_cluster() {
@@ -155,7 +155,7 @@ crashed_cluster() {
     [ -n "$id" ] || exit 0
     TARGETS=()
     while read -r -a line; do
-        may_follow "$id" "${line[@]}" && [[ ${line[2]} != *fail* ]] || continue # nofailover, fail, fail?
+        may_be_replica_of "$id" "${line[@]}" && [[ ${line[2]} != *fail* ]] || continue # nofailover, fail, fail?
         address=${line[1]%%@*}
         TARGETS+=("${address%:*},${address##*:}")
     done <data/nodes.conf
@@ -163,9 +163,9 @@ crashed_cluster() {
     best_replica
     ! promoted_recently || skip_failover "this node was promoted by force less than ten minutes ago"
     [ -n "$BEST" ] || skip_failover "no replica had a link until the crash"
-    tell "$BEST" CLUSTER FAILOVER FORCE
+    send "$BEST" CLUSTER FAILOVER FORCE
     TARGETS=("$BEST")
-    say "asked ${BEST/,/:} to start an election"
+    log "asked ${BEST/,/:} to start an election"
     wait_for_promotion
 }
 
@@ -179,13 +179,13 @@ crashed_sentinel() {
     for ((i = ${#every[@]} - 1; i >= 0; i--)); do
         sentinel=${every[i]}
         TARGETS=("$sentinel")
-        query_all SENTINEL CKQUORUM "$PRIMARY_NAME"
-        [[ ${ANSWERS[0]} == *"OK "* && ${ANSWERS[0]} != *NOQUORUM* ]] || continue
+        fast_query_all SENTINEL CKQUORUM "$PRIMARY_NAME"
+        [[ ${REPLIES[0]} == *"OK "* && ${REPLIES[0]} != *NOQUORUM* ]] || continue
         # The fourth and sixth lines of the reply are the primary's address and port.
-        query_all SENTINEL MASTER "$PRIMARY_NAME"
-        is_named_by "${ANSWERS[0]}" || exit 0
-        say "asking the Sentinel ${sentinel/,/:} to fail over"
-        tell "$sentinel" SENTINEL FAILOVER "$PRIMARY_NAME"
+        fast_query_all SENTINEL MASTER "$PRIMARY_NAME"
+        is_named_by "${REPLIES[0]}" || exit 0
+        log "asking the Sentinel ${sentinel/,/:} to fail over"
+        send "$sentinel" SENTINEL FAILOVER "$PRIMARY_NAME"
         TARGETS=($PEERS)
         wait_for_promotion
         return
@@ -213,7 +213,7 @@ HERE=$PWD
 [[ ${NODE##*/} != sentinel-* ]] || exit 0
 cd "$NODE" || exit 0
 NODE=$PWD
-# As in leave.sh, a leftover file expires after ten minutes.
+# As in switchover.sh, a leftover file expires after ten minutes.
 [ ! -e "${NODE%/*}/taken-down" ] || [ -z "$(find "${NODE%/*}/taken-down" -mmin -10)" ] || exit 0
 # systemd reports how the server ended. Without systemd, the supervisor calls this script only after a crash.
 if [ -n "${SERVICE_RESULT-}" ]; then
@@ -236,7 +236,7 @@ trap "" PIPE # a closed connection must not kill this script
 } </dev/null >/dev/null 2>&1 &
 WATCHDOG=$!
 trap 'kill $WATCHDOG 2>/dev/null' EXIT
-ASK_SECONDS=1
+QUERY_SECONDS=1
 case $MODE in
     cluster) crashed_cluster ;;
     sentinel) crashed_sentinel ;;

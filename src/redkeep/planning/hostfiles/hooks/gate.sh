@@ -17,7 +17,7 @@
 set -u
 export LC_ALL=C # lengths in bytes; messages in English
 
-#include talk.sh
+#include client.sh
 
 # ---------------------------------------------------------------- data on this node's disk
 
@@ -164,11 +164,11 @@ wait_for_certificates() {
         "has expired, or this host's clock is wrong. redkeep apply renews certificates, $ANYWAY"
 }
 
-# password_is_refused: true if more servers in ANSWERS reject our password than accept it. The password changed while this host
+# password_is_refused: true if more servers in REPLIES reject our password than accept it. The password changed while this host
 # was down, and the primary may have changed too.
 password_is_refused() {
     local answer count=0
-    for answer in "${ANSWERS[@]}"; do
+    for answer in "${REPLIES[@]}"; do
         case $answer in
             *"WRONGPASS "*) ((count++)) ;;
             *$'\n'role:* | *[\ ,]myself,*) ((count--)) ;;
@@ -185,11 +185,11 @@ wait_for_password() {
 
 # ---------------------------------------------------------------- deciding
 
-say() { echo "gate: $*" >&2; }
+log() { echo "gate: $*" >&2; }
 
 # Lets the server start. Records the boot ID, the persistence mode and the size of the log.
 allow_start() {
-    say "$*; starting"
+    log "$*; starting"
     rm -f gate.waits
     stop_voter
     keep_snapshot
@@ -245,7 +245,7 @@ delay_start() {
     shift
     if [ $((SECONDS - LAST_LOGGED)) -ge 10 ]; then
         LAST_LOGGED=$SECONDS
-        say "waiting: $*"
+        log "waiting: $*"
     fi
     sleep_for "$seconds"
     if [ -e start-anyway ]; then
@@ -263,9 +263,9 @@ read_peers() {
     local i info offset
     AHEAD='' AHEAD_OFFSET=-1 NEW_PRIMARY='' FOLLOWED_BY_PEER='' SILENT=''
     [ ${#TARGETS[@]} -gt 0 ] || return
-    ask_all INFO
+    query_all INFO
     for i in "${!TARGETS[@]}"; do
-        info=${ANSWERS[i]}
+        info=${REPLIES[i]}
         if is_self "$(field master_host "$info")" "$(field master_port "$info")"; then
             INFORMED_HOSTS+=" ${TARGETS[i]%,*} "
         elif is_fenced "${TARGETS[i]}"; then
@@ -295,7 +295,7 @@ read_peers() {
         fi
     done
     [ -n "$FOLLOWED_BY_PEER" ] || return
-    case $(field role "$(ask "$FOLLOWED_BY_PEER" INFO replication)") in
+    case $(field role "$(query "$FOLLOWED_BY_PEER" INFO replication)") in
         master) NEW_PRIMARY=$FOLLOWED_BY_PEER ;;
         slave) FOLLOWED_BY_PEER='' ;;
     esac
@@ -323,11 +323,11 @@ is_replica() {
 was_promoted() {
     local info
     while :; do
-        info=$(ask "$FOLLOWED" INFO replication)
+        info=$(query "$FOLLOWED" INFO replication)
         [ "$(field role "$info")" = slave ] && is_self "$(field master_host "$info")" "$(field master_port "$info")" || return
         case $(field master_failover_state "$info") in
             no-failover) return ;;
-            failover-in-progress) ask "$FOLLOWED" FAILOVER ABORT >/dev/null ;;
+            failover-in-progress) query "$FOLLOWED" FAILOVER ABORT >/dev/null ;;
             *) return 1 ;;
         esac
         delay_start 0.1 "${FOLLOWED/,/:} was about to make this node the primary; FAILOVER ABORT there ends that"
@@ -335,14 +335,14 @@ was_promoted() {
 }
 
 # wait_for_switchover: in a switchover with Sentinels, the primary first becomes a replica of 127.0.0.1:1, then of the
-# candidate (leave.sh and run/steps/sentinelswitchover.py). If this node died meanwhile, its disk may be outdated, and
+# candidate (switchover.sh and run/steps/sentinelswitchover.py). If this node died meanwhile, its disk may be outdated, and
 # promoting it would lose the newer writes. So wait until the Sentinels name the new primary, and replicate from it.
 # If no other replica is left, the former primary, which has every write, gets its role back.
 # tests/unit/planning/test_role_change_model.py checks this.
 wait_for_switchover() {
     local info i others again=''
     while :; do
-        info=$(ask "$FOLLOWED" INFO replication)
+        info=$(query "$FOLLOWED" INFO replication)
         case $(field role "$info") in
             slave) ;;
             master)
@@ -366,17 +366,17 @@ wait_for_switchover() {
             continue
         fi
         TARGETS=($PEERS) others=0
-        ask_all INFO replication
+        query_all INFO replication
         for i in "${!TARGETS[@]}"; do
-            case $(field role "${ANSWERS[i]}") in
+            case $(field role "${REPLIES[i]}") in
                 ?*) ((others++)) ;;
-                *) ! is_silent "${ANSWERS[i]}" || [ "$SECONDS" -ge $((12 * WAIT_PEERS)) ] || ((others++)) ;;
+                *) ! is_silent "${REPLIES[i]}" || [ "$SECONDS" -ge $((12 * WAIT_PEERS)) ] || ((others++)) ;;
             esac
         done
         if [ "$others" = 1 ] && [[ $FLAGS != *failover_in_progress* ]]; then
-            say "a switchover was interrupted: ${FOLLOWED/,/:} is the primary again"
-            ask "$FOLLOWED" REPLICAOF NO ONE >/dev/null
-            ask "$FOLLOWED" CONFIG REWRITE >/dev/null
+            log "a switchover was interrupted: ${FOLLOWED/,/:} is the primary again"
+            query "$FOLLOWED" REPLICAOF NO ONE >/dev/null
+            query "$FOLLOWED" CONFIG REWRITE >/dev/null
             again=$SECONDS
         fi
         delay_start 0.2 "a switchover was interrupted, and the Sentinels are about to promote another replica"
@@ -395,12 +395,12 @@ read_sentinels() {
     ANSWERING=0 ELECTED_HOST='' ELECTED_PORT='' FLAGS='' INFORMED_HOSTS=" $ADDRESS " WATCHED=false
     TARGETS=($SENTINELS)
     [ ${#TARGETS[@]} -gt 0 ] || return
-    ask_all SENTINEL MASTER "$PRIMARY_NAME"
+    query_all SENTINEL MASTER "$PRIMARY_NAME"
     for sentinel in "${!TARGETS[@]}"; do
         lines=() entry=()
         while IFS= read -r line; do # alternating names and values; skip the RESP framing
             [[ $line =~ $protocol ]] || lines+=("$line")
-        done <<<"${ANSWERS[sentinel]}"
+        done <<<"${REPLIES[sentinel]}"
         for ((i = 0; i + 1 < ${#lines[@]}; i += 2)); do entry[${lines[i]:-none}]=${lines[i + 1]}; done
         [[ -n ${entry[ip]-} && ${entry[port]-} =~ ^[0-9]+$ && ${entry[config-epoch]-} =~ ^[0-9]+$ ]] || continue
         ((ANSWERING++))
@@ -441,7 +441,7 @@ gate_replication() {
             FOLLOWED=$ELECTED_HOST,$ELECTED_PORT
             wait_for_switchover
             # If we started as a replica that cannot reach this primary, we could be elected with our old data.
-            if [ "$(field role "$(ask "$FOLLOWED" INFO replication)")" != master ]; then
+            if [ "$(field role "$(query "$FOLLOWED" INFO replication)")" != master ]; then
                 wait_for_hosts "${FOLLOWED/,/:} is the primary according to the Sentinels, and does not answer; it has newer writes"
                 continue
             fi
@@ -502,9 +502,9 @@ watch_elections() {
     while [ "$SECONDS" -lt $((WAIT_PEERS * 3)) ]; do
         read_sentinels
         if [ "$ANSWERING" -gt 0 ] && ! is_self "$ELECTED_HOST" "$ELECTED_PORT"; then
-            say "$ELECTED_HOST:$ELECTED_PORT was elected during our start: following it"
-            ask "127.0.0.1,$PORT" REPLICAOF "$ELECTED_HOST" "$ELECTED_PORT" >/dev/null
-            ask "127.0.0.1,$PORT" CONFIG REWRITE >/dev/null
+            log "$ELECTED_HOST:$ELECTED_PORT was elected during our start: following it"
+            query "127.0.0.1,$PORT" REPLICAOF "$ELECTED_HOST" "$ELECTED_PORT" >/dev/null
+            query "127.0.0.1,$PORT" CONFIG REWRITE >/dev/null
             return
         fi
         sleep_for 0.1
@@ -524,7 +524,7 @@ take_back() {
     flock 4 # a take_back from before the last restart may still run
     while [ -e gate.returns ]; do
         read_replicas
-        mine=$(ask "$me" INFO)
+        mine=$(query "$me" INFO)
         case $(field role "$mine") in
             master) become_primary && return ;; # become_primary was interrupted, or redkeep apply was faster
             slave) ;;
@@ -534,7 +534,7 @@ take_back() {
             slave,master,*)
                 if [ "$(field master_link_status "$mine")" = up ]; then
                     fenced=$SECONDS
-                    ask "$other" REPLICAOF 127.0.0.1 1 >/dev/null
+                    query "$other" REPLICAOF 127.0.0.1 1 >/dev/null
                     continue
                 fi
                 ;;
@@ -546,7 +546,7 @@ take_back() {
                     set_primary "$me" "${FURTHEST%,*}" "${FURTHEST##*,}"
                 elif [ -z "$fenced" ] || [ $((SECONDS - fenced)) -gt 3 ]; then
                     fenced=
-                    ask "$other" REPLICAOF NO ONE >/dev/null
+                    query "$other" REPLICAOF NO ONE >/dev/null
                 fi
                 ;;
             slave,slave,*) [ "$(field master_link_status "$theirs")" = up ] || set_primary "$other" 127.0.0.1 1 ;;
@@ -561,19 +561,19 @@ read_replicas() {
     local i offset best
     other=$(<gate.returns) theirs='' FURTHEST=$other
     TARGETS=($PEERS)
-    ask_all INFO
-    for i in "${!TARGETS[@]}"; do [ "${TARGETS[i]}" != "$other" ] || theirs=${ANSWERS[i]}; done
+    query_all INFO
+    for i in "${!TARGETS[@]}"; do [ "${TARGETS[i]}" != "$other" ] || theirs=${REPLIES[i]}; done
     best=$(field slave_repl_offset "$theirs")
     # An append-only file has every write, but not the offset, which is 1 after a restart.
     if [ "${best:-0}" -le 1 ] && { has_keys "$theirs" || [ "$(field loading "$theirs")" = 1 ]; }; then best=$((2 ** 62)); fi
     for i in "${!TARGETS[@]}"; do
         [ "${TARGETS[i]}" != "$other" ] || continue
-        if [ "$(field role "${ANSWERS[i]}")" = master ]; then
+        if [ "$(field role "${REPLIES[i]}")" = master ]; then
             set_primary "$me" "${TARGETS[i]%,*}" "${TARGETS[i]##*,}"
             rm -f gate.returns
             exit
         fi
-        offset=$(field slave_repl_offset "${ANSWERS[i]}")
+        offset=$(field slave_repl_offset "${REPLIES[i]}")
         if [ "${offset:-0}" -gt "${best:-0}" ]; then best=$offset FURTHEST=${TARGETS[i]}; fi
     done
 }
@@ -581,19 +581,19 @@ read_replicas() {
 # become_primary: makes this node the primary again. If this is interrupted, the next start completes it.
 become_primary() {
     local i
-    ask "$me" CLIENT PAUSE 1000 WRITE >/dev/null # until the new roles are in the files
+    query "$me" CLIENT PAUSE 1000 WRITE >/dev/null # until the new roles are in the files
     set_primary "$me" NO ONE
     for i in "${!TARGETS[@]}"; do
-        [ "$(field role "${ANSWERS[i]}")" != slave ] || set_primary "${TARGETS[i]}" "$ADDRESS" "$PORT"
+        [ "$(field role "${REPLIES[i]}")" != slave ] || set_primary "${TARGETS[i]}" "$ADDRESS" "$PORT"
     done
     rm -f gate.returns
-    ask "$me" CLIENT UNPAUSE >/dev/null
-    say "this node has the newer writes, and is the primary again"
+    query "$me" CLIENT UNPAUSE >/dev/null
+    log "this node has the newer writes, and is the primary again"
 }
 
 set_primary() { # SERVER_HOST,PORT PRIMARY_HOST PRIMARY_PORT: runs REPLICAOF there and saves the role
-    ask "$1" REPLICAOF "$2" "$3" >/dev/null
-    ask "$1" CONFIG REWRITE >/dev/null
+    query "$1" REPLICAOF "$2" "$3" >/dev/null
+    query "$1" CONFIG REWRITE >/dev/null
 }
 
 # has_all_writes MINE THEIRS: true if the two INFO replies show that we have every write of the other server. With the same
@@ -617,14 +617,14 @@ abort_stuck_failover() {
     local info since=0
     sleep_for 5
     while [ "$SECONDS" -lt 600 ]; do
-        info=$(ask "127.0.0.1,$PORT" INFO replication)
+        info=$(query "127.0.0.1,$PORT" INFO replication)
         if is_silent "$info"; then
             since=$SECONDS # this server is slow itself
         else
             [ "$(field master_failover_state "$info")" = failover-in-progress ] || return
-            info=$(ask "$(field master_host "$info"),$(field master_port "$info")" PING)
+            info=$(query "$(field master_host "$info"),$(field master_port "$info")" PING)
             if [ $((SECONDS - since)) -ge 30 ] || [[ $info == *"Connection refused"* ]]; then
-                ask "127.0.0.1,$PORT" FAILOVER ABORT >/dev/null
+                query "127.0.0.1,$PORT" FAILOVER ABORT >/dev/null
             fi
         fi
         sleep_for 1
@@ -639,25 +639,25 @@ fence_others() {
     local i left=1 away='' mine
     if [ ! -e gate.fences ]; then
         TARGETS=($PEERS)
-        ask_all INFO replication
-        for i in "${!TARGETS[@]}"; do [ "$(field role "${ANSWERS[i]}")" = slave ] || away+=" ${TARGETS[i]}"; done
+        query_all INFO replication
+        for i in "${!TARGETS[@]}"; do [ "$(field role "${REPLIES[i]}")" = slave ] || away+=" ${TARGETS[i]}"; done
         [ -n "$away" ] || return
         echo "$away" >gate.fences
     fi
     while [ "$left" -gt 0 ]; do
         TARGETS=($(<gate.fences)) left=0
-        ask_all INFO replication
+        query_all INFO replication
         # Check our own role last: in a switchover, this node becomes a replica before another becomes the primary.
-        mine=$(ask "127.0.0.1,$PORT" INFO replication)
+        mine=$(query "127.0.0.1,$PORT" INFO replication)
         case $(field role "$mine") in
             master) touch -c gate.fences ;; # for read_peers: when this node was last the primary
             slave) rm -f gate.fences && return ;;
             *) is_silent "$mine" || [ "$SECONDS" -lt 10 ] || return ;; # the server stopped; resume after its next start
         esac
         for i in "${!TARGETS[@]}"; do
-            is_self "$(field master_host "${ANSWERS[i]}")" "$(field master_port "${ANSWERS[i]}")" && continue
+            is_self "$(field master_host "${REPLIES[i]}")" "$(field master_port "${REPLIES[i]}")" && continue
             ((left++))
-            [ "$(field role "${ANSWERS[i]}"),$(field role "$mine")" != master,master ] || set_primary "${TARGETS[i]}" 127.0.0.1 1
+            [ "$(field role "${REPLIES[i]}"),$(field role "$mine")" != master,master ] || set_primary "${TARGETS[i]}" 127.0.0.1 1
         done
         sleep_for 1
     done
@@ -679,7 +679,7 @@ read_own_node() {
         fi
     done <nodes.conf
     [ -n "$ME" ] || return 1
-    while read -r -a line; do ! may_follow "$ME" "${line[@]}" || REPLICA_IDS+=" ${line[0]}"; done <nodes.conf
+    while read -r -a line; do ! may_be_replica_of "$ME" "${line[@]}" || REPLICA_IDS+=" ${line[0]}"; done <nodes.conf
 }
 
 # read_view ADDRESS TEXT: parses a peer's CLUSTER NODES. Adds the peer to ANSWERING_IDS, VOTERS and REPLICAS by its own line.
@@ -722,12 +722,12 @@ read_cluster() {
     local i id quiet=false
     REPLACED=false MISSING=false BAD_CERTIFICATES='' ANSWERING_IDS='' SIZE=0 VOTERS=0 REPLICAS=() NO_FAILOVER=()
     TARGETS=($PEERS)
-    ask_all CLUSTER NODES
+    query_all CLUSTER NODES
     ! password_is_refused || wait_for_password
     for i in "${!TARGETS[@]}"; do
-        ! is_silent "${ANSWERS[i]}" || quiet=true
-        note_bad_certificate "${TARGETS[i]}" "${ANSWERS[i]}"
-        read_view "${TARGETS[i]}" "${ANSWERS[i]}"
+        ! is_silent "${REPLIES[i]}" || quiet=true
+        note_bad_certificate "${TARGETS[i]}" "${REPLIES[i]}"
+        read_view "${TARGETS[i]}" "${REPLIES[i]}"
     done
     for id in $REPLICA_IDS; do [[ " $ANSWERING_IDS " == *" $id "* ]] || MISSING=$quiet; done
     [ -n "$ANSWERING_IDS" ] || MISSING=true
@@ -805,7 +805,7 @@ request_election() {
             sleep_for "$((ms / 1000)).$(printf %03d $((ms % 1000)))"
         fi
         LAST_FORCE=$SECONDS
-        ask "$AHEAD" CLUSTER FAILOVER FORCE >/dev/null
+        query "$AHEAD" CLUSTER FAILOVER FORCE >/dev/null
     fi
     delay_start $pause "$why, $votes answer, $ANYWAY"
 }
@@ -818,7 +818,7 @@ has_slot_marks() { grep -Eq "$MARKS" nodes.conf; }
 clear_slot_marks() {
     has_slot_marks || return 0
     cp -p nodes.conf nodes.conf.new && sed -E "s/$MARKS//g" nodes.conf >nodes.conf.new && sync nodes.conf.new &&
-        mv -f nodes.conf.new nodes.conf && say "removed the marks of unfinished slot moves from nodes.conf"
+        mv -f nodes.conf.new nodes.conf && log "removed the marks of unfinished slot moves from nodes.conf"
 }
 
 gate_cluster() {
@@ -877,7 +877,7 @@ open_settings $OPTION
 cd "$NODE/data" || exit 1
 umask 077
 trap 'stop_voter' EXIT
-trap 'say "asked to stop"; exit 143' TERM INT HUP
+trap 'log "asked to stop"; exit 143' TERM INT HUP
 BOOT=$(</proc/sys/kernel/random/boot_id)
 
 case $OPTION in
@@ -905,7 +905,7 @@ else
         [ "$MODE" != sentinel ] || wait_for_switchover
         [ "$PRIMARY" = "$FOLLOWED" ] || follow "${FOLLOWED%,*}" "${FOLLOWED##*,}" "is the primary according to the Sentinels"
         [ "$MODE" = standalone ] && was_promoted && [ ! -e gate.returns ] || allow_start "a replica"
-        say "${FOLLOWED/,/:} follows this node, which is the primary"
+        log "${FOLLOWED/,/:} follows this node, which is the primary"
         write_role
     fi
 fi

@@ -3,7 +3,7 @@
 #
 # Returns as soon as the supervisor has detached. The supervisor runs the gate, then COMMAND in N/data. When the
 # server exits, it repeats both after 1 s, or up to 5 s if the server keeps failing. It logs to N/data/supervisor.log.
-# On TERM (its ID is in N/data/supervisor.pid) it runs `leave`, stops the server (KILL after 20 s) and exits.
+# On TERM (its ID is in N/data/supervisor.pid) it runs `switchover`, stops the server (KILL after 20 s) and exits.
 #
 # Needs bash, coreutils, and util-linux (flock, setsid).
 set -u
@@ -11,7 +11,7 @@ umask 077
 
 NODE=$(cd "${1:?usage: supervise NODE_FOLDER COMMAND...}" && pwd) || exit 1
 GATE=$(cd "${BASH_SOURCE[0]%/*}" && pwd)/gate
-LEAVE=${GATE%/*}/leave
+SWITCHOVER=${GATE%/*}/switchover
 CRASHED=${GATE%/*}/crashed
 shift
 mkdir -p "$NODE/data" && cd "$NODE/data" || exit 1
@@ -32,7 +32,7 @@ if [ "${SUPERVISOR_STARTS-}" != "$NODE" ]; then
 fi
 unset SUPERVISOR_STARTS
 
-say() { printf '%(%F %T)T supervise: %s\n' -1 "$*" >&2; }
+log() { printf '%(%F %T)T supervise: %s\n' -1 "$*" >&2; }
 
 CHILD=0
 # run COMMAND...: runs it as a child that does not inherit the lock and that can be stopped while we wait.
@@ -51,16 +51,16 @@ sleep_for() {
 stop() {
     trap '' TERM INT HUP
     local tenths=0
-    if [ "$CHILD" != 0 ] && [ -x "$LEAVE" ] && [ -e server.pid ]; then "$LEAVE" "$NODE" 9>&-; fi
+    if [ "$CHILD" != 0 ] && [ -x "$SWITCHOVER" ] && [ -e server.pid ]; then "$SWITCHOVER" "$NODE" 9>&-; fi
     if [ "$CHILD" != 0 ]; then kill -TERM "$CHILD" 2>/dev/null; fi
     while [ "$CHILD" != 0 ] && kill -0 "$CHILD" 2>/dev/null; do
         if [ $((++tenths)) = 200 ]; then
-            say "still running after 20 s, killed"
+            log "still running after 20 s, killed"
             kill -KILL "$CHILD" 2>/dev/null
         fi
         sleep 0.1
     done
-    say "stopped"
+    log "stopped"
     rm -f supervisor.pid server.pid
     exit 0
 }
@@ -68,7 +68,7 @@ trap stop TERM INT HUP
 
 # A server may outlive its supervisor: wait until it exits. Check its working directory, since pids are reused.
 if [ -e server.pid ] && CHILD=$(<server.pid) && [ -n "$CHILD" ] && [ "/proc/$CHILD/cwd" -ef . ]; then
-    say "the server already runs as process $CHILD"
+    log "the server already runs as process $CHILD"
     while kill -0 "$CHILD" 2>/dev/null; do sleep_for 0.2; done
 fi
 
@@ -80,11 +80,11 @@ while :; do
         "$GATE" --after "$NODE" 9>&- &
         run "$@"
         status=$?
-        say "the server ended with status $status"
+        log "the server ended with status $status"
         if [ $status != 0 ] && [ -x "$CRASHED" ]; then "$CRASHED" "$NODE" 9>&-; fi
         if [ $((SECONDS - started)) -ge 10 ]; then delay=1; fi
     else
-        say "the gate ended with status $?"
+        log "the gate ended with status $?"
     fi
     CHILD=0
     sleep_for $delay

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# leave N: does a switchover before the server of node folder N stops (systemctl stop, reboot, package upgrade).
+# switchover N: does a switchover before the server of node folder N stops (systemctl stop, reboot, package upgrade).
 # Writes are paused until the replica has all of them, so none is lost.
 #
-# Always exits with 0 within LEAVE_SECONDS: nothing may block a shutdown. Does nothing for a replica, for a primary
+# Always exits with 0 within SWITCHOVER_SECONDS: nothing may block a shutdown. Does nothing for a replica, for a primary
 # without a candidate, in standalone mode (clients use the primary's address), or when the whole deployment is being
 # stopped (BASE/taken-down). In a Cluster, Valkey 9 can do this itself (shutdown-on-sigterm failover, which Redkeep
 # also sets), but it waits for acknowledgements that replicas send once per second.
@@ -11,15 +11,15 @@
 set -u
 export LC_ALL=C # lengths in bytes; messages in English
 
-#include talk.sh
+#include client.sh
 
-say() { echo "leave: $*" >&2; }
+log() { echo "switchover: $*" >&2; }
 skip_switchover() {
-    say "stopping without a switchover: $*"
+    log "stopping without a switchover: $*"
     exit 0
 }
 
-in_time() { [ "$SECONDS" -lt "$LEAVE_SECONDS" ]; }
+in_time() { [ "$SECONDS" -lt "$SWITCHOVER_SECONDS" ]; }
 
 # succeeded REPLY: true if the reply has an OK and no error. An OK alone could be the reply to AUTH.
 succeeded() {
@@ -31,21 +31,21 @@ number() { [[ ${1-} =~ ^[0-9]+$ ]] && printf '%s' "$1" || printf 0; }
 
 # am_primary: true if this node's server reports being the primary.
 am_primary() {
-    MINE=$(ask "$ME" INFO replication)
+    MINE=$(query "$ME" INFO replication)
     [ "$(field role "$MINE")" = master ]
 }
 
-# find_candidates: sets CANDIDATES to our connected replicas among TARGETS, highest offset first. Also sets ANSWERS.
+# find_candidates: sets CANDIDATES to our connected replicas among TARGETS, highest offset first. Also sets REPLIES.
 find_candidates() {
     local i offset best=-1
     CANDIDATES=()
-    ask_all INFO replication
+    query_all INFO replication
     for i in "${!TARGETS[@]}"; do
-        [ "$(field role "${ANSWERS[i]}")" = slave ] || continue
-        [ "$(field master_link_status "${ANSWERS[i]}")" = up ] || continue
-        [ "$(field slave_priority "${ANSWERS[i]}")" != 0 ] || [ "$MODE" = cluster ] || continue
-        [ "$MODE" = cluster ] || is_self "$(field master_host "${ANSWERS[i]}")" "$(field master_port "${ANSWERS[i]}")" || continue
-        offset=$(number "$(field slave_repl_offset "${ANSWERS[i]}")")
+        [ "$(field role "${REPLIES[i]}")" = slave ] || continue
+        [ "$(field master_link_status "${REPLIES[i]}")" = up ] || continue
+        [ "$(field slave_priority "${REPLIES[i]}")" != 0 ] || [ "$MODE" = cluster ] || continue
+        [ "$MODE" = cluster ] || is_self "$(field master_host "${REPLIES[i]}")" "$(field master_port "${REPLIES[i]}")" || continue
+        offset=$(number "$(field slave_repl_offset "${REPLIES[i]}")")
         if [ "$offset" -gt "$best" ]; then
             best=$offset
             CANDIDATES=("${TARGETS[i]}" "${CANDIDATES[@]}")
@@ -63,7 +63,7 @@ read_nodes() {
     local -a line
     local id='' flags address nodes
     SIZE=0 VOTERS=0 TARGETS=()
-    nodes=$(ask "$ME" CLUSTER NODES)
+    nodes=$(query "$ME" CLUSTER NODES)
     while read -r -a line; do [[ ,${line[2]-}, != *,myself,* ]] || id=${line[0]}; done <<<"$nodes"
     while read -r -a line; do
         [ ${#line[@]} -ge 8 ] || continue
@@ -78,16 +78,16 @@ read_nodes() {
     done <<<"$nodes"
 }
 
-leave_cluster() {
+switchover_cluster() {
     read_nodes
     [ ${#TARGETS[@]} -gt 0 ] || skip_switchover "it has no healthy replica"
     [ $((VOTERS * 2)) -gt "$SIZE" ] || skip_switchover "$VOTERS of $SIZE primaries are healthy, and a majority has to vote"
     find_candidates
     [ ${#CANDIDATES[@]} -gt 0 ] || skip_switchover "none of its replicas has a link"
-    say "switching over to ${CANDIDATES[0]/,/:}"
-    ask "${CANDIDATES[0]}" CLUSTER FAILOVER >/dev/null
+    log "switching over to ${CANDIDATES[0]/,/:}"
+    query "${CANDIDATES[0]}" CLUSTER FAILOVER >/dev/null
     while in_time; do
-        am_primary || { say "switched over" && exit 0; }
+        am_primary || { log "switched over" && exit 0; }
         sleep 0.02
     done
     skip_switchover "the election did not finish in time"
@@ -105,15 +105,15 @@ find_sentinel() {
     done
     SENTINEL=
     TARGETS=($SENTINELS)
-    ask_all SENTINEL MASTER "$PRIMARY_NAME"
-    while [[ ${ANSWERS[*]} == *failover_in_progress* ]]; do
-        [ "$SECONDS" -lt $((LEAVE_SECONDS / 2)) ] || return
+    query_all SENTINEL MASTER "$PRIMARY_NAME"
+    while [[ ${REPLIES[*]} == *failover_in_progress* ]]; do
+        [ "$SECONDS" -lt $((SWITCHOVER_SECONDS / 2)) ] || return
         sleep 0.1
-        ask_all SENTINEL MASTER "$PRIMARY_NAME"
+        query_all SENTINEL MASTER "$PRIMARY_NAME"
     done
     for candidate in $others $own; do
-        succeeded "$(ask "$candidate" SENTINEL CKQUORUM "$PRIMARY_NAME")" || continue
-        answer=$(ask "$candidate" SENTINEL MASTER "$PRIMARY_NAME")
+        succeeded "$(query "$candidate" SENTINEL CKQUORUM "$PRIMARY_NAME")" || continue
+        answer=$(query "$candidate" SENTINEL MASTER "$PRIMARY_NAME")
         [[ $answer != *failover_in_progress* && $answer != *_down* ]] || continue
         SENTINEL=$candidate
         return
@@ -123,33 +123,33 @@ find_sentinel() {
 # caught_up: true if every replica in CANDIDATES has caught up with this node.
 caught_up() {
     local i mine
-    mine=$(number "$(field master_repl_offset "$(ask "$ME" INFO replication)")")
+    mine=$(number "$(field master_repl_offset "$(query "$ME" INFO replication)")")
     TARGETS=("${CANDIDATES[@]}")
-    ask_all INFO replication
+    query_all INFO replication
     for i in "${!TARGETS[@]}"; do
-        [ "$(number "$(field slave_repl_offset "${ANSWERS[i]}")")" -ge "$mine" ] || return 1
+        [ "$(number "$(field slave_repl_offset "${REPLIES[i]}")")" -ge "$mine" ] || return 1
     done
     [ "$mine" -gt 0 ]
 }
 
-resume_writes() { ask "$ME" CLIENT UNPAUSE >/dev/null; }
+resume_writes() { query "$ME" CLIENT UNPAUSE >/dev/null; }
 
 # follow HOST,PORT: makes our own server a replica, also after a restart.
 follow() {
-    succeeded "$(ask "$ME" REPLICAOF "${1%,*}" "${1##*,}")" && ask "$ME" CONFIG REWRITE >/dev/null
+    succeeded "$(query "$ME" REPLICAOF "${1%,*}" "${1##*,}")" && query "$ME" CONFIG REWRITE >/dev/null
 }
 
 # The same steps as in run/steps/sentinelswitchover.py, which explains their order.
-leave_sentinel() {
+switchover_sentinel() {
     local i tries=0 new=''
     TARGETS=($PEERS)
     find_candidates
     [ ${#CANDIDATES[@]} -gt 0 ] || skip_switchover "none of its replicas has a link"
     find_sentinel
     [ -n "$SENTINEL" ] || skip_switchover "no Sentinel has a quorum"
-    say "writes are paused until ${#CANDIDATES[@]} replicas have them"
+    log "writes are paused until ${#CANDIDATES[@]} replicas have them"
     # If this script is killed here, writes resume after 1.5 s.
-    succeeded "$(ask "$ME" CLIENT PAUSE 1500 WRITE)" || skip_switchover "writes cannot be paused"
+    succeeded "$(query "$ME" CLIENT PAUSE 1500 WRITE)" || skip_switchover "writes cannot be paused"
     trap resume_writes EXIT
     until caught_up; do
         ((tries++ < 12)) && in_time || skip_switchover "the replicas did not catch up in time"
@@ -157,48 +157,48 @@ leave_sentinel() {
     done
     # A replica of an unused address accepts no writes. So even if this script dies, no other server is promoted while
     # this one still accepts writes. This step is never undone.
-    ask "$ME" CLIENT PAUSE 3000 WRITE >/dev/null
+    query "$ME" CLIENT PAUSE 3000 WRITE >/dev/null
     follow 127.0.0.1,1 || skip_switchover "it cannot be made a replica"
     trap - EXIT
     until caught_up; do
         in_time || skip_switchover "the replicas did not catch up; the Sentinels promote one of them by themselves"
     done
     follow "${CANDIDATES[0]}"
-    succeeded "$(ask "$SENTINEL" SENTINEL FAILOVER "$PRIMARY_NAME")" || skip_switchover "the Sentinels refuse to promote a replica now"
+    succeeded "$(query "$SENTINEL" SENTINEL FAILOVER "$PRIMARY_NAME")" || skip_switchover "the Sentinels refuse to promote a replica now"
     TARGETS=("${CANDIDATES[@]}")
     while [ -z "$new" ]; do
         in_time || skip_switchover "the Sentinels have not promoted a replica yet; they keep trying, and writes are refused until then"
-        ask_all INFO replication
+        query_all INFO replication
         for i in "${!TARGETS[@]}"; do
-            [ "$(field role "${ANSWERS[i]}")" != master ] || new=${TARGETS[i]}
+            [ "$(field role "${REPLIES[i]}")" != master ] || new=${TARGETS[i]}
         done
     done
     # Waiting writers now get READONLY and look up the new primary.
     follow "$new"
     resume_writes
-    say "switched over to ${new/,/:}"
+    log "switched over to ${new/,/:}"
     exit 0
 }
 
 # ---------------------------------------------------------------- main
 
-NODE=${1:?usage: leave NODE_FOLDER}
+NODE=${1:?usage: switchover NODE_FOLDER}
 [[ ${NODE##*/} != sentinel-* ]] || exit 0
 NODE=$(cd "$NODE" && pwd) || exit 0
 # This file exists while the whole deployment is being stopped. A leftover one expires after ten minutes.
 [ -z "$(find "${NODE%/*}/taken-down" -mmin -10 2>/dev/null)" ] || exit 0
 [ -r "$NODE/conf/gate.env" ] || [ -n "${GATE_SETTINGS_OPEN-}" ] || exit 0
 
-: "${LEAVE_SECONDS:=8}"
+: "${SWITCHOVER_SECONDS:=8}"
 # Run again under a timeout, in case anything hangs.
-if [ -z "${LEAVE_WATCHED-}" ]; then
-    LEAVE_WATCHED=yes LEAVE_SECONDS=$LEAVE_SECONDS timeout -k 1 "$((LEAVE_SECONDS + 2))" "$BASH" "$SELF" "$NODE"
+if [ -z "${UNDER_TIMEOUT-}" ]; then
+    UNDER_TIMEOUT=yes SWITCHOVER_SECONDS=$SWITCHOVER_SECONDS timeout -k 1 "$((SWITCHOVER_SECONDS + 2))" "$BASH" "$SELF" "$NODE"
     exit 0
 fi
 open_settings
 [ "$MODE" != standalone ] || exit 0
 [ -n "$PEERS" ] || exit 0
-ASK_SECONDS=1
+QUERY_SECONDS=1
 ME=127.0.0.1,$PORT
 if ! am_primary; then
     # A role change reconnects all replication links, and each would fail the certificate check.
@@ -206,7 +206,7 @@ if ! am_primary; then
     exit 0
 fi
 case $MODE in
-    cluster) leave_cluster ;;
-    sentinel) leave_sentinel ;;
+    cluster) switchover_cluster ;;
+    sentinel) switchover_sentinel ;;
 esac
 exit 0
