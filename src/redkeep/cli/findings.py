@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from redkeep.cli.output import clean, wrapped
 from redkeep.doctor.rules import URGENT
-from redkeep.doctor.rules.unchecked import NOT_CHECKED
+from redkeep.doctor.rules.notchecked import NOT_CHECKED
 from redkeep.model.finding import Finding, listed
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, get_args
 
 from redkeep.doctor.check import examine, raise_unreachable, without_guesses
-from redkeep.doctor.rules.sentinels import sentinel_groups
+from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_groups
 from redkeep.errors import RefusedError, SpecError, UsageError
 from redkeep.model.checkup import number
 from redkeep.model.deploymentfile import load

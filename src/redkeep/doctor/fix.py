@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 from redkeep.doctor.check import CheckSource
 from redkeep.doctor.repairs import MachineRepair, Repair, RepairInput, Secret, machine_repairs, repairs, steps
 from redkeep.doctor.repairs.base import ServerCommand
+from redkeep.doctor.rulehelpers.logins import ReplicaLogin
 from redkeep.doctor.rules import CheckResult
-from redkeep.doctor.rules.logins import ReplicaLogin
 from redkeep.errors import EngineError, RefusedError, ReplyError, StuckError, WireError
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, Literal
+from typing import Any, Literal, TypeVar
 
 from redkeep.model.values import Value
 
@@ -86,3 +86,16 @@ def listed(names: Iterable[object], limit: int = _MAX_NAMES, between: str = ", "
     unique = list(dict.fromkeys(map(str, names)))
     more = f"{between.strip(', ')} and {len(unique) - limit} more" if len(unique) > limit else ""
     return between.join(unique[:limit]) + more
+
+
+Key = TypeVar("Key")
+
+Item = TypeVar("Item")
+
+
+def by_key(pairs: Iterable[tuple[Key, Item]]) -> dict[Key, list[Item]]:
+    """Groups the values by key."""
+    groups: dict[Key, list[Item]] = {}
+    for key, value in pairs:
+        groups.setdefault(key, []).append(value)
+    return groups

@@ -14,7 +14,7 @@ from redkeep.doctor.check import examine, targets_of
 from redkeep.doctor.fix import RepairContext, repair
 from redkeep.doctor.repairs import Repair, RepairInput, Secret, steps
 from redkeep.doctor.repairs.base import AddressListed
-from redkeep.doctor.rules.logins import ReplicaLogin
+from redkeep.doctor.rulehelpers.logins import ReplicaLogin
 from redkeep.errors import EngineError, RefusedError, WireError
 from redkeep.model.events import Event
 from redkeep.model.targets import Access

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from redkeep.doctor.rules import RULES
-from redkeep.doctor.rules.unchecked import NOT_CHECKED
+from redkeep.doctor.rules.notchecked import NOT_CHECKED
 
 TESTS = Path(__file__).parents[2]
 #: Helpers that assert the absence of Cluster findings.

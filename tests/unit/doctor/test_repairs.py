@@ -11,8 +11,8 @@ import pytest
 
 from redkeep.doctor.repairs import Repair, RepairInput, Secret, machine_repairs, repairs, steps
 from redkeep.doctor.repairs.base import AddressListed, LinkUp, SentinelReady
+from redkeep.doctor.rulehelpers.logins import ReplicaLogin
 from redkeep.doctor.rules import RULES, run_rules
-from redkeep.doctor.rules.logins import ReplicaLogin
 from redkeep.model.checkup import Checkup, Details, HostView, Node, Visit
 from redkeep.model.engine import Engine, Version
 from redkeep.model.finding import Finding

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
+from redkeep.doctor.rulehelpers.commands import on_host
+from redkeep.doctor.rulehelpers.registry import Rule
 from redkeep.doctor.rules import RULES, Issue, run_rules
-from redkeep.doctor.rules.fixes import on_host
-from redkeep.doctor.rules.registry import Rule
 from redkeep.model.checkup import Checkup, Details, HostView, Node, Visit
 from redkeep.model.deploymentfile import load
 from redkeep.model.engine import Engine, Version

@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 
 import pytest
 
+from redkeep.doctor.rulehelpers.logins import ReplicaLogin, refusal
 from redkeep.doctor.rules import run_rules
-from redkeep.doctor.rules.logins import ReplicaLogin, refusal
 from redkeep.model.checkup import Checkup, Details, Node
 from redkeep.model.engine import Engine, Version
 from redkeep.model.topology import Address, NodeView, ReplicaLine

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from redkeep.doctor.repairs import announcing, sentinels, servers
+from redkeep.doctor.repairs.announce import repair_cluster_nodes, repair_replicas, repair_sentinels
 from redkeep.doctor.repairs.base import (
     MachineRepair,
     Repair,
@@ -18,22 +18,29 @@ from redkeep.doctor.repairs.base import (
     config_set,
     machine_repairs,
 )
-from redkeep.doctor.rules.fixes import SettingCommand
+from redkeep.doctor.repairs.cluster import node_stale, slots_open
+from redkeep.doctor.repairs.replication import (
+    primary_cannot_rejoin,
+    replication_auth,
+    replication_not_persisted,
+)
+from redkeep.doctor.repairs.sentinels import monitored_address, quorum, sentinel_ghost
+from redkeep.doctor.rulehelpers.commands import SettingCommand
 from redkeep.model.plan import Plan
 
 #: (rule IDs, function that plans their repairs)
 REPAIRS: tuple[tuple[frozenset[str], Callable[[RepairInput], Iterator[Repair]]], ...] = (
-    (frozenset({"primary-cannot-rejoin"}), servers.primary_cannot_rejoin),
-    (frozenset({"replication-auth", "replication-broken"}), servers.replication_auth),
-    (frozenset({"announce-loopback", "announce-unroutable", "announce-differs"}), announcing.replicas),
-    (frozenset({"announce-loopback", "announce-unroutable"}), announcing.sentinels),
-    (frozenset({"announce-loopback", "announce-unroutable"}), announcing.cluster_nodes),
-    (frozenset({"announce-loopback", "announce-unroutable"}), sentinels.monitored_address),
-    (frozenset({"sentinel-ghost"}), sentinels.sentinel_ghost),
-    (frozenset({"quorum-too-low", "quorum-too-high"}), sentinels.quorum),
-    (frozenset({"replication-not-persisted"}), servers.replication_not_persisted),
-    (frozenset({"slots-open"}), servers.slots_open),
-    (frozenset({"node-stale"}), servers.node_stale),
+    (frozenset({"primary-cannot-rejoin"}), primary_cannot_rejoin),
+    (frozenset({"replication-auth", "replication-broken"}), replication_auth),
+    (frozenset({"announce-loopback", "announce-unroutable", "announce-differs"}), repair_replicas),
+    (frozenset({"announce-loopback", "announce-unroutable"}), repair_sentinels),
+    (frozenset({"announce-loopback", "announce-unroutable"}), repair_cluster_nodes),
+    (frozenset({"announce-loopback", "announce-unroutable"}), monitored_address),
+    (frozenset({"sentinel-ghost"}), sentinel_ghost),
+    (frozenset({"quorum-too-low", "quorum-too-high"}), quorum),
+    (frozenset({"replication-not-persisted"}), replication_not_persisted),
+    (frozenset({"slots-open"}), slots_open),
+    (frozenset({"node-stale"}), node_stale),
 )
 
 

@@ -12,10 +12,9 @@ from redkeep.doctor.repairs.base import (
     ServerCommand,
     config_set,
 )
-from redkeep.doctor.rules.clusterviews import Cluster, clusters
-from redkeep.doctor.rules.fixes import reachable_address
-from redkeep.doctor.rules.logins import login_of, refusal
-from redkeep.doctor.rules.machines import announcing_peers, serves_remote
+from redkeep.doctor.rulehelpers.addresses import announcing_peers, reachable_address, serves_remote
+from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
+from redkeep.doctor.rulehelpers.logins import login_of, refusal
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.engine import Capability
 from redkeep.model.topology import Address, NodeView
@@ -30,7 +29,7 @@ _NODE_TIMEOUT_MS = 15_000
 _RECONNECT: ServerCommand = ("CLIENT", "KILL", "TYPE", "master")
 
 
-def replicas(case: RepairInput) -> Repairs:
+def repair_replicas(case: RepairInput) -> Repairs:
     """Repairs replica-announce-ip outside a Cluster. Includes primaries, which use it after a failover."""
     for node, view in case.checkup.servers:
         if view.cluster is None and (ip := reachable_address(case.checkup, node)):
@@ -92,7 +91,7 @@ def _reconnect(node: Node, view: NodeView, primary: Node | None, wanted: Address
         )
 
 
-def sentinels(case: RepairInput) -> Repairs:
+def repair_sentinels(case: RepairInput) -> Repairs:
     """Repairs Sentinels that announce an unusable address. SENTINEL CONFIG SET exists since 6.2."""
     for node, view in case.checkup.sentinels:
         ip = reachable_address(case.checkup, node)
@@ -118,7 +117,7 @@ def sentinels(case: RepairInput) -> Repairs:
         )
 
 
-def cluster_nodes(case: RepairInput) -> Repairs:
+def repair_cluster_nodes(case: RepairInput) -> Repairs:
     """Repairs the addresses of Cluster nodes, but only if every node answered, so that its address is known to work."""
     for cluster in clusters(case.checkup):
         alive = {

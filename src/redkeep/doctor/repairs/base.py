@@ -8,8 +8,8 @@ from dataclasses import field
 from functools import cached_property
 from typing import Literal, Protocol
 
-from redkeep.doctor.rules.logins import ReplicaLogin, login_of, sentinel_setting
-from redkeep.doctor.rules.machines import HostCommand
+from redkeep.doctor.rulehelpers.logins import ReplicaLogin, login_of, sentinel_setting
+from redkeep.doctor.rulehelpers.machines import HostCommand
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Finding
 from redkeep.model.plan import Step

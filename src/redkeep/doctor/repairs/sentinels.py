@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from redkeep.doctor.repairs.announcing import is_unusable, rule_of
+from redkeep.doctor.repairs.announce import is_unusable, rule_of
 from redkeep.doctor.repairs.base import (
     DOWN,
     IN_SENTINELS_FILE,
@@ -15,10 +15,10 @@ from redkeep.doctor.repairs.base import (
     SentinelReady,
     ServerCommand,
 )
-from redkeep.doctor.rules.dataloss import may_come_back, reset_risk
-from redkeep.doctor.rules.fixes import reachable_address
-from redkeep.doctor.rules.logins import sentinel_setting
-from redkeep.doctor.rules.sentinels import monitored_primaries, sentinel_groups, stale_entries
+from redkeep.doctor.rulehelpers.addresses import reachable_address
+from redkeep.doctor.rulehelpers.dataloss import may_come_back, reset_risk
+from redkeep.doctor.rulehelpers.logins import sentinel_setting
+from redkeep.doctor.rulehelpers.sentinelgroups import monitored_primaries, sentinel_groups, stale_entries
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.topology import Address, NodeView, SentinelEntry, SentinelPeer
 from redkeep.planning.placing.placement import majority

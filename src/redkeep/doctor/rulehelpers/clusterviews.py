@@ -5,14 +5,12 @@
 
 from __future__ import annotations
 
-import shlex
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
 
-from redkeep.doctor.rules.fixes import by_key, cli, tls_options, user_option
 from redkeep.model.checkup import Checkup, Node
-from redkeep.model.finding import Command, listed
+from redkeep.model.finding import by_key, listed
 from redkeep.model.slots import SLOTS, SlotRange, to_ranges
 from redkeep.model.topology import ClusterNode, ClusterView
 from redkeep.model.values import Value
@@ -162,25 +160,6 @@ def slots_text(slots: Iterable[int]) -> str:
     many = sum(r.size for r in ranges) > 1
     more = f" and {len(ranges) - _MAX_RANGES} more ranges" if len(ranges) > _MAX_RANGES else ""
     return f"slot{'s' if many else ''} {', '.join(map(str, ranges[:_MAX_RANGES]))}{more}"
-
-
-def cluster_tool(checkup: Checkup, node: Node) -> str:
-    return shlex.join(("redis-cli", *tls_options(checkup, node), *user_option(checkup, node), "--cluster"))
-
-
-def cluster_cli(checkup: Checkup, node: Node, verb: str, *words: str) -> Command:
-    """Returns a ``redis-cli --cluster`` command that starts from this node."""
-    return Command(f"{cluster_tool(checkup, node)} {shlex.join((verb, str(node.address), *words))}")
-
-
-def meet(checkup: Checkup, cluster: Cluster, node: Node, other: str) -> Command:
-    """Returns the CLUSTER MEET that introduces ``other`` to ``node``. It uses the IP address that the Cluster lists."""
-    peer = cluster.ids[other][0]
-    own = next(line for owner, line in cluster.lines[other] if owner is peer)
-    host = next(
-        (line.address.host for _, line in cluster.lines[other] if line.address.host), peer.address.host
-    )
-    return cli(checkup, node, "CLUSTER", "MEET", host, str(own.address.port), str(own.bus_port))
 
 
 def by_group(nodes_by_key: Mapping[str, Sequence[Node]]) -> dict[tuple[str, ...], list[str]]:

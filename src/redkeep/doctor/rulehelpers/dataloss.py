@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from redkeep.doctor.rules.clusterviews import Cluster
+from redkeep.doctor.rulehelpers.clusterviews import Cluster
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.topology import NodeView, SentinelEntry, SentinelPeer
 

@@ -1,4 +1,4 @@
-"""The users that replicas and Sentinels authenticate as, and their permissions."""
+"""The users that applications, replicas and Sentinels log in as, and whether servers accept them."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ from collections.abc import Iterator
 from dataclasses import field
 from hashlib import sha256
 
+from redkeep.doctor.rulehelpers.commands import user_of
 from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.topology import SentinelEntry
+from redkeep.model.topology import NodeView, SentinelEntry
 from redkeep.model.values import Value
-from redkeep.planning.analysis.aclrights import AclUser, permitted, users
+from redkeep.planning.analysis.aclrights import AclUser, harmless, permitted, users
 from redkeep.wire.examine import NEEDED_BY_SENTINELS
 
 #: Commands that a replica sends to its primary.
@@ -145,3 +146,44 @@ def sentinel_setting(node: Node, directive: str, name: str) -> str | None:
     if "\\" in value:
         return None  # only the server parses escapes reliably
     return value.strip("\"'")
+
+
+def default_user(node: Node) -> AclUser | None:
+    """Returns the user of unauthenticated clients, or ``None`` if ACL LIST could not be read."""
+    return (
+        next((u for u in users(node.live_view.acl) if u.name == "default"), None) if node.live_view else None
+    )
+
+
+def locked_by_protected_mode(node: Node) -> bool:
+    """Whether protected mode would lock out remote clients of an otherwise secured server.
+
+    It refuses all users while ``default`` has no password, even if ``default`` is off or limited to health checks.
+    """
+    default = default_user(node)
+    return default is not None and default.nopass and (not default.on or harmless(default))
+
+
+def application_users(view: NodeView) -> list[AclUser]:
+    """Returns the users that applications may use: ``default``, or if that is unusable, all users with data access."""
+    on = [u for u in users(view.acl) if u.on]
+    default = [u for u in on if u.name == "default" and not harmless(u)]
+    return default or [u for u in on if permitted(u, "get") or permitted(u, "set")]
+
+
+OTHER_PASSWORD = "it refuses this password (WRONGPASS)"
+
+
+def login_error(checkup: Checkup, node: Node) -> str:
+    """Returns why the primary refuses this replica's login, or ""."""
+    primary, login = checkup.primary_of(node), login_of(node)
+    if primary is None or login is None:
+        return ""
+    visit = checkup.visit(primary)
+    if primary.live_view is None and visit and visit.ping.startswith("NOAUTH") and not login.password:
+        return "it asks for a password (NOAUTH)"
+    # the replica accepted the password of this check, so its masterauth is the password that the primary refused
+    same = login == ReplicaLogin("", node.setting("requirepass") or "") and not user_of(checkup, node)
+    if same and login.password and refuses_password(checkup, primary):
+        return OTHER_PASSWORD
+    return refusal(primary, login)

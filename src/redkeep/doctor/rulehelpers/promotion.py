@@ -2,24 +2,12 @@
 
 from __future__ import annotations
 
-import shlex
-from collections import defaultdict
-from collections.abc import Iterator, Sequence
-from functools import partial
+from collections.abc import Sequence
 
-from redkeep.doctor.rules.dataloss import newest_copy
-from redkeep.doctor.rules.fixes import (
-    RESTART_ORDER,
-    cli,
-    file_of,
-    follow_fix,
-    new_names,
-    save_role,
-    save_users,
-    sentinel_password_fix,
-)
-from redkeep.doctor.rules.logins import missing_sentinel_rights, refused_sentinels
-from redkeep.doctor.rules.registry import Fix, Issue
+from redkeep.doctor.rulehelpers.commands import cli, file_of, new_names, save_role, save_users
+from redkeep.doctor.rulehelpers.dataloss import newest_copy
+from redkeep.doctor.rulehelpers.logins import missing_sentinel_rights, refused_sentinels
+from redkeep.doctor.rulehelpers.sentinelfixes import follow_fix, sentinel_failover, sentinel_password_fix
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.topology import NodeView, SentinelEntry
@@ -101,8 +89,6 @@ _ROLE_CHANGE = ("multi", "slaveof", "config", "client", "exec")
 
 #: Time that a Sentinel needs to refresh the replicas' INFO and choose one, while the primary is down.
 _INFO_SECONDS = 2
-#: Milliseconds without an answer; a Sentinel pings every second.
-_SILENT_MS = 1000
 
 
 class Obstacle(Value):
@@ -123,35 +109,6 @@ def in_tilt(checkup: Checkup) -> dict[str, list[Node]]:
             if tilted and up - len(tilted) < needed:
                 blocked[entry.name] = tilted
     return blocked
-
-
-def isolated_sentinels(checkup: Checkup) -> Iterator[Issue]:
-    """Reports Sentinels that cannot reach a primary that this check can reach."""
-    grouped: dict[tuple[str, str], list[Node]] = defaultdict(list)
-    by_name = {node.name: node for node, _ in checkup.servers}
-    for sentinel, view in checkup.sentinels:
-        for entry in view.monitored:
-            other, silent = checkup.at(entry.address), number(entry.settings.get("last-ping-reply"))
-            if "s_down" in entry.flags and other and other.live_view and silent > _SILENT_MS:
-                grouped[entry.name, other.name].append(sentinel)
-    for (name, primary), sentinels in grouped.items():
-        other = by_name[primary]
-        visit = checkup.visit(other)
-        fix = f"allow the hosts of these Sentinels to connect to {other.address} (firewall, bind)"
-        if visit and visit.tls and not all((v := checkup.visit(s)) and v.tls for s in sentinels):
-            fix = (
-                "the primary accepts only TLS. Add two lines to the Sentinels' files, and restart them: "
-                "tls-replication yes; "
-                "tls-ca-cert-file with the CA of the servers"
-            )
-        yield Issue(
-            name,
-            f"{listed(sentinels)} regard the primary {other} as down (SENTINEL MASTER {name}), but it answers here",
-            fix,
-            about=(other, *sentinels),
-            why="Sentinels that cannot reach a healthy primary start needless failovers, or their votes are missing when a "
-            "failover is needed.",
-        )
 
 
 def renamed_commands(checkup: Checkup, node: Node) -> list[str]:
@@ -193,40 +150,6 @@ def renamed_sentinel_command(checkup: Checkup) -> Obstacle | None:
             ),
             "if the name is empty, or your clients cannot use it, restore the command: redkeep explain failover-blocked",
         ),
-    )
-
-
-def rename_fix(checkup: Checkup, nodes: list[Node], missing: Sequence[str]) -> Fix:
-    """Returns the fix: give the Sentinels the new names from the servers' files, or else restore the commands."""
-    names = new_names(nodes)
-    if names.keys() >= set(missing):
-        return tuple(
-            cli(checkup, sentinel, "SENTINEL", "SET", entry.name, "rename-command", name.upper(), names[name])
-            for sentinel, view in checkup.sentinels
-            for entry in view.monitored
-            for name in missing
-        )
-    files = [n.live_view.info.get("config_file") or "its configuration file" for n in nodes if n.live_view]
-    return (
-        f"remove the lines rename-command {listed(n.upper() for n in missing)} from {listed(files)}, and "
-        f"{RESTART_ORDER}. To deny these commands to the application, remove them from its user: redkeep explain "
-        "dangerous-commands"
-    )
-
-
-def sentinel_failover(checkup: Checkup, sentinel: Node, entry: SentinelEntry) -> tuple[str, ...]:
-    """Returns commands that repeat SENTINEL FAILOVER, unless another failover has replaced the primary meanwhile.
-
-    A Sentinel answers NOGOODSLAVE until its next INFO from the replicas, for up to ten seconds.
-    """
-    ask = partial(cli, checkup, sentinel, "SENTINEL")
-    old = shlex.quote(f"{entry.address.host} {entry.address.port}")
-    return (
-        Command("for i in $(seq 20); do"),
-        Command(f"{ask('GET-MASTER-ADDR-BY-NAME', entry.name)} |"),
-        Command(f"xargs | grep -qxF {old} || break"),
-        Command(f"{ask('FAILOVER', entry.name)} |"),
-        Command("grep OK && break; sleep 1; done"),
     )
 
 
@@ -340,3 +263,25 @@ def obstacle(
             ),
         )
     return None
+
+
+#: Limits for the failure detection time: the maximum, and the minimum for Sentinel and for Cluster.
+SLOW_MS, SENTINEL_MIN_MS, CLUSTER_MIN_MS = 10_000, 1_000, 500
+
+
+def has_replicas(checkup: Checkup, node: Node, view: NodeView) -> bool:
+    return bool(view.replicas) or any(True for _ in checkup.replicas_of(node))
+
+
+def detection_seconds(checkup: Checkup, node: Node, view: NodeView) -> float | None:
+    """Returns the failure detection time in seconds, or ``None`` without automatic failover."""
+    if view.cluster:
+        timeout = number(node.setting("cluster-node-timeout"))
+        return timeout / 1000 if timeout > 0 else None
+    timeouts = [
+        ms / 1000
+        for _, sentinel in checkup.sentinels
+        for e in sentinel.monitored
+        if checkup.at(e.address) is node and (ms := number(e.settings.get("down-after-milliseconds"))) > 0
+    ]
+    return max(timeouts, default=None)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import cache
+from pathlib import Path
 from typing import Literal
 
 from redkeep.model.checkup import Checkup, Node
@@ -79,3 +81,11 @@ def rule(identifier: str, severity: Severity, *, needs: tuple[Need, ...] = ()) -
         return check
 
     return register
+
+
+@cache
+def meaning(rule: str) -> str:
+    """Returns the first paragraph of "What it means" on the rule's page."""
+    page = Path(__file__).parents[2] / "pages/en" / f"{rule}.md"
+    paragraph = page.read_text(encoding="utf-8").partition("## What it means\n")[2].partition("\n\n")[0]
+    return " ".join(paragraph.replace("`", "").split())

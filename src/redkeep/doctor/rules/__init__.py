@@ -41,17 +41,19 @@ from importlib import import_module
 from pkgutil import iter_modules
 from typing import TYPE_CHECKING, Any
 
-from redkeep.doctor.rules.context import accepted_reason, with_causes
-from redkeep.doctor.rules.fixes import by_key, meaning, sentinel_nodes
-from redkeep.doctor.rules.registry import RULES, Issue, Rule
-from redkeep.doctor.rules.unchecked import NOT_CHECKED, unchecked
+from redkeep.doctor.rulehelpers.accepted import accepted_reason
+from redkeep.doctor.rulehelpers.causes import with_causes
+from redkeep.doctor.rulehelpers.registry import RULES, Issue, Rule, meaning
+from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
+from redkeep.doctor.rules.notchecked import NOT_CHECKED, unchecked
 from redkeep.errors import RedkeepError
 from redkeep.model.checkup import Checkup
-from redkeep.model.finding import Command, Finding, Report, fix_lines
+from redkeep.model.finding import Command, Finding, Report, by_key, fix_lines
 from redkeep.model.values import Value
 
 if TYPE_CHECKING:
     from redkeep.model.spec import Spec
+
 
 for _module in iter_modules(__path__):  # each registers its rules
     import_module(f"{__name__}.{_module.name}")

@@ -6,15 +6,17 @@ import shlex
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 
-from redkeep.doctor.rules.fixes import announce_fix, by_key, cli, explain_command, set_and_save, start_advice
-from redkeep.doctor.rules.logins import login_of, refusal
-from redkeep.doctor.rules.machines import announcing_peers, serves_remote
-from redkeep.doctor.rules.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.addresses import announcing_peers, reachable_address, serves_remote
+from redkeep.doctor.rulehelpers.commands import cli, explain_command, set_and_save
+from redkeep.doctor.rulehelpers.logins import login_of, refusal
+from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.model.checkup import SILENT, Checkup, Node, Visit, number
-from redkeep.model.finding import Command, listed
+from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.topology import Address
 from redkeep.planning.analysis.advertised import AdvertisedAddress, advertised_addresses, live_addresses
 from redkeep.planning.analysis.trust import is_loopback
+from redkeep.planning.placing.probes import HERE, THE_HOSTS
 
 
 def _sources(announced: Iterable[AdvertisedAddress]) -> str:
@@ -267,4 +269,27 @@ def _shared(address: Address, subject: str, evidence: str) -> Issue:
         f"{address}: {evidence}",
         "give each node its own address and port: cluster-announce-ip and -port, replica-announce-ip and -port, or "
         "sentinel announce-ip and announce-port, as the NAT or the containers publish them",
+    )
+
+
+def announce_fix(checkup: Checkup, rule: str, owner: Node | None) -> tuple[str, ...]:
+    """Returns the fix for a wrong announced address. Peers may depend on the old address, so ``check --fix`` changes
+    one node at a time, and reverts the change if they lose contact.
+    """
+    if checkup.spec is not None:
+        return "check private: and public: in the deployment file, then:", Command("redkeep apply")
+    if owner is not None and reachable_address(checkup, owner):
+        return "announce a different address. The change is reverted if its peers lose contact:", fix_command(
+            checkup
+        )
+    return (
+        "to fix this automatically, run redkeep check with the address that clients should use. By hand:"
+    ), explain_command(rule)
+
+
+def fix_command(checkup: Checkup) -> Command:
+    """Returns the ``redkeep check --fix`` command for this deployment."""
+    places = [f"--from {shlex.quote(name)}" for name in checkup.by_vantage if name not in (HERE, THE_HOSTS)]
+    return Command(
+        " ".join(["redkeep check", *map(shlex.quote, checkup.target.split(", ")), *places, "--fix"])
     )

@@ -1,20 +1,15 @@
-"""Rules on application problems with healthy servers: errors, slow commands, and denied commands."""
+"""Rules on what applications do to healthy servers: errors, slow commands, and flushes."""
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterator
-from itertools import product
 
-from redkeep.doctor.rules.access import application_users
-from redkeep.doctor.rules.fixes import by_key, cli, save_users, set_and_save
-from redkeep.doctor.rules.registry import Fix, Issue, rule
-from redkeep.model.application import alternative_to
-from redkeep.model.checkup import FLUSH, AclLogEntry, Checkup, Node, number
-from redkeep.model.finding import Command, listed
+from redkeep.doctor.rulehelpers.commands import cli, save_users, set_and_save
+from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.model.checkup import FLUSH, Checkup, Node, number
+from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.sizes import duration
 from redkeep.model.topology import NodeView
-from redkeep.planning.analysis.aclrights import permitted
 from redkeep.planning.hostfiles.acl import GATE, REPLICATION, SENTINEL
 
 #: Fewer errors than this may come from a command that was typed by hand.
@@ -205,65 +200,3 @@ def _slow_command_fix(checkup: Checkup, node: Node, name: str) -> Fix:
         cli(checkup, node, "ACL", "SETUSER", "default", "-keys"),
         save_users(checkup, node),
     )
-
-
-#: Maximum age of reported ACL LOG entries. Servers keep old entries until the log is full.
-_DAY_S = 86_400
-
-
-@rule("refused-command", "info")
-def refused_command(checkup: Checkup) -> Iterator[Issue]:
-    by_user: dict[str, dict[str, list[tuple[Node, AclLogEntry]]]] = defaultdict(dict)
-    for node, view in checkup.servers:
-        users = {user.name: user for user in application_users(view)}
-        for denial in node.details.acl_log:
-            user = users.get(denial.user) if denial.reason == "command" else None
-            if user and denial.seconds_ago < _DAY_S and not permitted(user, denial.what):
-                by_user[denial.user].setdefault(denial.what, []).append((node, denial))
-    for refused, has_alternative in product(by_user.values(), (False, True)):
-        commands = sorted(command for command in refused if bool(alternative_to(command)) == has_alternative)
-        if commands:
-            denials = [pair for command in commands for pair in refused[command]]
-            minutes = min(denial.seconds_ago for _, denial in denials) // 60
-            summary = ", ".join(
-                f"{command.replace('|', ' ').upper()} ({sum(d.count for _, d in refused[command])} times)"
-                for command in commands
-            )
-            alternatives = [alternative_to(command).replace("this", "the deployment") for command in commands]
-            yield Issue(
-                "deployment",
-                f"refused to the user {denials[0][1].user}: {summary}, the last time {minutes:.0f} min ago (ACL LOG)",
-                tuple(dict.fromkeys(alternatives))
-                if has_alternative
-                else _allow_fix(checkup, *denials[0], commands),
-            )
-
-
-def _allow_fix(checkup: Checkup, node: Node, denial: AclLogEntry, commands: list[str]) -> Fix:
-    if checkup.spec is None:
-        rights = (f"+{command}" for command in commands)
-        return (
-            "on every server, if the application needs it:",
-            cli(checkup, node, "ACL", "SETUSER", denial.user, *rights),
-            save_users(checkup, node),
-        )
-    current = checkup.spec.application
-    words = ", ".join(f'"{word}"' for word in dict.fromkeys((*current.allow, *commands)))
-    denied = [word for word in commands if word in current.deny]
-    return (
-        "if the application needs this access, add this to the deployment file, and run redkeep apply:",
-        f"application: {{allow: [{words}]}}",
-        *([f"and remove {', '.join(denied)} from deny:"] if denied else []),
-    )
-
-
-@rule("keepalive-off", "warning", needs=("config",))
-def keepalive_off(checkup: Checkup) -> Iterator[Issue]:
-    for node, _ in checkup.servers:
-        if node.setting("tcp-keepalive") == "0":
-            yield Issue(
-                node.name,
-                "tcp-keepalive 0 (CONFIG GET)",
-                set_and_save(checkup, node, "tcp-keepalive", "60"),
-                safe=True,
-            )

@@ -6,12 +6,14 @@ from collections import defaultdict
 from collections.abc import Iterator
 from functools import partial
 
-from redkeep.doctor.rules.clusterviews import Cluster, by_group, cluster_cli, clusters, is_blank, meet
-from redkeep.doctor.rules.dataloss import contested_slots, forget_risk, meet_risk
-from redkeep.doctor.rules.fixes import cli, explain_command, start_advice
-from redkeep.doctor.rules.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.clusterfixes import cluster_cli, meet
+from redkeep.doctor.rulehelpers.clusterviews import Cluster, by_group, clusters, is_blank
+from redkeep.doctor.rulehelpers.commands import cli, explain_command
+from redkeep.doctor.rulehelpers.dataloss import contested_slots, forget_risk, meet_risk
+from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.model.checkup import Checkup, Node
-from redkeep.model.finding import Command, listed
+from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.topology import BUS_OFFSET, Address, ClusterView
 
 #: Flags of entries that have no reachable node.
@@ -295,3 +297,39 @@ def bus_unreachable(checkup: Checkup) -> Iterator[Issue]:
             f"open TCP port {bus} of {target.address.host if target else name} to all nodes of the Cluster, and check "
             "cluster-announce-bus-port where a NAT or a container is in between",
         )
+
+
+@rule("epoch-collision", "error", needs=("cluster",))
+def epoch_collision(checkup: Checkup) -> Iterator[Issue]:
+    for cluster in clusters(checkup):
+        epochs = by_key(
+            (view.me.config_epoch, node)
+            for node, view in cluster.members
+            if view.me.is_primary and view.me.slots and node is cluster.ids[view.my_id][0]
+        )
+        for epoch, nodes in epochs.items():
+            if len(nodes) > 1:
+                yield Issue(
+                    listed(nodes),
+                    f"config epoch {epoch} at each of {len(nodes)} primaries (their own line of CLUSTER NODES)",
+                    _epoch_fix(checkup, cluster, nodes),
+                )
+
+
+def _epoch_fix(checkup: Checkup, cluster: Cluster, nodes: list[Node]) -> Fix:
+    """Once the nodes connect, one of them takes a new epoch and wins the slots that both claim."""
+    first, last = (
+        node.live_view.cluster.my_id
+        for node in (nodes[0], nodes[-1])
+        if node.live_view and node.live_view.cluster
+    )
+    if slots := contested_slots(cluster, first) + contested_slots(cluster, last):
+        return (
+            f"first save the keys of {slots} slots that another node claims, too: one side deletes its "
+            "keys when the nodes are "
+            "connected",
+            explain_command("slots-disputed"),
+        )
+    return "open the bus ports between the nodes, and introduce them again:", meet(
+        checkup, cluster, nodes[0], last
+    )

@@ -6,29 +6,22 @@ import shlex
 from collections import defaultdict
 from collections.abc import Iterator
 
-from redkeep.doctor.rules.clusterviews import (
-    Cluster,
+from redkeep.doctor.rulehelpers.clusterfixes import (
     cluster_cli,
-    clusters,
-    is_blank,
+    cover_fix,
     meet,
-    nodes_text,
-    slots_text,
+    newest_replica,
+    orphaned_replicas,
+    owners_down_fix,
+    promote,
 )
-from redkeep.doctor.rules.dataloss import contested_slots, newest_copy
-from redkeep.doctor.rules.fixes import (
-    by_key,
-    cli,
-    explain_command,
-    how_to_start,
-    overwrite_warning,
-    user_of,
-)
-from redkeep.doctor.rules.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, is_blank, nodes_text, slots_text
+from redkeep.doctor.rulehelpers.commands import cli, explain_command, set_on_each, user_of
+from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
 from redkeep.model.checkup import Checkup, Node
-from redkeep.model.finding import Command, listed
+from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.slots import SLOTS, to_ranges
-from redkeep.model.topology import Address, NodeView
+from redkeep.model.topology import NodeView
 
 #: Allowed deviation from the average number of slots, as a fraction.
 _MAX_IMBALANCE = 0.2
@@ -199,96 +192,6 @@ def _rejoin_fix(checkup: Checkup, cluster: Cluster, shard: list[str], slots: lis
     )
 
 
-def orphaned_replicas(cluster: Cluster) -> list[Address]:
-    """Returns the replicas that are down and whose primary was forgotten, if some slots have no owner."""
-    if not all("" in slot_map.owners for slot_map in cluster.maps):
-        return []
-    down = [lines[0][0] for i, lines in cluster.entries.items() if i not in cluster.ids]
-    return [n.address for n in down if "slave" in n.flags and n.primary_id not in cluster.entries]
-
-
-def cover_fix(checkup: Checkup, cluster: Cluster) -> Fix:
-    """``--cluster fix`` gives a slot to the primary that has its keys. It does not search other servers for them."""
-    if len(clusters(checkup)) > 1:
-        return "first check which nodes belong together (see foreign-node): they may have the keys of these slots"
-    first = cluster.members[0][0]
-    if len(cluster.entries) == 1:
-        return (
-            "this server lists no other node, so it may have lost its nodes.conf. Do not assign the slots: other "
-            "shards may own them. Check it together with a node of its Cluster:",
-            f"redkeep check {first.address} OTHER:PORT",
-            "If it is meant to be the only node:",
-            explain_command("slots-uncovered"),
-        )
-    down = [
-        i
-        for i, lines in cluster.lines.items()
-        if i not in cluster.ids and any(n.is_primary for _, n in lines)
-    ]
-    if replicas := [n for i in down if (n := newest_replica(cluster, i))]:
-        return f"{overwrite_warning(replicas)}. First save that data:", explain_command("host-down")
-    if down:
-        return (
-            f"first start {listed(cluster.name(i) for i in down)}, which may have the keys of these slots. If the slots get "
-            "a new owner first, the old owner deletes these keys when it returns"
-        )
-    # servers with keys that are neither a primary here nor the replica of one
-    holders = []
-    for node, view in checkup.servers:
-        primary_id = (view.cluster.me.primary_id or view.cluster.my_id) if view.cluster else ""
-        if primary_id and view.keys and (node.name not in cluster.names or primary_id not in cluster.ids):
-            holders.append(f"{node} ({view.keys} keys)")
-    if holders:
-        return (
-            f"first save the data of {listed(holders)}: it may contain the keys of these slots, and no "
-            "primary of this Cluster "
-            "has them",
-            explain_command("slots-uncovered"),
-        )
-    advice = "assign each slot to the primary that has its keys:"
-    if orphans := orphaned_replicas(cluster):
-        advice = (
-            f"first copy the data folders of {listed(orphans)} and its former primary, if they still exist: the keys "
-            "of these slots are only there. Then give the slots, without keys, to the other primaries:"
-        )
-    return advice, cluster_cli(checkup, first, "fix")
-
-
-def newest_replica(cluster: Cluster, owner: str) -> Node | None:
-    """Returns the replica with the newest data. A manual failover ignores how long its link has been down."""
-    return newest_copy(n for n, v in cluster.members if v.me.primary_id == owner)
-
-
-def promote(checkup: Checkup, cluster: Cluster, replica: Node) -> Command:
-    """FORCE needs the votes of most primaries; TAKEOVER needs none."""
-    return cli(checkup, replica, "CLUSTER", "FAILOVER", "FORCE" if cluster.has_majority else "TAKEOVER")
-
-
-def owners_down_fix(
-    checkup: Checkup, cluster: Cluster, owners: list[str], addresses: list[Address]
-) -> tuple[str, ...]:
-    """Returns the fix for primaries that are down. Without the start gate, their replicas are promoted first."""
-    start = how_to_start(checkup, addresses)
-    replicas = [n for owner in owners if (n := newest_replica(cluster, owner))]
-    if not replicas:
-        return f"{start}. If its disk is lost:", explain_command("slots-uncovered")
-    commands = [promote(checkup, cluster, n) for n in replicas]
-    step = f"promote {listed(replicas)}:"
-    if not cluster.has_majority:
-        step = f"make sure that no old primary still serves clients (their writes would be lost), and {step}"
-    if checkup.spec:
-        return (
-            f"{start}. If that takes too long, accept the loss of unreplicated writes, and {step}",
-            *commands,
-        )
-    return (
-        f"start nothing yet: {overwrite_warning(replicas)}. First {step}",
-        *commands,
-        f"When ROLE says master there, {start}. An old primary comes back as a replica and drops its own data: "
-        "copy its data folder first if the replica was behind",
-    )
-
-
 @rule("slots-open", "error", needs=("cluster",))
 def slots_open(checkup: Checkup) -> Iterator[Issue]:
     for cluster in clusters(checkup):
@@ -400,42 +303,6 @@ def _disputes(cluster: Cluster) -> Iterator[tuple[list[int], list[tuple[list[str
         yield slots, [(owner_ids if owner and len(same) > 1 else [owner], n) for owner, n in holders.items()]
 
 
-@rule("epoch-collision", "error", needs=("cluster",))
-def epoch_collision(checkup: Checkup) -> Iterator[Issue]:
-    for cluster in clusters(checkup):
-        epochs = by_key(
-            (view.me.config_epoch, node)
-            for node, view in cluster.members
-            if view.me.is_primary and view.me.slots and node is cluster.ids[view.my_id][0]
-        )
-        for epoch, nodes in epochs.items():
-            if len(nodes) > 1:
-                yield Issue(
-                    listed(nodes),
-                    f"config epoch {epoch} at each of {len(nodes)} primaries (their own line of CLUSTER NODES)",
-                    _epoch_fix(checkup, cluster, nodes),
-                )
-
-
-def _epoch_fix(checkup: Checkup, cluster: Cluster, nodes: list[Node]) -> Fix:
-    """Once the nodes connect, one of them takes a new epoch and wins the slots that both claim."""
-    first, last = (
-        node.live_view.cluster.my_id
-        for node in (nodes[0], nodes[-1])
-        if node.live_view and node.live_view.cluster
-    )
-    if slots := contested_slots(cluster, first) + contested_slots(cluster, last):
-        return (
-            f"first save the keys of {slots} slots that another node claims, too: one side deletes its "
-            "keys when the nodes are "
-            "connected",
-            explain_command("slots-disputed"),
-        )
-    return "open the bus ports between the nodes, and introduce them again:", meet(
-        checkup, cluster, nodes[0], last
-    )
-
-
 @rule("slots-unbalanced", "info", needs=("cluster",))
 def slots_unbalanced(checkup: Checkup) -> Iterator[Issue]:
     for cluster in clusters(checkup):
@@ -470,3 +337,16 @@ def slots_unbalanced(checkup: Checkup) -> Iterator[Issue]:
                 f"slots: {evidence}; the average of primaries with slots is {average:.0f} (CLUSTER NODES)",
                 Command("redkeep reshard --rebalance") if checkup.spec else fix,
             )
+
+
+@rule("full-coverage", "info", needs=("config", "cluster"))
+def full_coverage(checkup: Checkup) -> Iterator[Issue]:
+    nodes = [
+        n for n, v in checkup.servers if v.cluster and n.setting("cluster-require-full-coverage") == "yes"
+    ]
+    if nodes and len([n for n, v in checkup.primaries if v.cluster and v.cluster.me.slots]) > 1:
+        yield Issue(
+            listed(nodes),
+            "cluster-require-full-coverage yes (CONFIG GET)",
+            set_on_each(checkup, nodes, "cluster-require-full-coverage", "no"),
+        )

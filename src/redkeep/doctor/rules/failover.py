@@ -1,290 +1,35 @@
-"""Failover: do replicas get the data, can they take over, and can the old primary come back as a replica?"""
+"""Rules on failovers that cannot happen, start too late, or start too easily."""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 
-from redkeep.doctor.rules.clusterviews import cluster_tool, clusters
-from redkeep.doctor.rules.fixes import (
-    by_key,
+from redkeep.doctor.rulehelpers.clusterfixes import cluster_tool
+from redkeep.doctor.rulehelpers.clusterviews import clusters
+from redkeep.doctor.rulehelpers.commands import (
+    RESTART_ORDER,
     cli,
-    save_role,
+    new_names,
     save_users,
-    sentinel_nodes,
-    sentinel_password_fix,
     set_and_save,
     set_on_each,
-    start_advice,
-    user_of,
 )
-from redkeep.doctor.rules.logins import (
-    ReplicaLogin,
-    login_of,
-    missing_sentinel_rights,
-    refusal,
-    refused_sentinels,
-    refuses_password,
-)
-from redkeep.doctor.rules.promotion import (
+from redkeep.doctor.rulehelpers.logins import missing_sentinel_rights
+from redkeep.doctor.rulehelpers.promotion import (
+    CLUSTER_MIN_MS,
+    SENTINEL_MIN_MS,
+    SLOW_MS,
     in_tilt,
-    isolated_sentinels,
-    rename_fix,
     renamed_commands,
     renamed_sentinel_command,
     why_ineligible,
 )
-from redkeep.doctor.rules.registry import Fix, Issue, rule
-from redkeep.model.checkup import Checkup, Node
-from redkeep.model.finding import Command, listed
-from redkeep.model.topology import Address, NodeView
-
-
-@rule("primary-cannot-rejoin", "error", needs=("config",))
-def primary_cannot_rejoin(checkup: Checkup) -> Iterator[Issue]:
-    grouped: dict[tuple[str, str], list[tuple[Node, Node]]] = defaultdict(list)
-    for primary, _ in checkup.primaries:
-        login = login_of(primary)
-        successors = [node for node, _ in checkup.replicas_of(primary)]
-        if login is None:
-            continue
-        for successor in successors or (
-            [primary] if primary.live_view and primary.live_view.replicas else []
-        ):
-            if reason := refusal(successor, login):
-                grouped[str(login), reason].append((primary, successor))
-                break
-    for (login_words, reason), pairs in grouped.items():
-        primaries = [primary for primary, _ in pairs]
-        refusing = f"{listed(successor for _, successor in pairs)}, the next primary"
-        if all(
-            successor is primary for primary, successor in pairs
-        ):  # its replicas usually have the same settings
-            refusing = "its replicas could not be asked, but the server itself would refuse this login"
-        yield Issue(
-            listed(primaries),
-            f"{login_words} (CONFIG GET masterauth); {refusing}: {reason}",
-            _login_fix(checkup, primaries, reason),
-        )
-
-
-_OTHER_PASSWORD = "it refuses this password (WRONGPASS)"
-
-
-def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> str | tuple[str, ...]:
-    if _OTHER_PASSWORD in reason and not checkup.spec:
-        return (
-            "the password was changed on the primary. Put its new password in place of PASSWORD:",
-            *set_on_each(checkup, nodes, "masterauth", "PASSWORD"),
-        )
-    if "AUTH is an error" in reason:
-        if any(refusal(other, ReplicaLogin("", "")) for other, _ in checkup.servers):
-            return "give every server the same requirepass: some have one, and some have none"
-        return set_on_each(checkup, nodes, "masterauth", "")
-    if "has no user" in reason or "switched off" in reason or "may not use" in reason:
-        return (
-            "on every server, followed by ACL SAVE (without an aclfile: CONFIG REWRITE):",
-            "ACL SETUSER USER on >PASSWORD +psync +replconf +ping",
-        )
-    if checkup.spec or any(not n.setting("port") for n in nodes):
-        return set_on_each(checkup, nodes, "masterauth", "PASSWORD")
-    return (
-        "give the server the login of this check (the password is read from REDISCLI_AUTH):",
-        *(line for node in nodes for line in _use_own_login(checkup, node)),
-    )
-
-
-def _use_own_login(checkup: Checkup, node: Node) -> Iterator[Command]:
-    """The password in REDISCLI_AUTH is valid only for the user of this check."""
-    login, user = login_of(node), user_of(checkup, node) or "default"
-    if login and (login.user or "default") != user:
-        yield cli(checkup, node, "CONFIG", "SET", "masteruser", user)
-    yield Command(
-        f'{cli(checkup, node, "CONFIG", "SET", "masterauth")} "$REDISCLI_AUTH" && '
-        f"{cli(checkup, node, 'CONFIG', 'REWRITE')}"
-    )
-
-
-@rule("replication-broken", "error")
-def replication_broken(checkup: Checkup) -> Iterator[Issue]:
-    grouped: dict[tuple[str, str], list[tuple[Node, str]]] = defaultdict(list)
-    for node, view in checkup.replicas:
-        if view.link_up or view.primary is None:
-            continue
-        primary, port = checkup.primary_of(node), node.address.port
-        lines = primary.live_view.replicas if primary and primary.live_view else ()
-        # the primary has accepted it, and sends nothing yet (repl-diskless-sync-delay)
-        waits = any(ln.address.port == port and ln.state in ("wait_bgsave", "send_bulk") for ln in lines)
-        if view.syncing or waits:
-            evidence = "a full sync is running"
-            fix = (
-                "wait, and watch master_sync_left_bytes in INFO replication. If the sync keeps "
-                "restarting, the primary's client-output-buffer-limit for replicas or repl-timeout is too small"
-            )
-        else:
-            evidence, fix = f"its primary {view.primary}: {_primary_state(checkup, node, view)}", ""
-        since = view.info.get("master_link_down_since_seconds", "")
-        grouped[evidence, fix].append((node, since))
-    for (evidence, fix), members in grouped.items():
-        since = ", ".join(dict.fromkeys(f"{s} s" for _, s in members if s and s != "-1"))
-        down = f", down for {since}" if since else ""
-        yield Issue(
-            listed(node for node, _ in members),
-            f"master_link_status down{down} (INFO replication); {evidence}",
-            fix or _link_fix(checkup, members[0][0]),
-            about=tuple(
-                a
-                for node, _ in members
-                for a in (node, node.live_view.primary if node.live_view else None)
-                if a
-            ),
-        )
-
-
-def _primary_state(checkup: Checkup, node: Node, view: NodeView) -> str:
-    """Describes the state of the replica's primary, to explain a broken link."""
-    primary = checkup.primary_of(node)
-    if refused := _login_error(checkup, node):
-        return refused
-    if primary is not None and primary.live_view is not None:
-        primary_visit = checkup.visit(primary)
-        if primary_visit and node.setting("tls-replication") == ("no" if primary_visit.tls else "yes"):
-            only, off = ("only TLS", "no") if primary_visit.tls else ("no TLS", "yes")
-            return f"it accepts {only} there, but tls-replication is {off}"
-        return "it is up, but the link is down"
-    visit = checkup.visits.get(view.primary) if view.primary else None
-    if visit is None or visit.outcome == "untried":
-        return "not known here"
-    return visit.detail or ("it answers here" if visit.connects else visit.outcome)
-
-
-def _login_error(checkup: Checkup, node: Node) -> str:
-    """Returns why the primary refuses this replica's login, or ""."""
-    primary, login = checkup.primary_of(node), login_of(node)
-    if primary is None or login is None:
-        return ""
-    visit = checkup.visit(primary)
-    if primary.live_view is None and visit and visit.ping.startswith("NOAUTH") and not login.password:
-        return "it asks for a password (NOAUTH)"
-    # the replica accepted the password of this check, so its masterauth is the password that the primary refused
-    same = login == ReplicaLogin("", node.setting("requirepass") or "") and not user_of(checkup, node)
-    if same and login.password and refuses_password(checkup, primary):
-        return _OTHER_PASSWORD
-    return refusal(primary, login)
-
-
-def _link_fix(checkup: Checkup, node: Node) -> Fix:
-    view = node.live_view
-    primary = checkup.primary_of(node)
-    visit = checkup.visit(primary) if primary else None
-    encrypted = node.setting("tls-replication")
-    if primary and visit and visit.connects and encrypted and (encrypted == "yes") != visit.tls:
-        return set_on_each(checkup, [node, primary], "tls-replication", "yes" if visit.tls else "no")
-    address = view.primary if view else None
-    if _login_error(checkup, node):
-        return "fix replication-auth; the replica then reconnects within a second"
-    if primary is not None and primary.live_view is not None:
-        return (
-            f"allow {node.host} to connect to {address}, and read the replica's log. If the sync keeps restarting, the "
-            "primary's client-output-buffer-limit for replicas is too small"
-        )
-    return (
-        f"{start_advice(checkup, [address] if address else [])}. If it runs, allow {node.host} to connect. "
-        "If it is gone for good, promote the replica with the highest master_repl_offset (INFO replication)"
-    )
-
-
-@rule("replication-auth", "error", needs=("config",))
-def replication_auth(checkup: Checkup) -> Iterator[Issue]:
-    grouped: dict[tuple[str, str], list[tuple[Node, Node]]] = defaultdict(list)
-    for node, view in checkup.replicas:
-        primary, login = checkup.primary_of(node), login_of(node)
-        if primary is None or login is None:
-            continue
-        if reason := _login_error(checkup, node):
-            state = (
-                "the current link still works, but a reconnect would fail"
-                if view.link_up
-                else "the link is down"
-            )
-            grouped[f"{login} (CONFIG GET masterauth)", f"{reason}; {state}"].append((node, primary))
-    for (login_words, reason), pairs in grouped.items():
-        nodes = [node for node, _ in pairs]
-        yield Issue(
-            listed(nodes),
-            f"{login_words}; its primary {listed(primary for _, primary in pairs)}: {reason}",
-            _login_fix(checkup, nodes, reason),
-            about=tuple(nodes),
-        )
-    changed = [issue for node, view in checkup.primaries for issue in _changed_password(checkup, node, view)]
-    yield from changed
-    yield from _sentinel_auth_issues(checkup, [node for issue in changed for node in issue.about])
-
-
-def _changed_password(checkup: Checkup, primary: Node, view: NodeView) -> Iterator[Issue]:
-    """Reports a primary that has lost its replicas, if they refuse the password that it accepts."""
-    login, password = login_of(primary), primary.setting("requirepass")
-    if checkup.spec or view.replicas or not password or login is None or user_of(checkup, primary):
-        return
-    watching = [(s, e) for s, v in checkup.sentinels for e in v.monitored if checkup.at(e.address) is primary]
-    if view.cluster:
-        addresses = [n.address for n in view.cluster.nodes if n.primary_id == view.cluster.my_id]
-    elif watching:
-        addresses = [address for _, entry in watching for address in entry.replicas]
-    else:  # a server has a backlog only if it had replicas
-        alone = len(list(checkup.primaries)) == 1 and view.info.get("repl_backlog_active") == "1"
-        addresses = [n.address for n in checkup.nodes if alone and n not in sentinel_nodes(checkup)]
-    replicas = [n for n in checkup.nodes if n.address in addresses and refuses_password(checkup, n)]
-    if not replicas or login.user not in ("", "default"):
-        return
-    new = '"$REDISCLI_AUTH"'
-    old = (
-        Command(f"OLD=$({cli(checkup, primary, 'CONFIG', 'GET', 'masterauth')} | tail -1)")
-        if login.password not in ("", password)
-        else "first put the old password into the shell variable OLD"
-    )
-    fix = ["give the replicas the new password too. Applications that read there then need it:", old]
-    for node in replicas:
-        # the shell expands the argument before it sets the variable
-        fix += [
-            Command(f"REDISCLI_AUTH=$OLD {cli(checkup, node, 'CONFIG', 'SET', name)} {new}")
-            for name in ("masterauth", "requirepass")
-        ]
-        fix.append(cli(checkup, node, "CONFIG", "REWRITE"))
-    fix += [
-        Command(f"{cli(checkup, primary, 'CONFIG', 'SET', 'masterauth')} {new}"),
-        *save_role(checkup, primary),
-    ]
-    for name, sentinels in by_key((entry.name, sentinel) for sentinel, entry in watching).items():
-        fix += sentinel_password_fix(checkup, sentinels, name, primary)
-    yield Issue(
-        primary.name,
-        f"its password was changed on one side: it has no connected replica (INFO replication), and "
-        f"{listed(replicas)} refused the password that it accepts (WRONGPASS)",
-        tuple(fix),
-        about=(primary, *replicas),
-    )
-
-
-def _sentinel_auth_issues(checkup: Checkup, explained: list[Node | Address | str]) -> Iterator[Issue]:
-    grouped = by_key(
-        (e.name, (sentinel, other, ms // 1000))
-        for sentinel, e, other, ms in refused_sentinels(checkup)
-        if other not in explained
-    )
-    for name, refusals in grouped.items():
-        by_name = {sentinel.name: sentinel for sentinel, _, _ in refusals}
-        yield Issue(
-            listed(by_name),
-            f"these Sentinels cannot log in to {listed(other for _, other, _ in refusals)}: no valid reply for "
-            f"{max(seconds for _, _, seconds in refusals)} s (last-ok-ping-reply of SENTINEL MASTER {name})",
-            f"{refusals[0][1]} refuses the password of this check too. Repeat the check with its new password"
-            if refuses_password(checkup, refusals[0][1])
-            else sentinel_password_fix(checkup, by_name.values(), name, refusals[0][1]),
-            about=tuple(by_name.values()),
-            why="Sentinels that cannot log in regard healthy servers as down. They start needless failovers, or their votes "
-            "are missing when a failover is needed.",
-        )
+from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.sentinelfixes import sentinel_set
+from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_groups
+from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.finding import Command, by_key, listed
 
 
 @rule("failover-blocked", "error", needs=("acl",))
@@ -441,31 +186,134 @@ def no_eligible_replica(checkup: Checkup) -> Iterator[Issue]:
         )
 
 
-@rule("replication-not-persisted", "error", needs=("process",))
-def replication_not_persisted(checkup: Checkup) -> Iterator[Issue]:
-    grouped: dict[str, list[Node]] = defaultdict(list)
-    for node, view in checkup.replicas:
-        process = node.process
-        if view.cluster or view.primary is None or process is None or process.settings is None:
-            continue
-        if process.options & {"replicaof", "slaveof"}:  # set on the command line at every start
-            continue
-        written = (*process.settings.get("slaveof", ()), *process.settings.get("replicaof", ()))
-        running = f"{view.primary.host} {view.primary.port}"
-        if written and " ".join(written[-1].split()) == running:
-            continue
-        if written:
-            grouped[f"its file says replicaof {written[-1]}, but it follows {view.primary}"].append(node)
-        elif process.config_file:
-            grouped["its file has no replicaof"].append(node)
-        elif not process.supervisor:  # a supervisor may start it with --replicaof
-            grouped["it was started without a file"].append(node)
-    for evidence, nodes in grouped.items():
-        files = listed(n.process.config_file for n in nodes if n.process and n.process.config_file)
+#: Milliseconds without an answer; a Sentinel pings every second.
+_SILENT_MS = 1000
+
+
+def isolated_sentinels(checkup: Checkup) -> Iterator[Issue]:
+    """Reports Sentinels that cannot reach a primary that this check can reach."""
+    grouped: dict[tuple[str, str], list[Node]] = defaultdict(list)
+    by_name = {node.name: node for node, _ in checkup.servers}
+    for sentinel, view in checkup.sentinels:
+        for entry in view.monitored:
+            other, silent = checkup.at(entry.address), number(entry.settings.get("last-ping-reply"))
+            if "s_down" in entry.flags and other and other.live_view and silent > _SILENT_MS:
+                grouped[entry.name, other.name].append(sentinel)
+    for (name, primary), sentinels in grouped.items():
+        other = by_name[primary]
+        visit = checkup.visit(other)
+        fix = f"allow the hosts of these Sentinels to connect to {other.address} (firewall, bind)"
+        if visit and visit.tls and not all((v := checkup.visit(s)) and v.tls for s in sentinels):
+            fix = (
+                "the primary accepts only TLS. Add two lines to the Sentinels' files, and restart them: "
+                "tls-replication yes; "
+                "tls-ca-cert-file with the CA of the servers"
+            )
         yield Issue(
-            listed(nodes),
-            f"{evidence} ({files or 'INFO server: config_file'}), role slave (INFO replication)",
-            tuple(cli(checkup, node, "CONFIG", "REWRITE") for node in nodes)
-            if files
-            else "start the server with its own writable configuration file, then run REPLICAOF and CONFIG REWRITE",
+            name,
+            f"{listed(sentinels)} regard the primary {other} as down (SENTINEL MASTER {name}), but it answers here",
+            fix,
+            about=(other, *sentinels),
+            why="Sentinels that cannot reach a healthy primary start needless failovers, or their votes are missing when a "
+            "failover is needed.",
         )
+
+
+def rename_fix(checkup: Checkup, nodes: list[Node], missing: Sequence[str]) -> Fix:
+    """Returns the fix: give the Sentinels the new names from the servers' files, or else restore the commands."""
+    names = new_names(nodes)
+    if names.keys() >= set(missing):
+        return tuple(
+            cli(checkup, sentinel, "SENTINEL", "SET", entry.name, "rename-command", name.upper(), names[name])
+            for sentinel, view in checkup.sentinels
+            for entry in view.monitored
+            for name in missing
+        )
+    files = [n.live_view.info.get("config_file") or "its configuration file" for n in nodes if n.live_view]
+    return (
+        f"remove the lines rename-command {listed(n.upper() for n in missing)} from {listed(files)}, and "
+        f"{RESTART_ORDER}. To deny these commands to the application, remove them from its user: redkeep explain "
+        "dangerous-commands"
+    )
+
+
+_SUGGESTED_MS = 5_000
+
+
+@rule("failover-slow", "warning", needs=("config", "cluster", "sentinel"))
+def failover_slow(checkup: Checkup) -> Iterator[Issue]:
+    yield from _timeout_issues(checkup, lambda ms, cluster: ms > SLOW_MS)
+
+
+@rule("failover-hair-trigger", "warning", needs=("config", "cluster", "sentinel", "latency"))
+def failover_hair_trigger(checkup: Checkup) -> Iterator[Issue]:
+    yield from _timeout_issues(
+        checkup, lambda ms, cluster: ms < (CLUSTER_MIN_MS if cluster else SENTINEL_MIN_MS)
+    )
+    yield from _stalled(checkup)
+
+
+def _timeout_issues(checkup: Checkup, wrong: Callable[[int, bool], bool]) -> Iterator[Issue]:
+    """Reports Cluster nodes and Sentinels whose failure detection time matches ``wrong``."""
+    nodes = by_key(
+        (number(node.setting("cluster-node-timeout")), node) for node, v in checkup.servers if v.cluster
+    )
+    for ms, members in nodes.items():
+        if ms and wrong(ms, True):
+            yield Issue(
+                listed(members),
+                f"cluster-node-timeout {ms} (CONFIG GET)",
+                set_on_each(checkup, members, "cluster-node-timeout", str(_SUGGESTED_MS)),
+            )
+    for group in sentinel_groups(checkup):
+        watching = by_key(
+            (number(e.settings.get("down-after-milliseconds")), node) for node, e in group.entries
+        )
+        for ms, members in watching.items():
+            if ms and wrong(ms, False):
+                options = (
+                    "down-after-milliseconds",
+                    str(_SUGGESTED_MS),
+                    "failover-timeout",
+                    str(3 * _SUGGESTED_MS),
+                )
+                yield Issue(
+                    group.name,
+                    f"down-after-milliseconds {ms} at {listed(members)} (SENTINEL MASTER)",
+                    sentinel_set(checkup, members, group.name, *options),
+                )
+
+
+def _stalled(checkup: Checkup) -> Iterator[Issue]:
+    """Reports servers that were blocked for longer than the failure detection time."""
+    watched = {
+        e.address: (g.name, number(e.settings.get("down-after-milliseconds")), [n for n, _ in g.entries])
+        for g in sentinel_groups(checkup)
+        for _, e in g.entries
+    }
+    by_primary = {n.name: w for address, w in watched.items() if (n := checkup.at(address))}
+    for node, view in checkup.servers:
+        # (milliseconds, source)
+        stalls = [(number(view.info.get("latest_fork_usec")) // 1000, "latest_fork_usec of INFO stats")]
+        stalls += [(ms, f"{event} in LATENCY LATEST") for event, ms in node.details.stalls.items()]
+        longest, source = max(stalls)
+        timeout = number(node.setting("cluster-node-timeout"))
+        wanted = str(max(_SUGGESTED_MS, 3 * longest))
+        if view.cluster and timeout and longest > timeout:
+            yield Issue(
+                node.name,
+                f"it was blocked for {longest} ms ({source}), and cluster-node-timeout is {timeout} (CONFIG GET)",
+                set_on_each(
+                    checkup, [n for n, v in checkup.servers if v.cluster], "cluster-node-timeout", wanted
+                ),
+            )
+        primary = checkup.primary_of(node) or node
+        if not view.cluster and primary.name in by_primary:
+            name, down_after, sentinels = by_primary[primary.name]
+            if 0 < down_after < longest:
+                yield Issue(
+                    node.name,
+                    f"it was blocked for {longest} ms ({source}), and down-after-milliseconds is {down_after} "
+                    f"(SENTINEL MASTER {name})",
+                    sentinel_set(checkup, sentinels, name, "down-after-milliseconds", wanted),
+                )

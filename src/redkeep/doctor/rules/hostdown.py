@@ -1,55 +1,50 @@
-"""Hosts and servers that do not answer: whether applications can write, what happens next, and what to do."""
+"""The rule on hosts and servers that do not answer: whether writes work, what happens next, and what to do."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
 
-from redkeep.doctor.rules.cluster import (
+from redkeep.doctor.rulehelpers.clusterfixes import (
     cover_fix,
     newest_replica,
     orphaned_replicas,
     owners_down_fix,
 )
-from redkeep.doctor.rules.clusterviews import Cluster, clusters, slots_text
-from redkeep.doctor.rules.dataloss import newest_copy, reset_risk
-from redkeep.doctor.rules.fixes import (
-    by_key,
+from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, slots_text
+from redkeep.doctor.rulehelpers.commands import (
     cli,
     explain_command,
     fewer_replicas_fix,
-    how_to_start,
     lacks_replicas,
     on_host,
-    overwrite_warning,
-    promote_or_start,
     required_replicas,
-    reset_fix,
-    sentinel_nodes,
-    start_advice,
-    start_risks_data,
 )
-from redkeep.doctor.rules.promotion import (
+from redkeep.doctor.rulehelpers.dataloss import newest_copy, reset_risk
+from redkeep.doctor.rulehelpers.downnodes import DownShard, down_nodes, down_shard
+from redkeep.doctor.rulehelpers.promotion import (
     demote_advice,
     in_tilt,
     obstacle,
     promote_by_hand,
     renamed_sentinel_command,
-    sentinel_failover,
     why_ineligible,
 )
-from redkeep.doctor.rules.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.sentinelfixes import reset_fix, sentinel_failover
+from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
+from redkeep.doctor.rulehelpers.startadvice import (
+    how_to_start,
+    overwrite_warning,
+    promote_or_start,
+    start_advice,
+)
 from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.finding import Command, listed
+from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.sizes import duration
-from redkeep.model.topology import Address, NodeView, SentinelEntry, Unreachable
-from redkeep.model.values import Value
-from redkeep.planning.analysis.startfailures import restart, start_failure
+from redkeep.model.topology import Address, SentinelEntry
 from redkeep.planning.analysis.trust import is_loopback
 from redkeep.planning.quorum import votes
-
-#: Older replies do not prove that a node is up: Sentinels ping every second, primaries every ten seconds.
-_RECENT_MS, _RECENT_S = 3000, 10
 
 
 @rule("host-down", "error")
@@ -66,28 +61,9 @@ def host_down(checkup: Checkup) -> Iterator[Issue]:
         visit = checkup.visit(nodes[0])
         off = visit is None or visit.outcome in ("timeout", "unreachable")
         off = off and not any(n.host == host and n.live_view for n in checkup.nodes)
-        yield _down_issue(
+        yield down_issue(
             checkup, host if off else listed(nodes), f"Host {host}" if off else nodes[0].name, nodes
         )
-
-
-def down_nodes(checkup: Checkup) -> dict[str, list[Node]]:
-    """Returns host -> its nodes that are down, primaries first."""
-    by_host = by_key(
-        (node.host, node) for node in checkup.nodes if checkup.answering and _is_down(checkup, node)
-    )
-    for nodes in by_host.values():
-        nodes.sort(key=lambda n: _down_shard(checkup, n) is None)
-    return dict(sorted(by_host.items(), key=lambda item: _down_shard(checkup, item[1][0]) is None))
-
-
-def down_replicas(checkup: Checkup, primary: NodeView) -> list[Node]:
-    """Returns the servers that are down and would follow this primary, including a former primary."""
-    nodes = [n for same_host in checkup.cached(down_nodes).values() for n in same_host]
-    if cluster := primary.cluster:
-        others = {n.address for n in cluster.nodes if n.primary_id not in ("", cluster.my_id)}
-        nodes = [n for n in nodes if n.address not in others]
-    return [n for n in nodes if n not in sentinel_nodes(checkup) and _down_shard(checkup, n) is None]
 
 
 def _loopback_only(checkup: Checkup, node: Node) -> str:
@@ -124,78 +100,7 @@ def _bind_issue(checkup: Checkup, node: Node, bound: str) -> Issue:
     )
 
 
-def _is_down(checkup: Checkup, node: Node) -> bool:
-    """Whether the node answers neither this check nor any other node."""
-    if not isinstance(node.view, Unreachable) or node.view.client_counts:
-        return False
-    visit, host = checkup.visit(node), checkup.hosts.get(node.host)
-    if visit is None or visit.outcome == "untried":
-        silent = node.view.refused or (host is not None and host.live_facts is None)
-    else:
-        if visit.silent:
-            return True  # it hangs; the other nodes notice that later
-        silent = not visit.connects
-    return silent and not _peers_reach(checkup, node)
-
-
-def _peers_reach(checkup: Checkup, node: Node) -> bool:
-    if any(not v.link_up and not v.syncing and checkup.primary_of(n) is node for n, v in checkup.replicas):
-        return False
-    for _, view in checkup.answering:
-        heard_s = number(view.info.get("master_last_io_seconds_ago"), _RECENT_S)
-        if view.primary and view.link_up and heard_s < _RECENT_S and checkup.at(view.primary) is node:
-            return True
-        if any(r.address == node.address and r.state == "online" and r.lag <= 2 for r in view.replicas):
-            return True
-        for entry in view.monitored:
-            lines = [(entry.address, entry.flags, entry.settings)]
-            lines += [
-                (w.address, w.flags, w.fields) for w in (*entry.replica_details, *entry.sentinel_details)
-            ]
-            for address, flags, fields in lines:
-                answered = number(fields.get("last-ok-ping-reply"), _RECENT_MS)
-                if (
-                    address == node.address
-                    and not flags & {"s_down", "disconnected"}
-                    and answered < _RECENT_MS
-                ):
-                    return True
-        for line in view.cluster.nodes if view.cluster else ():
-            if line.address == node.address and line.link_up and not line.flags & {"fail", "fail?", "myself"}:
-                return True
-    return False
-
-
-class _DownShard(Value):
-    """The replicas and Sentinels of a primary that does not answer. ``cluster`` and ``node_id``: in a Cluster."""
-
-    replicas: tuple[tuple[Node, NodeView], ...] = ()
-    watching: tuple[tuple[Node, SentinelEntry], ...] = ()
-    cluster: Cluster | None = None
-    node_id: str = ""
-
-
-def _down_shard(checkup: Checkup, node: Node) -> _DownShard | None:
-    """Returns the shard that has lost this primary, or ``None`` if other nodes do not list it as a primary."""
-    for cluster in clusters(checkup):
-        for node_id, lines in cluster.lines.items():
-            matching = [line for _, line in lines if line.address == node.address]
-            if matching and node_id not in cluster.ids:
-                if not any(line.is_primary and line.slots for line in matching):
-                    return None
-                replicas = [
-                    (n, n.live_view) for n, v in cluster.members if v.me.primary_id == node_id and n.live_view
-                ]
-                return _DownShard(tuple(replicas), cluster=cluster, node_id=node_id)
-    watching = [(s, e) for s, v in checkup.sentinels for e in v.monitored if checkup.at(e.address) is node]
-    orphans = [(n, v) for n, v in checkup.replicas if checkup.primary_of(n) is node]
-    in_info = any(checkup.at(a) is node for _, v in checkup.sentinels for a in v.monitored_addresses.values())
-    if not watching and not in_info and (not orphans or checkup.sentinels):
-        return None  # the Sentinels have promoted another one
-    return _DownShard(tuple(orphans), tuple(watching))
-
-
-def _down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> Issue:
+def down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> Issue:
     addresses, visit = [n.address for n in nodes], checkup.visit(nodes[0])
     reason = (visit.detail or visit.outcome) if visit else getattr(nodes[0].view, "reason", "")
     reason = (
@@ -204,7 +109,7 @@ def _down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) ->
         else reason.replace("no answer in time", "timeout")
     )
     rest = f" Also down: {listed(nodes[1:])}." if nodes[1:] and subject != nodes[0].host else ""
-    shard = _down_shard(checkup, nodes[0])
+    shard = down_shard(checkup, nodes[0])
     if shard is None:
         writes = f" Writes: {_writes(checkup, addresses)}." if checkup.primaries else ""
         for cluster in () if checkup.spec else clusters(checkup):
@@ -298,7 +203,7 @@ def _missing_votes(checkup: Checkup, entries: list[SentinelEntry]) -> str:
 _NO_COPY = "No replica that answers has a copy of the data. Writes stay stopped until the server is back."
 
 
-def _sentinel_outage(checkup: Checkup, shard: _DownShard, addresses: list[Address]) -> tuple[str, Fix]:
+def _sentinel_outage(checkup: Checkup, shard: DownShard, addresses: list[Address]) -> tuple[str, Fix]:
     fix = partial(promote_or_start, checkup, addresses)
     if not shard.watching:
         if renamed := renamed_sentinel_command(checkup):
@@ -371,7 +276,7 @@ def _sentinel_outage(checkup: Checkup, shard: _DownShard, addresses: list[Addres
     )
 
 
-def _standalone_outage(checkup: Checkup, shard: _DownShard, addresses: list[Address]) -> tuple[str, Fix]:
+def _standalone_outage(checkup: Checkup, shard: DownShard, addresses: list[Address]) -> tuple[str, Fix]:
     """Returns the explanation and fix without Sentinels: promote the most up-to-date replica, and repoint the others."""
     replicas = [node for node, _ in shard.replicas]
     newest = newest_copy(replicas)
@@ -404,7 +309,7 @@ def _standalone_outage(checkup: Checkup, shard: _DownShard, addresses: list[Addr
 def _writes(checkup: Checkup, addresses: list[Address]) -> str:
     """Returns the state of writes in the whole deployment of these nodes."""
     down = [node for nodes in checkup.cached(down_nodes).values() for node in nodes]
-    owners = {shard.node_id for node in down if (shard := _down_shard(checkup, node))}
+    owners = {shard.node_id for node in down if (shard := down_shard(checkup, node))}
     for cluster in clusters(checkup):
         if any(line.address in addresses for lines in cluster.entries.values() for line, _ in lines):
             states = [v.state_ok for _, v in cluster.members if v.me.slots]
@@ -418,7 +323,7 @@ def _writes(checkup: Checkup, addresses: list[Address]) -> str:
 
 
 def _cluster_outage(checkup: Checkup, cluster: Cluster, nodes: list[Node]) -> tuple[str, Fix]:
-    owners = [shard.node_id for node in nodes if (shard := _down_shard(checkup, node))]
+    owners = [shard.node_id for node in nodes if (shard := down_shard(checkup, node))]
     fix = owners_down_fix(checkup, cluster, owners, [node.address for node in nodes])
     if not cluster.has_majority:
         return (
@@ -445,74 +350,3 @@ def _cluster_outage(checkup: Checkup, cluster: Cluster, nodes: list[Node]) -> tu
         f"The Cluster promotes the replica when the primary is down for {timeout}. Applications follow automatically.",
         (f"wait {timeout} and check again. If writes are still stopped then, {fix[0]}", *fix[1:]),
     )
-
-
-@rule("start-failed", "error", needs=("host",))
-def start_failed(checkup: Checkup) -> Iterator[Issue]:
-    for node in checkup.nodes:
-        if node.live_view or node.log is None or not node.log.unit:
-            continue
-        failure, state = start_failure(node.log), node.log.properties
-        commands = [c for c in failure.commands if checkup.spec is None or c != restart(node.log)]
-        lines = [on_host(checkup, node, line) for line in commands]
-        if checkup.spec:  # apply also rewrites the unit file
-            lines = [*([] if state.get("LoadState") == "masked" else lines), Command("redkeep apply")]
-        fix: Fix = (failure.advice, *lines)
-        if start_risks_data(checkup, [node.address]):
-            first = _down_issue(checkup, node.name, node.name, [node]).fix
-            # as text, so that pasting the commands does not start the server too early
-            later = f"after that, {failure.advice} {'; '.join(lines)}"
-            fix = (first, later) if isinstance(first, str) else (*first, later)
-        unit = f"container {node.log.unit}" if node.log.container else node.log.unit
-        yield Issue(
-            node.name,
-            f"{unit} is {state.get('ActiveState', 'not active')} ({state.get('SubState', '?')}): {failure.log_line}",
-            fix,
-        )
-
-
-#: Maximum number of reasons in one finding.
-_MAX_REASONS = 3
-
-
-@rule("deployment-degraded", "error")
-def deployment_degraded(checkup: Checkup) -> Iterator[Issue]:
-    if migration := checkup.migration:
-        yield Issue(
-            "migration",
-            migration.text,
-            ("this continues it:", Command(migration.next)),
-            severity="info" if migration.healthy else None,
-            why="Roles and failover are checked again after the migration.",
-        )
-    if checkup.steps:
-        silent = any(node.live_view is None for node in checkup.nodes)
-        broken = silent or not checkup.primaries or not all(view.link_up for _, view in checkup.replicas)
-        nodes = list(dict.fromkeys(s.node or s.host or "deployment" for s in checkup.steps))
-        reasons = [f"{s.node or s.host}: {s.why}" if s.node or s.host else s.why for s in checkup.steps]
-        yield Issue(
-            listed(nodes),
-            listed(reasons, _MAX_REASONS, "; "),
-            ("this repairs it:", Command("redkeep apply")),
-            severity=None if broken else "warning",
-            about=tuple(nodes),
-            why="The deployment does not match its file.",
-        )
-    for name, addresses in checkup.returned_hosts.items():
-        yield Issue(
-            name,
-            "the host is no longer in the deployment file, but its old servers still run",
-            ("this stops them, and keeps their data:", Command("redkeep apply")),
-            about=(name, *addresses),
-            why="Applications with old addresses may write there, and its Sentinel may vote.",
-        )
-    down = {node.host for nodes in checkup.cached(down_nodes).values() for node in nodes}
-    for host in checkup.skipped_hosts:
-        if host.purpose == "host" and host.name not in down:
-            yield Issue(
-                host.name,
-                host.reason,
-                host.next,
-                why="Redkeep cannot log in to this host. Its servers keep running, but Redkeep cannot change "
-                "or repair them.",
-            )

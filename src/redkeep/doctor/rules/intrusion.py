@@ -1,12 +1,12 @@
-"""Traces of a break-in: what automated attacks leave behind in a server's data and settings."""
+"""The rule on signs of an intrusion: what automated attacks leave in the data and settings of a server."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
 
-from redkeep.doctor.rules.fixes import cli
-from redkeep.doctor.rules.registry import Issue, rule
+from redkeep.doctor.rulehelpers.commands import cli
+from redkeep.doctor.rulehelpers.registry import Issue, rule
 from redkeep.model.checkup import BREAKS_OFF, NOT_THIS_PROTOCOL, Checkup, Node
 from redkeep.model.finding import listed
 from redkeep.model.topology import Address, NodeView

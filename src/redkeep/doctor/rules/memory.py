@@ -1,12 +1,12 @@
-"""Memory: limits that are reached, missing or too large for the host, and evicted keys of job queues."""
+"""Rules on memory: limits that are reached, missing or too large for the host, and evicted keys of job queues."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from redkeep.doctor.rules.fixes import cli, set_on_each
-from redkeep.doctor.rules.machines import machines
-from redkeep.doctor.rules.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.commands import cli, set_on_each
+from redkeep.doctor.rulehelpers.machines import machines
+from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import duration, human

@@ -1,14 +1,13 @@
-"""``not-checked``: what could not be examined, and the rules that depend on it."""
+"""Reports what could not be examined, and the rules that were skipped because of that."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
-from redkeep.doctor.rules.fixes import by_key
-from redkeep.doctor.rules.registry import Need, Rule
+from redkeep.doctor.rulehelpers.registry import Need, Rule
 from redkeep.model.checkup import Checkup, Node
-from redkeep.model.finding import Finding, listed
+from redkeep.model.finding import Finding, by_key, listed
 from redkeep.model.topology import Unreachable
 
 NOT_CHECKED = "not-checked"

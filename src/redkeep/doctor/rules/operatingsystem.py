@@ -1,32 +1,17 @@
-"""Hosts: kernel settings, memory, disks and clocks; whether servers are restarted; and their versions."""
+"""Rules on the operating system of a host: kernel settings, swap, the limit of open files, and the clock."""
 
 from __future__ import annotations
 
-import shlex
 from collections import defaultdict
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
-from redkeep.doctor.rules.fixes import RESTART_ORDER, by_key
-from redkeep.doctor.rules.machines import Machine, as_root, machines
-from redkeep.doctor.rules.registry import Issue, rule
-from redkeep.model.checkup import number
+from redkeep.doctor.rulehelpers.commands import RESTART_ORDER
+from redkeep.doctor.rulehelpers.machines import Machine, as_root, machines
+from redkeep.doctor.rulehelpers.registry import Issue, rule
+from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import human
-from redkeep.planning.analysis.lifecycle import (
-    VULNERABILITIES,
-    Vulnerability,
-    end_of_distribution,
-    end_of_fixes,
-    is_distro_package,
-)
-from redkeep.planning.placing.preflight import LEAST_DISK, clock_skew
-
-if TYPE_CHECKING:
-    from redkeep.model.checkup import Checkup, Node
-    from redkeep.model.engine import Engine
-    from redkeep.model.process import Disk, Package
-    from redkeep.model.topology import NodeView
+from redkeep.planning.placing.preflight import clock_skew
 
 #: Minimum swap use of a server to report. Less is only pages that it never uses again.
 _MIN_SWAP_BYTES = 4 * 1024**2
@@ -164,165 +149,4 @@ def clocks(checkup: Checkup) -> Iterator[Issue]:
             skew.fast,
             f"{skew} (date on both)",
             (f"on {skew.fast} and {skew.slow}, use chrony or run:", Command("timedatectl set-ntp true")),
-        )
-
-
-@rule("disk-low", "warning", needs=("process",))
-def disk_low(checkup: Checkup) -> Iterator[Issue]:
-    for machine in machines(checkup):
-        disks: dict[str, list[tuple[Node, NodeView, Disk]]] = defaultdict(list)
-        for node in machine.servers:
-            disk = node.process.disk if node.process else None
-            if (
-                node.live_view
-                and disk
-                and (bool(node.setting("save")) or node.setting("appendonly") == "yes")
-            ):
-                disks[disk.id].append((node, node.live_view, disk))
-        for users in disks.values():
-            needed = sum(view.memory for _, view, _ in users) + LEAST_DISK
-            disk = users[0][2]
-            if disk.free < needed:
-                yield Issue(
-                    machine.name,
-                    f"{human(disk.free)} of {human(disk.size)} are free in {disk.folder}; the next snapshots or "
-                    f"rewrites of {listed(n for n, _, _ in users)} may take {human(needed)}",
-                    (
-                        "use a larger disk, or delete other files (the servers need dump.rdb, appendonlydir and "
-                        "nodes.conf). The largest files:",
-                        Command(f"du -xah {shlex.quote(disk.folder)} | sort -h | tail"),
-                    ),
-                )
-
-
-@rule("not-supervised", "warning", needs=("process", "restart"))
-def not_supervised(checkup: Checkup) -> Iterator[Issue]:
-    groups: dict[tuple[str, str, str], list[Node]] = defaultdict(list)
-    for node, _ in checkup.answering:
-        if node.process is None:
-            continue
-        process, accepted = node.process, ""
-        if not process.supervisor:
-            evidence = "it belongs to no unit, container or supervisor (/proc/PID/cgroup)"
-        elif process.restart == "no":
-            evidence = f"{process.supervisor} has Restart=no (systemctl show)"
-        elif process.starts_at_boot is False:
-            evidence = f"{process.supervisor} is not enabled (systemctl is-enabled)"
-        elif process.supervisor == "bin/supervise":
-            evidence = "bin/supervise restarts it after a crash, but nothing starts it after a reboot"
-            host = checkup.hosts.get(node.host)
-            no_systemd = host and host.live_facts and not host.live_facts.systemd
-            accepted = "the host has no usable systemd" if no_systemd else ""
-        else:
-            continue
-        gap = "with RestartSec= longer than a failover, so that an old primary does not return too early"
-        fix = f"create a systemd unit: Restart=always, {gap}. Then run: systemctl enable --now UNIT"
-        if checkup.spec:
-            fix = Command("redkeep apply")
-        elif (unit := process.supervisor).endswith(".service"):
-            fix = f"systemctl edit {unit}: [Service] Restart=always, {gap}. Then run: systemctl enable {unit}"
-        groups[evidence, accepted, fix].append(node)
-    for (evidence, accepted, fix), nodes in groups.items():
-        yield Issue(
-            listed(nodes),
-            evidence,
-            "run redkeep apply on a host with systemd" if accepted else fix,
-            accepted=accepted,
-        )
-
-
-@rule("version-end-of-life", "warning")
-def version_end_of_life(checkup: Checkup) -> Iterator[Issue]:
-    groups: dict[tuple[str, str, str], list[Node]] = defaultdict(list)
-    for node, view in checkup.answering:
-        problems = _problems(checkup, node, view)
-        if problems:
-            package = node.process.package if node.process else None
-            accepted = ""
-            if package and is_distro_package(package):
-                problems, accepted = _after_patches(checkup, node, package, problems)
-            evidence = f"{view.engine} (INFO server): {'; '.join(problems)}"
-            groups[evidence, accepted, _upgrade_fix(view.engine, package)].append(node)
-    for (evidence, accepted, fix), nodes in groups.items():
-        yield Issue(listed(nodes), evidence, fix, accepted=accepted)
-
-
-def _problems(checkup: Checkup, node: Node, view: NodeView) -> dict[str, Vulnerability | None]:
-    """Returns the version's problems: description -> security flaw (``None`` for end of life)."""
-    problems: dict[str, Vulnerability | None] = {}
-    ended = end_of_fixes(view.engine)
-    if ended and ended <= checkup.time.date():
-        problems[f"no security fixes since {ended}"] = None
-    visit = checkup.visit(node)
-    has_tls = (node.setting("tls-port") or "0") != "0" or (visit is not None and visit.tls)
-    for flaw in VULNERABILITIES:
-        fix = flaw.fix(view.engine)
-        if fix is not None and (has_tls or not flaw.tls):
-            fixed = f"fixed in {fix}" if fix else "fixed in newer release series only"
-            problems[f"{flaw.id}, {flaw.what}, is {fixed}"] = flaw
-    return problems
-
-
-def _after_patches(
-    checkup: Checkup, node: Node, package: Package, problems: dict[str, Vulnerability | None]
-) -> tuple[dict[str, Vulnerability | None], str]:
-    """Adjusts the problems for a distribution's patches. Returns them with the reason to accept them, if any."""
-    host = checkup.hosts.get(node.host)
-    facts = host.live_facts if host else None
-    ended = end_of_distribution(facts.system, facts.system_version) if facts else None
-    if facts and ended and ended <= checkup.time.date():
-        distribution = f"{facts.system} {facts.system_version} ended on {ended}"
-        return {**problems, f"the distribution is no longer supported: {distribution}": None}, ""
-    if package.fixes is None:
-        return (
-            problems,
-            f"{package.name} {package.version} comes from the distribution, which backports security fixes",
-        )
-    open_flaws = {p: f for p, f in problems.items() if f and f.id not in package.fixes}
-    if open_flaws:
-        return {
-            f"{p}, but is not in the changelog of {package.name} {package.version}": f
-            for p, f in open_flaws.items()
-        }, ""
-    named = [f.id for f in problems.values() if f]
-    proof = f", and its changelog names {listed(named)}" if named else ""
-    return (
-        problems,
-        f"{package.name} {package.version} comes from the distribution, which provides fixes{proof}",
-    )
-
-
-def _upgrade_fix(engine: Engine, package: Package | None) -> str:
-    order = "replicas first, then a switchover, the old primary last. Take a snapshot before you start"
-    if package and is_distro_package(package):
-        return (
-            f"apt-get install --only-upgrade {package.name} (or dnf update) restarts the server at once. Take a snapshot, "
-            "upgrade the replicas' hosts, do a switchover, then upgrade the old primary's host"
-        )
-    newer = (
-        "a maintained release series of Valkey or Redis"
-        if engine.flavor == "redis"
-        else "the latest release of a maintained series"
-    )
-    meanwhile = (
-        "for users that need no scripts: ACL SETUSER NAME -@scripting"
-        if engine.version.major >= 6
-        else "if you need no scripts, disable EVAL and EVALSHA with rename-command"
-    )
-    return f"upgrade to {newer}: {order}. Until then, {meanwhile}"
-
-
-@rule("versions-mixed", "info")
-def versions_mixed(checkup: Checkup) -> Iterator[Issue]:
-    groups = by_key(
-        (str(view.engine), node.name) for node, view in checkup.answering if view.role != "sentinel"
-    )
-    if len(groups) > 1:
-        yield Issue(
-            "deployment",
-            "; ".join(f"{engine} on {listed(names)}" for engine, names in sorted(groups.items()))
-            + " (INFO server)",
-            "write engine: {source: bundled} into the deployment file, then: redkeep apply"
-            if checkup.spec
-            else "finish the upgrade: replicas first, then a switchover, the old primary last",
         )

@@ -1,4 +1,4 @@
-"""Servers that cannot save their data: the reason from their log, and what to do."""
+"""The rule on servers that cannot save their data. The fix depends on the reason in their log."""
 
 from __future__ import annotations
 
@@ -6,41 +6,16 @@ import re
 import shlex
 from collections.abc import Iterator
 
-from redkeep.doctor.rules.fixes import cli, on_host, set_and_save
+from redkeep.doctor.rulehelpers.commands import cli, on_host
+from redkeep.doctor.rulehelpers.promotion import replace_primary
+from redkeep.doctor.rulehelpers.registry import Issue, rule
 from redkeep.doctor.rules.intrusion import suspicious_file
-from redkeep.doctor.rules.promotion import replace_primary
-from redkeep.doctor.rules.registry import Issue, rule
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command
 from redkeep.model.process import Disk
 from redkeep.model.sizes import duration, human
 from redkeep.model.topology import NodeView
 from redkeep.planning.analysis.startfailures import DEFAULT_DATA_DIR, allow_write_command, is_dedicated_folder
-
-#: Delayed fsyncs are reported from this count on, and only at a rate of at least one per hour.
-_MIN_DELAYED, _HOUR = 3, 3600
-
-
-@rule("disk-slow", "warning")
-def disk_slow(checkup: Checkup) -> Iterator[Issue]:
-    for node, view in checkup.servers:
-        delayed, uptime = (number(view.info.get(k)) for k in ("aof_delayed_fsync", "uptime_in_seconds"))
-        if node.setting("appendfsync") != "everysec" or delayed < max(_MIN_DELAYED, uptime / _HOUR):
-            continue
-        yield Issue(
-            node.name,
-            f"its disk was too slow {delayed} times in {duration(uptime)}: it waited more than 2 s for an fsync "
-            "(aof_delayed_fsync of INFO persistence)",
-            "use a faster disk. Until then, write appendfsync: no into the deployment file (if the host fails, up to 30 s "
-            "of writes are lost), and run redkeep apply"
-            if checkup.spec
-            else (
-                "use a faster or dedicated disk. Until then, do not wait for fsync (if the host fails, up to 30 s "
-                "of writes are lost):",
-                set_and_save(checkup, node, "appendfsync", "no"),
-            ),
-        )
-
 
 #: A disk with less free space counts as full.
 _MIN_FREE_BYTES = 1024**2

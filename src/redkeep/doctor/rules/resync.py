@@ -1,19 +1,19 @@
-"""Rules on replicas that lag behind their primary or never finish a full sync."""
+"""Rules on replicas that never finish a full sync."""
 
 from __future__ import annotations
 
-import math
 import re
 from collections.abc import Iterator
 
-from redkeep.doctor.rules.fixes import by_key, cli, set_on_each
-from redkeep.doctor.rules.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.commands import cli, set_on_each
+from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rules.replication import LARGEST_BACKLOG
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.engine import Engine, oldest_that_reads
-from redkeep.model.finding import listed
+from redkeep.model.finding import by_key, listed
 from redkeep.model.sizes import human
-from redkeep.model.topology import NodeView, ReplicaLine
-from redkeep.planning.analysis.replicationrate import BACKLOG_S, MAX_LAG_BYTES, input_rate, write_rate
+from redkeep.model.topology import NodeView
+from redkeep.planning.analysis.replicationrate import BACKLOG_S, input_rate
 
 
 @rule("cannot-load", "error")
@@ -161,106 +161,3 @@ def _larger_buffers(checkup: Checkup, primary: Node, view: NodeView, limit: int)
         more = min(int(rate * BACKLOG_S * 2), LARGEST_BACKLOG) // 1024**2 + 1
         lines += set_on_each(checkup, [primary], "repl-backlog-size", f"{more}mb")
     return "raise the output buffer limit for replicas:", *lines
-
-
-#: The default of min-replicas-max-lag. Replicas report their offset every second.
-_LAG_S = 10
-
-
-#: Replicas report every second: two reports are missing.
-_SILENT_S = 2
-
-
-#: Allowed lag, in seconds of writes at the current rate.
-_IN_FLIGHT_S = 3
-
-
-#: Safety factor for a suggested backlog size.
-_HEADROOM = 2
-
-
-#: Largest backlog to set automatically, in bytes. It needs memory in addition to maxmemory.
-LARGEST_BACKLOG = 256 * 1024**2
-
-
-@rule("replication-lag", "warning")
-def replication_lag(checkup: Checkup) -> Iterator[Issue]:
-    for primary, view in checkup.primaries:
-        allowed = number(primary.setting("min-replicas-max-lag"), _LAG_S) or _LAG_S
-        rate = write_rate(primary, view)
-        for line in view.replicas:
-            if line.state != "online":
-                continue
-            replica = checkup.at(line.address)
-            behind = _lag_bytes(primary, view, line, replica)
-            if line.lag <= allowed and behind <= max(MAX_LAG_BYTES, _IN_FLIGHT_S * rate):
-                continue
-            name = replica.name if replica else str(line.address)
-            # do not suggest min-replicas-to-write: the primary would refuse all writes while the replica lags
-            advice = "find the cause of the lag: the replica's CPU or disk, the network to the primary, or slow commands"
-            fix = (f"{advice}:", cli(checkup, replica, "SLOWLOG", "GET", "10")) if replica else (advice,)
-            yield Issue(
-                name,
-                f"{human(behind)} behind {primary.name}, last report {line.lag} s ago (INFO replication of "
-                f"{primary.name}: offset {line.offset} of {view.offset}, lag {line.lag})",
-                fix,
-            )
-
-
-def _lag_bytes(primary: Node, view: NodeView, line: ReplicaLine, replica: Node | None) -> int:
-    """Returns the lag in bytes: the minimum of the primary's two samples and the replica's own report.
-
-    An unreachable replica counts as lagging only if it has not reported to its primary for two seconds.
-    """
-    behind = [view.offset - line.offset]
-    later = primary.details.second_sample
-    for key, value in later.items():
-        if not (key.startswith("slave") and key[5:].isdecimal()):
-            continue
-        fields = dict(part.split("=", 1) for part in value.split(",") if "=" in part)
-        if (fields.get("ip"), fields.get("port")) == (line.address.host, str(line.address.port)):
-            behind.append(number(later.get("master_repl_offset")) - number(fields.get("offset")))
-    if replica is not None and replica.live_view is not None:
-        behind.append(view.offset - replica.live_view.offset)
-    elif line.lag < _SILENT_S:
-        return 0
-    return max(0, min(behind))
-
-
-@rule("backlog-too-small", "warning")
-def backlog_too_small(checkup: Checkup) -> Iterator[Issue]:
-    for primary, view in checkup.primaries:
-        backlog, rate = number(view.info.get("repl_backlog_size")), write_rate(primary, view)
-        if not (bytes_wanted := wanted_backlog(primary, view)):
-            continue
-        group = [primary, *(node for node, _ in checkup.replicas_of(primary))]
-        nodes = [n for n in group if number(n.setting("repl-backlog-size")) < bytes_wanted]
-        yield Issue(
-            primary.name,
-            f"repl-backlog-size {human(backlog)} holds {backlog / rate:.0f} s: {human(int(rate))} are written each second "
-            f"(INFO replication twice, {primary.details.sample_seconds:.1f} s apart)",
-            _backlog_fix(checkup, nodes, bytes_wanted),
-            safe=True,
-        )
-
-
-def _backlog_fix(checkup: Checkup, nodes: list[Node], wanted: int) -> str | tuple[str, ...]:
-    if checkup.spec is not None:
-        return (
-            f"set repl-backlog-size: {wanted} under settings: in the deployment file, then run redkeep "
-            f"apply, for {listed(nodes)}"
-        )
-    if wanted > LARGEST_BACKLOG:
-        return (
-            f"set repl-backlog-size {wanted} on {listed(nodes)}, if their hosts have {human(wanted)} of spare memory "
-            "per server beyond maxmemory"
-        )
-    return set_on_each(checkup, nodes, "repl-backlog-size", str(wanted))
-
-
-def wanted_backlog(primary: Node, view: NodeView) -> int:
-    """Returns the backlog size to suggest in bytes, or 0 if the current size is enough."""
-    backlog, rate = number(view.info.get("repl_backlog_size")), write_rate(primary, view)
-    if not view.replicas or backlog <= 0 or rate * BACKLOG_S <= backlog:
-        return 0
-    return int(max(1024**2, 2 ** math.ceil(math.log2(rate * BACKLOG_S * _HEADROOM))))

@@ -1,125 +1,28 @@
-"""Failover: how many Sentinels there are, on which hosts, and whether they can agree."""
+"""Rules on the number of Sentinels, and on what they monitor and list. See also ``quorum.py``."""
 
 from __future__ import annotations
 
-import shlex
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator
 
-from redkeep.doctor.rules.dataloss import may_come_back, replicaof_risk, reset_risk
-from redkeep.doctor.rules.fixes import (
-    by_key,
-    cli,
-    explain_command,
-    monitor_fix,
-    on_host,
-    reset_fix,
-    start_advice,
+from redkeep.doctor.rulehelpers.commands import cli, explain_command
+from redkeep.doctor.rulehelpers.dataloss import may_come_back, replicaof_risk, reset_risk
+from redkeep.doctor.rulehelpers.logins import sentinel_setting
+from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.sentinelfixes import monitor_fix, quorum_fix, reset_fix, sentinel_set
+from redkeep.doctor.rulehelpers.sentinelgroups import (
+    SentinelGroup,
+    monitored_primaries,
+    sentinel_groups,
+    stale_entries,
 )
-from redkeep.doctor.rules.logins import sentinel_setting
-from redkeep.doctor.rules.machines import machine, serves_remote
-from redkeep.doctor.rules.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.model.checkup import Checkup, Node
-from redkeep.model.finding import Command, listed
-from redkeep.model.topology import Address, SentinelEntry, SentinelPeer
-from redkeep.model.values import Value
-from redkeep.planning.analysis.trust import is_loopback
-from redkeep.planning.placing.placement import majority
-from redkeep.planning.quorum import HIGHEST_EPOCH, epoch_of, votes
+from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.topology import Address
+from redkeep.planning.quorum import HIGHEST_EPOCH, epoch_of
 
 _MIN_SENTINELS = 3
-
-
-Entry = tuple[Node, SentinelEntry]
-
-
-class SentinelGroup(Value):
-    """The Sentinels that monitor one primary under one name. Another group may use the same name.
-
-    ``voters``: name or address -> host, for every Sentinel that any member lists.
-    """
-
-    name: str
-    entries: tuple[tuple[Node, SentinelEntry], ...]
-    voters: Mapping[str, str]
-
-    @property
-    def down(self) -> list[str]:
-        """Voters that did not answer. A removed Sentinel counts as a voter until the others forget it."""
-        return sorted(self.voters.keys() - {node.name for node, _ in self.entries})
-
-    @property
-    def majority(self) -> int:
-        return majority(len(self.voters))
-
-
-def sentinel_groups(checkup: Checkup) -> list[SentinelGroup]:
-    by_name = by_key(
-        (entry.name, (node, entry)) for node, view in checkup.sentinels for entry in view.monitored
-    )
-    return [
-        SentinelGroup(name, tuple(members), _voters(checkup, members))
-        for name, entries in by_name.items()
-        for members in _split_groups(checkup, entries)
-    ]
-
-
-def monitored_primaries(checkup: Checkup, group: SentinelGroup) -> list[tuple[Node, list[Entry]]]:
-    """Returns each running primary with the Sentinels that monitor it. A healthy group has one."""
-    entries = by_key((str(checkup.at(e.address)), (n, e)) for n, e in group.entries)
-    return [(node, entries[node.name]) for node, _ in checkup.primaries if node.name in entries]
-
-
-def _split_groups(checkup: Checkup, entries: list[Entry]) -> list[list[Entry]]:
-    """Splits entries into groups whose Sentinels list each other or monitor the same servers."""
-    parts: list[tuple[set[str], list[Entry]]] = []
-    for node, entry in entries:
-        # collect the entry's Sentinels and servers, and the primaries of those servers
-        others = [
-            checkup.by_id(w.run_id) or checkup.at(w.address) or w.address for w in entry.sentinel_details
-        ]
-        servers = [checkup.at(a) or a for a in (entry.address, *(w.address for w in entry.replica_details))]
-        primaries = [p for s in servers if isinstance(s, Node) and (p := checkup.primary_of(s))]
-        known, members = {node.name, *map(str, (*others, *servers, *primaries))}, [(node, entry)]
-        for part in [p for p in parts if p[0] & known]:
-            parts.remove(part)
-            known, members = known | part[0], [*part[1], *members]
-        parts.append((known, members))
-    return [members for _, members in parts]
-
-
-def _voters(checkup: Checkup, entries: list[tuple[Node, SentinelEntry]]) -> dict[str, str]:
-    voters = {node.name: machine(checkup, node) for node, _ in entries}
-    for _, entry in entries:
-        for watched in entry.sentinel_details:
-            known = checkup.by_id(watched.run_id) or checkup.at(watched.address)
-            if known is not None:
-                voters[known.name] = machine(checkup, known)
-            else:
-                voters[str(watched.address)] = watched.address.host
-    return voters
-
-
-#: The fix for deployments that Redkeep manages.
-_APPLY_FIX = "this starts Sentinels that are down, and removes those that are gone:", Command("redkeep apply")
-
-
-def quorum_fix(checkup: Checkup, group: SentinelGroup, nodes: list[Node]) -> tuple[str, ...]:
-    """Returns commands that set the quorum to the majority, unless a Sentinel is down and the count is uncertain."""
-    if group.down and checkup.spec is not None:
-        return _APPLY_FIX
-    if group.down:
-        return (
-            f"first start {listed(group.down)}, or remove Sentinels that are gone for good (sentinel-ghost), then "
-            "check again: the majority is counted from all listed Sentinels",
-        )
-    return sentinel_set(checkup, nodes, group.name, "quorum", str(group.majority))
-
-
-def sentinel_set(checkup: Checkup, nodes: list[Node], name: str, *options: str) -> tuple[str, ...]:
-    """Returns SENTINEL SET commands. Each Sentinel saves the change in its own file."""
-    commands = tuple(cli(checkup, node, "SENTINEL", "SET", name, *options) for node in nodes)
-    return ("redkeep apply sets it again; by hand:", *commands) if checkup.spec else commands
 
 
 @rule("sentinels-too-few", "error", needs=("sentinel",))
@@ -145,97 +48,6 @@ def sentinels_too_few(checkup: Checkup) -> Iterator[Issue]:
             if checkup.spec is None
             else "write sentinels: 3 and at least three hosts into the deployment file, then run redkeep apply",
         )
-
-
-@rule("quorum-too-low", "warning", needs=("sentinel",))
-def quorum_too_low(checkup: Checkup) -> Iterator[Issue]:
-    yield from _quorum(checkup, lambda quorum, needed: quorum < needed)
-
-
-@rule("quorum-too-high", "warning", needs=("sentinel",))
-def quorum_too_high(checkup: Checkup) -> Iterator[Issue]:
-    yield from _quorum(checkup, lambda quorum, needed: quorum > needed)
-
-
-def _quorum(checkup: Checkup, wrong: Callable[[int, int], bool]) -> Iterator[Issue]:
-    grouped: dict[tuple[int, int], list[tuple[SentinelGroup, list[Node]]]] = defaultdict(list)
-    for group in sentinel_groups(checkup):
-        if len(monitored_primaries(checkup, group)) > 1:
-            continue  # some of these Sentinels may belong to another deployment
-        for quorum, nodes in by_key((entry.quorum, node) for node, entry in group.entries).items():
-            if wrong(quorum, group.majority):
-                grouped[quorum, len(group.voters)].append((group, nodes))
-    for (quorum, count), members in grouped.items():
-        yield Issue(
-            listed(group.name for group, _ in members),
-            f"quorum {quorum} at {listed(n for _, nodes in members for n in nodes)} (SENTINEL MASTER); there are {count} "
-            f"Sentinels, and a majority is {majority(count)}",
-            tuple(line for group, nodes in members for line in quorum_fix(checkup, group, nodes)),
-        )
-
-
-@rule("quorum-unreachable", "error", needs=("sentinel",))
-def quorum_unreachable(checkup: Checkup) -> Iterator[Issue]:
-    grouped: dict[tuple[str, str], list[Node]] = defaultdict(list)
-    for group in sentinel_groups(checkup):
-        for node, entry in group.entries:
-            up, voters, needed = votes(entry)
-            if up < needed:
-                missing = f"; seen as down: {listed(down)}" if (down := entry.down_sentinels) else ""
-                evidence = f"{up} of {voters} Sentinels are up, quorum {entry.quorum}, majority {majority(voters)}{missing}"
-                grouped[group.name, evidence].append(node)
-    clones = _clones(checkup)
-    if clones:
-        yield Issue(
-            listed(clones),
-            "these Sentinels have the same ID (SENTINEL MYID): their file was copied, including the sentinel myid line",
-            (
-                "give all but one Sentinel a new ID:",
-                *(line for node in clones[1:] for line in _new_id(checkup, node)),
-            ),
-            about=tuple(clones),
-            why="Each Sentinel mistakes the others for itself, so there is never a majority, and no failover can happen.",
-        )
-    for (name, evidence), nodes in grouped.items():
-        if {n.name for n in nodes} <= {n.name for n in clones}:
-            continue
-        yield Issue(
-            name,
-            f"as {listed(nodes)} see it: {evidence} (SENTINEL SENTINELS {name})",
-            _APPLY_FIX
-            if checkup.spec is not None
-            else (
-                "start the missing Sentinels and open their port between their hosts. Replace any that is gone for good, "
-                "using the same sentinel monitor line. Then check whether a failover is possible:",
-                cli(checkup, nodes[0], "SENTINEL", "CKQUORUM", name),
-            ),
-        )
-
-
-def _clones(checkup: Checkup) -> list[Node]:
-    """Returns Sentinels that have the same ID but are different processes."""
-    by_id: dict[str, dict[str, Node]] = defaultdict(dict)
-    for node, view in checkup.sentinels:
-        if node.details.sentinel_id:
-            by_id[node.details.sentinel_id][view.run_id] = node
-    return next((list(nodes.values()) for nodes in by_id.values() if len(nodes) > 1), [])
-
-
-def _new_id(checkup: Checkup, node: Node) -> tuple[str, ...]:
-    """Returns commands that give a Sentinel a new ID. It is stopped first, because it rewrites its file while it
-    runs.
-    """
-    file = shlex.quote((node.live_view.info.get("config_file") if node.live_view else "") or "sentinel.conf")
-    remove = f"sed -i '/^sentinel myid/d' {file}"
-    unit = node.process.supervisor if node.process else ""
-    if unit.endswith(".service"):
-        unit = unit.removesuffix(".service")
-        return (on_host(checkup, node, f"systemctl stop {unit}; {remove}; systemctl start {unit}"),)
-    return (
-        cli(checkup, node, "SHUTDOWN"),
-        on_host(checkup, node, f"sleep 1; {remove}"),
-        f"then start the Sentinel at {node} again",
-    )
 
 
 @rule("sentinel-epoch", "error", needs=("sentinel",))
@@ -446,37 +258,3 @@ def _stale_entry_fix(checkup: Checkup, name: str, kind: str, address: Address, s
             f"do not run SENTINEL RESET yet, because it also removes other entries: {reason}. Fix that first"
         )
     return reset_fix(checkup, name, sentinels)
-
-
-def stale_entries(checkup: Checkup) -> Iterator[tuple[Node, SentinelEntry, str, SentinelPeer, str]]:
-    """Yields (Sentinel, monitored primary, kind, stale entry, reason) for each stale replica or Sentinel entry."""
-    for node, view in checkup.sentinels:
-        for entry in view.monitored:
-            pairs = [("replica", w) for w in entry.replica_details]
-            pairs += [("Sentinel", w) for w in entry.sentinel_details]
-            for kind, watched in pairs:
-                if reason := _why_stale(checkup, entry, kind, watched):
-                    yield node, entry, kind, watched, reason
-
-
-def _why_stale(checkup: Checkup, entry: SentinelEntry, kind: str, watched: SentinelPeer) -> str:
-    """Returns why this entry is stale; empty if it is valid."""
-    if is_loopback(watched.address.host) and serves_remote(checkup):
-        return "a loopback address"
-    visit = checkup.visits.get(watched.address)
-    if "s_down" in watched.flags and (visit is None or not visit.connects):
-        return f"gone: {visit.detail if visit and visit.detail else 'it does not answer'}"
-    node = checkup.at(watched.address)
-    view = node.live_view if node else None
-    if node is None or view is None:
-        return ""
-    if (kind == "Sentinel") != (view.role == "sentinel"):
-        return f"it is a {view.role} now"
-    if kind == "Sentinel":
-        watches = {e.name for e in view.monitored}
-        return "" if entry.name in watches else f"it does not watch {entry.name} any more"
-    primary = checkup.at(entry.address)
-    upstream = checkup.primary_of(node)
-    if primary is None or view.role == "primary" or upstream is None or upstream is primary:
-        return ""
-    return f"it follows {upstream.name}, which is not the primary of {entry.name}"

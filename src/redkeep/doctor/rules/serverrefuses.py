@@ -1,27 +1,26 @@
-"""Rules on servers that are reachable but refuse commands."""
+"""The rule on servers that are reachable but refuse commands: BUSY, DENIED, LOADING, NOREPLICAS and others."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from redkeep.doctor.rules.fixes import (
+from redkeep.doctor.rulehelpers.commands import (
     cli,
     explain_command,
     fewer_replicas_fix,
     lacks_replicas,
     on_host,
-    overwrite_warning,
     required_replicas,
-    sentinel_nodes,
 )
-from redkeep.doctor.rules.outage import down_replicas
-from redkeep.doctor.rules.promotion import replace_primary
-from redkeep.doctor.rules.registry import Fix, Issue, rule
-from redkeep.model.checkup import TOO_MANY_CLIENTS, Checkup, Node, number
+from redkeep.doctor.rulehelpers.downnodes import down_replicas
+from redkeep.doctor.rulehelpers.promotion import replace_primary
+from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
+from redkeep.doctor.rulehelpers.startadvice import overwrite_warning
+from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import duration
 from redkeep.model.topology import NodeView, Unreachable
-from redkeep.planning.clientlimit import describe_top_client
 
 
 @rule("server-refuses", "error")
@@ -204,37 +203,3 @@ def _too_few_replicas(checkup: Checkup, node: Node, view: NodeView) -> Iterator[
             about=(node, *unlinked, *down_replicas(checkup, view)),
             why="All writes are refused until enough replicas are back.",
         )
-
-
-@rule("maxclients-reached", "error")
-def maxclients_reached(checkup: Checkup) -> Iterator[Issue]:
-    for node in checkup.nodes:
-        if not isinstance(node.view, Unreachable):
-            continue
-        visit = checkup.visit(node)
-        reply = (
-            node.view.reason if node.view.reason.startswith(TOO_MANY_CLIENTS) else visit.ping if visit else ""
-        )
-        if not node.view.client_counts and not reply.startswith(TOO_MANY_CLIENTS):
-            continue
-        yield Issue(
-            node.name,
-            describe_top_client(node.view) if node.view.client_counts else reply,
-            ("this closes the connections, and the application reconnects:", Command("redkeep apply"))
-            if checkup.spec
-            else _close_connections_fix(checkup, node),
-        )
-
-
-def _close_connections_fix(checkup: Checkup, node: Node) -> Fix:
-    """The server refuses redis-cli too, so the kernel has to close the connections."""
-    port = f'"sport = :{node.address.port}"'
-    peers = f'ss -Htn {port} | grep -o "[^ ]*:[0-9]* *$" | sed "s/:[0-9]* *$//"'
-    top = f'{peers} | sort | uniq -c | sort -n | tail -1 | grep -o "[^ ]*$"'
-    return (
-        f"as root on {node.host}, close the connections of the address that has most. All clients from that address, "
-        "also replicas and Sentinels, must connect again:",
-        on_host(checkup, node, f'ss -HKtn dst "$({top})" {port} | tail -3'),
-        "then fix the connection leak of the application at that address. If nothing is closed:",
-        explain_command("maxclients-reached"),
-    )

@@ -1,0 +1,59 @@
+"""Decides whether the deployment file accepts a finding.
+
+If that depends on more than the file, the rule itself sets ``Issue.accepted``.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from redkeep.doctor.rulehelpers.promotion import CLUSTER_MIN_MS, SENTINEL_MIN_MS, SLOW_MS
+
+if TYPE_CHECKING:
+    from redkeep.model.spec import Spec
+
+
+#: Rules about host settings. ``apply`` does not change these on the local machine.
+_HOST_RULES = (
+    "overcommit",
+    "transparent-huge-pages",
+    "listen-backlog",
+    "swapping",
+    "file-limit",
+    "disk-low",
+    "not-supervised",
+)
+
+
+def accepted_reason(rule: str, spec: Spec | None) -> str:
+    """Why the deployment file accepts findings of this rule; empty if it does not."""
+    if spec is None:
+        return ""
+    file = "the deployment file"
+    risk = f"{file} says accept_risk: true" if spec.accept_risk else ""
+    one_host = f"{file} has one host" if len(spec.hosts) == 1 else risk
+    one_zone = f"{file} has one zone" if len({host.zone for host in spec.hosts}) == 1 else risk
+    failover, detection_ms = f"{file} says failover: {spec.failover}", spec.timing.detection_ms
+    shortest_ms = CLUSTER_MIN_MS if spec.mode == "cluster" else SENTINEL_MIN_MS
+    in_memory = f"{file} says persistence: none" if not (spec.rdb or spec.aof) else ""
+    no_password = f"{file} says auth: none, with allow_from" if spec.auth == "none" else ""
+    limited = f"{file} limits who may connect (allow_from)" if spec.allow_from else risk
+    clear_text = f"{file} says tls: false" if spec.tls is False else limited
+    here = f"{file} says hosts: [local], and apply does not change this computer" if spec.is_local else ""
+    return {
+        "colocated-replica": one_host,
+        "host-majority": f"{file} has two hosts" if len(spec.hosts) == 2 else one_host,
+        "zone-majority": one_zone,
+        "sentinels-too-few": one_host,
+        "no-replica": f"{file} says replicas: 0" if spec.replicas == 0 else "",
+        "failover-slow": failover if detection_ms > SLOW_MS else "",
+        "failover-hair-trigger": failover if detection_ms < shortest_ms else "",
+        "empty-restart-wipe": in_memory,
+        "restart-rollback": in_memory,
+        "no-password": no_password,
+        "protected-mode-off": no_password,
+        "public-exposure": clear_text,
+        "bus-exposed": clear_text,
+        "maxmemory-unset": "" if spec.maxmemory else f"{file} sets no maxmemory",
+        **dict.fromkeys(_HOST_RULES, here),
+    }.get(rule, "")

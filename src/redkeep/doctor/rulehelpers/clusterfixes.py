@@ -1,0 +1,123 @@
+"""Commands and advice for a Cluster that several fixes use."""
+
+from __future__ import annotations
+
+import shlex
+
+from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
+from redkeep.doctor.rulehelpers.commands import cli, explain_command, tls_options, user_option
+from redkeep.doctor.rulehelpers.dataloss import newest_copy
+from redkeep.doctor.rulehelpers.registry import Fix
+from redkeep.doctor.rulehelpers.startadvice import how_to_start, overwrite_warning
+from redkeep.model.checkup import Checkup, Node
+from redkeep.model.finding import Command, listed
+from redkeep.model.topology import Address
+
+
+def cluster_tool(checkup: Checkup, node: Node) -> str:
+    return shlex.join(("redis-cli", *tls_options(checkup, node), *user_option(checkup, node), "--cluster"))
+
+
+def cluster_cli(checkup: Checkup, node: Node, verb: str, *words: str) -> Command:
+    """Returns a ``redis-cli --cluster`` command that starts from this node."""
+    return Command(f"{cluster_tool(checkup, node)} {shlex.join((verb, str(node.address), *words))}")
+
+
+def meet(checkup: Checkup, cluster: Cluster, node: Node, other: str) -> Command:
+    """Returns the CLUSTER MEET that introduces ``other`` to ``node``. It uses the IP address that the Cluster lists."""
+    peer = cluster.ids[other][0]
+    own = next(line for owner, line in cluster.lines[other] if owner is peer)
+    host = next(
+        (line.address.host for _, line in cluster.lines[other] if line.address.host), peer.address.host
+    )
+    return cli(checkup, node, "CLUSTER", "MEET", host, str(own.address.port), str(own.bus_port))
+
+
+def orphaned_replicas(cluster: Cluster) -> list[Address]:
+    """Returns the replicas that are down and whose primary was forgotten, if some slots have no owner."""
+    if not all("" in slot_map.owners for slot_map in cluster.maps):
+        return []
+    down = [lines[0][0] for i, lines in cluster.entries.items() if i not in cluster.ids]
+    return [n.address for n in down if "slave" in n.flags and n.primary_id not in cluster.entries]
+
+
+def cover_fix(checkup: Checkup, cluster: Cluster) -> Fix:
+    """``--cluster fix`` gives a slot to the primary that has its keys. It does not search other servers for them."""
+    if len(clusters(checkup)) > 1:
+        return "first check which nodes belong together (see foreign-node): they may have the keys of these slots"
+    first = cluster.members[0][0]
+    if len(cluster.entries) == 1:
+        return (
+            "this server lists no other node, so it may have lost its nodes.conf. Do not assign the slots: other "
+            "shards may own them. Check it together with a node of its Cluster:",
+            f"redkeep check {first.address} OTHER:PORT",
+            "If it is meant to be the only node:",
+            explain_command("slots-uncovered"),
+        )
+    down = [
+        i
+        for i, lines in cluster.lines.items()
+        if i not in cluster.ids and any(n.is_primary for _, n in lines)
+    ]
+    if replicas := [n for i in down if (n := newest_replica(cluster, i))]:
+        return f"{overwrite_warning(replicas)}. First save that data:", explain_command("host-down")
+    if down:
+        return (
+            f"first start {listed(cluster.name(i) for i in down)}, which may have the keys of these slots. If the slots get "
+            "a new owner first, the old owner deletes these keys when it returns"
+        )
+    # servers with keys that are neither a primary here nor the replica of one
+    holders = []
+    for node, view in checkup.servers:
+        primary_id = (view.cluster.me.primary_id or view.cluster.my_id) if view.cluster else ""
+        if primary_id and view.keys and (node.name not in cluster.names or primary_id not in cluster.ids):
+            holders.append(f"{node} ({view.keys} keys)")
+    if holders:
+        return (
+            f"first save the data of {listed(holders)}: it may contain the keys of these slots, and no "
+            "primary of this Cluster "
+            "has them",
+            explain_command("slots-uncovered"),
+        )
+    advice = "assign each slot to the primary that has its keys:"
+    if orphans := orphaned_replicas(cluster):
+        advice = (
+            f"first copy the data folders of {listed(orphans)} and its former primary, if they still exist: the keys "
+            "of these slots are only there. Then give the slots, without keys, to the other primaries:"
+        )
+    return advice, cluster_cli(checkup, first, "fix")
+
+
+def newest_replica(cluster: Cluster, owner: str) -> Node | None:
+    """Returns the replica with the newest data. A manual failover ignores how long its link has been down."""
+    return newest_copy(n for n, v in cluster.members if v.me.primary_id == owner)
+
+
+def promote(checkup: Checkup, cluster: Cluster, replica: Node) -> Command:
+    """FORCE needs the votes of most primaries; TAKEOVER needs none."""
+    return cli(checkup, replica, "CLUSTER", "FAILOVER", "FORCE" if cluster.has_majority else "TAKEOVER")
+
+
+def owners_down_fix(
+    checkup: Checkup, cluster: Cluster, owners: list[str], addresses: list[Address]
+) -> tuple[str, ...]:
+    """Returns the fix for primaries that are down. Without the start gate, their replicas are promoted first."""
+    start = how_to_start(checkup, addresses)
+    replicas = [n for owner in owners if (n := newest_replica(cluster, owner))]
+    if not replicas:
+        return f"{start}. If its disk is lost:", explain_command("slots-uncovered")
+    commands = [promote(checkup, cluster, n) for n in replicas]
+    step = f"promote {listed(replicas)}:"
+    if not cluster.has_majority:
+        step = f"make sure that no old primary still serves clients (their writes would be lost), and {step}"
+    if checkup.spec:
+        return (
+            f"{start}. If that takes too long, accept the loss of unreplicated writes, and {step}",
+            *commands,
+        )
+    return (
+        f"start nothing yet: {overwrite_warning(replicas)}. First {step}",
+        *commands,
+        f"When ROLE says master there, {start}. An old primary comes back as a replica and drops its own data: "
+        "copy its data folder first if the replica was behind",
+    )

@@ -1,0 +1,117 @@
+"""Commands for Sentinels that several fixes use."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable
+from functools import partial
+
+from redkeep.doctor.rulehelpers.commands import cli, save_role, user_of
+from redkeep.doctor.rulehelpers.sentinelgroups import SentinelGroup
+from redkeep.model.checkup import Checkup, Node
+from redkeep.model.finding import Command, listed
+from redkeep.model.topology import SentinelEntry
+
+#: The fix for deployments that Redkeep manages.
+SENTINELS_BY_APPLY = (
+    "this starts Sentinels that are down, and removes those that are gone:",
+    Command("redkeep apply"),
+)
+
+
+def quorum_fix(checkup: Checkup, group: SentinelGroup, nodes: list[Node]) -> tuple[str, ...]:
+    """Returns commands that set the quorum to the majority, unless a Sentinel is down and the count is uncertain."""
+    if group.down and checkup.spec is not None:
+        return SENTINELS_BY_APPLY
+    if group.down:
+        return (
+            f"first start {listed(group.down)}, or remove Sentinels that are gone for good (sentinel-ghost), then "
+            "check again: the majority is counted from all listed Sentinels",
+        )
+    return sentinel_set(checkup, nodes, group.name, "quorum", str(group.majority))
+
+
+def sentinel_set(checkup: Checkup, nodes: list[Node], name: str, *options: str) -> tuple[str, ...]:
+    """Returns SENTINEL SET commands. Each Sentinel saves the change in its own file."""
+    commands = tuple(cli(checkup, node, "SENTINEL", "SET", name, *options) for node in nodes)
+    return ("redkeep apply sets it again; by hand:", *commands) if checkup.spec else commands
+
+
+#: Time that a Sentinel needs to rediscover all replicas (INFO every 10 s) and Sentinels (hello every 2 s).
+_DISCOVERY_S = 30
+
+
+def reset_fix(checkup: Checkup, name: str, sentinels: Iterable[str]) -> tuple[str, ...]:
+    """Resets the Sentinels one at a time, so that the others keep monitoring."""
+    by_name = {n.name: n for n in checkup.nodes}
+    commands = [cli(checkup, by_name[s], "SENTINEL", "RESET", name) for s in dict.fromkeys(sentinels)]
+    wait = Command(f"sleep {_DISCOVERY_S}")
+    return tuple(line for command in commands for line in (command, wait))[:-1]
+
+
+def monitor_fix(checkup: Checkup, sentinel: Node, entry: SentinelEntry, primary: Node) -> tuple[str, ...]:
+    """Returns commands that create a Sentinel's entry again after SENTINEL REMOVE, with its settings."""
+    command, visit = partial(cli, checkup, sentinel, "SENTINEL"), checkup.visit(primary)
+    names = ("down-after-milliseconds", "failover-timeout", "parallel-syncs")
+    settings = [word for name in names if name in entry.settings for word in (name, entry.settings[name])]
+    password = f" {_sentinel_login(checkup, primary)}" if visit and not visit.allows_anonymous else ""
+    return (
+        command("MONITOR", entry.name, checkup.ip_of(primary), str(primary.address.port), str(entry.quorum)),
+        Command(command("SET", entry.name, *settings) + password),
+        *(
+            f"this Sentinel may log in as {user}: if so, set its auth-user and auth-pass again"
+            for user in sorted(primary.details.sentinel_users - {"default", user_of(checkup, primary)})
+        ),
+    )
+
+
+def follow_fix(
+    checkup: Checkup,
+    primary: Node,
+    replicas: Iterable[Node],
+    watching: Iterable[tuple[Node, SentinelEntry]] = (),
+) -> tuple[str, ...]:
+    """Returns commands that point these replicas and Sentinels to the primary."""
+    lines: list[str] = []
+    for node in replicas:
+        lines.append(cli(checkup, node, "REPLICAOF", checkup.ip_of(primary), str(primary.address.port)))
+        lines += save_role(checkup, node)
+    for node, entry in watching:
+        lines.append(cli(checkup, node, "SENTINEL", "REMOVE", entry.name))
+        lines += monitor_fix(checkup, node, entry, primary)
+    return tuple(lines)
+
+
+def _sentinel_login(checkup: Checkup, server: Node) -> str:
+    """Returns the arguments of SENTINEL SET for the login that this check used on the server."""
+    user = user_of(checkup, server)
+    return f'{f"auth-user {shlex.quote(user)} " if user else ""}auth-pass "$REDISCLI_AUTH"'
+
+
+def sentinel_password_fix(
+    checkup: Checkup, sentinels: Iterable[Node], name: str, server: Node
+) -> tuple[str, ...]:
+    return (
+        "give the Sentinels the login of this check (the password is read from REDISCLI_AUTH; if they have a user "
+        "of their own, set its auth-user and auth-pass instead):",
+        *(
+            Command(f"{cli(checkup, sentinel, 'SENTINEL', 'SET', name)} {_sentinel_login(checkup, server)}")
+            for sentinel in sentinels
+        ),
+    )
+
+
+def sentinel_failover(checkup: Checkup, sentinel: Node, entry: SentinelEntry) -> tuple[str, ...]:
+    """Returns commands that repeat SENTINEL FAILOVER, unless another failover has replaced the primary meanwhile.
+
+    A Sentinel answers NOGOODSLAVE until its next INFO from the replicas, for up to ten seconds.
+    """
+    ask = partial(cli, checkup, sentinel, "SENTINEL")
+    old = shlex.quote(f"{entry.address.host} {entry.address.port}")
+    return (
+        Command("for i in $(seq 20); do"),
+        Command(f"{ask('GET-MASTER-ADDR-BY-NAME', entry.name)} |"),
+        Command(f"xargs | grep -qxF {old} || break"),
+        Command(f"{ask('FAILOVER', entry.name)} |"),
+        Command("grep OK && break; sleep 1; done"),
+    )

@@ -1,0 +1,61 @@
+"""Rules on scheduled backups."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+
+from redkeep.doctor.rulehelpers.registry import Issue, rule
+from redkeep.model.checkup import Checkup
+from redkeep.model.finding import Command
+from redkeep.model.sizes import duration
+
+#: New writes are backed up every minute, but a large base snapshot takes longer.
+_MAX_WRITES_AGE_S = 600
+
+#: Backed-up writes are verified with the next base snapshot, once a day.
+_MAX_UNVERIFIED_S = 3 * 86400
+
+
+@rule("backup-overdue", "error")
+def backup_overdue(checkup: Checkup) -> Iterator[Issue]:
+    interval = checkup.spec.backup.every if checkup.spec and checkup.spec.backup else None
+    if interval is None or checkup.backup is None:
+        return
+    now, writes = checkup.time.timestamp(), checkup.backup.writes
+    age = now - checkup.backup.snapshot
+    if age >= 2 * interval:
+        old = f"the newest verified backup is {duration(age)} old"
+        yield Issue(
+            "deployment",
+            f"{old if checkup.backup.snapshot else 'no backup is verified yet'}; the file requires one "
+            f"every {duration(interval)}",
+            (
+                "Take a backup now. If it fails, the command shows why:",
+                Command(f"redkeep backup now -f {shlex.quote(checkup.target)}"),
+            ),
+        )
+    elif writes is not None and now - writes > _MAX_WRITES_AGE_S:
+        evidence = f"new writes were not stored for {duration(now - writes)}"
+        yield Issue(
+            "deployment",
+            evidence,
+            ("see the log on the hosts:", Command(f"journalctl -u {_unit(checkup)}-writes")),
+        )
+
+
+@rule("backup-unproven", "warning")
+def backup_unproven(checkup: Checkup) -> Iterator[Issue]:
+    since = checkup.backup.unproved if checkup.backup else None
+    if checkup.backup and checkup.backup.problem:
+        evidence = f"the last backup failed on {checkup.backup.problem}"
+        yield Issue("deployment", evidence, f"see the log on that host: journalctl -u '{_unit(checkup)}*'")
+    elif since is not None and (age := checkup.time.timestamp() - since) > _MAX_UNVERIFIED_S:
+        evidence = f"the writes stored in the last {duration(age)} were never verified by loading them"
+        yield Issue(
+            "deployment", evidence, ("see the log on the hosts:", Command(f"journalctl -u {_unit(checkup)}"))
+        )
+
+
+def _unit(checkup: Checkup) -> str:
+    return f"redkeep-{checkup.spec.name if checkup.spec else 'NAME'}-backup"

@@ -1,0 +1,58 @@
+"""Rules on client connections: a server that accepts no more, and dead connections that stay open."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from redkeep.doctor.rulehelpers.commands import explain_command, on_host, set_and_save
+from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.model.checkup import TOO_MANY_CLIENTS, Checkup, Node
+from redkeep.model.finding import Command
+from redkeep.model.topology import Unreachable
+from redkeep.planning.clientlimit import describe_top_client
+
+
+@rule("maxclients-reached", "error")
+def maxclients_reached(checkup: Checkup) -> Iterator[Issue]:
+    for node in checkup.nodes:
+        if not isinstance(node.view, Unreachable):
+            continue
+        visit = checkup.visit(node)
+        reply = (
+            node.view.reason if node.view.reason.startswith(TOO_MANY_CLIENTS) else visit.ping if visit else ""
+        )
+        if not node.view.client_counts and not reply.startswith(TOO_MANY_CLIENTS):
+            continue
+        yield Issue(
+            node.name,
+            describe_top_client(node.view) if node.view.client_counts else reply,
+            ("this closes the connections, and the application reconnects:", Command("redkeep apply"))
+            if checkup.spec
+            else _close_connections_fix(checkup, node),
+        )
+
+
+def _close_connections_fix(checkup: Checkup, node: Node) -> Fix:
+    """The server refuses redis-cli too, so the kernel has to close the connections."""
+    port = f'"sport = :{node.address.port}"'
+    peers = f'ss -Htn {port} | grep -o "[^ ]*:[0-9]* *$" | sed "s/:[0-9]* *$//"'
+    top = f'{peers} | sort | uniq -c | sort -n | tail -1 | grep -o "[^ ]*$"'
+    return (
+        f"as root on {node.host}, close the connections of the address that has most. All clients from that address, "
+        "also replicas and Sentinels, must connect again:",
+        on_host(checkup, node, f'ss -HKtn dst "$({top})" {port} | tail -3'),
+        "then fix the connection leak of the application at that address. If nothing is closed:",
+        explain_command("maxclients-reached"),
+    )
+
+
+@rule("keepalive-off", "warning", needs=("config",))
+def keepalive_off(checkup: Checkup) -> Iterator[Issue]:
+    for node, _ in checkup.servers:
+        if node.setting("tcp-keepalive") == "0":
+            yield Issue(
+                node.name,
+                "tcp-keepalive 0 (CONFIG GET)",
+                set_and_save(checkup, node, "tcp-keepalive", "60"),
+                safe=True,
+            )

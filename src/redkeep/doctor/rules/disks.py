@@ -1,0 +1,70 @@
+"""Rules on disks that are nearly full or slow."""
+
+from __future__ import annotations
+
+import shlex
+from collections import defaultdict
+from collections.abc import Iterator
+
+from redkeep.doctor.rulehelpers.commands import set_and_save
+from redkeep.doctor.rulehelpers.machines import machines
+from redkeep.doctor.rulehelpers.registry import Issue, rule
+from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.finding import Command, listed
+from redkeep.model.process import Disk
+from redkeep.model.sizes import duration, human
+from redkeep.model.topology import NodeView
+from redkeep.planning.placing.preflight import LEAST_DISK
+
+
+@rule("disk-low", "warning", needs=("process",))
+def disk_low(checkup: Checkup) -> Iterator[Issue]:
+    for machine in machines(checkup):
+        disks: dict[str, list[tuple[Node, NodeView, Disk]]] = defaultdict(list)
+        for node in machine.servers:
+            disk = node.process.disk if node.process else None
+            if (
+                node.live_view
+                and disk
+                and (bool(node.setting("save")) or node.setting("appendonly") == "yes")
+            ):
+                disks[disk.id].append((node, node.live_view, disk))
+        for users in disks.values():
+            needed = sum(view.memory for _, view, _ in users) + LEAST_DISK
+            disk = users[0][2]
+            if disk.free < needed:
+                yield Issue(
+                    machine.name,
+                    f"{human(disk.free)} of {human(disk.size)} are free in {disk.folder}; the next snapshots or "
+                    f"rewrites of {listed(n for n, _, _ in users)} may take {human(needed)}",
+                    (
+                        "use a larger disk, or delete other files (the servers need dump.rdb, appendonlydir and "
+                        "nodes.conf). The largest files:",
+                        Command(f"du -xah {shlex.quote(disk.folder)} | sort -h | tail"),
+                    ),
+                )
+
+
+#: Delayed fsyncs are reported from this count on, and only at a rate of at least one per hour.
+_MIN_DELAYED, _HOUR = 3, 3600
+
+
+@rule("disk-slow", "warning")
+def disk_slow(checkup: Checkup) -> Iterator[Issue]:
+    for node, view in checkup.servers:
+        delayed, uptime = (number(view.info.get(k)) for k in ("aof_delayed_fsync", "uptime_in_seconds"))
+        if node.setting("appendfsync") != "everysec" or delayed < max(_MIN_DELAYED, uptime / _HOUR):
+            continue
+        yield Issue(
+            node.name,
+            f"its disk was too slow {delayed} times in {duration(uptime)}: it waited more than 2 s for an fsync "
+            "(aof_delayed_fsync of INFO persistence)",
+            "use a faster disk. Until then, write appendfsync: no into the deployment file (if the host fails, up to 30 s "
+            "of writes are lost), and run redkeep apply"
+            if checkup.spec
+            else (
+                "use a faster or dedicated disk. Until then, do not wait for fsync (if the host fails, up to 30 s "
+                "of writes are lost):",
+                set_and_save(checkup, node, "appendfsync", "no"),
+            ),
+        )

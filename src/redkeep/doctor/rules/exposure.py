@@ -1,0 +1,74 @@
+"""Rules on ports that are open to the internet."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from redkeep.doctor.rulehelpers.addresses import at_address, listens_to_all
+from redkeep.doctor.rulehelpers.commands import set_and_save
+from redkeep.doctor.rulehelpers.logins import default_user, locked_by_protected_mode
+from redkeep.doctor.rulehelpers.registry import Issue, rule
+from redkeep.model.checkup import Checkup
+from redkeep.model.finding import by_key, listed
+from redkeep.planning.analysis.trust import is_public
+
+
+@rule("protected-mode-off", "warning", needs=("config",))
+def protected_mode_off(checkup: Checkup) -> Iterator[Issue]:
+    for node, _ in checkup.servers:
+        if node.setting("protected-mode") != "no" or locked_by_protected_mode(node):
+            continue
+        visit = checkup.visit(node)
+        host = checkup.hosts.get(node.host)
+        addresses = host.live_facts.addresses if host and host.live_facts else ()
+        has_public_address = is_public(checkup.ip_of(node)) or any(map(is_public, addresses))
+        open_to_all = listens_to_all(node) and has_public_address
+        fix: str = set_and_save(checkup, node, "protected-mode", "yes")
+        safe = False
+        default = default_user(node)
+        passwordless = default.nopass if default else node.setting("requirepass") == ""
+        if visit.allows_anonymous if visit and visit.ping else passwordless:
+            evidence = "and no password is set"
+            if checkup.spec is None:
+                fix = (
+                    "set a password first (see no-password), then check again. Without a password, protected "
+                    "mode refuses every "
+                    "remote client"
+                )
+        elif open_to_all:
+            evidence = f"bind {node.setting('bind') or '(all)'}, and the host has a public address"
+            safe = visit is not None and bool(visit.ping)  # it asked for a password
+        else:
+            continue
+        yield Issue(node.name, f"protected-mode no (CONFIG GET), {evidence}", fix, safe=safe)
+
+
+@rule("bus-exposed", "error", needs=("vantage", "cluster"))
+def bus_exposed(checkup: Checkup) -> Iterator[Issue]:
+    seen_from = by_key(
+        (address, name)
+        for name, vantage in checkup.vantages.items()
+        for address, visit in vantage.buses.items()
+        if visit.connects and not visit.tls
+    )
+    for address, places in seen_from.items():
+        yield Issue(
+            str(address),
+            f"the Cluster bus answers from {listed(places)}, without TLS",
+            f"let only the nodes of the Cluster reach port {address.port} (security group), or encrypt the bus: "
+            "redkeep explain bus-exposed",
+        )
+
+
+@rule("public-exposure", "warning", needs=("vantage",))
+def public_exposure(checkup: Checkup) -> Iterator[Issue]:
+    for node in checkup.nodes:
+        visits = {name: v.visits.get(node.address) for name, v in checkup.vantages.items()}
+        places = [name for name, visit in visits.items() if visit and visit.connects and not visit.tls]
+        if places and any(is_public(visit.ip or node.address.host) for visit in visits.values() if visit):
+            yield Issue(
+                node.name,
+                f"answers from {listed(places)} without TLS{at_address(node)}",
+                "let only known clients reach this port (security group, allow_from), and switch TLS on (tls-port, "
+                "tls-cert-file, tls-key-file, tls-ca-cert-file)",
+            )

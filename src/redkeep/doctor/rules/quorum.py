@@ -1,0 +1,107 @@
+"""Rules on the quorum of Sentinels."""
+
+from __future__ import annotations
+
+import shlex
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+
+from redkeep.doctor.rulehelpers.commands import cli, on_host
+from redkeep.doctor.rulehelpers.registry import Issue, rule
+from redkeep.doctor.rulehelpers.sentinelfixes import SENTINELS_BY_APPLY, quorum_fix
+from redkeep.doctor.rulehelpers.sentinelgroups import SentinelGroup, monitored_primaries, sentinel_groups
+from redkeep.model.checkup import Checkup, Node
+from redkeep.model.finding import by_key, listed
+from redkeep.planning.placing.placement import majority
+from redkeep.planning.quorum import votes
+
+
+@rule("quorum-too-low", "warning", needs=("sentinel",))
+def quorum_too_low(checkup: Checkup) -> Iterator[Issue]:
+    yield from _quorum(checkup, lambda quorum, needed: quorum < needed)
+
+
+@rule("quorum-too-high", "warning", needs=("sentinel",))
+def quorum_too_high(checkup: Checkup) -> Iterator[Issue]:
+    yield from _quorum(checkup, lambda quorum, needed: quorum > needed)
+
+
+def _quorum(checkup: Checkup, wrong: Callable[[int, int], bool]) -> Iterator[Issue]:
+    grouped: dict[tuple[int, int], list[tuple[SentinelGroup, list[Node]]]] = defaultdict(list)
+    for group in sentinel_groups(checkup):
+        if len(monitored_primaries(checkup, group)) > 1:
+            continue  # some of these Sentinels may belong to another deployment
+        for quorum, nodes in by_key((entry.quorum, node) for node, entry in group.entries).items():
+            if wrong(quorum, group.majority):
+                grouped[quorum, len(group.voters)].append((group, nodes))
+    for (quorum, count), members in grouped.items():
+        yield Issue(
+            listed(group.name for group, _ in members),
+            f"quorum {quorum} at {listed(n for _, nodes in members for n in nodes)} (SENTINEL MASTER); there are {count} "
+            f"Sentinels, and a majority is {majority(count)}",
+            tuple(line for group, nodes in members for line in quorum_fix(checkup, group, nodes)),
+        )
+
+
+@rule("quorum-unreachable", "error", needs=("sentinel",))
+def quorum_unreachable(checkup: Checkup) -> Iterator[Issue]:
+    grouped: dict[tuple[str, str], list[Node]] = defaultdict(list)
+    for group in sentinel_groups(checkup):
+        for node, entry in group.entries:
+            up, voters, needed = votes(entry)
+            if up < needed:
+                missing = f"; seen as down: {listed(down)}" if (down := entry.down_sentinels) else ""
+                evidence = f"{up} of {voters} Sentinels are up, quorum {entry.quorum}, majority {majority(voters)}{missing}"
+                grouped[group.name, evidence].append(node)
+    clones = _clones(checkup)
+    if clones:
+        yield Issue(
+            listed(clones),
+            "these Sentinels have the same ID (SENTINEL MYID): their file was copied, including the sentinel myid line",
+            (
+                "give all but one Sentinel a new ID:",
+                *(line for node in clones[1:] for line in _new_id(checkup, node)),
+            ),
+            about=tuple(clones),
+            why="Each Sentinel mistakes the others for itself, so there is never a majority, and no failover can happen.",
+        )
+    for (name, evidence), nodes in grouped.items():
+        if {n.name for n in nodes} <= {n.name for n in clones}:
+            continue
+        yield Issue(
+            name,
+            f"as {listed(nodes)} see it: {evidence} (SENTINEL SENTINELS {name})",
+            SENTINELS_BY_APPLY
+            if checkup.spec is not None
+            else (
+                "start the missing Sentinels and open their port between their hosts. Replace any that is gone for good, "
+                "using the same sentinel monitor line. Then check whether a failover is possible:",
+                cli(checkup, nodes[0], "SENTINEL", "CKQUORUM", name),
+            ),
+        )
+
+
+def _clones(checkup: Checkup) -> list[Node]:
+    """Returns Sentinels that have the same ID but are different processes."""
+    by_id: dict[str, dict[str, Node]] = defaultdict(dict)
+    for node, view in checkup.sentinels:
+        if node.details.sentinel_id:
+            by_id[node.details.sentinel_id][view.run_id] = node
+    return next((list(nodes.values()) for nodes in by_id.values() if len(nodes) > 1), [])
+
+
+def _new_id(checkup: Checkup, node: Node) -> tuple[str, ...]:
+    """Returns commands that give a Sentinel a new ID. It is stopped first, because it rewrites its file while it
+    runs.
+    """
+    file = shlex.quote((node.live_view.info.get("config_file") if node.live_view else "") or "sentinel.conf")
+    remove = f"sed -i '/^sentinel myid/d' {file}"
+    unit = node.process.supervisor if node.process else ""
+    if unit.endswith(".service"):
+        unit = unit.removesuffix(".service")
+        return (on_host(checkup, node, f"systemctl stop {unit}; {remove}; systemctl start {unit}"),)
+    return (
+        cli(checkup, node, "SHUTDOWN"),
+        on_host(checkup, node, f"sleep 1; {remove}"),
+        f"then start the Sentinel at {node} again",
+    )
