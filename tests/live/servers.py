@@ -33,7 +33,7 @@ from redis.retry import Retry
 
 from redkeep.hosts.ports import free_block
 from redkeep.model.engine import Engine
-from redkeep.run import prebuilt
+from redkeep.run import condaforge
 from tests.lab.namespaces import call_in_network
 
 
@@ -51,9 +51,9 @@ class Binary:
 @functools.cache
 def downloaded(name: str) -> str:
     """The path of a program that Redkeep downloads: ``rclone``, or the newest server of a line such as ``redis-7.2``."""
-    program = next(p for p in prebuilt.pinned(os.uname().machine) if p.folder.startswith(name))
+    program = next(p for p in condaforge.pinned(os.uname().machine) if p.folder.startswith(name))
     with ThreadPoolExecutor(1) as thread:  # the current thread may already run an event loop
-        folder = thread.submit(asyncio.run, prebuilt.fetch(program, print)).result()
+        folder = thread.submit(asyncio.run, condaforge.fetch(program, print)).result()
     return f"{folder}/bin/{program.name}"
 
 

@@ -19,7 +19,7 @@ from redkeep.model.events import Emit, Note
 from redkeep.model.files import RemoteFile
 from redkeep.model.topology import HostFacts
 from redkeep.planning.hostfiles.gate import expand_includes
-from redkeep.run import prebuilt
+from redkeep.run import condaforge
 from redkeep.run.engines.common import prefix
 from redkeep.run.passwords import BACKUP
 
@@ -164,10 +164,10 @@ async def _rclone(host: Host, facts: HostFacts, emit: Emit) -> str:
     """Installs the pinned rclone and returns its path. Uses the host's rclone if there is no build for its
     architecture.
     """
-    program = next((p for p in prebuilt.pinned(facts.architecture) if p.name == "rclone"), None)
+    program = next((p for p in condaforge.pinned(facts.architecture) if p.name == "rclone"), None)
     if program:
         base = Path(prefix(host, facts)).parent
-        return f"{await prebuilt.copy(program, host, str(base), lambda text: emit(Note(text)))}/bin/rclone"
+        return f"{await condaforge.copy(program, host, str(base), lambda text: emit(Note(text)))}/bin/rclone"
     result = await host.run("command -v rclone", check=False)
     if not result.ok:
         raise RefusedError(

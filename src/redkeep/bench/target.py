@@ -23,7 +23,7 @@ from redkeep.model.events import Emit, Note
 from redkeep.model.slots import key_slot
 from redkeep.model.targets import Access, parse_target
 from redkeep.observe.vantages import HostSelection, vantage_points
-from redkeep.run import prebuilt
+from redkeep.run import condaforge
 
 if TYPE_CHECKING:
     from redkeep.hosts.base import Host, Session
@@ -189,18 +189,18 @@ async def _start_server(
         emit(Note(text))
 
     lines = (await host.run("uname -m; hostname -I", root=False)).stdout.split("\n")
-    program = next((p for p in prebuilt.pinned(lines[0]) if p.name == "valkey-server"), None)
+    program = next((p for p in condaforge.pinned(lines[0]) if p.name == "valkey-server"), None)
     if program is None:
         hint = "install and start redis-server there, then run: redkeep bench redis://HOST:6379"
         raise EngineError(f"there is no bundled server for {lines[0]}", where=host.name, next=hint)
     base = ""
     if host.is_local:
-        folder = str(await prebuilt.fetch(program, note))
+        folder = str(await condaforge.fetch(program, note))
     else:
         result = await host.run("d=$(mktemp -d /tmp/redkeep-bench.XXXXXX) && chmod 755 $d && echo $d")
         base = result.stdout.strip()
         stack.push_async_callback(host.run, f"rm -rf {base}", check=False)
-        folder = await prebuilt.copy(program, host, base, note)
+        folder = await condaforge.copy(program, host, base, note)
     address = [*lines[1].split(), "127.0.0.1"][0] if remote else "127.0.0.1"
     password = secrets.token_hex(16)
     settings = [f"port {port}", f"bind {address}", f"requirepass {password}", 'save ""', "appendonly no"]

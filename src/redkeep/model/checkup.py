@@ -262,13 +262,13 @@ class MigrationStatus(Value):
 
 class BackupTimes(Value):
     """Unix times. ``snapshot``: the newest verified snapshot (0: none). ``writes``: all hosts have backed up writes
-    until this time (``None``: only snapshots are stored). ``unproved``: writes since this time are not verified yet.
+    until this time (``None``: only snapshots are stored). ``unverified_since``: later writes are not verified yet.
     ``problem``: why the last upload or verification failed on a host.
     """
 
     snapshot: int
     writes: int | None = None
-    unproved: int | None = None
+    unverified_since: int | None = None
     problem: str = ""
 
     def as_json(self) -> dict[str, Any]:

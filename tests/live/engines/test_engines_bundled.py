@@ -13,7 +13,7 @@ import pytest
 from redkeep.errors import EngineError
 from redkeep.hosts.local import LocalHost
 from redkeep.model.engine import EngineRequest, Flavor
-from redkeep.run import engines, prebuilt
+from redkeep.run import condaforge, engines
 from redkeep.run.engines.common import identify
 from tests.live.engine_help import facts_of
 from tests.live.servers import downloaded
@@ -48,15 +48,15 @@ async def test_download_from_a_mirror_is_verified(tmp_path: Path, monkeypatch: p
         def log_message(self, *words: object) -> None:
             pass
 
-    monkeypatch.setattr("redkeep.run.prebuilt.cache_path", lambda program: tmp_path / program.folder)
+    monkeypatch.setattr("redkeep.run.condaforge.cache_path", lambda program: tmp_path / program.folder)
     with ThreadingHTTPServer(("127.0.0.1", 0), Mirror) as mirror:
         Thread(target=mirror.serve_forever, daemon=True).start()
         monkeypatch.setenv("REDKEEP_MIRROR", f"http://127.0.0.1:{mirror.server_port}/conda-forge/")
         with pytest.raises(EngineError, match="not the package that was expected") as refusal:
-            await prebuilt.fetch(prebuilt.pinned("x86_64")[0], print)
+            await condaforge.fetch(condaforge.pinned("x86_64")[0], print)
         mirror.shutdown()
     assert "/conda-forge/linux-64/valkey-server-" in refusal.value.what
-    assert not prebuilt.cache_path(prebuilt.pinned("x86_64")[0]).exists()
+    assert not condaforge.cache_path(condaforge.pinned("x86_64")[0]).exists()
 
 
 async def test_server_is_copied_once_with_its_aliases(

@@ -46,7 +46,7 @@ def backup_overdue(checkup: Checkup) -> Iterator[Issue]:
 
 @rule("backup-unproven", "warning")
 def backup_unproven(checkup: Checkup) -> Iterator[Issue]:
-    since = checkup.backup.unproved if checkup.backup else None
+    since = checkup.backup.unverified_since if checkup.backup else None
     if checkup.backup and checkup.backup.problem:
         evidence = f"the last backup failed on {checkup.backup.problem}"
         yield Issue("deployment", evidence, f"see the log on that host: journalctl -u '{_unit(checkup)}*'")

@@ -70,7 +70,7 @@ async def fetch(program: Program, note: Callable[[str], None]) -> Path:
         return folder
     args = (str(folder), json.dumps(program.packages), str(program))
     child = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-m", "redkeep.run.prebuilt.download", *args),
+        *(sys.executable, "-P", "-m", "redkeep.run.condaforge.download", *args),
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,

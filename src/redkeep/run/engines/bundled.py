@@ -14,9 +14,9 @@ from redkeep.hosts.base import Host
 from redkeep.model.engine import Engine, EngineRequest, Flavor, Installed, Version
 from redkeep.model.topology import HostFacts
 from redkeep.planning.placing.preflight import LEAST_GLIBC
-from redkeep.run import prebuilt
+from redkeep.run import condaforge
+from redkeep.run.condaforge import Program
 from redkeep.run.engines.common import Ask, Notify, alternatives, check_engine, fits, prefix
-from redkeep.run.prebuilt import Program
 
 
 async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installed | None:
@@ -25,7 +25,7 @@ async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installe
     if program is None:
         return None
     folder = (
-        str(prebuilt.cache_path(program)) if request.in_place else f"{prefix(host, facts)}/{program.folder}"
+        str(condaforge.cache_path(program)) if request.in_place else f"{prefix(host, facts)}/{program.folder}"
     )
     installed = _installed(program, folder)
     return installed if (await host.run(f"[ -x {shlex.quote(installed.server)} ]", check=False)).ok else None
@@ -55,9 +55,9 @@ async def install(
         )
     check_engine(host, request, _engine(program), note)
     if request.in_place:
-        folder = str(await prebuilt.fetch(program, note))
+        folder = str(await condaforge.fetch(program, note))
     else:
-        folder = await prebuilt.copy(program, host, prefix(host, facts), note)
+        folder = await condaforge.copy(program, host, prefix(host, facts), note)
     installed = _installed(program, folder)
     banner = await host.run(f"{shlex.quote(installed.server)} --version", check=False)
     if not banner.ok:
@@ -74,11 +74,11 @@ async def on_this_machine(note: Notify, flavor: Flavor = "valkey") -> Installed:
     program = _newest(EngineRequest(flavor, "bundled"), os.uname().machine)
     if program is None or os.uname().sysname != "Linux":
         raise EngineError(
-            "there is no prebuilt server for this computer",
+            "there is no bundled server for this computer",
             where=f"{os.uname().sysname} on {os.uname().machine}",
             next="install redis-server or valkey-server, and pass it with --server PATH",
         )
-    return _installed(program, str(await prebuilt.fetch(program, note)))
+    return _installed(program, str(await condaforge.fetch(program, note)))
 
 
 def expected(request: EngineRequest) -> Engine:
@@ -91,7 +91,7 @@ def _newest(request: EngineRequest, architecture: str) -> Program | None:
 
 
 def _servers(request: EngineRequest, architecture: str) -> list[Program]:
-    return [p for p in prebuilt.pinned(architecture) if p.name == f"{request.flavor}-server"]
+    return [p for p in condaforge.pinned(architecture) if p.name == f"{request.flavor}-server"]
 
 
 def _engine(program: Program) -> Engine:

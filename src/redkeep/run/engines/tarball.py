@@ -17,6 +17,7 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import HostFacts
+from redkeep.run.engines.archive import Sources, digest, read
 from redkeep.run.engines.common import (
     Ask,
     Notify,
@@ -27,7 +28,6 @@ from redkeep.run.engines.common import (
     identify_like,
     prefix,
 )
-from redkeep.run.engines.sources import Sources, digest, read
 from redkeep.run.engines.toolchain import Toolchain, prepare
 
 #: Seconds for a build on a small machine.

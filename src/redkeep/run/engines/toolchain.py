@@ -8,9 +8,9 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
+from redkeep.run.engines.archive import Sources
 from redkeep.run.engines.common import Ask, Notify
 from redkeep.run.engines.package import install_packages, manager, where
-from redkeep.run.engines.sources import Sources
 
 #: Valkey and Redis 6.0 and later need C11 with <stdatomic.h> (Redis's src/Makefile tests the same include).
 _OLDEST_GCC = (4, 9)
