@@ -21,7 +21,7 @@ from redkeep.model.topology import Address
 from redkeep.observe.visits import visitor_for
 from redkeep.planning.hostfiles.acl import HELLO
 from redkeep.planning.switchover import NOWHERE
-from redkeep.run.steps.context import until
+from redkeep.run.tasks import becomes_true
 from redkeep.wire import replies
 
 if TYPE_CHECKING:
@@ -78,10 +78,9 @@ async def _wait_for_primary_role(client: Client, name: str, address: Address) ->
             replies.flat_map(await client.call("SENTINEL", "MASTER", name))["role-reported"] == "master"
         )
 
-    what = "a Sentinel still lists the old server as a replica, so its failover stays disabled"
-    await until(
-        reported, seconds=30, failure=EngineError(what, where=str(address), next="repeat the command")
-    )
+    if not await becomes_true(reported, within=30):
+        what = "a Sentinel still lists the old server as a replica, so its failover stays disabled"
+        raise EngineError(what, where=str(address), next="repeat the command")
 
 
 async def _announce_old_primary(sides: Sides, name: str) -> None:

@@ -17,7 +17,7 @@ from redkeep.errors import EngineError
 from redkeep.migrate.migration import CERTIFICATES
 from redkeep.model.files import RemoteFile
 from redkeep.model.topology import Address
-from redkeep.run.steps.context import until
+from redkeep.run.tasks import becomes_true
 
 if TYPE_CHECKING:
     from redkeep.migrate.migration import Sides
@@ -82,10 +82,10 @@ async def open_tunnels(sides: Sides, *, restart: bool) -> None:
         return
     await close_tunnels(sides)
     numbers = " and ".join(str(port["listen"][1]) for port in ports)
-    port_in_use = EngineError(
-        f"port {numbers} is in use", where=sides.node.host, next="migrate needs it: end the program there"
-    )
-    await until(free, seconds=_TIMEOUT, failure=port_in_use)
+    if not await becomes_true(free, within=_TIMEOUT):
+        raise EngineError(
+            f"port {numbers} is in use", where=sides.node.host, next="migrate needs it: end the program there"
+        )
     texts = {**sides.migration.certificates, "ports": json.dumps(ports)}
     texts["program"] = files("redkeep.migrate").joinpath("tunnel.py").read_text(encoding="utf-8")
     await host.write([RemoteFile(f"{folder}/{name}", text.encode(), 0o600) for name, text in texts.items()])
@@ -96,12 +96,12 @@ async def open_tunnels(sides: Sides, *, restart: bool) -> None:
     else:
         start = f"setsid {command} </dev/null >/dev/null 2>{folder}/log &"
     await host.run(_START + start)
-    not_listening = EngineError(
-        f"the TLS tunnel does not listen on port {numbers}",
-        where=sides.node.host,
-        next="journalctl -n 50 on that host says why",
-    )
-    await until(listens, seconds=_TIMEOUT, failure=not_listening)
+    if not await becomes_true(listens, within=_TIMEOUT):
+        raise EngineError(
+            f"the TLS tunnel does not listen on port {numbers}",
+            where=sides.node.host,
+            next="journalctl -n 50 on that host says why",
+        )
 
 
 async def close_tunnels(sides: Sides) -> None:

@@ -5,31 +5,56 @@ A step returns when its effect can be observed. Every step is safe to repeat.
 
 from __future__ import annotations
 
-from redkeep.run.steps.clients import ACTIONS as CLIENTS
-from redkeep.run.steps.cluster import ACTIONS as CLUSTER
-from redkeep.run.steps.context import Action, Context
-from redkeep.run.steps.moving import ACTIONS as MOVING
-from redkeep.run.steps.processes import ACTIONS as PROCESSES
-from redkeep.run.steps.provision import ACTIONS as PROVISION
-from redkeep.run.steps.removal import ACTIONS as REMOVAL
-from redkeep.run.steps.replication import ACTIONS as REPLICATION
-from redkeep.run.steps.restarts import ACTIONS as RESTARTS
-from redkeep.run.steps.settings import ACTIONS as SETTINGS
-from redkeep.run.steps.switchover import ACTIONS as SWITCHOVER
-from redkeep.run.steps.takeover import ACTIONS as TAKEOVER
+from collections.abc import Awaitable, Callable
 
-ACTIONS: dict[str, Action] = {
-    **CLIENTS,
-    **PROVISION,
-    **PROCESSES,
-    **CLUSTER,
-    **REPLICATION,
-    **RESTARTS,
-    **SETTINGS,
-    **SWITCHOVER,
-    **MOVING,
-    **REMOVAL,
-    **TAKEOVER,
+from redkeep.model.plan import Step
+from redkeep.run.steps import (
+    clients,
+    cluster,
+    moving,
+    processes,
+    provision,
+    removal,
+    replication,
+    restarts,
+    settings,
+    switchover,
+    takeover,
+)
+from redkeep.run.steps.context import Context
+
+__all__ = ["ACTIONS", "Context"]
+
+ACTIONS: dict[str, Callable[[Context, Step], Awaitable[None]]] = {
+    "install-engine": provision.install_engine,
+    "prepare-host": provision.prepare_host,
+    "write-files": provision.write_files,
+    "tidy": provision.tidy,
+    "start": processes.start,
+    "start-anew": processes.force_restart,
+    "restart": restarts.restart,
+    "set": settings.set_settings,
+    "set-users": settings.set_users,
+    "reload-tls": settings.reload_tls,
+    "assign-slots": cluster.assign_slots,
+    "meet": cluster.meet,
+    "replicate": cluster.replicate,
+    "forget": cluster.forget,
+    "promote": replication.promote,
+    "start-anyway": replication.start_anyway,
+    "save-role": replication.save_role,
+    "monitor": replication.monitor,
+    "set-sentinel": replication.set_sentinel,
+    "watch-again": replication.watch_again,
+    "announce": replication.announce,
+    "set-sentinel-password": replication.set_sentinel_password,
+    "switchover": switchover.switch_over,
+    "move-slots": moving.move_slots,
+    "settle-slots": moving.settle_slots,
+    "remove-node": removal.remove_node,
+    "reset-sentinel": removal.reset_sentinel,
+    "clean-host": removal.clean_host,
+    "add-users": takeover.add_users,
+    "take-over": takeover.take_over,
+    "close-connections": clients.close_connections,
 }
-
-__all__ = ["ACTIONS", "Action", "Context"]

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
-from redkeep.errors import EngineError, WireError
+from redkeep.errors import EngineError
 from redkeep.hosts.connections import TcpConnection, connections
 from redkeep.model.plan import Step
 from redkeep.planning.desired import DesiredNode
-from redkeep.run.steps.context import Context, until
+from redkeep.run.steps.context import Context
+from redkeep.run.steps.processes import ping_error
+from redkeep.run.tasks import becomes_true
 
 #: Seconds to wait until the server notices the closed connections and accepts ours.
 ACCEPT_LIMIT = 10.0
@@ -17,40 +19,35 @@ ACCEPT_LIMIT = 10.0
 async def close_connections(context: Context, step: Step) -> None:
     """Closes all connections of one client address, except those of the deployment's servers and Sentinels."""
     node, address = context.desired.node(step.node), step.args["address"]
-    machine = context.host(node.host)
-    sockets = await connections(machine, f"sport = :{node.port}")
-    kept = await _node_ports(context, node, address, sockets)
+    host = context.host(node.host)
+    sockets = await connections(host, f"sport = :{node.port}")
+    node_ports = await _node_ports(context, node, address, sockets)
     target = f"[{address}]" if ":" in address else address
     condition = " and ".join(
-        [f"dst {target}", f"sport = :{node.port}", *(f"dport != :{port}" for port in sorted(kept))]
+        [f"dst {target}", f"sport = :{node.port}", *(f"dport != :{port}" for port in sorted(node_ports))]
     )
-    closed = await machine.run(f"ss -K -Htn '{condition}' 2>&1 >/dev/null", check=False)
-    wanted = {c.peer_port for c in sockets if c.address == address} - kept
-    left = wanted & {c.peer_port for c in await connections(machine, condition)}
+    result = await host.run(f"ss -K -Htn '{condition}' 2>&1 >/dev/null", check=False)
+    client_ports = {c.peer_port for c in sockets if c.address == address} - node_ports
+    left = client_ports & {c.peer_port for c in await connections(host, condition)}
     if left:
-        reason = closed.stdout.strip().splitlines()
+        reason = result.stdout.strip().splitlines()
         raise EngineError(
             f"{len(left)} connections of {address} could not be closed: "
             + (reason[-1] if reason else "the host's kernel does not support it (ss -K)"),
             where=f"{node.host}: {node.name}",
             next=f"stop the application on {address} to close its connections, or run as root: ss -K '{condition}'",
         )
-    context.note(f"{node.name}: {len(wanted)} connections of {address} are closed")
+    context.note(f"{node.name}: {len(client_ports)} connections of {address} are closed")
 
-    async def answers() -> bool:
-        try:
-            await context.fleet.call(node, "PING")
-        except WireError:
-            context.fleet.drop(node)
-            return False
-        return True
+    async def accepts_us() -> bool:
+        return not await ping_error(context, node)
 
-    failure = EngineError(
-        f"{node.name} is full again: new connections replaced the closed ones",
-        where=f"{node.host}: {node.name}",
-        next=f"stop the application on {address}, then redkeep apply",
-    )
-    await until(answers, seconds=ACCEPT_LIMIT, failure=failure, poll=0.1)
+    if not await becomes_true(accepts_us, within=ACCEPT_LIMIT, poll=0.1):
+        raise EngineError(
+            f"{node.name} is full again: new connections replaced the closed ones",
+            where=f"{node.host}: {node.name}",
+            next=f"stop the application on {address}, then redkeep apply",
+        )
 
 
 async def _node_ports(
@@ -60,26 +57,26 @@ async def _node_ports(
 
     Raises ``EngineError`` if they cannot be distinguished from the clients at ``address``.
     """
+    client_addresses, client_ports = {c.address for c in incoming}, {c.peer_port for c in incoming}
 
     async def ports_on(host: str) -> set[int]:
         facts = context.observed.facts.get(host)
         # the host is unreachable and being removed; a replica that still runs there reconnects
         if facts is None:
             return set()
-        ports = {n.port for n in context.desired.all_nodes if n.host == host}
-        listening = [sock for sock in facts.listeners if sock.port in ports]
-        pids = {sock.pid for sock in listening}
+        nodes = [n for n in context.desired.all_nodes if n.host == host]
+        pids = {sock.pid for sock in facts.listeners if any(sock.port == n.port for n in nodes)}
         outgoing = await connections(context.host(host), f"dport = :{node.port}", owners=True)
         from_nodes = [c for c in outgoing if c.pids & pids]
         # NAT may change the source ports; then only the address identifies these connections. Without NAT, both ends
         # show the same address, and a connection that ``node`` does not list goes to another server with the same
         # port.
-        client_addresses = {c.address for c in incoming}
-        hidden = {c.port for c in from_nodes if c.local_address not in client_addresses} - {
-            c.peer_port for c in incoming
-        }
-        own = _addresses(context, host)
-        if 0 in pids or (hidden and (address in own or not own & client_addresses)):
+        translated = any(
+            c.local_address not in client_addresses and c.port not in client_ports for c in from_nodes
+        )
+        announced = {a for n in nodes for a in (n.network.announce, n.network.client_announce) if a}
+        own_addresses = announced | set(facts.addresses)
+        if 0 in pids or (translated and (address in own_addresses or not own_addresses & client_addresses)):
             raise EngineError(
                 f"servers of {host} may be connected from {address} too, and cannot be distinguished from its clients",
                 where=f"{node.host}: {node.name}",
@@ -89,14 +86,3 @@ async def _node_ports(
 
     hosts = dict.fromkeys(n.host for n in context.desired.all_nodes)
     return set().union(*await asyncio.gather(*map(ports_on, hosts)))
-
-
-def _addresses(context: Context, host: str) -> set[str]:
-    facts = context.observed.facts.get(host)
-    networks = [n.network for n in context.desired.all_nodes if n.host == host]
-    return {a for w in networks for a in (w.announce, w.client_announce) if a} | set(
-        facts.addresses if facts else ()
-    )
-
-
-ACTIONS = {"close-connections": close_connections}

@@ -6,20 +6,21 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any
 
-from redkeep.errors import EngineError, RedkeepError, ReplyError
+from redkeep.errors import EngineError, ReplyError
 from redkeep.model.plan import Step
 from redkeep.model.slots import in_ranges
 from redkeep.model.topology import BUS_OFFSET, ClusterView
 from redkeep.planning.cluster import FULL_MESH, in_creation, introductions
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.redisconf import creation_settings
-from redkeep.run.steps.context import Context, reports_primary, role_of, until
+from redkeep.run.steps.context import Context, reports_primary, role_of
+from redkeep.run.tasks import becomes_true, raise_first_error
 from redkeep.wire import replies
 
 #: Seconds to wait until all nodes know each other, and until a replica has synchronized.
 MEET_LIMIT = 120.0
 SYNC_LIMIT = 3600.0
-#: Well below the 60 s for which a forgotten node is barred.
+#: Seconds until all nodes have forgotten a node. Well below the 60 s for which CLUSTER FORGET bans it.
 FORGET_LIMIT = 40.0
 
 
@@ -46,25 +47,22 @@ async def meet(context: Context, step: Step) -> None:
     await _share_functions(context, nodes)
     creating = in_creation(context.desired, context.observed)
     clients = await asyncio.gather(*(context.fleet.client(n) for n in nodes))
-    by_node: dict[int, list[tuple[Any, ...]]] = {i: [] for i in range(len(nodes))}
+    meets: list[list[tuple[Any, ...]]] = [[] for _ in nodes]
     for a, b in introductions(len(nodes)):
         own, other = _view_of(context, nodes[a]), _view_of(context, nodes[b])
-        line = own.by_id(other.my_id) if own and other else None
-        if not line or "handshake" in line.flags:
-            by_node[a].append(("CLUSTER", "MEET", nodes[b].network.announce, nodes[b].port))
-    known = [_view_of(context, n) for n in context.desired.all_servers]
-    highest = max((v.current_epoch for v in known if v), default=0)
+        entry = own.by_id(other.my_id) if own and other else None
+        if not entry or "handshake" in entry.flags:
+            meets[a].append(("CLUSTER", "MEET", *nodes[b].announced))
+    views = [_view_of(context, n) for n in context.desired.all_servers]
+    highest_epoch = max((v.current_epoch for v in views if v), default=0)
 
     async def introduce(index: int) -> None:
-        # Primaries got their epoch in assign_slots. A node that knows other nodes returns an error, which is
-        # expected.
-        epoch = ("CLUSTER", "SET-CONFIG-EPOCH", max(len(nodes), highest) + index + 1)
-        short = creation_settings(nodes[index].settings, len(nodes)) if creating else {}
-        quick = [("CONFIG", "SET", key, value) for key, value in short.items()]
-        answers = await clients[index].pipeline([epoch, *quick, *by_node[index]])
-        for answer in answers[1:]:
-            if isinstance(answer, ReplyError):
-                raise answer
+        set_epoch = ("CLUSTER", "SET-CONFIG-EPOCH", max(len(nodes), highest_epoch) + index + 1)
+        timeouts = creation_settings(nodes[index].settings, len(nodes)) if creating else {}
+        set_timeouts = [("CONFIG", "SET", key, value) for key, value in timeouts.items()]
+        answers = await clients[index].pipeline([set_epoch, *set_timeouts, *meets[index]])
+        # SET-CONFIG-EPOCH fails on nodes that know other nodes, and on primaries: assign_slots has set their epoch.
+        raise_first_error(answers[1:])
 
     await asyncio.gather(*map(introduce, range(len(nodes))))
     ids = set(await asyncio.gather(*(_id_of(context, n) for n in nodes)))
@@ -79,17 +77,13 @@ async def meet(context: Context, step: Step) -> None:
             for reply in await _call_all(context, nodes, "CLUSTER", "NODES")
         )
 
-    buses = ", ".join(str(port + BUS_OFFSET) for port in sorted({n.port for n in context.desired.servers}))
-    await until(
-        all_known,
-        seconds=MEET_LIMIT,
-        failure=EngineError(
+    if not await becomes_true(all_known, within=MEET_LIMIT, poll=0.02 if len(nodes) <= FULL_MESH else 0.25):
+        ports = sorted({n.port + BUS_OFFSET for n in context.desired.servers})
+        raise EngineError(
             f"the nodes did not find each other within {MEET_LIMIT:.0f} s",
-            where=f"cluster bus, TCP port {buses} of every host",
+            where=f"cluster bus, TCP port {', '.join(map(str, ports))} of every host",
             next="open the bus port between all hosts in the security group, then run redkeep apply again",
-        ),
-        poll=0.02 if len(nodes) <= FULL_MESH else 0.25,
-    )
+        )
 
 
 async def _share_functions(context: Context, nodes: Sequence[DesiredNode]) -> None:
@@ -114,18 +108,15 @@ def _view_of(context: Context, node: DesiredNode) -> ClusterView | None:
 
 async def _call_all(context: Context, nodes: Sequence[DesiredNode], *command: str) -> list[Any]:
     """Runs a command on all nodes. Awaits every reply even if one fails: a connection serves one call at a time."""
-    calls = (context.fleet.call(n, *command) for n in nodes)
-    answers = await asyncio.gather(*calls, return_exceptions=True)
-    for answer in answers:
-        if isinstance(answer, BaseException):
-            raise answer
+    answers = await asyncio.gather(*(context.fleet.call(n, *command) for n in nodes), return_exceptions=True)
+    raise_first_error(answers)
     return answers
 
 
 async def replicate(context: Context, step: Step) -> None:
     """Makes a node the replica of a primary, and waits until it has synchronized."""
     node, primary = context.desired.node(step.node), context.desired.node(step.args["primary"])
-    if context.desired.spec.mode == "cluster":
+    if context.spec.mode == "cluster":
         await context.fleet.call(node, "CLUSTER", "REPLICATE", await _id_of(context, primary))
     else:
         await context.fleet.call(node, "REPLICAOF", *primary.announced)
@@ -135,12 +126,12 @@ async def replicate(context: Context, step: Step) -> None:
         role = await role_of(context, node)
         return role[:1] == [b"slave"] and role[3:4] == [b"connected"]
 
-    no_copy = EngineError(
-        f"{node.name} has no copy of {primary.name} yet",
-        where=f"{node.host} to {primary.announced}",
-        next="check that the replica can reach that address, then run redkeep apply again",
-    )
-    await until(linked, seconds=SYNC_LIMIT, failure=no_copy)
+    if not await becomes_true(linked, within=SYNC_LIMIT):
+        raise EngineError(
+            f"{node.name} has no copy of {primary.name} yet",
+            where=f"{node.host} to {primary.announced}",
+            next="check that the replica can reach that address, then run redkeep apply again",
+        )
 
 
 async def _id_of(context: Context, node: DesiredNode) -> str:
@@ -170,15 +161,9 @@ async def forget(context: Context, step: Step) -> None:
                 raise answer
         return not pending
 
-    def failure() -> RedkeepError:
-        names = ", ".join(n.name for n in pending)
-        return EngineError(
+    if not await becomes_true(forgotten, within=FORGET_LIMIT):
+        raise EngineError(
             "a removed node is still the primary of a replica",
-            where=names,
+            where=", ".join(n.name for n in pending),
             next="see redkeep status, then run redkeep apply again",
         )
-
-    await until(forgotten, seconds=FORGET_LIMIT, failure=failure)
-
-
-ACTIONS = {"assign-slots": assign_slots, "meet": meet, "replicate": replicate, "forget": forget}

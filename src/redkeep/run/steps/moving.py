@@ -177,6 +177,3 @@ async def _copy_functions(source: MoveNode, target: MoveNode) -> bool:
             next="delete unused functions (FUNCTION DELETE), or load them on the target, then run the command again",
         ) from error
     return True
-
-
-ACTIONS = {"move-slots": move_slots, "settle-slots": settle_slots}

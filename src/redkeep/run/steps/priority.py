@@ -30,7 +30,7 @@ async def _set_priorities(context: Context, first: DesiredNode | None) -> None:
 
     async def set_priority(node: DesiredNode) -> None:
         wanted = "1" if node == first else node.settings.get(name, "100")
-        for last in (False, True):  # Sentinels close all connections of a server whose role they change
+        for last_try in (False, True):  # Sentinels close all connections of a server whose role they change
             try:
                 await context.fleet.call(node, "CONFIG", "SET", name, wanted)
                 return
@@ -38,7 +38,7 @@ async def _set_priorities(context: Context, first: DesiredNode | None) -> None:
                 if node == first:
                     raise
                 context.fleet.drop(node)
-                if last or "no answer" in error.what:
+                if last_try or "no answer" in error.what:
                     context.note(f"{node.name}: {name} was not set to {wanted}: {error.what}")
                     return
 

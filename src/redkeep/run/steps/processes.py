@@ -4,21 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import shlex
+import time
+from contextlib import suppress
 from functools import partial
 
-from redkeep.errors import EngineError, RedkeepError, WireError
+from redkeep.errors import EngineError, WireError
 from redkeep.hosts.shell import as_user
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
-from redkeep.run.steps.context import Context, until
+from redkeep.run.steps.context import Context
 from redkeep.run.steps.validate import rejected_setting
+from redkeep.run.tasks import becomes_true
 
 #: Seconds for a server to answer after its start (it may have data to load), and for a stop to end.
 START_LIMIT = 120.0
 STOP_LIMIT = 150.0
 #: Seconds that a start waits for a replica's first sync. A longer sync continues in the background.
 FIRST_SYNC_LIMIT = 20.0
+_DETACHED = "setsid {} </dev/null >/dev/null 2>&1 &"
 #: Log messages of a server that exits at startup.
 _FATAL = (
     *("FATAL", "Can't open", "Bad directive", "# Fatal", "Failed listening on port", "because of ACL errors"),
@@ -30,62 +34,37 @@ async def start(context: Context, step: Step) -> None:
     node = context.desired.node(step.node)
     await launch(context, node)
     await wait_until_ready(context, node)
-    if node.initial_role == "replica" and context.desired.spec.mode != "cluster":
-        await _wait_for_first_sync(context, node)
+    if node.initial_role == "replica" and context.spec.mode != "cluster":
+        # Sentinels that start after the first sync see the replica at once, and not after 10 s.
+        with suppress(TimeoutError, EngineError):
+            async with asyncio.timeout(FIRST_SYNC_LIMIT):
+                await becomes_true(partial(is_linked, context, node), within=FIRST_SYNC_LIMIT)
 
 
 async def force_restart(context: Context, step: Step) -> None:
-    """Restarts a server that rejects our password, through its host, so that it reads its files again."""
+    """Restarts a server that rejects our password, so that it reads its files again."""
     await stop(context, context.desired.node(step.node))
     await start(context, step)
 
 
 async def stop(context: Context, node: DesiredNode) -> None:
     """Stops the node without disabling its service."""
-    if context.desired.hosts[node.host].systemd:
-        command = f"systemctl stop {node.paths.unit}"
-    else:
-        command = stop_supervised(node.paths.data)
+    command = (
+        f"systemctl stop {node.paths.unit}" if context.fleet.systemd else stop_supervised(node.paths.data)
+    )
     await context.host(node.host).run(command, timeout=STOP_LIMIT)
     context.fleet.drop(node)
 
 
-async def _wait_for_first_sync(context: Context, node: DesiredNode) -> None:
-    """Waits briefly for the replication link, so that Sentinels started next see the replica without a 10 s delay."""
-    no_copy = EngineError(
-        f"{node.name} has no copy of its primary yet", where=node.host, next="run redkeep apply again"
-    )
-    try:
-        async with asyncio.timeout(FIRST_SYNC_LIMIT):
-            await until(partial(is_linked, context, node), seconds=FIRST_SYNC_LIMIT, failure=no_copy)
-    except (TimeoutError, EngineError):
-        pass  # the sync continues in the background
-
-
 async def launch(context: Context, node: DesiredNode) -> None:
-    host, machine = context.desired.hosts[node.host], context.host(node.host)
-    if host.systemd:
-        await machine.run(_start_script(node.paths.unit))
+    """Starts the node, without waiting for it."""
+    host, unit = context.host(node.host), node.paths.unit
+    if not context.fleet.systemd:
+        command = shlex.join([context.fleet.layout.supervise, node.paths.folder, *node.command])
+        await host.run(_DETACHED.format(command), root=False)
         return
-    command = shlex.join([host.layout.supervise, node.paths.folder, *node.command])
-    await machine.run(f"setsid {command} </dev/null >/dev/null 2>&1 &", root=False)
-
-
-async def spawn_gate(context: Context, node: DesiredNode, option: str) -> None:
-    """Runs the start gate script with ``option`` for a running server. It continues if Redkeep exits."""
-    host = context.desired.hosts[node.host]
-    command = shlex.join([host.layout.gate, option, node.paths.folder])
-    background = (
-        "systemd-run --quiet --collect %s" if host.systemd else "setsid %s </dev/null >/dev/null 2>&1 &"
-    )
-    await context.host(node.host).run(background % command, root=host.systemd)
-
-
-def _start_script(unit: str) -> str:
-    """Returns a script that enables and starts the unit. It runs daemon-reload only as a fallback: a new unit does
-    not need it, and on a small host it is the most expensive part of a deployment.
-    """
-    return (
+    # daemon-reload is only a fallback: a new unit does not need it, and on a small host it is the slowest step.
+    await host.run(
         f"systemctl enable -q --no-reload {unit} || exit; systemctl reset-failed {unit} 2>/dev/null; "
         f"systemctl start --no-block {unit} && "
         f'[ "$(systemctl show -p UnitFileState --value {unit})" = enabled ] && exit; '
@@ -93,70 +72,80 @@ def _start_script(unit: str) -> str:
     )
 
 
+async def spawn_gate(context: Context, node: DesiredNode, option: str) -> None:
+    """Runs the start gate script with ``option`` for a running server. It continues if Redkeep exits."""
+    command = shlex.join([context.fleet.layout.gate, option, node.paths.folder])
+    script = (
+        f"systemd-run --quiet --collect {command}" if context.fleet.systemd else _DETACHED.format(command)
+    )
+    await context.host(node.host).run(script, root=context.fleet.systemd)
+
+
+async def ping_error(context: Context, node: DesiredNode) -> WireError | None:
+    """Sends PING. After an error, the next call makes a new connection."""
+    try:
+        await context.fleet.call(node, "PING")
+    except WireError as error:
+        context.fleet.drop(node)
+        return error
+    return None
+
+
 async def wait_until_ready(context: Context, node: DesiredNode) -> None:
     """Waits until the server has loaded its data and answers. Raises ``EngineError`` with the reason from its log."""
-    last = "no reason known"
-    blocker = ""
-    log_read_at = 0.0
+    reason, blocker, log_read_at = "no reason known", "", 0.0
 
     async def answers() -> bool:
-        nonlocal last, blocker, log_read_at
-        try:
-            await context.fleet.call(node, "PING")
+        nonlocal reason, blocker, log_read_at
+        error = await ping_error(context, node)
+        if error is None:
             return True
-        except WireError as error:
-            last = error.what
-            context.fleet.drop(node)
-        now = asyncio.get_running_loop().time()
-        if now - log_read_at > 1.0:
-            log_read_at = now
+        reason = error.what
+        if time.monotonic() - log_read_at > 1.0:
+            log_read_at = time.monotonic()
             blocker = await _start_blocker(context, node)
         return False
 
-    def failure() -> RedkeepError:
+    if await becomes_true(answers, within=START_LIMIT):
+        return
+    if blocker:
         where = f"{node.host}: {node.paths.folder}"
-        if blocker:
-            return EngineError(
-                f"{node.name} is waiting to start: {blocker}", where=where, next="redkeep explain gate"
-            )
-        return EngineError(
-            f"{node.name} does not answer {START_LIMIT:.0f} s after its start ({last})",
-            where=where,
-            next=f"see its log on the host: {_log_command(context, node)}",
+        raise EngineError(
+            f"{node.name} is waiting to start: {blocker}", where=where, next="redkeep explain gate"
         )
-
-    await until(answers, seconds=START_LIMIT, failure=failure)
+    raise _start_error(
+        context, node, f"{node.name} does not answer {START_LIMIT:.0f} s after its start ({reason})"
+    )
 
 
 async def _start_blocker(context: Context, node: DesiredNode) -> str:
     """Returns what the start gate waits for, if anything. Raises ``EngineError`` if the log shows a fatal error."""
-    lines = (await log_tail(context, node)).splitlines()
+    lines = (await _log_tail(context, node)).splitlines()
     fatal = [line for line in lines if any(word in line for word in _FATAL)]
     if fatal:
         rejected = rejected_setting("\n".join(lines))
         reason = f"{rejected[0]}: {rejected[1]}" if rejected else fatal[-1].strip()
-        raise EngineError(
-            f"{node.name} does not start: {reason[:300]}",
-            where=f"{node.host}: {node.paths.folder}",
-            next=f"see its log on the host: {_log_command(context, node)}",
-        )
+        raise _start_error(context, node, f"{node.name} does not start: {reason[:300]}")
     gate = [line.partition("gate: ")[2] for line in lines if "gate: " in line]
     return gate[-1] if gate and gate[-1].startswith("waiting") else ""
 
 
-def _log_command(context: Context, node: DesiredNode) -> str:
-    if context.desired.hosts[node.host].systemd:
-        return f"journalctl -u {node.paths.unit} -n 50; tail -n 50 {node.paths.data}/server.log"
-    return f"tail -n 50 {shlex.quote(node.paths.data)}/*.log"
+def _start_error(context: Context, node: DesiredNode, what: str) -> EngineError:
+    if context.fleet.systemd:
+        command = f"journalctl -u {node.paths.unit} -n 50; tail -n 50 {node.paths.data}/server.log"
+    else:
+        command = f"tail -n 50 {shlex.quote(node.paths.data)}/*.log"
+    return EngineError(
+        what, where=f"{node.host}: {node.paths.folder}", next=f"see its log on the host: {command}"
+    )
 
 
-async def log_tail(context: Context, node: DesiredNode) -> str:
+async def _log_tail(context: Context, node: DesiredNode) -> str:
     """The last lines of a server's log since its last start."""
-    host = context.desired.hosts[node.host]
-    if host.systemd:
+    if context.fleet.systemd:
         # only this start: the cause of an earlier failure may be fixed by now
         start = f"_SYSTEMD_INVOCATION_ID=$(systemctl show -p InvocationID --value {node.paths.unit})"
-        tail = f"{as_user(host.layout.user)}timeout 5 tail -n 20 {node.paths.data}/server.log"
+        tail = f"{as_user(context.fleet.layout.user)}timeout 5 tail -n 20 {node.paths.data}/server.log"
         command = f"journalctl {start} -n 20 --no-pager -o cat; {tail}"
     else:
         command = f"tail -q -n 20 {shlex.quote(node.paths.data)}/*.log"
@@ -177,6 +166,3 @@ def stop_supervised(data: str) -> str:
         "i=0; while kill -0 $p 2>/dev/null && [ $i -lt 300 ]; do sleep 0.1; i=$((i+1)); done; "
         "kill -0 $p 2>/dev/null && exit 1; exit 0"
     )
-
-
-ACTIONS = {"start": start, "start-anew": force_restart}

@@ -12,7 +12,7 @@ from redkeep.planning.desired import DesiredHost, DesiredNode
 from redkeep.planning.provision import changed_files
 from redkeep.run import engines
 from redkeep.run.steps.context import Context
-from redkeep.run.steps.validate import validate_settings
+from redkeep.run.steps.validate import validated_changes
 
 #: The shell's exit status for a program that exists but cannot be executed.
 _NOT_RUNNABLE = 126
@@ -37,9 +37,9 @@ async def tidy(context: Context, step: Step) -> None:
     final = context.desired.final
     assert final is not None
     host, nodes = final.hosts[step.host], final.on(step.host)
-    known = context.observed.facts.get(step.host)
+    facts = context.observed.facts.get(step.host)
     for node in nodes:
-        await context.host(step.host).write(changed_files(node.files, known))
+        await context.host(step.host).write(changed_files(node.files, facts))
     # the identity file comes last: it marks the change as complete
     await _prepare(context, host, nodes)
 
@@ -65,24 +65,22 @@ async def _prepare(context: Context, host: DesiredHost, nodes: tuple[DesiredNode
 def _prepare_script(host: DesiredHost, nodes: tuple[DesiredNode, ...]) -> str:
     layout = host.layout
     folders = [f for n in nodes for f in (n.paths.folder, n.paths.conf)]
-    lines = [
-        "set -e",
+    lines = ["set -e"]
+    if nodes and layout.user:
+        lines.append(
+            f"id {layout.user} >/dev/null 2>&1 || useradd --system --user-group --no-create-home "
+            f"--home-dir /nonexistent --shell /usr/sbin/nologin {layout.user}"
+        )
+    lines += [
         "umask 022",
         f"mkdir -p {shlex.quote(layout.base)} && chmod 0755 {shlex.quote(layout.base)}",
         f"mkdir -p {shlex.join([layout.base, f'{layout.base}/bin', f'{layout.base}/tls', *folders])}",
     ]
     data = shlex.join(n.paths.data for n in nodes)
-    if not nodes:
-        return "\n".join(lines)
-    if layout.user:
-        lines.insert(
-            1,
-            f"id {layout.user} >/dev/null 2>&1 || useradd --system --user-group --no-create-home "
-            f"--home-dir /nonexistent --shell /usr/sbin/nologin {layout.user}",
-        )
+    if nodes and layout.user:
         lines.append(f"mkdir -p {data} && chmod 0700 {data} && chown {layout.user}: {data}")
         lines.append(f"chown root: {shlex.join(n.paths.conf for n in nodes)}")  # see usecases/release.py
-    else:
+    elif nodes:
         lines.append(f"mkdir -p {data} && chmod 0700 {data}")
     return "\n".join(lines)
 
@@ -114,26 +112,10 @@ def _activate_script(host: DesiredHost) -> str:
 
 async def write_files(context: Context, step: Step) -> None:
     """Writes a node's managed files, and the server's own configuration file if it does not exist yet."""
-    node, host = context.desired.node(step.node), context.desired.hosts[step.host]
-    known = context.observed.facts.get(step.host)
-    files = changed_files(node.files, known)
-    if any(f.path == node.paths.managed for f in files):
-        await validate_settings(context, node)
-    machine = context.host(step.host)
-    new = known is None or node.initial_config.path not in known.existing_paths
-    await asyncio.gather(
-        machine.write(files),
-        machine.write(
-            [node.initial_config] if new else [], user=host.layout.user
-        ),  # into the server's own folder
-    )
-    if host.systemd and known is not None and node.paths.unit_file in known.digests:
-        await machine.run("systemctl daemon-reload")  # not needed for a new unit
-
-
-ACTIONS = {
-    "install-engine": install_engine,
-    "prepare-host": prepare_host,
-    "write-files": write_files,
-    "tidy": tidy,
-}
+    node, host = context.desired.node(step.node), context.host(step.host)
+    facts = context.observed.facts.get(step.host)
+    files = await validated_changes(context, node)
+    own_files = [] if facts and node.initial_config.path in facts.existing_paths else [node.initial_config]
+    await asyncio.gather(host.write(files), host.write(own_files, user=context.fleet.layout.user))
+    if context.fleet.systemd and facts and node.paths.unit_file in facts.digests:
+        await host.run("systemctl daemon-reload")  # not needed for a new unit

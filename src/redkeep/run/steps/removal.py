@@ -12,8 +12,9 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.run.steps.context import Context, until
+from redkeep.run.steps.context import Context
 from redkeep.run.steps.processes import stop_supervised
+from redkeep.run.tasks import becomes_true
 
 #: Seconds to wait until the remaining replicas have synchronized. No server is removed before that.
 SYNC_LIMIT = 3600.0
@@ -31,25 +32,23 @@ async def remove_node(context: Context, step: Step) -> None:
     node = context.desired.node(step.node)
     if not node.sentinel:
         await _wait_until_removable(context, node)
-    host, machine = context.desired.hosts[node.host], context.host(node.host)
+    host = context.host(node.host)
     if node.settings.get("shutdown-on-sigterm") and isinstance(await context.fleet.view(node), NodeView):
         # no failover on shutdown: the node is a replica by now, or empty
         await context.fleet.call(node, "CONFIG", "SET", "shutdown-on-sigterm", "default")
-    if host.systemd:
+    if context.fleet.systemd:
         unit = node.paths.unit
-        await machine.run(
+        await host.run(
             f"systemctl disable -q --now {unit} 2>/dev/null || systemctl stop {unit}", timeout=180.0
         )
     else:
-        await machine.run(stop_supervised(node.paths.data), timeout=60.0)
+        await host.run(stop_supervised(node.paths.data), timeout=60.0)
     context.fleet.drop(node)
-    kept = (
-        await machine.run(_move_aside_script(host.layout, node, datetime.now(UTC)), timeout=600.0)
-    ).stdout.strip()
-    if host.systemd:
-        await machine.run(f"rm -f {shlex.quote(node.paths.unit_file)}; systemctl daemon-reload")
-    if kept:
-        context.note(f"{node.name} is stopped; its data is kept on {node.host} in {kept}")
+    moved = await host.run(_move_aside_script(context.fleet.layout, node), timeout=600.0)
+    if context.fleet.systemd:
+        await host.run(f"rm -f {shlex.quote(node.paths.unit_file)}; systemctl daemon-reload")
+    if folder := moved.stdout.strip():
+        context.note(f"{node.name} is stopped; its data is kept on {node.host} in {folder}")
 
 
 async def _wait_until_removable(context: Context, node: DesiredNode) -> None:
@@ -63,19 +62,19 @@ async def _wait_until_removable(context: Context, node: DesiredNode) -> None:
             where=node.host,
             next="run redkeep apply again; it does a switchover first",
         )
-    keys_left = EngineError(
-        f"{node.name} owns no hash slots any more, and still has keys",
-        where=node.host,
-        next="run redkeep reshard to move the keys to the owners of their slots, then run redkeep apply again",
-    )
-    await until(partial(_is_empty, context, node), seconds=EMPTY_LIMIT, failure=keys_left)
-    for other in context.desired.servers:
-        no_copy = EngineError(
-            f"{other.name} has no copy of its primary yet",
-            where=other.host,
-            next="run redkeep apply again later",
+    if not await becomes_true(partial(_is_empty, context, node), within=EMPTY_LIMIT):
+        raise EngineError(
+            f"{node.name} owns no hash slots any more, and still has keys",
+            where=node.host,
+            next="run redkeep reshard to move the keys to the owners of their slots, then run redkeep apply again",
         )
-        await until(partial(_is_synced, context, other), seconds=SYNC_LIMIT, failure=no_copy)
+    for other in context.desired.servers:
+        if not await becomes_true(partial(_is_synced, context, other), within=SYNC_LIMIT):
+            raise EngineError(
+                f"{other.name} has no copy of its primary yet",
+                where=other.host,
+                next="run redkeep apply again later",
+            )
 
 
 async def _is_empty(context: Context, node: DesiredNode) -> bool:
@@ -89,10 +88,10 @@ async def _is_synced(context: Context, node: DesiredNode) -> bool:
     return isinstance(view, NodeView) and (view.role == "primary" or view.link_up)
 
 
-def _move_aside_script(layout: Layout, node: DesiredNode, now: datetime) -> str:
+def _move_aside_script(layout: Layout, node: DesiredNode) -> str:
     """Returns a script that moves the node's folder aside and prints the new path. A folder without data is deleted."""
     folder, data = shlex.quote(node.paths.folder), shlex.quote(node.paths.data)
-    aside = shlex.quote(f"{layout.base}.removed-{now:%Y%m%d-%H%M%S}")
+    aside = _aside_folder(layout)
     return (
         f"[ -e {folder} ] || exit 0\n"
         f'if [ -n "$(ls -d {_data_files(data)} 2>/dev/null)" ]; then\n'
@@ -110,6 +109,11 @@ def remove_user_script(layout: Layout) -> str:
     return f"ls -d {shlex.quote(layout.base)}.* >/dev/null 2>&1 || userdel {layout.user} 2>/dev/null || true"
 
 
+def _aside_folder(layout: Layout) -> str:
+    """Returns the quoted path of a new folder for the data of removed nodes."""
+    return shlex.quote(f"{layout.base}.removed-{datetime.now(UTC):%Y%m%d-%H%M%S}")
+
+
 def _data_files(folder: str) -> str:
     """Returns shell patterns for a server's data files. ``folder`` must already be quoted."""
     return f"{folder}/*.rdb {folder}/*.aof {folder}/appendonlydir"
@@ -117,7 +121,7 @@ def _data_files(folder: str) -> str:
 
 async def reset_sentinel(context: Context, step: Step) -> None:
     """Runs SENTINEL RESET, and waits until the Sentinel has rediscovered all nodes and can take part in a failover."""
-    node, name = context.desired.node(step.node), context.desired.spec.name
+    node, name = context.desired.node(step.node), context.spec.name
     removed = {n.announced for n in context.desired.leaving}
     replicas, others = len(context.desired.servers) - 1, len(context.desired.sentinels) - 1
 
@@ -126,13 +130,13 @@ async def reset_sentinel(context: Context, step: Step) -> None:
         listed = {r.address for v in views if isinstance(v, NodeView) for r in v.replicas}
         return not listed & removed
 
-    still_listed = EngineError(
-        "the primary still lists replicas that are gone",
-        where=node.host,
-        next="run redkeep apply again in a minute",
-    )
     # a Sentinel that is reset too early would read the removed replicas from the primary again
-    await until(dropped, seconds=LISTED_LIMIT, failure=still_listed, poll=1.0)
+    if not await becomes_true(dropped, within=LISTED_LIMIT, poll=1.0):
+        raise EngineError(
+            "the primary still lists replicas that are gone",
+            where=node.host,
+            next="run redkeep apply again in a minute",
+        )
     await context.fleet.call(node, "SENTINEL", "RESET", name)
 
     async def rediscovered() -> bool:
@@ -142,23 +146,22 @@ async def reset_sentinel(context: Context, step: Step) -> None:
         listed = {*entry.replicas, *entry.sentinels}
         return len(entry.replicas) >= replicas and len(entry.sentinels) >= others and not listed & removed
 
-    not_found = EngineError(
-        f"{node.name} was reset, and has not found all Sentinels and replicas again",
-        where=node.host,
-        next="run redkeep check to see which nodes it cannot reach, then run redkeep apply again",
-    )
-    await until(rediscovered, seconds=DISCOVERY_LIMIT, failure=not_found, poll=0.1)
+    if not await becomes_true(rediscovered, within=DISCOVERY_LIMIT, poll=0.1):
+        raise EngineError(
+            f"{node.name} was reset, and has not found all Sentinels and replicas again",
+            where=node.host,
+            next="run redkeep check to see which nodes it cannot reach, then run redkeep apply again",
+        )
 
 
 async def clean_host(context: Context, step: Step) -> None:
     """Removes identity, passwords, scripts and firewall rules from a host without nodes. Keeps the data."""
-    host = context.desired.hosts[step.host]
-    base = shlex.quote(host.layout.base)
-    aside = shlex.quote(f"{host.layout.base}.removed-{datetime.now(UTC):%Y%m%d-%H%M%S}")
+    layout = context.fleet.layout
+    base, aside = shlex.quote(layout.base), _aside_folder(layout)
     script = [
-        *([remove_units_script(host.layout)] if host.systemd else []),
+        *([remove_units_script(layout)] if context.fleet.systemd else []),
         f"if ls {_data_files(f'{base}/*/data')} 2>/dev/null | grep -q .; then mv {base} {aside}; else rm -rf {base}; fi",
-        remove_user_script(host.layout),
+        remove_user_script(layout),
     ]
     await context.host(step.host).run("\n".join(script), timeout=120.0)
 
@@ -183,6 +186,3 @@ def remove_units_script(layout: Layout, units: Sequence[str] = (), files: Sequen
         # the kernel settings serve every deployment of this host
         f"ls /etc/systemd/system/redkeep-*.service >/dev/null 2>&1 || rm -f {shared}"
     )
-
-
-ACTIONS = {"remove-node": remove_node, "reset-sentinel": reset_sentinel, "clean-host": clean_host}

@@ -6,8 +6,7 @@ import asyncio
 import shlex
 from dataclasses import replace
 
-from redkeep.errors import EngineError, ReplyError
-from redkeep.hosts.shell import as_user
+from redkeep.errors import EngineError
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
@@ -15,8 +14,9 @@ from redkeep.planning.hostfiles.acl import HELLO
 from redkeep.planning.hostfiles.redisconf import sentinel_settings
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.quorum import HIGHEST_EPOCH
-from redkeep.run.steps.context import Context, in_failover, until
+from redkeep.run.steps.context import Context, in_failover
 from redkeep.run.steps.processes import spawn_gate, wait_until_ready
+from redkeep.run.tasks import becomes_true, raise_first_error
 from redkeep.wire import replies
 
 #: Milliseconds, beyond ``down-after-milliseconds``, for Sentinels to replace a primary that reports itself as a
@@ -31,7 +31,7 @@ async def promote(context: Context, step: Step) -> None:
     """Promotes a server when all servers are replicas. Leaves that to the Sentinels unless no other server is
     running: they could promote another server at the same time, which would give two primaries.
     """
-    node, spec = context.desired.node(step.node), context.desired.spec
+    node = context.desired.node(step.node)
 
     async def has_primary() -> bool:
         views = await context.fleet.views(context.desired.servers)
@@ -39,25 +39,15 @@ async def promote(context: Context, step: Step) -> None:
 
     if context.desired.sentinels:
         context.note("waiting for the Sentinels to promote a replica")
-        limit = (spec.timing.detection_ms + ELECTION_MS) / 1000
-        failure = EngineError(
-            "no server accepts writes, and the Sentinels promote no replica",
-            where="SENTINEL FAILOVER",
-            next="run redkeep check to find the reason, then run redkeep apply again",
-        )
-        try:
-            await until(has_primary, seconds=limit, failure=failure, poll=0.2)
+        limit = (context.spec.timing.detection_ms + ELECTION_MS) / 1000
+        if await becomes_true(has_primary, within=limit, poll=0.2):
             return
-        except EngineError:
-            views = await context.fleet.views(context.desired.servers)
-            if any(isinstance(v, NodeView) for name, v in views.items() if name != node.name):
-                raise
-            # If a majority of Sentinels answer and all name this node, they promoted no other server.
-            sentinels = context.desired.sentinels
-            entries = context.desired.sentinel_entries(await context.fleet.views(sentinels)).values()
-            agree = all(context.desired.at(e.address) == node for e in entries)
-            if not agree or len(entries) < majority(len(sentinels)):
-                raise
+        if not await _is_only_candidate(context, node):
+            raise EngineError(
+                "no server accepts writes, and the Sentinels promote no replica",
+                where="SENTINEL FAILOVER",
+                next="run redkeep check to find the reason, then run redkeep apply again",
+            )
     if await has_primary():
         return  # a former primary has come back meanwhile
     client = await context.fleet.client(node)
@@ -68,18 +58,28 @@ async def promote(context: Context, step: Step) -> None:
         await spawn_gate(context, node, "--fence")
 
 
+async def _is_only_candidate(context: Context, node: DesiredNode) -> bool:
+    """Whether no other server answers, and the Sentinels have promoted no other server."""
+    views = await context.fleet.views(context.desired.servers)
+    if any(isinstance(v, NodeView) for name, v in views.items() if name != node.name):
+        return False
+    sentinels = context.desired.sentinels
+    entries = context.desired.sentinel_entries(await context.fleet.views(sentinels)).values()
+    all_name_node = all(context.desired.at(e.address) == node for e in entries)
+    return all_name_node and len(entries) >= majority(len(sentinels))
+
+
 async def start_anyway(context: Context, step: Step) -> None:
-    """A former primary that waits at its start gate becomes the primary again, with the data that it has."""
+    """Lets a former primary that waits at its start gate become the primary again, with the data that it has."""
     node = context.desired.node(step.node)
     # Otherwise the Sentinels would still name the lost primary, and this server would replicate from it.
     await watch_again(context, replace(step, args={"primary": node.name}))
-    host = context.desired.hosts[node.host]
-    user, file = as_user(host.layout.user), shlex.quote(f"{node.paths.data}/start-anyway")
-    await context.host(node.host).run(f"{user}touch {file}", root=True, check=True)
+    file = shlex.quote(f"{node.paths.data}/start-anyway")
+    await context.run_as_server_user(node, f"touch {file}")
     try:
         await wait_until_ready(context, node)
     finally:  # the gate may have ended before it saw the file
-        await context.host(node.host).run(f"{user}rm -f {file}", root=True)
+        await context.run_as_server_user(node, f"rm -f {file}")
 
 
 async def save_role(context: Context, step: Step) -> None:
@@ -93,21 +93,15 @@ async def monitor(context: Context, step: Step) -> None:
 
 
 async def _watch(context: Context, node: DesiredNode, primary: DesiredNode) -> None:
-    spec = context.desired.spec
-    host, port = primary.announced
-    client = await context.fleet.client(node)
-    wanted = sentinel_settings(spec)
-    answers = await client.pipeline(
-        [
-            ("SENTINEL", "MONITOR", spec.name, host, port, wanted.pop("quorum")),
-            ("SENTINEL", "SET", spec.name, "auth-user", "sentinel"),
-            ("SENTINEL", "SET", spec.name, "auth-pass", context.passwords["sentinel"]),
-            *(("SENTINEL", "SET", spec.name, key, value) for key, value in wanted.items()),
-        ]
-    )
-    for answer in answers[1:]:
-        if isinstance(answer, ReplyError):
-            raise answer
+    name, settings = context.spec.name, sentinel_settings(context.spec)
+    commands: list[tuple[str | int, ...]] = [
+        ("SENTINEL", "MONITOR", name, *primary.announced, settings.pop("quorum")),
+        ("SENTINEL", "SET", name, "auth-user", "sentinel"),
+        ("SENTINEL", "SET", name, "auth-pass", context.passwords["sentinel"]),
+        *(("SENTINEL", "SET", name, key, value) for key, value in settings.items()),
+    ]
+    answers = await (await context.fleet.client(node)).pipeline(commands)
+    raise_first_error(answers[1:])  # MONITOR fails if the Sentinel already has this name
 
 
 async def watch_again(context: Context, step: Step) -> None:
@@ -120,12 +114,11 @@ async def watch_again(context: Context, step: Step) -> None:
 
     With the argument ``keep``, the Sentinels are not reset: for ten seconds after a reset, they know no replica.
     """
-    name, primary = context.desired.spec.name, context.desired.node(step.args["primary"])
-    nodes = [n for n in context.desired.all_nodes if n.sentinel]
-    nodes = [n for n in nodes if n.name in context.observed.views]
-    await asyncio.gather(*(_watch(context, node, primary) for node in nodes))
+    name, primary = context.spec.name, context.desired.node(step.args["primary"])
+    nodes = [n for n in context.desired.all_nodes if n.sentinel and n.name in context.observed.views]
     if not nodes:
         return
+    await asyncio.gather(*(_watch(context, node, primary) for node in nodes))
     epoch = max(await asyncio.gather(*(_epoch(context, node) for node in nodes))) + _EPOCH_MARGIN
     if epoch > HIGHEST_EPOCH:
         raise EngineError(
@@ -134,17 +127,10 @@ async def watch_again(context: Context, step: Step) -> None:
             next="redkeep explain sentinel-epoch",
         )
     ids = await asyncio.gather(*(context.fleet.call(n, "SENTINEL", "MYID") for n in nodes))
-    host, port = primary.announced
-
-    hellos = [
-        (
-            "PUBLISH",
-            HELLO,
-            ",".join(map(str, (*n.announced, replies.text(id_), epoch, name, host, port, epoch))),
-        )
-        for n, id_ in zip(nodes, ids, strict=True)
-    ]
-
+    hellos = []
+    for node, run_id in zip(nodes, ids, strict=True):
+        fields = (*node.announced, replies.text(run_id), epoch, name, *primary.announced, epoch)
+        hellos.append(("PUBLISH", HELLO, ",".join(map(str, fields))))
     reset = [] if step.args.get("keep") else [("SENTINEL", "RESET", name)]
 
     async def send_hellos(number: int, node: DesiredNode) -> None:
@@ -160,10 +146,8 @@ async def watch_again(context: Context, step: Step) -> None:
 async def _epoch(context: Context, node: DesiredNode) -> int:
     """Reads the Sentinel's current epoch from its file. No command shows it."""
     await context.fleet.call(node, "SENTINEL", "FLUSHCONFIG")
-    user = as_user(context.desired.hosts[node.host].layout.user)
-    read = f"{user}sed -n 's/^sentinel current-epoch //p' {shlex.quote(node.paths.own_config)}"
-    result = await context.host(node.host).run(read, root=True, check=True)
-    return int(result.stdout or 0)
+    command = f"sed -n 's/^sentinel current-epoch //p' {shlex.quote(node.paths.own_config)}"
+    return int((await context.run_as_server_user(node, command)).stdout or 0)
 
 
 async def announce(context: Context, step: Step) -> None:
@@ -173,32 +157,19 @@ async def announce(context: Context, step: Step) -> None:
 
 
 async def set_sentinel(context: Context, step: Step) -> None:
-    spec = context.desired.spec
     client = await context.fleet.client(context.desired.node(step.node))
-    wanted = sentinel_settings(spec)
+    settings = sentinel_settings(context.spec)
     for key in step.args["settings"]:
-        await client.call("SENTINEL", "SET", spec.name, key, wanted[key])
+        await client.call("SENTINEL", "SET", context.spec.name, key, settings[key])
 
 
 async def set_sentinel_password(context: Context, step: Step) -> None:
-    """Sets the password for servers, then the one for other Sentinels. The second proves that the first was set.
+    """Sets the password for servers, then the one for other Sentinels. Planning checks only the second.
 
     Connections to servers stay open; those to other Sentinels are reopened.
     """
     client = await context.fleet.client(context.desired.node(step.node))
     password = context.passwords["sentinel"]
-    await client.call("SENTINEL", "SET", context.desired.spec.name, "auth-pass", password)
+    await client.call("SENTINEL", "SET", context.spec.name, "auth-pass", password)
     await client.call("SENTINEL", "CONFIG", "SET", "sentinel-pass", password)
     await client.call("SENTINEL", "FLUSHCONFIG")
-
-
-ACTIONS = {
-    "promote": promote,
-    "start-anyway": start_anyway,
-    "save-role": save_role,
-    "monitor": monitor,
-    "set-sentinel": set_sentinel,
-    "watch-again": watch_again,
-    "announce": announce,
-    "set-sentinel-password": set_sentinel_password,
-}

@@ -6,24 +6,25 @@ the node is stopped, so that a start at any other moment finds matching files.
 
 from __future__ import annotations
 
-import asyncio
+import shlex
+import time
 from collections.abc import Mapping
 
 from redkeep.errors import EngineError, RedkeepError, RefusedError
-from redkeep.hosts.shell import as_user
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Unreachable
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.provision import changed_files
-from redkeep.run.steps.context import Context, until
+from redkeep.run.steps.context import Context
 from redkeep.run.steps.processes import is_linked, launch, stop, wait_until_ready
-from redkeep.run.steps.validate import validate_settings
+from redkeep.run.steps.validate import validated_changes
+from redkeep.run.tasks import becomes_true
 
 #: Seconds to wait until the other nodes are healthy.
 HEALTHY_LIMIT = 120.0
 #: Seconds after which a Sentinel is restarted even if servers are unhealthy. It may be the cause: Sentinels with
 #: expired certificates reach no server and promote no replica.
 SENTINEL_WAIT = 15.0
+#: Seconds until the restarted node has its replication link.
 SYNC_LIMIT = 600.0
 #: A save point that makes a clean shutdown save the data, and triggers at most hourly otherwise.
 SAVE_AT_SHUTDOWN = "3600 1"
@@ -32,54 +33,40 @@ SAVE_AT_SHUTDOWN = "3600 1"
 async def restart(context: Context, step: Step) -> None:
     """Raises ``EngineError`` if other nodes are unhealthy, or if the node is not healthy after the restart."""
     node = context.desired.node(step.node)
-    files = changed_files(node.files, context.observed.facts.get(step.host))
-    if any(f.path == node.paths.managed for f in files):
-        await validate_settings(context, node)
+    files = await validated_changes(context, node)
     await wait_for_others(context, node)
     saved = await _save_at_shutdown(context, node)
     await stop(context, node)
     await context.host(node.host).write(files)
-    if context.desired.hosts[node.host].systemd:
+    if context.fleet.systemd:
         await context.host(node.host).run("systemctl daemon-reload")
     await launch(context, node)
     await wait_until_ready(context, node)
-    await until(
-        lambda: is_linked(context, node),
-        seconds=SYNC_LIMIT,
-        failure=_error(f"{node.name} runs again, but is not in sync", node),
-    )
+    if not await becomes_true(lambda: is_linked(context, node), within=SYNC_LIMIT):
+        raise _error(f"{node.name} runs again, but is not in sync", node)
     if saved:  # later starts must be empty, and not load this snapshot
-        user = context.desired.hosts[node.host].layout.user
-        await context.host(node.host).run(f"{as_user(user)}rm -f {node.paths.data}/dump.rdb")
+        await context.run_as_server_user(node, f"rm -f {shlex.quote(node.paths.data)}/dump.rdb")
     await wait_for_others(context, node)
 
 
 async def wait_for_others(context: Context, node: DesiredNode) -> None:
     """Waits until all other nodes answer, replicas have their links, the Cluster is healthy and the Sentinels agree."""
     problem = ""
-    deadline = asyncio.get_running_loop().time() + SENTINEL_WAIT
+    deadline = time.monotonic() + SENTINEL_WAIT
 
     async def healthy() -> bool:
         nonlocal problem
-        sentinels_only = node.sentinel and asyncio.get_running_loop().time() > deadline
+        sentinels_only = node.sentinel and time.monotonic() > deadline
         others = context.desired.sentinels if sentinels_only else context.desired.nodes
         views = await context.fleet.views(n for n in others if n != node)
-        problem = next(
-            (f"{name} {reason}" for name, view in views.items() if (reason := _node_problem(view))), ""
-        )
+        problem = next((f"{n} {reason}" for n, view in views.items() if (reason := _node_problem(view))), "")
         old_sentinels = any(n.name in context.observed.adopted for n in context.desired.sentinels)
         if not problem and context.desired.sentinels and not sentinels_only and not old_sentinels:
             problem = _sentinel_problem(context.desired, views, node)
         return not problem
 
-    await until(
-        healthy,
-        seconds=HEALTHY_LIMIT,
-        failure=lambda: _error(
-            f"{node.name} is not restarted while other nodes are unhealthy: {problem}", node
-        ),
-        poll=0.1,
-    )
+    if not await becomes_true(healthy, within=HEALTHY_LIMIT, poll=0.1):
+        raise _error(f"{node.name} is not restarted while other nodes are unhealthy: {problem}", node)
 
 
 def _sentinel_problem(
@@ -116,7 +103,7 @@ async def _save_at_shutdown(context: Context, node: DesiredNode) -> bool:
     SIGTERM saves if there are save points (``prepareForShutdown`` in server.c). Raises ``RefusedError`` if the disk
     is too full: the server would refuse to exit, and would finally be killed.
     """
-    if node.sentinel or context.desired.spec.persistence != "none":
+    if node.sentinel or context.spec.persistence != "none":
         return False
     view, facts = await context.fleet.view(node), context.observed.facts.get(node.host)
     if not isinstance(view, NodeView) or view.role != "primary" or not view.keys:
@@ -133,6 +120,3 @@ async def _save_at_shutdown(context: Context, node: DesiredNode) -> bool:
 
 def _error(what: str, node: DesiredNode) -> RedkeepError:
     return EngineError(what, where=node.host, next="fix what redkeep status shows, and run the command again")
-
-
-ACTIONS = {"restart": restart}

@@ -22,15 +22,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
-from redkeep.errors import EngineError, RedkeepError, RefusedError, ReplyError, WireError
+from redkeep.errors import EngineError, RedkeepError, RefusedError, WireError
 from redkeep.model.topology import Address
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.switchover import NOWHERE
-from redkeep.run.steps.context import Context, reports_primary, role_of, until
+from redkeep.run.steps.context import Context, reports_primary, role_of
 from redkeep.run.steps.priority import prefer_replica
+from redkeep.run.tasks import becomes_true, in_background, raise_first_error
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
@@ -52,7 +54,7 @@ AGE_MS = 790
 #: Round trips from reading that age to starting the failover, not counting the old primary's two role changes. Rounded
 #: up: starting early costs only the difference, starting late costs a second.
 TRIPS = 8
-#: Seconds to wait for that moment, which comes every 10 s.
+#: Seconds to wait until the last INFO is younger than ``AGE_MS``. That happens every 10 s.
 ALIGN_LIMIT = 12.0
 #: Seconds to wait for a promotion.
 PROMOTION_LIMIT = 120.0
@@ -65,10 +67,9 @@ POLL = 0.001
 async def sentinel_switchover(context: Context, old: DesiredNode, new: DesiredNode) -> None:
     """Runs the switchover. Raises ``RefusedError`` if it fails before any change, else ``EngineError``."""
     leader = await _choose_sentinel(context, old)
-    loop = asyncio.get_running_loop()
-    begun = loop.time()
+    begun = time.monotonic()
     await context.fleet.call(old, "CONFIG", "REWRITE")  # fails before any change if the file is not writable
-    rewrite_seconds = loop.time() - begun
+    rewrite_seconds = time.monotonic() - begun
     async with prefer_replica(context, new):
         await _wait_until_promotable(context, leader, new)
         async with await context.fleet.expiring_client(leader, EXPIRY) as sentinel:
@@ -86,7 +87,7 @@ async def sentinel_switchover(context: Context, old: DesiredNode, new: DesiredNo
     if promoted != new:
         raise EngineError(
             f"the Sentinels promoted {promoted.name}, not {new.name}; no data was lost",
-            where=context.desired.spec.name,
+            where=context.spec.name,
             next="run the command again to switch over to the requested replica",
         )
 
@@ -104,10 +105,10 @@ async def _fence_and_fail_over(
         return old_offset == new_offset
 
     try:
-        late = EngineError("it does not catch up with the old primary", where=new.name)
-        await until(caught_up, seconds=EXPIRY / 2, failure=late, poll=POLL)
+        if not await becomes_true(caught_up, within=EXPIRY / 2, poll=POLL):
+            raise EngineError("it does not catch up with the old primary", where=new.name)
         await _replicate_from(context, old, *new.announced)
-        await sentinel.call("SENTINEL", "FAILOVER", context.desired.spec.name)
+        await sentinel.call("SENTINEL", "FAILOVER", context.spec.name)
     except RedkeepError as error:
         context.note(
             f"{error.where}: {error.what}. The Sentinels continue automatically in about half a minute"
@@ -121,28 +122,25 @@ async def _replicate_from(
     client = await context.fleet.client(node)
     commands = [*first, ("REPLICAOF", host, port), ("CONFIG", "REWRITE")]
     answers = await client.all([("MULTI",), *commands, ("EXEC",)])
-    for answer in answers[-1]:
-        if isinstance(answer, ReplyError):
-            raise answer
+    raise_first_error(answers[-1])
 
 
-async def _align_with_info(context: Context, leader: DesiredNode, new: DesiredNode, changing: float) -> None:
+async def _align_with_info(context: Context, leader: DesiredNode, new: DesiredNode, overhead: float) -> None:
     """Times the failover so that the Sentinel's next INFO reaches the replica just after its promotion.
 
-    ``changing``: seconds that the old primary's role changes will take.
+    ``overhead``: seconds that the old primary's role changes will take.
 
     Clients learn of the new primary only after that INFO. During a failover, the Sentinel sends it one second after
     the previous one (``sentinelSendPeriodicCommands``), so bad timing costs clients a full second.
     """
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + ALIGN_LIMIT
-    while loop.time() < deadline:
-        begun = loop.time()
-        entry = await _entry(context, leader, new)
-        trip = (loop.time() - begun) * 1000
-        ahead = AGE_MS - int((entry or {}).get("info-refresh", "0")) - trip * TRIPS - changing * 1000
-        if ahead >= 0:
-            await asyncio.sleep(ahead / 1000)
+    deadline = time.monotonic() + ALIGN_LIMIT
+    while time.monotonic() < deadline:
+        begun = time.monotonic()
+        entry = await _replica_entry(context, leader, new)
+        trip_ms = (time.monotonic() - begun) * 1000
+        wait_ms = AGE_MS - int((entry or {}).get("info-refresh", "0")) - trip_ms * TRIPS - overhead * 1000
+        if wait_ms >= 0:
+            await asyncio.sleep(wait_ms / 1000)
             return
         await asyncio.sleep(0.05)
 
@@ -167,9 +165,7 @@ async def sentinels_agree(context: Context, new: DesiredNode) -> bool:
 
 async def _reported_primary(context: Context, sentinel: DesiredNode) -> DesiredNode | None:
     """Returns the primary that this Sentinel reports to clients."""
-    reply = await context.fleet.call(
-        sentinel, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", context.desired.spec.name
-    )
+    reply = await context.fleet.call(sentinel, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", context.spec.name)
     assert isinstance(reply, list)
     return context.desired.at(Address(replies.text(reply[0]), int(reply[1])))
 
@@ -191,17 +187,13 @@ async def _choose_sentinel(context: Context, old: DesiredNode) -> DesiredNode:
     Prefers the last Sentinel, because clients ask the first. The one that runs the failover reports the old primary
     in SENTINEL MASTERS (used by redis-py) until all replicas are reconfigured; the others report the new one at once.
     """
-    await until(
-        lambda: sentinels_idle(context),
-        seconds=IDLE_LIMIT,
-        failure=_refused(old, "the Sentinels have another failover in progress"),
-        poll=0.05,
-    )
+    if not await becomes_true(lambda: sentinels_idle(context), within=IDLE_LIMIT, poll=0.05):
+        raise _refused(old, "the Sentinels have another failover in progress")
     problems = []
     last_first = context.desired.sentinels[::-1]
     for sentinel in sorted(last_first, key=lambda n: n.host == old.host):
         try:
-            await context.fleet.call(sentinel, "SENTINEL", "CKQUORUM", context.desired.spec.name)
+            await context.fleet.call(sentinel, "SENTINEL", "CKQUORUM", context.spec.name)
             flags = await _flags(context, sentinel)
         except WireError as error:
             problems.append(f"{sentinel.name}: {error.what}")
@@ -213,7 +205,7 @@ async def _choose_sentinel(context: Context, old: DesiredNode) -> DesiredNode:
 
 
 async def _flags(context: Context, sentinel: DesiredNode) -> str:
-    reply = await context.fleet.call(sentinel, "SENTINEL", "MASTER", context.desired.spec.name)
+    reply = await context.fleet.call(sentinel, "SENTINEL", "MASTER", context.spec.name)
     return replies.flat_map(reply).get("flags", "")
 
 
@@ -221,30 +213,25 @@ async def _wait_until_promotable(context: Context, sentinel: DesiredNode, new: D
     """Waits until the Sentinel sees the candidate as up, linked, and with the best priority."""
 
     async def ready() -> bool:
-        entries = await _entries(context, sentinel)
-        candidate = await _entry(context, sentinel, new)
+        entries = await _replica_entries(context, sentinel)
+        candidate = await _replica_entry(context, sentinel, new)
         if candidate is None or not _may_be_promoted(candidate):
             return False
         rivals = [e for e in entries if e["name"] != candidate["name"] and _may_be_promoted(e)]
         return all(int(candidate["slave-priority"]) < int(e["slave-priority"]) for e in rivals)
 
-    await until(
-        ready,
-        seconds=PROMOTABLE_LIMIT,
-        failure=_refused(new, f"{sentinel.name} does not see {new.name} as the replica to promote"),
-        poll=0.05,
-    )
+    if not await becomes_true(ready, within=PROMOTABLE_LIMIT, poll=0.05):
+        raise _refused(new, f"{sentinel.name} does not see {new.name} as the replica to promote")
 
 
-async def _entries(context: Context, sentinel: DesiredNode) -> list[dict[str, str]]:
-    reply = await context.fleet.call(sentinel, "SENTINEL", "SLAVES", context.desired.spec.name)
+async def _replica_entries(context: Context, sentinel: DesiredNode) -> list[dict[str, str]]:
+    reply = await context.fleet.call(sentinel, "SENTINEL", "SLAVES", context.spec.name)
     assert isinstance(reply, list)
     return list(map(replies.flat_map, reply))
 
 
-async def _entry(context: Context, sentinel: DesiredNode, node: DesiredNode) -> dict[str, str] | None:
-    """Returns the Sentinel's entry for a replica."""
-    entries = await _entries(context, sentinel)
+async def _replica_entry(context: Context, sentinel: DesiredNode, node: DesiredNode) -> dict[str, str] | None:
+    entries = await _replica_entries(context, sentinel)
     return next((e for e in entries if context.desired.at(Address(e["ip"], int(e["port"]))) == node), None)
 
 
@@ -259,15 +246,15 @@ def _may_be_promoted(entry: dict[str, str]) -> bool:
 
 async def _pause_until_synced(context: Context, old: DesiredNode, new: DesiredNode) -> None:
     """Pauses writes until all replicas have caught up. On timeout, resumes writes and raises ``RefusedError``."""
-    replicas = await _replicas(context, old, new)
+    replicas = await _linked_replicas(context, old, new)
     await context.fleet.call(old, "CLIENT", "PAUSE", CATCH_UP_MS, "WRITE")
-    deadline = asyncio.get_running_loop().time() + CATCH_UP_MS / 1000 * 0.8
+    deadline = time.monotonic() + CATCH_UP_MS / 1000 * 0.8
     try:
         while True:
             primary_offset = await _offset(context, old)
             offsets = await asyncio.gather(*(_offset(context, n) for n in replicas))
             # check the deadline first: once the pause has expired, equal offsets prove nothing
-            if asyncio.get_running_loop().time() > deadline:
+            if time.monotonic() > deadline:
                 lag = max(0, *(primary_offset - offset for offset in offsets))
                 raise _refused(old, f"its replicas did not catch up in time and are {lag} bytes behind")
             if all(offset >= primary_offset for offset in offsets):
@@ -278,36 +265,32 @@ async def _pause_until_synced(context: Context, old: DesiredNode, new: DesiredNo
         raise
 
 
-async def _replicas(context: Context, old: DesiredNode, new: DesiredNode) -> list[DesiredNode]:
+async def _linked_replicas(context: Context, old: DesiredNode, new: DesiredNode) -> list[DesiredNode]:
     """Waits until all reachable replicas have a link, and returns them. A replica that is still syncing gets no data
     after step 2, and the Sentinels would promote it if the candidate died.
     """
     others = [n for n in context.desired.all_servers if n != old]
-    links: list[str] = []
+    links: list[tuple[DesiredNode, str]] = []
 
     async def linked() -> bool:
-        links[:] = await asyncio.gather(*(_link(context, n) for n in others))
-        return all(link in ("", "connected") for link in links)
+        states = await asyncio.gather(*(_link_state(context, n) for n in others))
+        links[:] = [(node, state) for node, state in zip(others, states, strict=True) if state]
+        return all(state == "connected" for _, state in links)
 
-    def failure() -> RedkeepError:
-        names = ", ".join(n.name for n, link in reachable() if link != "connected")
-        return _refused(
+    if not await becomes_true(linked, within=PROMOTABLE_LIMIT, poll=0.05):
+        names = ", ".join(node.name for node, state in links if state != "connected")
+        raise _refused(
             old,
             f"{names} still has no link to the primary, and would be promoted if {new.name} died. "
             "Wait until that replica is in sync, or stop it",
         )
-
-    def reachable() -> list[tuple[DesiredNode, str]]:
-        return [(n, link) for n, link in zip(others, links, strict=True) if link]
-
-    await until(linked, seconds=PROMOTABLE_LIMIT, failure=failure, poll=0.05)
-    replicas = [n for n, _ in reachable()]
+    replicas = [node for node, _ in links]
     if new not in replicas:
         raise _refused(old, f"{new.name} has no link to the primary")
     return replicas
 
 
-async def _link(context: Context, node: DesiredNode) -> str:
+async def _link_state(context: Context, node: DesiredNode) -> str:
     """Returns the link state (connect, connecting, sync, connected); empty if unreachable or not a replica."""
     try:
         role = await role_of(context, node)
@@ -338,13 +321,12 @@ async def _call_with_retry(context: Context, node: DesiredNode, *command: str) -
 
 async def _wait_for_promotion(context: Context, old: DesiredNode) -> DesiredNode:
     """Waits until a replica has become the primary, and returns it."""
-
     others = [n for n in context.desired.all_servers if n != old]
     if promoted := await _first_matching(others, partial(reports_primary, context), PROMOTION_LIMIT):
         return promoted
     raise EngineError(
         f"no server accepts writes: the Sentinels promoted no replica within {PROMOTION_LIMIT:.0f} s",
-        where=context.desired.spec.name,
+        where=context.spec.name,
         next="run redkeep check to find the reason, then redkeep apply to continue",
     )
 
@@ -377,21 +359,16 @@ async def _first_matching(
                     return
             await asyncio.sleep(POLL)
 
-    tasks = {asyncio.create_task(poll(node)): node for node in nodes}
-    if not tasks:
+    if not nodes:
         return None
-    try:
+    async with in_background(*map(poll, nodes)) as tasks:
         done, _ = await asyncio.wait(tasks, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
-        return tasks[done.pop()] if done else None
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        return nodes[tasks.index(done.pop())] if done else None
 
 
-def _refused(old: DesiredNode, why: str) -> RefusedError:
+def _refused(node: DesiredNode, why: str) -> RefusedError:
     return RefusedError(
         f"nothing was changed: {why}",
-        where=old.name,
+        where=node.name,
         next="fix what redkeep status shows, then run the command again",
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 
 from redkeep.errors import EngineError, ReplyError, WireError
 from redkeep.model.engine import Capability
@@ -11,7 +12,8 @@ from redkeep.planning.cluster import FULL_MESH
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import acl_changes
 from redkeep.planning.hostfiles.redisconf import creation_settings
-from redkeep.run.steps.context import POLL, Context
+from redkeep.run.steps.context import Context
+from redkeep.run.tasks import POLL
 from redkeep.wire.replies import cluster_view, text
 
 #: Seconds to wait for a new Cluster to settle.
@@ -23,12 +25,11 @@ async def set_settings(context: Context, step: Step) -> None:
     node = context.desired.node(step.node)
     client = await context.fleet.client(node)
     names = step.args["settings"]
-    # check whether this step replaces the short timeout used while the Cluster was created
-    name = "cluster-node-timeout"
-    short = creation_settings(node.settings, len(context.desired.servers)).get(name)
+    # The short node timeout of a new Cluster is replaced only when the Cluster has settled.
+    timeout = "cluster-node-timeout"
+    short_timeout = creation_settings(node.settings, len(context.desired.servers)).get(timeout)
     view = context.observed.views.get(node.name)
-    still_short = name in names and view is not None and view.config.get(name) == short
-    if still_short:
+    if timeout in names and view is not None and view.config.get(timeout) == short_timeout:
         await _wait_until_settled(context, node)
     answers = await client.pipeline([("CONFIG", "SET", name, node.settings[name]) for name in names])
     for name, answer in zip(names, answers, strict=True):
@@ -47,17 +48,14 @@ async def _wait_until_settled(context: Context, node: DesiredNode) -> None:
     nodes within half of one.
     """
     client = await context.fleet.client(node)
-    deadline = asyncio.get_running_loop().time() + SETTLE_LIMIT
-    while asyncio.get_running_loop().time() < deadline:
+    deadline = time.monotonic() + SETTLE_LIMIT
+    while time.monotonic() < deadline:
         try:
             view = cluster_view(*await client.pipeline([("CLUSTER", "NODES"), ("CLUSTER", "INFO")]))
             if view.state_ok and all(n.slots or n.primary_id for n in view.nodes):
                 return
-            if (
-                view.me.slots
-                and not view.state_ok
-                and not node.engine.supports(Capability.SETSLOT_REPLICATED)
-            ):
+            replicates_setslot = node.engine.supports(Capability.SETSLOT_REPLICATED)
+            if view.me.slots and not view.state_ok and not replicates_setslot:
                 # A no-op that makes the node evaluate its state now, and not at its next 100 ms tick.
                 await client.call("CLUSTER", "SETSLOT", view.me.slots[0].first, "STABLE")
         except (WireError, ValueError):
@@ -87,6 +85,3 @@ async def reload_tls(context: Context, step: Step) -> None:
     node = context.desired.node(step.node)
     await context.fleet.call(node, "CONFIG", "SET", "tls-cert-file", node.settings["tls-cert-file"])
     context.fleet.drop(node)
-
-
-ACTIONS = {"set": set_settings, "set-users": set_users, "reload-tls": reload_tls}

@@ -10,8 +10,6 @@ Depending on the mode, it uses CLUSTER FAILOVER, FAILOVER TO, or SENTINEL FAILOV
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 
 from redkeep.errors import EngineError, RedkeepError, RefusedError, ReplyError, WireError
 from redkeep.model.engine import Capability
@@ -19,7 +17,7 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.switchover import choose_candidate
-from redkeep.run.steps.context import Context, in_failover, reports_primary, role_of, running_engine, until
+from redkeep.run.steps.context import Context, in_failover, reports_primary, role_of
 from redkeep.run.steps.processes import spawn_gate
 from redkeep.run.steps.sentinelswitchover import (
     disconnect_clients,
@@ -27,6 +25,7 @@ from redkeep.run.steps.sentinelswitchover import (
     sentinels_agree,
     sentinels_idle,
 )
+from redkeep.run.tasks import becomes_true, in_background
 from redkeep.wire import replies
 
 #: Maximum milliseconds that FAILOVER pauses writes before the server aborts it.
@@ -45,8 +44,10 @@ ACK_INTERVAL = 0.002
 
 
 async def switch_over(context: Context, step: Step) -> None:
-    """Args: ``from`` and ``to`` (node names); ``one_way`` allows a new primary whose version the old one cannot fully
-    sync from. Raises ``RefusedError`` if it fails before any change, else ``EngineError``.
+    """Args: ``from`` and ``to`` (node names); ``one_way`` allows a new primary with a newer version, whose
+    snapshots the old primary cannot load.
+
+    Raises ``RefusedError`` if it fails before any change, else ``EngineError``.
     """
     old, new = context.desired.node(step.args["from"]), context.desired.node(step.args["to"])
     if not await reports_primary(context, new):
@@ -54,7 +55,7 @@ async def switch_over(context: Context, step: Step) -> None:
         views = await context.fleet.views(context.desired.all_nodes)
         now = Observed(context.observed.hosts, views)
         choose_candidate(context.desired, now, old, to=new.name, one_way=bool(step.args.get("one_way")))
-        if context.desired.spec.mode == "cluster":
+        if context.spec.mode == "cluster":
             await _cluster_failover(context, old, new)
         elif context.desired.sentinels:
             await sentinel_switchover(context, old, new)
@@ -64,13 +65,9 @@ async def switch_over(context: Context, step: Step) -> None:
                 # the unreachable node may be a former primary that still runs
                 await spawn_gate(context, new, "--fence")
         await asyncio.sleep(QUIET)
-    if context.desired.spec.mode != "cluster":
-        await until(
-            lambda: sentinels_agree(context, new),
-            seconds=FOLLOW_LIMIT,
-            failure=_replicas_error(old, new),
-            poll=0.02,
-        )
+    if context.spec.mode != "cluster":
+        if not await becomes_true(lambda: sentinels_agree(context, new), within=FOLLOW_LIMIT):
+            raise _replicas_error(old, new)
         await _repoint_replicas(context, new)
     if context.desired.sentinels:
         # a Sentinel that was not yet updated may have sent clients back
@@ -78,24 +75,16 @@ async def switch_over(context: Context, step: Step) -> None:
     await _wait_for_replicas(context, old, new)
 
 
-# Cluster -------------------------------------------------------------------------------------------------------------
-
-
 async def _cluster_failover(context: Context, old: DesiredNode, new: DesiredNode) -> None:
     """CLUSTER FAILOVER: the primary holds writes, the replica catches up, the primaries vote."""
     await _wait_for_voters(context, old)
     await context.fleet.call(new, "CLUSTER", "FAILOVER")
-
-    await until(
-        lambda: reports_primary(context, new),
-        seconds=VOTE_LIMIT,
-        failure=RefusedError(
+    if not await becomes_true(lambda: reports_primary(context, new), within=VOTE_LIMIT, poll=POLL):
+        raise RefusedError(
             f"{new.name} was not elected within {VOTE_LIMIT:.0f} s; {old.name} is still the primary",
             where=f"shard {old.shard + 1}",
             next="check with redkeep status that most primaries are up and connected, then run the command again",
-        ),
-        poll=POLL,
-    )
+        )
 
 
 async def _wait_for_voters(context: Context, old: DesiredNode) -> None:
@@ -104,7 +93,10 @@ async def _wait_for_voters(context: Context, old: DesiredNode) -> None:
 
     There was no such vote if the node has been the primary since its start, or if a replica's link is old enough.
     """
-    if running_engine(context, old).supports(Capability.VOTES_AT_ONCE):
+    view = context.observed.views.get(
+        old.name
+    )  # during an upgrade, it runs another engine than the desired one
+    if (view.engine if view else old.engine).supports(Capability.VOTES_AT_ONCE):
         return
     client = await context.fleet.client(old)
     info, config, links = await client.pipeline(
@@ -118,10 +110,9 @@ async def _wait_for_voters(context: Context, old: DesiredNode) -> None:
         return
     if set(replies.info(info).get("master_replid2", "0")) == {"0"}:
         return  # it was never promoted
-    blocked = 2 * int(replies.flat_map(config)["cluster-node-timeout"]) / 1000
-    ages = list(map(replies.words, replies.text(links).splitlines()))
-    oldest = max((int(a.get("age", "0")) for a in ages), default=0)
-    wait = blocked - oldest + 1
+    seconds_between_votes = 2 * int(replies.flat_map(config)["cluster-node-timeout"]) / 1000
+    link_ages = [int(replies.words(line).get("age", "0")) for line in replies.text(links).splitlines()]
+    wait = seconds_between_votes - max(link_ages, default=0) + 1
     if wait > 0:
         context.note(
             f"{old.name} has just become primary; waiting {wait:.0f} s until the other primaries can vote again"
@@ -129,28 +120,29 @@ async def _wait_for_voters(context: Context, old: DesiredNode) -> None:
         await asyncio.sleep(wait)
 
 
-# Plain replication ---------------------------------------------------------------------------------------------------
-
-
 async def _failover_to(context: Context, old: DesiredNode, new: DesiredNode) -> None:
-    """Runs FAILOVER TO, which waits for the replica's acknowledgement. Requests that continuously, since a replica
-    otherwise sends one per second (measured: 7 ms instead of 787 ms).
-    """
-    host, port = new.announced
+    """Runs FAILOVER TO, which waits until the replica has acknowledged all writes."""
+
+    async def request_acks() -> None:
+        """A replica otherwise acknowledges once per second (measured: a pause of 7 ms instead of 787 ms)."""
+        client = await context.fleet.client(new)
+        while True:
+            await client.send("REPLCONF", "GETACK", "*")
+            await asyncio.sleep(ACK_INTERVAL)
+
+    async def ended() -> bool:
+        return await reports_primary(context, new) or not await in_failover(context, old)
+
     # If both the replica and Redkeep die just before the promotion, the old primary's host ends the failover.
     await spawn_gate(context, old, "--failover")
-    await context.fleet.call(old, "FAILOVER", "TO", host, port, "TIMEOUT", CATCH_UP_MS)
-    async with _requesting_acks(context, new):
-
-        async def settled() -> bool:
-            return await reports_primary(context, new) or not await in_failover(context, old)
-
-        undecided = EngineError(
-            f"{old.name} is still switching over to {new.name} after {FOLLOW_LIMIT:.0f} s",
-            where=f"shard {old.shard + 1}",
-            next="run FAILOVER ABORT on the primary, then run the command again",
-        )
-        await until(settled, seconds=FOLLOW_LIMIT, failure=undecided, poll=POLL)
+    await context.fleet.call(old, "FAILOVER", "TO", *new.announced, "TIMEOUT", CATCH_UP_MS)
+    async with in_background(request_acks()):
+        if not await becomes_true(ended, within=FOLLOW_LIMIT, poll=POLL):
+            raise EngineError(
+                f"{old.name} is still switching over to {new.name} after {FOLLOW_LIMIT:.0f} s",
+                where=f"shard {old.shard + 1}",
+                next="run FAILOVER ABORT on the primary, then run the command again",
+            )
     if not await reports_primary(context, new):
         raise RefusedError(
             f"{new.name} did not catch up within {CATCH_UP_MS} ms; {old.name} is still the primary",
@@ -162,22 +154,19 @@ async def _failover_to(context: Context, old: DesiredNode, new: DesiredNode) -> 
         await context.fleet.call(node, "CONFIG", "REWRITE")
 
 
-# Afterwards ----------------------------------------------------------------------------------------------------------
-
-
 async def _repoint_replicas(context: Context, new: DesiredNode) -> None:
     """Points all replicas to the new primary, and saves the roles for the start gate and the next start."""
     await context.fleet.call(new, "CONFIG", "REWRITE")
     for node in context.desired.all_servers:
         if node == new:
             continue
-        for last in (False, True):  # Sentinels close all connections of a server whose role they change
+        for last_try in (False, True):  # Sentinels close all connections of a server whose role they change
             try:
                 await _repoint(context, node, new)
                 break
             except WireError as error:
                 context.fleet.drop(node)
-                if last:
+                if last_try:
                     context.note(f"{node.name} could not be pointed to the new primary: {error.what}")
 
 
@@ -193,28 +182,24 @@ async def _repoint(context: Context, node: DesiredNode, new: DesiredNode) -> Non
 async def _wait_for_replicas(context: Context, old: DesiredNode, new: DesiredNode) -> None:
     """Waits until the old primary and its reachable replicas replicate from ``new``, and the Sentinels are idle."""
 
+    def follows(view: NodeView | Unreachable, primary: NodeView) -> bool:
+        if not isinstance(view, NodeView) or view.role != "replica" or not view.link_up:
+            return False
+        if view.cluster is None:
+            return context.desired.at(view.primary) == new
+        return primary.cluster is None or view.cluster.me.primary_id == primary.cluster.my_id
+
     async def settled() -> bool:
-        views = await context.fleet.views(context.desired.all_servers)
+        servers = context.desired.all_servers
+        views = await context.fleet.views(servers)
         primary = views[new.name]
         if not isinstance(primary, NodeView) or primary.role != "primary":
             return False
-        group = [
-            n for n in context.desired.all_servers if n != new and _same_shard(context, old, n, views[n.name])
-        ]
-        return all(
-            isinstance(view := views[n.name], NodeView)
-            and view.role == "replica"
-            and view.link_up
-            and (
-                view.cluster is None
-                or primary.cluster is None
-                or view.cluster.me.primary_id == primary.cluster.my_id
-            )
-            and (view.cluster is not None or context.desired.at(view.primary) == new)
-            for n in group
-        ) and await sentinels_idle(context)
+        replicas = [n for n in servers if n != new and _same_shard(context, old, n, views[n.name])]
+        return all(follows(views[n.name], primary) for n in replicas) and await sentinels_idle(context)
 
-    await until(settled, seconds=FOLLOW_LIMIT, failure=_replicas_error(old, new), poll=0.05)
+    if not await becomes_true(settled, within=FOLLOW_LIMIT, poll=0.05):
+        raise _replicas_error(old, new)
 
 
 def _same_shard(context: Context, old: DesiredNode, node: DesiredNode, view: object) -> bool:
@@ -224,7 +209,7 @@ def _same_shard(context: Context, old: DesiredNode, node: DesiredNode, view: obj
     before = context.observed.views.get(node.name)
     if not isinstance(view, NodeView) or before is None:
         return False
-    if context.desired.spec.mode != "cluster":
+    if context.spec.mode != "cluster":
         return view.role == "replica"
     old_view = context.observed.views.get(old.name)
     old_id = old_view.cluster.my_id if old_view and old_view.cluster else ""
@@ -237,24 +222,3 @@ def _replicas_error(old: DesiredNode, new: DesiredNode) -> RedkeepError:
         where=f"shard {old.shard + 1}",
         next="see redkeep status, then run the command again to finish",
     )
-
-
-@asynccontextmanager
-async def _requesting_acks(context: Context, replica: DesiredNode) -> AsyncIterator[None]:
-    """Continuously requests acknowledgements from the replica while the block runs."""
-
-    async def ask() -> None:
-        client = await context.fleet.client(replica)
-        while True:
-            await client.send("REPLCONF", "GETACK", "*")
-            await asyncio.sleep(ACK_INTERVAL)
-
-    task = asyncio.create_task(ask())
-    try:
-        yield
-    finally:
-        task.cancel()
-        await asyncio.gather(task, return_exceptions=True)
-
-
-ACTIONS = {"switchover": switch_over}

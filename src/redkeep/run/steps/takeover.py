@@ -20,11 +20,13 @@ from redkeep.planning.desired import DesiredNode
 from redkeep.planning.provision import changed_files
 from redkeep.planning.takeover import preparation_commands
 from redkeep.run.adopting import REPLACE_LIMIT, UNIT
-from redkeep.run.steps.context import Context, reports_primary, until
+from redkeep.run.steps.context import Context, reports_primary
 from redkeep.run.steps.processes import is_linked, wait_until_ready
 from redkeep.run.steps.restarts import SAVE_AT_SHUTDOWN, SYNC_LIMIT, wait_for_others
 from redkeep.run.steps.validate import validate_settings
+from redkeep.run.tasks import becomes_true
 
+#: Stops the old service, copies its data, and starts the new service. After a failure, starts the old one again.
 _SCRIPT = """\
 set -eu
 old={old} new={new} folder={folder} own={own}
@@ -69,16 +71,17 @@ async def add_users(context: Context, step: Step) -> None:
     ]
     for kinds in (("ACL",), ("CONFIG", "SENTINEL"), ("REPLICAOF", "CLIENT")):
         for node, commands in pending:
-            chosen = [c for c in commands if c[0] in kinds]
-            if not chosen:
+            batch = [c for c in commands if c[0] in kinds]
+            if not batch:
                 continue
             if node.sentinel:
-                chosen.append(("SENTINEL", "FLUSHCONFIG"))
+                batch.append(("SENTINEL", "FLUSHCONFIG"))
             else:
-                saved = bool(context.observed.views[node.name].config.get("aclfile"))
-                chosen += [("ACL", "SAVE")] * saved + [("CONFIG", "REWRITE")]
-            answers = await (await context.fleet.client(node)).pipeline(chosen)
-            for command, answer in zip(chosen, answers, strict=True):
+                has_acl_file = bool(context.observed.views[node.name].config.get("aclfile"))
+                batch += [("ACL", "SAVE")] if has_acl_file else []
+                batch.append(("CONFIG", "REWRITE"))
+            answers = await (await context.fleet.client(node)).pipeline(batch)
+            for command, answer in zip(batch, answers, strict=True):
                 if isinstance(answer, ReplyError):
                     raise EngineError(
                         f"{' '.join(command[:2])} failed: {answer.what}",
@@ -91,37 +94,37 @@ async def add_users(context: Context, step: Step) -> None:
 async def take_over(context: Context, step: Step) -> None:
     """Raises ``EngineError`` if other nodes are unhealthy, or if the new service does not become healthy."""
     node, host = context.desired.node(step.node), context.host(step.host)
-    layout = context.desired.hosts[node.host].layout
+    user = context.fleet.layout.user
     process, view = context.observed.adopted[node.name], context.observed.views[node.name]
     files = changed_files(node.files, context.observed.facts[node.host])
     await validate_settings(context, node)
     await wait_for_others(context, node)
     staged = f"{node.paths.folder}/data.new"
-    make = f"rm -rf {shlex.quote(staged)} && install -d -m 700 -o {layout.user} -g {layout.user} {shlex.quote(staged)}"
+    make = f"rm -rf {shlex.quote(staged)} && install -d -m 700 -o {user} -g {user} {shlex.quote(staged)}"
     await asyncio.gather(host.write(files), host.run(make))
-    seed = node.initial_config.content
+    config = node.initial_config.content
     if node.sentinel:
         epochs = (e.config_epoch for v in context.observed.views.values() for e in v.monitored)
-        seed += f"sentinel config-epoch {context.desired.spec.name} {max(epochs)}\n".encode()
-        data = await _copy_epochs_script(context, node, process.config_file)
+        config += f"sentinel config-epoch {context.spec.name} {max(epochs)}\n".encode()
+        copy_script = await _copy_epochs_script(context, node, process.config_file)
     else:
-        data = await _copy_data_script(context, node, view)
+        copy_script = await _copy_data_script(context, node, view)
         # report this now: after an interruption the host finishes alone, and the next run skips this step
         context.note(
             f"{node.name}: the old data stays in {view.config['dir']}; delete it once the new server works"
         )
     name = node.paths.own_config.rpartition("/")[2]
-    await host.write([RemoteFile(f"{staged}/{name}", seed, 0o600, layout.user)], user=layout.user)
+    await host.write([RemoteFile(f"{staged}/{name}", config, 0o600, user)], user=user)
     script = _SCRIPT.format(
         old=shlex.quote(process.supervisor),
         new=node.paths.unit,
         folder=shlex.quote(node.paths.folder),
         own=shlex.quote(node.paths.own_config),
-        as_new=as_user(layout.user),
-        data=data,
+        as_new=as_user(user),
+        data=copy_script,
     )
     context.fleet.drop(node)
-    unit = UNIT.format(context.desired.spec.name, node.port)
+    unit = UNIT.format(context.spec.name, node.port)
     result = await host.run(
         f"systemd-run --quiet --collect --wait --unit={unit} --description={unit} /bin/sh -c {shlex.quote(script)} || "
         f"{{ journalctl -u {unit} -n 5 --no-pager -o cat; exit 1; }}",
@@ -136,28 +139,28 @@ async def take_over(context: Context, step: Step) -> None:
         )
     context.fleet.logins.pop(node.name, None)
     await wait_until_ready(context, node)
-    not_linked = EngineError(
-        f"{node.name} runs, but is not in sync",
-        where=node.host,
-        next="see redkeep check, then run redkeep apply again",
-    )
-    await until(lambda: is_linked(context, node), seconds=SYNC_LIMIT, failure=not_linked)
+    if not await becomes_true(lambda: is_linked(context, node), within=SYNC_LIMIT):
+        raise EngineError(
+            f"{node.name} runs, but is not in sync",
+            where=node.host,
+            next="see redkeep check, then run redkeep apply again",
+        )
     await wait_for_others(context, node)
-    if not node.sentinel and context.desired.spec.persistence == "none":
+    if not node.sentinel and context.spec.persistence == "none":
         # later starts must be empty, and not load this snapshot
-        await host.run(f"{as_user(layout.user)}rm -f {shlex.quote(node.paths.data)}/dump.rdb")
+        await context.run_as_server_user(node, f"rm -f {shlex.quote(node.paths.data)}/dump.rdb")
 
 
 async def _copy_epochs_script(context: Context, node: DesiredNode, file: str) -> str:
-    """Returns a script that copies the Sentinel's epochs, and its ID if unique. Copied configuration files share an
-    ID.
+    """Returns a script that copies the Sentinel's epochs. It also copies the ID, unless another Sentinel has the same
+    one, which happens when people copy a configuration file.
     """
     ids = await asyncio.gather(
         *(context.fleet.call(n, "SENTINEL", "MYID") for n in context.desired.sentinels),
         return_exceptions=True,
     )
     unique = Counter(map(str, ids))[str(ids[context.desired.sentinels.index(node)])] == 1
-    words = "|".join([*["myid"] * unique, "current-epoch", "leader-epoch"])
+    words = "myid|current-epoch|leader-epoch" if unique else "current-epoch|leader-epoch"
     return _COPY_EPOCHS.format(file=shlex.quote(file), words=words)
 
 
@@ -167,7 +170,7 @@ async def _copy_data_script(context: Context, node: DesiredNode, view: NodeView)
     The data always comes from the shutdown snapshot. A server with AOF reads only the append-only file, so the
     snapshot gets that name, and is marked as complete for the start gate (``record_start`` in gate.sh).
     """
-    facts, spec = context.observed.facts[node.host], context.desired.spec
+    facts, spec = context.observed.facts[node.host], context.spec
     if facts.disk_free < 2 * view.memory:
         raise RefusedError(
             "there is not enough disk space for its data",
@@ -185,6 +188,3 @@ async def _copy_data_script(context: Context, node: DesiredNode, view: NodeView)
         return copy
     state = f"$(cat /proc/sys/kernel/random/boot_id) {spec.persistence} 0"
     return f"{copy}\necho \"{state}\" | as_new sh -c 'cat >data.new/gate.boot'"
-
-
-ACTIONS = {"add-users": add_users, "take-over": take_over}

@@ -8,35 +8,43 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections.abc import Sequence
 
 from redkeep.errors import EngineError
 from redkeep.hosts.shell import as_user
+from redkeep.model.files import RemoteFile
 from redkeep.planning.desired import DesiredNode
+from redkeep.planning.provision import changed_files
 from redkeep.run.steps.context import Context
 
-_END = "redkeep-asks-only yes"
+_INVALID_LINE = "redkeep-asks-only yes"
 _REJECTION = re.compile(r">>> '(?P<line>.*)'\n(?P<reason>.*)")
+
+
+async def validated_changes(context: Context, node: DesiredNode) -> Sequence[RemoteFile]:
+    """Returns the node's files that have to be written. Validates the settings if their file is among them."""
+    files = changed_files(node.files, context.observed.facts.get(node.host))
+    if any(f.path == node.paths.managed for f in files):
+        await validate_settings(context, node)
+    return files
 
 
 async def validate_settings(context: Context, node: DesiredNode) -> None:
     """Raises ``EngineError`` for the first setting in the deployment file that the server rejects."""
-    settings = context.desired.spec.settings
+    settings = context.spec.settings
     managed = next((f.content.decode() for f in node.files if f.path == node.paths.managed), "")
     lines = [line for line in managed.splitlines() if line.split(" ", 1)[0] in settings]
     if not lines:
         return
-    # as the user that the server will have: some settings open files
-    user = context.desired.hosts[node.host].layout.user
-    command = f"cd / && {as_user(user)}timeout 10 {shlex.quote(node.command[0])} -"
-    result = await context.host(node.host).run(
-        command, stdin="\n".join([*lines, _END, ""]).encode(), check=False
-    )
-    refused = rejected_setting(result.stdout + result.stderr)
-    if refused is not None:
-        setting, reason = refused
+    # as the server's user, because some settings open files
+    command = f"cd / && {as_user(context.fleet.layout.user)}timeout 10 {shlex.quote(node.command[0])} -"
+    config = "\n".join([*lines, _INVALID_LINE, ""])
+    result = await context.host(node.host).run(command, stdin=config.encode(), check=False)
+    if rejected := rejected_setting(result.stdout + result.stderr):
+        setting, reason = rejected
+        line = f"{setting} {settings.get(setting, '')}".rstrip()
         raise EngineError(
-            f"{node.engine} refuses the setting {setting} {settings.get(setting, '')}".rstrip()
-            + f": {reason}",
+            f"{node.engine} refuses the setting {line}: {reason}",
             where=f"settings: {setting}, tried on {node.host}",
             next="correct or remove it in the deployment file, and run redkeep apply again; the setting was not written",
         )
@@ -45,6 +53,6 @@ async def validate_settings(context: Context, node: DesiredNode) -> None:
 def rejected_setting(output: str) -> tuple[str, str] | None:
     """Returns the rejected setting and the reason from the server's output. Ignores our own invalid last line."""
     match = _REJECTION.search(output)
-    if match is None or match["line"].startswith(_END.split()[0]):
+    if match is None or match["line"].startswith(_INVALID_LINE.split()[0]):
         return None
     return match["line"].split(" ", 1)[0], match["reason"].strip()
