@@ -1,6 +1,6 @@
-"""Migration without replication: from a Cluster, an incompatible version or a managed service, or of too much data for
-one server.
+"""Migration by copying keys, where replication is impossible.
 
+The source is a Cluster, an incompatible version or a managed service, or it has too much data for one new server.
 Keys are copied while applications write. ``--cut-over`` stops writes until the last changes are copied too. If it is
 interrupted, ``unfence.sh`` on a host allows writes again.
 """
@@ -8,42 +8,40 @@ interrupted, ``unfence.sh`` on a host allows writes again.
 from __future__ import annotations
 
 import contextlib
-import re
 import shlex
 import time
 from collections.abc import AsyncIterator, Mapping
-from importlib.resources import files
-from typing import TYPE_CHECKING
 
 from redkeep.errors import RefusedError, ReplyError
 from redkeep.hosts.facts import OPERATOR_LOCK
-from redkeep.keys.comparing import CompareResult, Difference
+from redkeep.keys.comparing import CompareResult
 from redkeep.keys.copying import copy, copy_functions, copy_keys
 from redkeep.keys.primaries import Primaries, primaries_of_file
-from redkeep.keys.scanning import BATCH_KEYS
-from redkeep.migrate.migration import FENCE, replication, route_via
-from redkeep.migrate.verify import compare_once, diff_keys
+from redkeep.migrate.migration import (
+    FENCE,
+    Sides,
+    config_get,
+    config_set,
+    delete_all,
+    host_program,
+    replication,
+)
+from redkeep.migrate.verify import compare_all, diff_keys
 from redkeep.model.events import Note
 from redkeep.model.files import RemoteFile
 from redkeep.model.targets import parse_target
 from redkeep.model.topology import Address
-from redkeep.observe.visits import visitor_for
-from redkeep.planning.hostfiles.gate import expand_includes, shell_variables
+from redkeep.planning.hostfiles.gate import shell_variables
 from redkeep.wire import replies
-
-if TYPE_CHECKING:
-    from redkeep.migrate.migration import Sides
-    from redkeep.wire.client import Client
+from redkeep.wire.client import Client
 
 #: Maximum number of final comparisons. A comparison is repeated if a write happened during it.
 _TRIES = 3
 
 
-@contextlib.asynccontextmanager
-async def _open_target(sides: Sides) -> AsyncIterator[Primaries]:
-    """All primaries of the deployment."""
-    async with primaries_of_file(sides.deployment.spec, sides.deployment.file, sides.approve) as primaries:
-        yield primaries
+def _open_target(sides: Sides) -> contextlib.AbstractAsyncContextManager[Primaries]:
+    """Connects to all primaries of the deployment."""
+    return primaries_of_file(sides.deployment.spec, sides.deployment.file, sides.approve)
 
 
 async def copy_all(sides: Sides) -> tuple[CompareResult, float]:
@@ -93,39 +91,30 @@ async def copy_last(sides: Sides) -> tuple[CompareResult, int]:
                 where=sides.node.host,
                 next="redkeep migrate --cut-over",
             )
-        await _set(sides, FENCE)
+        await _set_on_all(sides, FENCE)
     return result, int((time.monotonic() - started) * 1000)
 
 
 async def delete_copy(sides: Sides) -> None:
     async with _open_target(sides) as target:
         for node in target.nodes:
-            await node.client.call("FLUSHALL")
-            with contextlib.suppress(ReplyError):  # Redis 6.2 has no functions
-                await node.client.call("FUNCTION", "FLUSH")
+            await delete_all(node.client)
 
 
 async def _sync_differences(sides: Sides, target: Primaries) -> CompareResult:
     """Compares all keys, and copies those that differ. Returns the remaining differences."""
-    source, remaining = sides.source, list[Difference]()
-    for name, refused in (await copy_functions(source, target, replace=True)).items():
+    for name, refused in (await copy_functions(sides.source, target, replace=True)).items():
         if refused:
-            sides.emit(Note(f"functions that the new servers do not take: {name}: {refused}"))
-    result = await compare_once(source, target, sides.emit)
-    stale = result.differences
-    for database in {d.database for d in stale}:
-        await source.select(database)
-        await target.select(database)
-        keys = [d.key for d in stale if d.database == database]
-        for first in range(0, len(keys), BATCH_KEYS):
-            batch = keys[first : first + BATCH_KEYS]
-            for node, indexes in target.by_node(batch):
-                await node.client.all([("UNLINK", batch[i]) for i in indexes])
-            for node, indexes in source.by_node(batch):
-                await copy_keys(source, target, node, [batch[i] for i in indexes])
-            reasons = await diff_keys(source, target, batch)
-            remaining += [Difference(database, key, what) for key, what in reasons.items()]
-    return CompareResult(result.equal + len(stale) - len(remaining), len(remaining), result.gone, remaining)
+            sides.emit(Note(f"the new servers refuse the function library {name}: {refused}"))
+    return await compare_all(sides.source, target, sides.emit, _copy_again)
+
+
+async def _copy_again(source: Primaries, target: Primaries, keys: list[bytes]) -> dict[bytes, str]:
+    for node, indexes in target.by_node(keys):
+        await node.client.all([("UNLINK", keys[i]) for i in indexes])
+    for node, indexes in source.by_node(keys):
+        await copy_keys(source, target, node, [keys[i] for i in indexes])
+    return await diff_keys(source, target, keys)
 
 
 async def _write_counters(source: Primaries) -> list[tuple[str | None, ...]]:
@@ -139,8 +128,7 @@ async def _stop_writes(sides: Sides) -> None:
     if not sides.migration.settings:
         before: dict[str, str] = {}
         with contextlib.suppress(ReplyError):
-            for name in FENCE:
-                before |= replies.flat_map(await sides.old.client.call("CONFIG", "GET", name))
+            before = await config_get(sides.old.client, FENCE)
         if not before:
             return
         await sides.store(settings=before)
@@ -156,13 +144,16 @@ async def _stop_writes(sides: Sides) -> None:
         "MIN_REPLICAS": migration.settings["min-replicas-to-write"],
         "MAX_LAG": migration.settings["min-replicas-max-lag"],
     }
-    script = expand_includes(files("redkeep.migrate").joinpath("unfence.sh").read_text(encoding="utf-8"))
-    texts = {**migration.certificates, "settings": shell_variables(settings), "unfence": script}
+    texts = {
+        **migration.certificates,
+        "settings": shell_variables(settings),
+        "unfence": host_program("unfence.sh"),
+    }
     await sides.host.run(f"rm -rf {folder}")  # ends the script of an earlier run
     await sides.host.write([RemoteFile(f"{folder}/{n}", text.encode(), 0o600) for n, text in texts.items()])
     lock = shlex.quote(f"{sides.deployment.layout.base}/{OPERATOR_LOCK}")
     await sides.host.run(f"cd {folder} && setsid -f bash ./unfence {lock} </dev/null >/dev/null 2>&1")
-    await _set(sides, FENCE, save=False)  # until the copy is complete, a restart allows writes again
+    await _set_on_all(sides, FENCE, save=False)  # until the copy is complete, a restart allows writes again
 
 
 def _unfence_folder(sides: Sides) -> str:
@@ -171,17 +162,17 @@ def _unfence_folder(sides: Sides) -> str:
 
 async def allow_writes(sides: Sides) -> None:
     """Restores the old server's settings, so that it accepts writes again."""
-    await _set(sides, sides.migration.settings)
+    await _set_on_all(sides, sides.migration.settings)
     await sides.host.run(f"rm -rf {_unfence_folder(sides)}")
     await sides.store(phase="following", settings={})
 
 
-async def _set(sides: Sides, settings: Mapping[str, str], *, save: bool = True) -> None:
+async def _set_on_all(sides: Sides, settings: Mapping[str, str], *, save: bool = True) -> None:
     """Applies settings to all source nodes, and saves them if there is a configuration file."""
     if not settings:
         return
     async for _, client in _each_server(sides):
-        await client.all([("CONFIG", "SET", name, value) for name, value in settings.items()])
+        await config_set(client, settings)
         if save:
             await client.pipeline([("CONFIG", "REWRITE")])
 
@@ -191,11 +182,9 @@ async def _each_server(sides: Sides, *, warn: bool = False) -> AsyncIterator[tup
     replicas = []
     for node in sides.source.nodes:
         yield parse_target(node.name).address, node.client
-        info = await replication(node)
-        replicas += [replies.fields(text) for name, text in info.items() if re.fullmatch(r"slave\d+", name)]
-    visitor = visitor_for([parse_target(sides.migration.source)], sides.access)
-    visitor.route = route_via(sides.host)
-    for address in (Address(replica["ip"], int(replica["port"])) for replica in replicas):
+        replicas += [line.address for line in replies.replica_lines(await replication(node))]
+    visitor = sides.visitor(sides.migration.source)
+    for address in replicas:
         visitor.named |= {address}
         with contextlib.suppress(RefusedError):  # a loopback address of another host
             async with visitor.at(address, from_trusted=True) as contact:

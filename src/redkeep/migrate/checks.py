@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from redkeep.errors import RefusedError, ReplyError
 from redkeep.keys.primaries import primaries_of
+from redkeep.migrate.migration import Sides, config_get
 from redkeep.model.engine import Capability
 from redkeep.wire import replies
-
-if TYPE_CHECKING:
-    from redkeep.migrate.migration import Sides
-    from redkeep.wire.client import Client
+from redkeep.wire.client import Client
 
 #: Prefix of Redkeep's own test keys; they expire within a minute.
 _PROBE_PREFIX = b"redkeep:"
@@ -26,7 +22,9 @@ async def check(sides: Sides) -> str:
     """
     old, new = sides.old, sides.new
     if old.info.get("run_id") == new.info.get("run_id"):
-        raise RefusedError("that is the same server", where=old.name, next="name the old server")
+        raise RefusedError(
+            "that is the same server as the new one", where=old.name, next="name the old server"
+        )
     if old.info.get("redis_mode") == "sentinel":
         raise RefusedError(
             "that is a Sentinel",
@@ -62,7 +60,7 @@ async def _why_no_replication(sides: Sides) -> str:
     names = ("PSYNC", "REPLICAOF", "CONFIG")
     answers = await sides.old.client.pipeline([(name,) for name in names])
     missing = [n for n, a in zip(names, answers, strict=True) if "unknown command" in str(a).lower()]
-    return f"it does not know {' and '.join(missing)}" if missing else ""
+    return f"it does not have {' and '.join(missing)}" if missing else ""
 
 
 async def _check_modules(sides: Sides, *, copied: bool) -> None:
@@ -100,17 +98,17 @@ async def _check_no_vector_sets(sides: Sides) -> None:
 
 
 async def _check_databases(sides: Sides) -> None:
-    new, needed = sides.new, max(sides.source.databases, default=0) + 1
-    name = "cluster-databases" if sides.cluster else "databases"  # Valkey 9
-    config = replies.flat_map(await new.client.call("CONFIG", "GET", name))
+    needed = max(sides.source.databases, default=0) + 1
+    name = "cluster-databases" if sides.cluster else "databases"  # cluster-databases: since Valkey 9
+    config = await config_get(sides.new.client, [name])
     count = int(config.get(name, 1))
     if needed > count:
         raise RefusedError(
             f"the old server has keys in database {needed - 1}, and the new one has databases 0 to {count - 1}",
             where=str(sides.deployment.file),
-            next=f"settings: {{{name}: {needed}}}, then redkeep apply"
+            next=f"add settings: {{{name}: {needed}}} to the deployment file, then run redkeep apply"
             if name in config
-            else "a Cluster of this version has database 0 only: move those keys there, or take mode: sentinel",
+            else "a Cluster of this version has database 0 only: move those keys there, or use mode: sentinel",
         )
 
 
@@ -124,7 +122,7 @@ def _check_memory(sides: Sides) -> str:
         raise RefusedError(
             f"the data takes {used >> 20:,} MB, and the deployment has room for {total >> 20:,} MB",
             where=str(sides.deployment.file),
-            next="take hosts with more memory, or raise maxmemory in the deployment file",
+            next="use hosts with more memory, or raise maxmemory in the deployment file",
         )
     return f"its {used >> 20:,} MB do not fit on one new server ({limit >> 20:,} MB)"
 
@@ -133,13 +131,13 @@ async def check_empty(sides: Sides) -> None:
     """Raises ``RefusedError`` if the deployment has keys: a full synchronization would delete them."""
     for database in sides.target.databases:
         await sides.target.select(database)
-        await _check_empty(sides, sides.new.client)
+        await _check_no_keys(sides, sides.new.client)
     if sides.cluster:
         for node in sides.state.desired.servers:
-            await _check_empty(sides, await sides.deployment.fleet.client(node))
+            await _check_no_keys(sides, await sides.deployment.fleet.client(node))
 
 
-async def _check_empty(sides: Sides, client: Client) -> None:
+async def _check_no_keys(sides: Sides, client: Client) -> None:
     cursor = None
     while cursor != b"0":
         cursor, keys = await client.call("SCAN", cursor or 0, "COUNT", 1000)
@@ -147,7 +145,7 @@ async def _check_empty(sides: Sides, client: Client) -> None:
             raise RefusedError(
                 "the deployment has keys already, which would be lost",
                 where=str(sides.deployment.file),
-                next="migrate into an empty deployment; redkeep cli, then FLUSHALL, deletes all keys",
+                next="migrate into an empty deployment. To delete all keys of a primary: redkeep cli NODE FLUSHALL",
             )
 
 
@@ -161,7 +159,7 @@ async def _check_sentinels(sides: Sides) -> None:
         if client.get("name", "").startswith("sentinel-"):
             host = client["addr"].rpartition(":")[0]
             raise RefusedError(
-                "Sentinels watch this server, and have to be told of the migration",
+                "Sentinels watch this server, so the migration needs their address",
                 where=sides.old.name,
                 next=f"redkeep migrate sentinel://{host}:26379/NAME (the name under which they watch it)",
             )

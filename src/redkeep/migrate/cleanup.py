@@ -2,41 +2,34 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from redkeep.errors import RefusedError, ReplyError
+from redkeep.errors import RefusedError
 from redkeep.migrate.bycopy import allow_writes, delete_copy
-from redkeep.migrate.confirm import not_confirmed
 from redkeep.migrate.crashes import remove_append_only_file, write_to_disk
 from redkeep.migrate.cutover import restore_new, restore_old
-from redkeep.migrate.migration import Sides, open_sides, replication
+from redkeep.migrate.migration import Sides, delete_all, is_primary, open_sides, replication
 from redkeep.migrate.oldsentinels import enable_failover, remove_monitor
 from redkeep.migrate.replicate import MigrationResult, become_replica, promote
 from redkeep.migrate.tls import close_tunnels
-from redkeep.model.events import Approve, Emit, Note, question
+from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.plan import Step
+from redkeep.model.spec import Spec
 from redkeep.planning.switchover import NOWHERE
 from redkeep.run.unfinished import MIGRATE
-
-if TYPE_CHECKING:
-    from redkeep.model.spec import Spec
 
 
 async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> MigrationResult:
     """Ends the migration: there is no way back after it."""
-    async with open_sides(spec, file, approve, emit, gone=True) as sides:
-        source, alive = sides.migration.source, bool(sides.source.nodes)
+    async with open_sides(spec, file, approve, emit, ending=True) as sides:
+        source, copied, alive = sides.migration.source, sides.migration.copied, bool(sides.source.nodes)
         if sides.migration.phase == "moved":
-            copied = sides.migration.copied
             if alive and not copied and sides.old.info["role"] == "master":
                 emit(
                     Note("warning: the old server is a primary again, and may have writes that are not here")
                 )
             detail = "It keeps its data and refuses writes. There is no way back to it after this."
-            if not await approve(question(f"end the migration from {source}?", detail)):
-                raise not_confirmed()
+            await sides.confirm(f"end the migration from {source}?", detail)
             if alive and not copied:
                 await become_replica(sides.old, NOWHERE.host, NOWHERE.port)
                 await restore_old(sides)
@@ -48,7 +41,7 @@ async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
             raise RefusedError(
                 "applications still use the old server",
                 where=source,
-                next="redkeep migrate --cut-over first; or give the migration up: redkeep migrate --cancel",
+                next="first run redkeep migrate --cut-over; or cancel the migration: redkeep migrate --cancel",
             )
         elif alive:
             raise RefusedError(
@@ -66,25 +59,24 @@ async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
             detail = "The old server does not answer. The deployment accepts writes from then on."
             changes = ["they must not use the old server again: if it comes back, it accepts writes too"]
             text = f"end the migration from {source}, and keep its keys here?"
-            if not await approve(question(text, detail, applications=changes)):
-                raise not_confirmed()
-            if not sides.migration.copied:
-                if (await replication(sides.new))["role"] == "slave":
+            await sides.confirm(text, detail, changes)
+            if not copied:
+                if not await is_primary(sides.new):
                     await promote(sides, sides.new)
                 await restore_new(sides)
         await _end(sides)
-        return MigrationResult("finished", source, copied=sides.migration.copied)
+        return MigrationResult("finished", source, copied=copied)
 
 
 async def cancel(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> MigrationResult:
     """Cancels the migration. The old server stays the primary, and the deployment is emptied."""
-    async with open_sides(spec, file, approve, emit, gone=True) as sides:
+    async with open_sides(spec, file, approve, emit, ending=True) as sides:
         source = sides.migration.source
         if not sides.source.nodes:
             raise RefusedError(
-                "the old server does not answer, and its keys here may be the only ones",
+                "the old server does not answer, and the deployment may have the only copy of its keys",
                 where=source,
-                next="redkeep migrate --finish keeps them",
+                next="redkeep migrate --finish keeps the keys",
             )
         if sides.migration.copied and sides.migration.phase == "cut-over":
             await allow_writes(sides)
@@ -92,22 +84,19 @@ async def cancel(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
             raise RefusedError(
                 "the new deployment may have writes that the old server lacks",
                 where=source,
-                next="redkeep migrate --back returns to the old server; then --cancel gives the migration up",
+                next="redkeep migrate --back returns to the old server; then --cancel cancels the migration",
             )
-        detail = "Applications go on with the old server."
-        text = f"give up the migration from {source}, and delete the copy of its keys?"
-        if not await approve(question(text, detail)):
-            raise not_confirmed()
+        detail = "Applications keep using the old server."
+        text = f"cancel the migration from {source}, and delete the copy of its keys?"
+        await sides.confirm(text, detail)
         if sides.migration.copied:
             await delete_copy(sides)
         else:
             await restore_old(sides)
             await enable_failover(sides)
-            if (await replication(sides.new))["role"] == "slave":  # else applications may have written here
+            if not await is_primary(sides.new):  # else applications may have written here
                 await promote(sides, sides.new)
-                await sides.new.client.call("FLUSHALL")
-                with suppress(ReplyError):  # Redis 6.2 has no functions
-                    await sides.new.client.call("FUNCTION", "FLUSH")
+                await delete_all(sides.new.client)
                 if sides.cluster:  # apply reassigns the hash slots
                     await sides.new.client.call("CLUSTER", "RESET", "HARD")
             await restore_new(sides)

@@ -5,19 +5,16 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from redkeep.errors import ReplyError
 from redkeep.keys.primaries import Primary, primaries_at_url
-from redkeep.migrate.migration import route_via
+from redkeep.migrate.migration import Sides
 from redkeep.model.finding import listed
 from redkeep.model.slots import key_slot
 from redkeep.planning.hostfiles.acl import APP
 from redkeep.wire import replies
 from redkeep.wire.examine import QUEUES, job_queues
-
-if TYPE_CHECKING:
-    from redkeep.migrate.migration import Sides
 
 #: The client's address (``lua`` inside a script), and the words of its command.
 _Call = tuple[bytes, list[bytes]]
@@ -86,8 +83,7 @@ def _usage(stats: dict[str, str], names: Sequence[str]) -> str:
 
 async def _sample(sides: Sides, seconds: float) -> list[_Call]:
     calls: list[_Call] = []
-    route = route_via(sides.deployment.fleet.hosts[sides.node.host])
-    async with primaries_at_url(sides.migration.url, sides.access, way=route) as source:
+    async with primaries_at_url(sides.migration.url, sides.access, way=sides.route) as source:
         client = source.nodes[0].client
         await client.call("MONITOR")
         end = time.monotonic() + seconds

@@ -1,7 +1,7 @@
 """Keeps a crash of the new primary from losing the migrated keys.
 
 A full synchronization leaves no snapshot. After a crash, the server would start empty, and the old server would copy
-that. So the keys are written to disk before the cut-over, and a server without replicas keeps an append-only file until
+that. So the keys are written to disk before the cutover, and a server without replicas keeps an append-only file until
 the migration ends (``Sides.disk_settings``).
 """
 
@@ -9,24 +9,20 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from typing import TYPE_CHECKING
 
 from redkeep.errors import EngineError, RefusedError
 from redkeep.hosts.shell import as_user
-from redkeep.migrate.migration import replication
+from redkeep.migrate.migration import Sides, replication
 from redkeep.migrate.replicate import become_replica, stop_monitoring
 from redkeep.migrate.tls import local_addresses
 from redkeep.model.events import Note
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
+from redkeep.planning.desired import DesiredNode
 from redkeep.run.steps.processes import stop
 from redkeep.wire import replies
 
-if TYPE_CHECKING:
-    from redkeep.migrate.migration import Sides
-    from redkeep.planning.desired import DesiredNode
-
-#: The fields of INFO that show a snapshot or an append-only file in the making.
+#: The fields of INFO that show whether a snapshot or an append-only file is being written.
 _WRITING = ("rdb_bgsave_in_progress", "aof_rewrite_in_progress", "aof_rewrite_scheduled")
 
 
@@ -45,7 +41,9 @@ async def write_to_disk(sides: Sides) -> None:
     async def write(node: DesiredNode) -> None:
         info = await wait(node)
         if sides.deployment.spec.rdb:
-            await (await fleet.client(node)).pipeline([("BGSAVE", "SCHEDULE")])  # one may have begun just now
+            await (await fleet.client(node)).pipeline(
+                [("BGSAVE", "SCHEDULE")]
+            )  # another snapshot may have begun
             info = await wait(node)
         if {info["rdb_last_bgsave_status"], info["aof_last_bgrewrite_status"]} != {"ok"}:
             hint = "make room on its disk (redkeep log shows the error), then repeat the command"
@@ -66,8 +64,8 @@ async def remove_append_only_file(sides: Sides) -> None:
 async def recover(sides: Sides) -> None:
     """Starts the new server if it is down, and finds a primary if it crashed during a change of roles.
 
-    Its start gate then waits for a replica's promotion, but the Sentinels are not monitoring. The server with the
-    newest writes becomes the primary: the old server, unless one of the deployment's is ahead.
+    After such a crash, the server's start gate waits for a failover that never comes, because the Sentinels are not
+    monitoring. So the server with the newest writes is made the primary: the old server, unless a new one is ahead.
     """
     node, desired, fleet = sides.node, sides.state.desired, sides.deployment.fleet
     others = [n for n in desired.servers if n != node and n.name in sides.state.observed.views]
@@ -101,7 +99,7 @@ async def recover(sides: Sides) -> None:
     elif view:
         return
     await sides.act(Step("start", "start", node.host, node.name))
-    await sides.connect()
+    await sides.connect_new()
 
 
 def two_primaries(sides: Sides, name: str) -> RefusedError:
@@ -115,6 +113,5 @@ def two_primaries(sides: Sides, name: str) -> RefusedError:
 async def _in_data_folder(sides: Sides, command: str) -> None:
     """Runs a shell command as the servers' user, in the new server's data folder."""
     user = as_user(sides.state.desired.hosts[sides.node.host].layout.user)
-    await sides.host.run(
-        f"{user}sh -c {shlex.quote(f'cd {shlex.quote(sides.node.paths.data)} && {command}')}"
-    )
+    script = f"cd {shlex.quote(sides.node.paths.data)} && {command}"
+    await sides.host.run(f"{user}sh -c {shlex.quote(script)}")

@@ -8,18 +8,23 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Mapping
 from dataclasses import replace
-from importlib.resources import files
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from redkeep.errors import EngineError, RefusedError
 from redkeep.migrate.bycopy import allow_writes, copy_all, copy_last
-from redkeep.migrate.confirm import confirm_cutover
 from redkeep.migrate.crashes import recover, two_primaries, write_to_disk
 from redkeep.migrate.intocluster import forget_old_server
-from redkeep.migrate.migration import NO_WRITES, Sides, open_sides, replication
+from redkeep.migrate.migration import (
+    NO_WRITES,
+    Sides,
+    config_get,
+    config_set,
+    host_program,
+    is_primary,
+    open_sides,
+    replication,
+)
 from redkeep.migrate.oldsentinels import disable_failover, enable_failover
 from redkeep.migrate.replicate import (
     MigrationResult,
@@ -35,6 +40,7 @@ from redkeep.migrate.rollback import (
     incompatibility,
     replicate_from_new,
     replication_login,
+    rollback_obstacle,
     save_old_config,
 )
 from redkeep.migrate.tls import local_addresses, new_address, open_tunnels
@@ -42,16 +48,13 @@ from redkeep.model.engine import Capability
 from redkeep.model.events import Approve, Emit
 from redkeep.model.files import RemoteFile
 from redkeep.model.plan import Step
-from redkeep.model.topology import NodeView
+from redkeep.model.spec import Spec
 from redkeep.planning.hostfiles.acl import ADMIN
-from redkeep.planning.hostfiles.gate import expand_includes, shell_variables
+from redkeep.planning.hostfiles.gate import shell_variables
 from redkeep.planning.switchover import NOWHERE
 from redkeep.wire import replies
 
-if TYPE_CHECKING:
-    from redkeep.model.spec import Spec
-
-#: Settings of the old server that a cut-over changes.
+#: Settings of the old server that a cutover changes.
 _CHANGED_SETTINGS = (
     *("masteruser", "masterauth", "replica-priority", "repl-diskless-load", "tls-replication"),
     *("min-replicas-max-lag", "min-replicas-to-write"),
@@ -77,12 +80,12 @@ async def cut_over(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> M
             if result.different:
                 return result
             await write_to_disk(sides)
-            await confirm_cutover(sides, f"make {spec.name} the primary instead of {result.source}?")
+            await _confirm(sides, f"make {spec.name} the primary instead of {result.source}?")
             await _prepare_old(sides)
             await sides.store(phase="cut-over")
         if sides.migration.phase == "cut-over":
             pause_ms = await _change_roles(sides, back=False)
-        elif (await replication(sides.old))["role"] == "master":
+        elif await is_primary(sides.old):
             raise RefusedError(
                 "the old server accepts writes again: it was restarted without a configuration file",
                 where=sides.old.name,
@@ -102,11 +105,11 @@ async def _cut_over_copied(sides: Sides) -> MigrationResult:
         _, seconds = await copy_all(sides)
         await write_to_disk(sides)
         text = f"make {sides.deployment.spec.name} the primary instead of {result.source}?"
-        await confirm_cutover(sides, text, seconds=seconds)
+        await _confirm(sides, text, copy_seconds=seconds)
         await sides.store(phase="cut-over")
         last, pause_ms = await copy_last(sides)
         await sides.store(phase="moved")
-        result = replace(result, keys=last.equal, compared=last.equal, writes_held_ms=pause_ms)
+        result = replace(result, keys=last.equal, writes_held_ms=pause_ms)
     return replace(result, clients=await _disconnect_clients(sides))
 
 
@@ -137,7 +140,7 @@ async def back(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Migra
                     next="there is no way back: redkeep migrate --finish",
                 )
             await wait_for_sync(sides.old, emit)
-            await confirm_cutover(sides, f"make {source} the primary again?")
+            await _confirm(sides, f"make {source} the primary again?")
             await sides.store(phase="back", node=sides.node.name)
         if sides.migration.phase == "back":
             await _check_no_failover(sides)
@@ -151,10 +154,31 @@ async def back(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Migra
         return MigrationResult("back", source, writes_held_ms=pause_ms)
 
 
+async def _confirm(sides: Sides, text: str, *, copy_seconds: float = 0) -> None:
+    """Lists what applications must change, and asks. ``copy_seconds``: expected duration of the final copy."""
+    detail = "Writes fail for a moment, and none is lost. The other server becomes a read-only replica."
+    changes = [
+        "they must use the new primary: have their new settings ready, and restart them right after this"
+    ]
+    if sides.migration.copied:
+        detail = f"Writes fail for about {max(1, round(copy_seconds))} s, until the last changes are copied."
+        changes.append("they cannot return to the old server, which does not get their new writes")
+    elif sides.migration.phase == "following":
+        if reason := await rollback_obstacle(sides):
+            changes.append(f"they cannot return to the old server: {reason}")
+        elif not can_full_sync(sides):
+            detail += (
+                f" {sides.old.engine.name} cannot read a full copy by {sides.new.engine.name}:"
+                " after a long disconnection, there is no way back."
+            )
+    if sides.cluster and not sides.source.cluster:
+        changes.append("they must use a Cluster client")
+    await sides.confirm(text, detail, [*changes, *sides.migration.warnings])
+
+
 async def _check_one_primary(sides: Sides) -> None:
     """Refuses if both servers are primaries: a restart or an operator may have promoted the old one again."""
-    roles = [(await replication(node))["role"] for node in (sides.old, sides.new)]
-    if sides.migration.phase != "following" and roles == ["master", "master"]:
+    if sides.migration.phase != "following" and await is_primary(sides.old) and await is_primary(sides.new):
         raise two_primaries(sides, sides.node.name)
 
 
@@ -162,12 +186,8 @@ async def _check_no_failover(sides: Sides) -> None:
     """Refuses if the Sentinels have promoted another server meanwhile: that server would remain a primary."""
     if sides.cluster:
         return
-    nodes = (await sides.deployment.observe()).observed.nodes
-    others = [
-        n
-        for n, v in nodes.items()
-        if isinstance(v, NodeView) and v.role == "primary" and n != sides.node.name
-    ]
+    views = (await sides.deployment.observe()).observed.views
+    others = [name for name, view in views.items() if view.role == "primary" and name != sides.node.name]
     if others:
         await sides.store(phase="moved")
         raise RefusedError(
@@ -176,43 +196,42 @@ async def _check_no_failover(sides: Sides) -> None:
 
 
 async def _undo(sides: Sides) -> None:
-    """Aborts an interrupted role swap: restores the former primary, unless the other server is already promoted."""
+    """Aborts an interrupted change of roles: restores the former primary, unless the replica is already promoted."""
     forward = sides.migration.phase == "cut-over"
-    first, second = (sides.old, sides.new) if forward else (sides.new, sides.old)
-    host, lock = sides.host, shlex.quote(_lock_path(sides))
-    await host.run(f"[ ! -e {lock} ] || flock {lock} true", timeout=_TIMEOUT)  # wait for a running script
-    done = (await replication(second))["role"] == "master"
-    if not done:
-        await promote(sides, first)
-    await sides.store(phase="moved" if done == forward else "following")
+    primary, replica = (sides.old, sides.new) if forward else (sides.new, sides.old)
+    lock = shlex.quote(_lock_path(sides))
+    await sides.host.run(
+        f"[ ! -e {lock} ] || flock {lock} true", timeout=_TIMEOUT
+    )  # wait for a running script
+    promoted = await is_primary(replica)
+    if not promoted:
+        await promote(sides, primary)
+    await sides.store(phase="moved" if promoted == forward else "following")
 
 
 async def _change_roles(sides: Sides, *, back: bool) -> int:
     """Runs ``cutover.sh`` and returns the milliseconds without writes. Raises ``RefusedError`` if it rolled back."""
     migration, deployment = sides.migration, sides.deployment
-    addresses = local_addresses(sides)
-    old = (addresses[0].host, addresses[0].port, migration.user, migration.password)
-    new = (addresses[1].host, addresses[1].port, ADMIN, deployment.secrets.admin)
-    first, second = (new, old) if back else (old, new)
-    upstream = addresses[0] if back else NOWHERE if incompatibility(sides) else new_address(sides)
-    pauses = sides.old.engine.supports(Capability.PAUSE_WRITES)
-    base = deployment.layout.base
+    old_address, local_new_address = local_addresses(sides)
+    old = (*old_address, migration.user, migration.password)
+    new = (*local_new_address, ADMIN, deployment.secrets.admin)
+    primary, replica = (new, old) if back else (old, new)
+    upstream = old_address if back else NOWHERE if incompatibility(sides) else new_address(sides)
+    can_pause = sides.old.engine.supports(Capability.PAUSE_WRITES)
     values = {
-        **dict(zip(("FROM_HOST", "FROM_PORT", "FROM_USER", "FROM_PASSWORD"), first, strict=True)),
-        **dict(zip(("TO_HOST", "TO_PORT", "TO_USER", "TO_PASSWORD"), second, strict=True)),
+        **dict(zip(("FROM_HOST", "FROM_PORT", "FROM_USER", "FROM_PASSWORD"), primary, strict=True)),
+        **dict(zip(("TO_HOST", "TO_PORT", "TO_USER", "TO_PASSWORD"), replica, strict=True)),
         "FOLLOW_HOST": upstream.host,
         "FOLLOW_PORT": upstream.port,
         "CLUSTER": ("FROM" if back else "TO") if sides.cluster else "",
         "NO_WRITES": NO_WRITES,
-        "MIN_REPLICAS": "" if back or pauses else migration.settings["min-replicas-to-write"],
+        "MIN_REPLICAS": "" if back or can_pause else migration.settings["min-replicas-to-write"],
         "LOCK": _lock_path(sides),
         "COMPLETE": "yes",
     }
-    text = shell_variables(values)
-    host, path = sides.host, f"{base}/bin/cutover"
-    script = expand_includes(files("redkeep.migrate").joinpath("cutover.sh").read_text(encoding="utf-8"))
-    await host.write([RemoteFile(path, script.encode(), 0o755)])
-    result = await host.run(f"exec setsid --wait {shlex.quote(path)}", stdin=text.encode(), timeout=_TIMEOUT)
+    path, stdin = f"{deployment.layout.base}/bin/cutover", shell_variables(values).encode()
+    await sides.host.write([RemoteFile(path, host_program("cutover.sh").encode(), 0o755)])
+    result = await sides.host.run(f"exec setsid --wait {shlex.quote(path)}", stdin=stdin, timeout=_TIMEOUT)
     outcome, _, rest = result.stdout.strip().partition(" ")
     if outcome == "moved":
         return int(rest)
@@ -244,41 +263,35 @@ async def _prepare_old(sides: Sides) -> None:
     """Configures the old server to replicate from the deployment, and never to be promoted by a Sentinel."""
     await disable_failover(sides)
     if not sides.migration.settings:
-        before: dict[str, str] = {}
-        for name in _CHANGED_SETTINGS:
-            before |= replies.flat_map(await sides.old.client.call("CONFIG", "GET", name))
-        await sides.store(settings=before)
+        await sides.store(settings=await config_get(sides.old.client, _CHANGED_SETTINGS))
     # A replica deletes its keys before loading a snapshot, even an unreadable one. With swapdb, only after loading.
     safe_load = {} if can_full_sync(sides) else {"repl-diskless-load": "swapdb"}
     settings = {} if incompatibility(sides) else replication_login(sides) | safe_load
-    await _set(sides, {**settings, "replica-priority": "0"})
+    await config_set(sides.old.client, {**settings, "replica-priority": "0"})
 
 
 async def restore_old(sides: Sides) -> None:
+    """Undoes ``_prepare_old`` on the old server."""
     if not sides.migration.settings:
         return
-    await _set(sides, sides.migration.settings)
+    await config_set(sides.old.client, sides.migration.settings)
     await save_old_config(sides)
     await sides.store(settings={})
-
-
-async def _set(sides: Sides, settings: Mapping[str, str]) -> None:
-    await sides.old.client.all([("CONFIG", "SET", name, value) for name, value in settings.items()])
 
 
 async def restore_new(sides: Sides) -> None:
     """Restores the new primary's replication credentials, and its Cluster settings or Sentinel monitoring."""
     await sides.save_settings(sides.disk_settings)
     normal = {**sides.node.settings, **sides.disk_settings}
-    await sides.new.client.all([("CONFIG", "SET", name, normal[name]) for name in sides.replica_settings])
+    await config_set(sides.new.client, {name: normal[name] for name in sides.replica_settings})
     if sides.cluster:
         await forget_old_server(sides)
     await sides.deployment.fleet.call(sides.node, "CONFIG", "REWRITE")
     if sides.state.desired.sentinels:
         # A Sentinel reads the list of replicas at once, and then only every ten seconds.
-        replicas = len(sides.state.desired.servers) - 1
+        replicas = len(sides.state.desired.servers)  # the other new servers, and the old one
         for _ in range(100):
-            if int((await replication(sides.new))["connected_slaves"]) >= replicas + 1:  # with the old server
+            if int((await replication(sides.new))["connected_slaves"]) >= replicas:
                 break
             await asyncio.sleep(0.02)
         await sides.act(Step("monitor", "watch-again", "", args={"primary": sides.node.name, "keep": True}))

@@ -3,8 +3,8 @@
 # write is lost, and at most one server accepts writes. Runs on a host of the deployment, and finishes even if Redkeep
 # disconnects.
 #
-# 1. FROM becomes a replica of an unused address. It refuses writes, even after a restart, but still feeds its
-# replicas.
+# 1. FROM becomes a replica of an unused address. It refuses writes, even after a restart, but its own replicas
+#    still get its last writes.
 # 2. When TO has caught up, TO becomes the primary. If that takes over a second, FROM becomes the primary again.
 # 3. FROM replicates from TO.
 #
@@ -28,9 +28,9 @@ trap '' HUP INT PIPE TERM
 exec 9>>"$LOCK" 2>/dev/null # hide bash's connection errors
 flock 9
 
-# tell FROM|TO COMMAND...: sets REPLY (empty without an answer). Connections are reused, to keep the pause short.
+# send FROM|TO COMMAND...: sets REPLY (empty without an answer). Connections are reused, to keep the pause short.
 declare -A OPEN
-tell() {
+send() {
     local server=$1 fd=${OPEN[$1]-} REQUESTS=''
     local host=$1_HOST port=$1_PORT user=$1_USER password=$1_PASSWORD
     shift
@@ -38,17 +38,17 @@ tell() {
     if [ -z "$fd" ]; then
         exec {fd}<>"/dev/tcp/${!host}/${!port}" || return
         OPEN[$server]=$fd
-        [ -z "${!password}" ] || tell "$server" AUTH ${!user:+"${!user}"} "${!password}"
+        [ -z "${!password}" ] || send "$server" AUTH ${!user:+"${!user}"} "${!password}"
     fi
     append_request "$@"
-    printf '%s' "$REQUESTS" >&"$fd" && IFS= read -r -t 5 -u "$fd" REPLY || hang_up "$server"
-    [[ $REPLY != \$* ]] || IFS= read -r -t 5 -u "$fd" -N $((${REPLY//[!0-9]/} + 2)) REPLY || hang_up "$server"
+    printf '%s' "$REQUESTS" >&"$fd" && IFS= read -r -t 5 -u "$fd" REPLY || disconnect "$server"
+    [[ $REPLY != \$* ]] || IFS= read -r -t 5 -u "$fd" -N $((${REPLY//[!0-9]/} + 2)) REPLY || disconnect "$server"
     if [[ $REPLY == \** ]]; then # CONFIG GET: the value follows its name
-        for _ in {1..4}; do IFS= read -r -t 5 -u "$fd" REPLY || { hang_up "$server" && break; }; done
+        for _ in {1..4}; do IFS= read -r -t 5 -u "$fd" REPLY || { disconnect "$server" && break; }; done
     fi
     REPLY=${REPLY//$'\r'/}
 }
-hang_up() {
+disconnect() {
     local fd=${OPEN[$1]}
     exec {fd}<&-
     unset "OPEN[$1]"
@@ -60,29 +60,29 @@ reply_ok() { [[ $REPLY == +OK* ]]; }
 # read_role FROM|TO: sets ROLE (empty without an answer) and OFFSET.
 read_role() {
     ROLE='' OFFSET=''
-    tell "$1" INFO replication
+    send "$1" INFO replication
     [[ $REPLY =~ $'\n'role:([a-z]+) ]] && ROLE=${BASH_REMATCH[1]}
     [[ $REPLY =~ $'\n'master_repl_offset:([0-9]+) ]] && OFFSET=${BASH_REMATCH[1]}
     if [ "$CLUSTER,$ROLE" = "$1,master" ]; then
-        tell "$1" CONFIG GET min-replicas-to-write
+        send "$1" CONFIG GET min-replicas-to-write
         [ "$REPLY" != "$NO_WRITES" ] || ROLE=slave
     fi
 }
 
 refuse_writes() {
-    tell FROM CONFIG SET min-replicas-max-lag 10 # with 0, the other setting has no effect
-    tell FROM CONFIG SET min-replicas-to-write "$NO_WRITES"
+    send FROM CONFIG SET min-replicas-max-lag 10 # with 0, the other setting has no effect
+    send FROM CONFIG SET min-replicas-to-write "$NO_WRITES"
 }
 
-# hold, release: pause and resume writes to FROM.
-hold() {
-    if [ "$MIN_REPLICAS" ]; then refuse_writes; else tell FROM CLIENT PAUSE 1000 WRITE; fi
+# pause_writes, resume_writes: pause and resume writes to FROM.
+pause_writes() {
+    if [ "$MIN_REPLICAS" ]; then refuse_writes; else send FROM CLIENT PAUSE 1000 WRITE; fi
 }
-release() {
+resume_writes() {
     if [ "$MIN_REPLICAS" ]; then
-        tell FROM CONFIG SET min-replicas-to-write "$MIN_REPLICAS"
+        send FROM CONFIG SET min-replicas-to-write "$MIN_REPLICAS"
     else
-        tell FROM CLIENT UNPAUSE
+        send FROM CLIENT UNPAUSE
     fi
 }
 
@@ -91,16 +91,16 @@ fence() {
     if [ "$CLUSTER" = FROM ]; then
         refuse_writes
     else
-        tell FROM REPLICAOF 127.0.0.1 1
+        send FROM REPLICAOF 127.0.0.1 1
     fi
 }
 
 # promote FROM|TO: makes the server the primary.
 promote() {
     case $CLUSTER,$1 in
-        FROM,FROM) tell FROM CONFIG SET min-replicas-to-write 0 ;;
-        TO,TO) tell TO CLUSTER FAILOVER TAKEOVER ;;
-        *) tell "$1" REPLICAOF NO ONE ;;
+        FROM,FROM) send FROM CONFIG SET min-replicas-to-write 0 ;;
+        TO,TO) send TO CLUSTER FAILOVER TAKEOVER ;;
+        *) send "$1" REPLICAOF NO ONE ;;
     esac
 }
 
@@ -108,7 +108,7 @@ promote() {
 go_back() {
     promote FROM
     reply_ok || { echo "unsure $1" && exit; }
-    tell FROM CONFIG REWRITE
+    send FROM CONFIG REWRITE
     echo "back $1"
     exit
 }
@@ -118,40 +118,41 @@ read_clock() {
     NOW=${EPOCHREALTIME:-$(date +%s.%6N)}
     NOW=${NOW/./}
 }
+# within_ms N: whether less than N milliseconds have passed since the start.
 within_ms() { read_clock && [ $((NOW - begun)) -lt $(($1 * 1000)) ]; }
 
 read_clock
 begun=$NOW
 read_role FROM
-before=$ROLE
+from_role=$ROLE
 read_role TO
-[ "$before$ROLE" != mastermaster ] || { echo "unsure both servers accept writes" && exit; }
+[ "$from_role$ROLE" != mastermaster ] || { echo "unsure both servers accept writes" && exit; }
 if [ "$ROLE" != master ]; then # otherwise an earlier run already promoted TO
     [ "$ROLE" = slave ] || { echo "unsure the new primary does not answer" && exit; }
     # Redis 6.2 disconnects its replicas when it becomes one itself. So TO gets the last writes before that.
-    hold
+    pause_writes
     while within_ms 500; do
         read_role FROM
-        sent=$OFFSET
+        from_offset=$OFFSET
         read_role TO
-        [ "$OFFSET" != "$sent" ] || break
+        [ "$OFFSET" != "$from_offset" ] || break
     done
     fence
     why=$REPLY
-    [[ $why != -* ]] || { release && echo "back the old primary refuses to become a replica: $why" && exit; }
+    [[ $why != -* ]] || { resume_writes && echo "back the old primary refuses to become a replica: $why" && exit; }
     reply_ok || { echo "unsure the old primary does not answer" && exit; }
-    release
-    tell FROM CONFIG REWRITE
+    resume_writes
+    send FROM CONFIG REWRITE
     reply_ok || [[ $REPLY == *"without a config file"* ]] || go_back "the old primary cannot save its role: $REPLY"
     while :; do
         read_role FROM
         [ "$ROLE" = slave ] || { echo "unsure the old primary was restarted, or does not answer" && exit; }
-        sent=$OFFSET
+        from_offset=$OFFSET
         read_role TO
-        [ "$ROLE" = slave ] && [ "$OFFSET" = "$sent" ] && break
+        [ "$ROLE" = slave ] && [ "$OFFSET" = "$from_offset" ] && break
         within_ms 1000 || go_back "the new primary did not get the last writes within a second"
     done
-    # Without an answer it may have been promoted or not.
+    # If TO does not answer, it may still have been promoted. So ask for its role before going back.
     promote TO
     until reply_ok; do
         read_role TO
@@ -163,8 +164,8 @@ if [ "$ROLE" != master ]; then # otherwise an earlier run already promoted TO
     done
 fi
 read_clock
-held=$((NOW - begun))
-tell TO CONFIG REWRITE
-[ "$CLUSTER" = FROM ] || tell FROM REPLICAOF "$FOLLOW_HOST" "$FOLLOW_PORT"
-tell FROM CONFIG REWRITE
-echo "moved $((held / 1000))"
+paused=$((NOW - begun))
+send TO CONFIG REWRITE
+[ "$CLUSTER" = FROM ] || send FROM REPLICAOF "$FOLLOW_HOST" "$FOLLOW_PORT"
+send FROM CONFIG REWRITE
+echo "moved $((paused / 1000))"

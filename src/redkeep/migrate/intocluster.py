@@ -8,17 +8,14 @@ from __future__ import annotations
 
 import contextlib
 import secrets
-from typing import TYPE_CHECKING
 
 from redkeep.errors import ReplyError
+from redkeep.migrate.migration import Sides
 from redkeep.migrate.tls import local_addresses
 from redkeep.model.files import RemoteFile
 from redkeep.model.plan import Step
 from redkeep.run.steps.processes import start, stop
 from redkeep.wire import replies
-
-if TYPE_CHECKING:
-    from redkeep.migrate.migration import Sides
 
 
 async def replicate_in_cluster(sides: Sides) -> None:
@@ -29,14 +26,14 @@ async def replicate_in_cluster(sides: Sides) -> None:
             if other != node:
                 await context.fleet.call(other, "CLUSTER", "RESET", "HARD")
         await new.client.call("CLUSTER", "RESET", "HARD")  # refused if there are keys by now
-    identity = replies.text(await new.client.call("CLUSTER", "MYID"))
-    source, (address, _) = secrets.token_hex(20), local_addresses(sides)
+    new_id = replies.text(await new.client.call("CLUSTER", "MYID"))
+    old_id, (address, _) = secrets.token_hex(20), local_addresses(sides)
     host, port = node.announced
     # With TLS on, newer versions assume a TLS port unless these fields are given.
     plain = f",,tls-port=0,tcp-port={address.port}" if sides.state.tls.on else ""
     lines = (
-        f"{source} {address.host}:{address.port}@{address.port + 10000}{plain} master - 0 0 1 connected 0-16383",
-        f"{identity} {host}:{port}@{port + 10000} myself,slave {source} 0 0 1 connected",
+        f"{old_id} {address.host}:{address.port}@{address.port + 10000}{plain} master - 0 0 1 connected 0-16383",
+        f"{new_id} {host}:{port}@{port + 10000} myself,slave {old_id} 0 0 1 connected",
         "vars currentEpoch 1 lastVoteEpoch 0\n",
     )
     await stop(context, node)
@@ -46,7 +43,7 @@ async def replicate_in_cluster(sides: Sides) -> None:
     )
     await sides.save_settings(sides.replica_settings)
     await start(context, Step("start", "start", node.host, node.name))
-    await sides.connect()
+    await sides.connect_new()
 
 
 async def promote_in_cluster(sides: Sides) -> None:

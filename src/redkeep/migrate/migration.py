@@ -1,23 +1,29 @@
-"""The stored state of a migration, and the connections to its source and target."""
+"""The stored state of a migration, and the connections to the old and the new server."""
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
+from importlib.resources import files
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote
 
-from redkeep.errors import HostUnreachable, RefusedError, UsageError, WireError
+from redkeep.errors import HostUnreachable, RefusedError, ReplyError, UsageError, WireError
+from redkeep.hosts.base import Host
 from redkeep.keys.primaries import LoginError, Primaries, Primary, primaries_at_url, primaries_of_client
-from redkeep.model.events import Approve, Emit
+from redkeep.model.events import Approve, Emit, confirm, question
 from redkeep.model.plan import Step
+from redkeep.model.spec import Spec
 from redkeep.model.targets import Access, parse_target
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
+from redkeep.observe.visits import Visitor, visitor_for
 from redkeep.planning.analysis.trust import is_loopback
+from redkeep.planning.desired import DesiredNode
+from redkeep.planning.hostfiles.gate import expand_includes
 from redkeep.planning.hostfiles.redisconf import server_file
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
@@ -25,16 +31,9 @@ from redkeep.run.preconditions import require_majority
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.unfinished import MIGRATE
 from redkeep.wire import replies
-from redkeep.wire.client import direct
+from redkeep.wire.client import Client, Opener, direct
 
-if TYPE_CHECKING:
-    from redkeep.hosts.base import Host
-    from redkeep.model.spec import Spec
-    from redkeep.observe.visits import Route
-    from redkeep.planning.desired import DesiredNode
-    from redkeep.wire.client import Opener
-
-_TIMEOUT = 5.0
+_CONNECT_SECONDS = 5.0
 #: The fields of ``Access`` that name TLS files.
 CERTIFICATES = ("ca", "cert", "key")
 #: ``min-replicas-to-write`` of a Cluster's primary that must not accept writes.
@@ -47,29 +46,29 @@ _NODE_TIMEOUT_MS = 10 * 365 * 86_400_000
 
 
 class Migration(Value):
-    """The state stored on the hosts. ``source``: its URL without a password. ``node``: the server that replicates
-    from it.
+    """The state that is stored on the hosts, so that another computer can resume."""
 
-    ``phase``: ``following`` (the source is the primary), ``cut-over`` or ``back`` (the roles are changing), ``moved``
-    (the deployment is the primary). ``settings``: the source's original settings. ``sentinels``: the source's
-    Sentinels, with their original ``down-after-milliseconds`` and quorum. ``certificates``: the source's CA, and the
-    client certificate and key. ``copied``: keys are copied instead of replicated (``bycopy.py``). ``warnings``:
-    what applications must change (``compatibility.py``). ``primary``: the old server's URL while its Sentinels may
-    name the new one (``oldsentinels.py``).
-    """
-
+    #: the old server's URL, without a password
     source: str
+    #: the new server, which replicates from the old one
     node: str
     user: str = ""
     password: str = field(default="", repr=False)
     clear_text: bool = False
     sentinel_password: str = field(default="", repr=False)
+    #: ``following`` (the old server is the primary), ``cut-over`` or ``back`` (the roles are changing), or ``moved``
     phase: str = "following"
+    #: the old server's original settings
     settings: Mapping[str, str] = field(default_factory=dict, repr=False)
+    #: address of each old Sentinel -> its original ``down-after-milliseconds`` and quorum
     sentinels: Mapping[str, str] = field(default_factory=dict)
+    #: the contents of the TLS files for the old server
     certificates: Mapping[str, str] = field(default_factory=dict, repr=False)
+    #: the old server's direct URL, while its Sentinels may point to the new one (``oldsentinels.py``)
     primary: str = ""
+    #: keys are copied instead of replicated (``bycopy.py``)
     copied: bool = False
+    #: what applications must change (``compatibility.py``)
     warnings: Sequence[str] = ()
 
     @property
@@ -79,53 +78,11 @@ class Migration(Value):
         return self.source.replace("://", login, 1)
 
 
-def new_migration(url: str, access: Access, node: str) -> Migration:
-    """Creates the initial state. Raises ``UsageError``.
-
-    Credentials in the URL override ``access``. If both have a password, that of a sentinel:// URL is for the
-    Sentinels.
-    """
-    target = parse_target(url)
-    sentinels = target.password if target.sentinel and access.password else ""
-    credentials = target if target.password and not sentinels else access
-    return Migration(
-        str(target),
-        node,
-        credentials.user,
-        credentials.password,
-        access.allow_clear_text,
-        sentinel_password=sentinels,
-        certificates=_read_certificates(access),
-    )
-
-
-def _read_certificates(access: Access) -> dict[str, str]:
-    """Reads the TLS files. Their contents are stored, so that another computer can resume."""
-    contents = {}
-    for name in CERTIFICATES:
-        if path := getattr(access, name):
-            try:
-                contents[name] = path.read_text(encoding="ascii")
-            except (OSError, ValueError) as error:
-                what = f"cannot read it: {error}"
-                raise UsageError(what, where=str(path), next="a file in PEM form") from None
-    return contents
-
-
-def _access(migration: Migration, folder: Path) -> Access:
-    """Returns the credentials for the source, and writes its TLS files to the temporary ``folder``."""
-    for name, text in migration.certificates.items():
-        (folder / name).write_text(text, encoding="ascii")
-    ca, cert, key = (folder / name if name in migration.certificates else None for name in CERTIFICATES)
-    clear_text = migration.clear_text
-    return Access(migration.user, migration.password, ca, cert=cert, key=key, allow_clear_text=clear_text)
-
-
 @dataclass
 class Sides:
-    """Both sides of a migration. ``node``: the deployment's primary, or the server that replicates from the source.
-    ``target``: the connection to it. ``begun``: the migration is already stored. ``access``: credentials for the
-    source.
+    """Both sides of a migration: ``source`` is connected to the old server, and ``target`` to the new one, ``node``.
+
+    ``begun``: an earlier command stored the migration. ``access``: the credentials for the old server.
     """
 
     deployment: Deployment
@@ -142,17 +99,16 @@ class Sides:
 
     @property
     def cluster(self) -> bool:
-        """The deployment is a Cluster, and ``node`` its only member until the migration ends."""
+        """Whether the deployment is a Cluster. Then ``node`` is its only member until the migration ends."""
         return self.deployment.spec.mode == "cluster"
 
     @property
     def tls(self) -> bool:
-        """The source has TLS."""
+        """Whether the old server uses TLS."""
         return parse_target(self.migration.source).tls
 
     @property
     def host(self) -> Host:
-        """The host of ``node``."""
         return self.deployment.fleet.hosts[self.node.host]
 
     @property
@@ -188,16 +144,19 @@ class Sides:
         return parse_target(self.old.name).address
 
     async def store(self, **changes: Any) -> None:
-        """Updates the state on the hosts, so that another computer can resume."""
+        """Updates the state on the hosts."""
         self.migration = replace(self.migration, **changes)
         await self.deployment.unfinished.put(MIGRATE, asdict(self.migration))
 
     def context(self) -> Context:
         passwords = {"sentinel": self.deployment.secrets.sentinel}
-        state = self.state
-        return Context(
-            self.deployment.fleet, state.desired, state.observed, self.approve, self.emit, passwords
-        )
+        fleet, state = self.deployment.fleet, self.state
+        return Context(fleet, state.desired, state.observed, self.approve, self.emit, passwords)
+
+    async def confirm(self, text: str, detail: str, applications: Sequence[str] = ()) -> None:
+        """Raises ``RefusedError`` if the answer is no."""
+        approval = question(text, detail, applications=applications)
+        await confirm(self.approve, approval, next="run the command again")
 
     async def act(self, step: Step) -> None:
         """Runs one plan step, as ``apply`` would."""
@@ -210,9 +169,31 @@ class Sides:
             managed = replace(managed, content=server_file({**self.node.settings, **changes}).encode())
         await self.host.write([managed])
 
-    async def connect(self) -> None:
-        """Reconnects to the new server after a restart."""
-        self.target = await _connect_target(self.deployment, self.node, self.stack)
+    async def connect_new(self) -> None:
+        client = await self.deployment.fleet.new_client(self.node, timeout=60.0)
+        self.stack.callback(client.close)
+        if self.cluster:
+            await client.call("READONLY")  # allows reads from a replica
+        self.target = await primaries_of_client(self.node.name, client)
+
+    def route(self, ip: str, port: int) -> Opener:
+        """Connects to an old server through the new server's host: a private address may be unreachable from here."""
+        host = self.host
+        if host.is_local:
+            return direct(ip, port)
+        if is_loopback(ip):
+            raise RefusedError(
+                f"{host.name} cannot reach the old server by this address",
+                where=f"{ip}:{port}",
+                next="give the old server's network address, not a loopback address",
+            )
+        return lambda: host.connect(ip, port, timeout=_CONNECT_SECONDS)
+
+    def visitor(self, url: str) -> Visitor:
+        """Returns a visitor for the old server's replicas and Sentinels."""
+        visitor = visitor_for([parse_target(url)], self.access)
+        visitor.route = self.route
+        return visitor
 
 
 @contextlib.asynccontextmanager
@@ -223,135 +204,182 @@ async def open_sides(
     emit: Emit,
     *,
     url: str = "",
-    given: Access | None = None,
-    gone: bool = False,
+    access: Access | None = None,
+    ending: bool = False,
     start: bool = True,
 ) -> AsyncIterator[Sides]:
-    """Locks the deployment, and connects to it and to the source. ``url`` starts a migration, or names the current
-    one. ``gone``: tolerate an unreachable source, which then has no nodes. ``start``: start the new server if it is
-    down; otherwise ``target`` then has no nodes.
+    """Locks the deployment, and connects to both sides. Raises ``UsageError`` without a migration and a ``url``.
 
-    Raises ``UsageError`` if there is neither a migration nor a ``url``.
+    ``url`` and ``access`` begin a migration, or renew the credentials of the current one.
+    ``ending``: the old server may be unreachable; then ``source`` has no nodes.
+    ``start``: start the new server if it is down; otherwise ``target`` has no nodes.
     """
     async with open_deployment(spec, file, keep=True, approve=approve) as deployment:
         state = await deployment.observe()
-        try:
-            deployment.require_all(state)
-        except HostUnreachable as error:
-            stored = deployment.unfinished.requests.get(MIGRATE)
-            if stored and stored["phase"] in ("cut-over", "back"):
-                error.what = f"a host does not answer, and perhaps no server accepts writes: {error.where}"
-                limit = stored["settings"].get("min-replicas-to-write", 0)
-                undo = f"CONFIG SET min-replicas-to-write {limit}" if stored["copied"] else "REPLICAOF NO ONE"
-                error.where = stored["source"]
-                error.next = (
-                    "start the host, then repeat the command. Only if no application writes to the new deployment, "
-                    f"you can send this to the old primary meanwhile: {undo}"
-                )
-            raise
+        _require_all_hosts(deployment, state)
         require_majority(deployment, state, migrating=True)
-        async with deployment.locked("migrate"):
-            stored = deployment.unfinished.requests.get(MIGRATE)
-            known = Migration(**stored) if stored else None
-            if known is None and not url:
-                hint = "redkeep migrate redis://HOST:6379 begins one"
+        async with deployment.locked("migrate"), contextlib.AsyncExitStack() as stack:
+            migration = stored = _stored_migration(deployment)
+            if stored is None and not url:
+                hint = "to begin one: redkeep migrate redis://HOST:6379"
                 raise UsageError("no migration is under way", where=str(file), next=hint)
-            moving = known is not None and known.phase != "moved"
-            fixed = known and (moving or spec.mode == "cluster")
-            if known and fixed and known.node not in {n.name for n in state.desired.servers}:
-                if gone:
-                    await deployment.unfinished.put(MIGRATE, None)
-                raise RefusedError(
-                    f"{known.node}, which had the copy, is not in the deployment file any more",
-                    where=str(file),
-                    next="the migration has ended; if the old server refuses writes, tell it: REPLICAOF NO ONE"
-                    if gone
-                    else "redkeep migrate --cancel gives the migration up",
-                )
-            node = state.desired.node(known.node) if known and fixed else _primary(state, file)
-            migration = new_migration(url, given or Access(), node.name) if url else known
+            node = await _new_server(deployment, state, stored, ending=ending)
+            if url:
+                requested = _requested_migration(url, access or Access(), node.name)
+                migration = _with_credentials(stored, requested, file) if stored else requested
             assert migration is not None
-            if known and migration.source != known.source:
-                raise RefusedError(
-                    f"a migration from {known.source} is under way",
-                    where=str(file),
-                    next="redkeep migrate --finish ends it; before --cut-over: redkeep migrate --cancel",
-                )
-            if known:  # newly given credentials replace the stored ones
-                login = migration if migration.password else known
-                certificates = migration.certificates or known.certificates
-                migration = replace(
-                    known,
-                    user=login.user,
-                    password=login.password,
-                    sentinel_password=login.sentinel_password,
-                    certificates=certificates,
-                )
-            async with contextlib.AsyncExitStack() as stack:
-                access = _access(migration, Path(stack.enter_context(TemporaryDirectory())))
-                try:
-                    way = route_via(deployment.fleet.hosts[node.host])
-                    source = await stack.enter_async_context(
-                        primaries_at_url(migration.primary or migration.url, access, way=way)
-                    )
-                except WireError as error:
-                    # A source that refuses the password may still accept writes, so do not treat it as down.
-                    if not gone or (isinstance(error, LoginError) and migration.phase != "moved"):
-                        raise
-                    source = Primaries(migration.source, [])
-                target, running = Primaries(node.name, []), node.name in state.observed.views
-                if start and not running:  # an interrupted run left it stopped
-                    context = Context(deployment.fleet, state.desired, state.observed, approve, emit)
-                    await ACTIONS["start"](context, Step("start", "start", node.host, node.name))
-                if start or running:
-                    target = await _connect_target(deployment, node, stack)
-                begun = known is not None
-                yield Sides(
-                    deployment, state, node, migration, access, begun, source, target, approve, emit, stack
-                )
-
-
-async def _connect_target(
-    deployment: Deployment, node: DesiredNode, stack: contextlib.AsyncExitStack
-) -> Primaries:
-    client = stack.enter_context(contextlib.closing(await deployment.fleet.new_client(node, timeout=60.0)))
-    if deployment.spec.mode == "cluster":
-        await client.call("READONLY")  # allows reads from a replica
-    return await primaries_of_client(node.name, client)
-
-
-def route_via(host: Host) -> Route:
-    """Connects to the old server through the new server's host: a private address may be unreachable from here."""
-
-    def way(ip: str, port: int) -> Opener:
-        if host.is_local:
-            return direct(ip, port)
-        if is_loopback(ip):
-            raise RefusedError(
-                f"{host.name} cannot reach the old server by this address",
-                where=f"{ip}:{port}",
-                next="name the address that it has in its network",
+            access = _stored_access(migration, Path(stack.enter_context(TemporaryDirectory())))
+            source, target = Primaries(migration.source, []), Primaries(node.name, [])
+            begun = stored is not None
+            sides = Sides(
+                deployment, state, node, migration, access, begun, source, target, approve, emit, stack
             )
-        return lambda: host.connect(ip, port, timeout=_TIMEOUT)
+            try:
+                sides.source = await stack.enter_async_context(
+                    primaries_at_url(migration.primary or migration.url, access, way=sides.route)
+                )
+            except WireError as error:
+                # A server that refuses the password may still accept writes, so do not treat it as down.
+                if not ending or (isinstance(error, LoginError) and migration.phase != "moved"):
+                    raise
+            running = node.name in state.observed.views
+            if start and not running:  # an interrupted run left it stopped
+                await sides.act(Step("start", "start", node.host, node.name))
+            if start or running:
+                await sides.connect_new()
+            yield sides
 
-    return way
+
+def _stored_migration(deployment: Deployment) -> Migration | None:
+    record = deployment.unfinished.requests.get(MIGRATE)
+    return Migration(**record) if record else None
 
 
-def _primary(state: State, file: Path) -> DesiredNode:
-    for node in state.desired.servers:
-        view = state.observed.views.get(node.name)
-        if view and view.role == "primary":
-            return node
-    raise UsageError(
-        "no primary of this deployment runs", where=str(file), next="redkeep apply, then try again"
+def _require_all_hosts(deployment: Deployment, state: State) -> None:
+    """Raises ``HostUnreachable``. During a change of roles, the error explains how to allow writes again."""
+    try:
+        deployment.require_all(state)
+    except HostUnreachable as error:
+        stored = _stored_migration(deployment)
+        if stored and stored.phase in ("cut-over", "back"):
+            error.what = f"a host does not answer, and perhaps no server accepts writes: {error.where}"
+            limit = stored.settings.get("min-replicas-to-write", 0)
+            undo = f"CONFIG SET min-replicas-to-write {limit}" if stored.copied else "REPLICAOF NO ONE"
+            error.where = stored.source
+            error.next = (
+                "start the host, then repeat the command. Only if no application writes to the new deployment, "
+                f"you can send this to the old primary meanwhile: {undo}"
+            )
+        raise
+
+
+async def _new_server(
+    deployment: Deployment, state: State, stored: Migration | None, *, ending: bool
+) -> DesiredNode:
+    """Returns the server that has the copy. Before the migration and after the cutover, this is the current primary."""
+    where = str(deployment.file)
+    if stored is None or (stored.phase == "moved" and deployment.spec.mode != "cluster"):
+        for node in state.desired.servers:
+            if (view := state.observed.views.get(node.name)) and view.role == "primary":
+                return node
+        raise UsageError(
+            "no primary of this deployment runs", where=where, next="redkeep apply, then try again"
+        )
+    if stored.node in {n.name for n in state.desired.servers}:
+        return state.desired.node(stored.node)
+    hint = "redkeep migrate --cancel cancels the migration"
+    if ending:
+        await deployment.unfinished.put(MIGRATE, None)
+        hint = "the migration has ended; if the old server refuses writes, send it this command: REPLICAOF NO ONE"
+    what = f"{stored.node}, which had the copy, is not in the deployment file any more"
+    raise RefusedError(what, where=where, next=hint)
+
+
+def _requested_migration(url: str, access: Access, node: str) -> Migration:
+    """Creates the initial state from the command line. Raises ``UsageError``.
+
+    Credentials in the URL override ``access``. If both have a password, the one in a sentinel:// URL is the Sentinels'.
+    """
+    target = parse_target(url)
+    sentinel_password = target.password if target.sentinel and access.password else ""
+    login = target if target.password and not sentinel_password else access
+    certificates = {}
+    for name in CERTIFICATES:
+        if path := getattr(access, name):
+            try:
+                certificates[name] = path.read_text(encoding="ascii")
+            except (OSError, ValueError) as error:
+                what = f"cannot read this file: {error}"
+                raise UsageError(what, where=str(path), next="give a file in PEM format") from None
+    return Migration(
+        str(target),
+        node,
+        login.user,
+        login.password,
+        access.allow_clear_text,
+        sentinel_password,
+        certificates=certificates,
     )
+
+
+def _with_credentials(stored: Migration, requested: Migration, file: Path) -> Migration:
+    """Replaces the stored credentials with newly given ones. Raises ``RefusedError`` for another source."""
+    if requested.source != stored.source:
+        raise RefusedError(
+            f"a migration from {stored.source} is under way",
+            where=str(file),
+            next="redkeep migrate --finish ends it; before --cut-over: redkeep migrate --cancel",
+        )
+    if requested.password:
+        stored = replace(
+            stored,
+            user=requested.user,
+            password=requested.password,
+            sentinel_password=requested.sentinel_password,
+        )
+    return replace(stored, certificates=requested.certificates or stored.certificates)
+
+
+def _stored_access(migration: Migration, folder: Path) -> Access:
+    """Returns the credentials for the old server, and writes its TLS files to the temporary ``folder``."""
+    for name, text in migration.certificates.items():
+        (folder / name).write_text(text, encoding="ascii")
+    ca, cert, key = (folder / name if name in migration.certificates else None for name in CERTIFICATES)
+    clear_text = migration.clear_text
+    return Access(migration.user, migration.password, ca, cert=cert, key=key, allow_clear_text=clear_text)
 
 
 async def replication(node: Primary) -> dict[str, str]:
     """Returns INFO replication. A Cluster primary that ``cutover.sh`` has fenced is reported as a replica."""
     info = replies.info(await node.client.call("INFO", "replication"))
     if node.info.get("cluster_enabled") == "1" and info["role"] == "master":
-        config = replies.flat_map(await node.client.call("CONFIG", "GET", "min-replicas-to-write"))
+        config = await config_get(node.client, ["min-replicas-to-write"])
         if int(config["min-replicas-to-write"]) >= NO_WRITES:
             info["role"] = "slave"
     return info
+
+
+async def is_primary(node: Primary) -> bool:
+    return (await replication(node))["role"] == "master"
+
+
+async def config_get(client: Client, names: Iterable[str]) -> dict[str, str]:
+    """Leaves out settings that the server does not have."""
+    answers = await client.all([("CONFIG", "GET", name) for name in names])
+    return {name: value for answer in answers for name, value in replies.flat_map(answer).items()}
+
+
+async def config_set(client: Client, settings: Mapping[str, str]) -> None:
+    await client.all([("CONFIG", "SET", name, value) for name, value in settings.items()])
+
+
+async def delete_all(client: Client) -> None:
+    """Deletes all keys and functions."""
+    await client.call("FLUSHALL")
+    with contextlib.suppress(ReplyError):  # Redis 6.2 has no functions
+        await client.call("FUNCTION", "FLUSH")
+
+
+def host_program(name: str) -> str:
+    """Returns a script of this folder as it is installed on a host."""
+    return expand_includes(files("redkeep.migrate").joinpath(name).read_text(encoding="utf-8"))

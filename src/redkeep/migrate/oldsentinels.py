@@ -12,21 +12,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
-from typing import TYPE_CHECKING
 
 from redkeep.errors import EngineError, ReplyError, WireError
-from redkeep.migrate.migration import route_via
+from redkeep.migrate.migration import Sides
 from redkeep.model.targets import parse_target
 from redkeep.model.topology import Address
-from redkeep.observe.visits import visitor_for
 from redkeep.planning.hostfiles.acl import HELLO
 from redkeep.planning.switchover import NOWHERE
 from redkeep.run.tasks import becomes_true
 from redkeep.wire import replies
-
-if TYPE_CHECKING:
-    from redkeep.migrate.migration import Sides
-    from redkeep.wire.client import Client
+from redkeep.wire.client import Client
 
 #: Milliseconds: 23 days. Sentinels read it from their file as an ``int``.
 _DOWN_AFTER_MS = 2_000_000_000
@@ -35,15 +30,13 @@ _QUORUM = 1_000_000
 
 
 async def disable_failover(sides: Sides) -> None:
-    """Disables failover on all Sentinels. Raises ``WireError`` if one is unreachable: it could still start a
-    failover.
-    """
+    """Raises ``WireError`` if a Sentinel is unreachable, because it could still start a failover."""
     target = parse_target(sides.migration.url)
     if not target.sentinel:
         return
     name, before = target.name, {}
     async for address, client in _each_sentinel(sides):
-        config = replies.flat_map(await client.call("SENTINEL", "MASTER", name))
+        config = await _monitor(client, name)
         before[str(address)] = f"{config['down-after-milliseconds']} {config['quorum']}"
     await sides.store(sentinels={**before, **sides.migration.sentinels})
     async for _, client in _each_sentinel(sides):
@@ -65,18 +58,18 @@ async def enable_failover(sides: Sides) -> None:
         before = sides.migration.sentinels.get(str(address))
         if before:
             await _wait_for_primary_role(client, name, address)
-            time, quorum = before.split()
-            await client.call("SENTINEL", "SET", name, "down-after-milliseconds", time, "quorum", quorum)
+            down_after, quorum = before.split()
+            await client.call(
+                "SENTINEL", "SET", name, "down-after-milliseconds", down_after, "quorum", quorum
+            )
     await sides.store(sentinels={}, primary="")
 
 
 async def _wait_for_primary_role(client: Client, name: str, address: Address) -> None:
-    """A Sentinel reads the role every ten seconds. With the outdated role, it would fail over at once."""
+    """A Sentinel reads the role every ten seconds. While it still lists a replica, it would fail over at once."""
 
     async def reported() -> bool:
-        return bool(
-            replies.flat_map(await client.call("SENTINEL", "MASTER", name))["role-reported"] == "master"
-        )
+        return (await _monitor(client, name))["role-reported"] == "master"
 
     if not await becomes_true(reported, within=30):
         what = "a Sentinel still lists the old server as a replica, so its failover stays disabled"
@@ -87,8 +80,7 @@ async def _announce_old_primary(sides: Sides, name: str) -> None:
     """Points the Sentinels to the old server with a higher epoch, and makes them forget the new Sentinels."""
 
     async def read(field: str) -> list[int]:
-        entries = [await client.call("SENTINEL", "MASTER", name) async for _, client in _each_sentinel(sides)]
-        return [int(replies.flat_map(entry)[field]) for entry in entries]
+        return [int((await _monitor(client, name))[field]) async for _, client in _each_sentinel(sides)]
 
     epoch, old = max(await read("config-epoch")) + 1, sides.old_address
     hello = f"{NOWHERE.host},{NOWHERE.port},{'0' * 40},{epoch},{name},{old.host},{old.port},{epoch}"
@@ -98,7 +90,9 @@ async def _announce_old_primary(sides: Sides, name: str) -> None:
         if min(peers := await read("num-other-sentinels")) >= len(peers) - 1:
             return
         await asyncio.sleep(1)
-    raise WireError("its Sentinels do not find each other", where=str(old), next="repeat the command")
+    raise WireError(
+        "the old server's Sentinels do not find each other", where=str(old), next="repeat the command"
+    )
 
 
 async def remove_monitor(sides: Sides) -> None:
@@ -110,11 +104,15 @@ async def remove_monitor(sides: Sides) -> None:
             await client.call("SENTINEL", "REMOVE", parse_target(sides.migration.url).name)
 
 
+async def _monitor(client: Client, name: str) -> dict[str, str]:
+    """Returns a Sentinel's state and settings for the primary ``name``."""
+    return replies.flat_map(await client.call("SENTINEL", "MASTER", name))
+
+
 async def _each_sentinel(sides: Sides) -> AsyncIterator[tuple[Address, Client]]:
-    """Yields a connection to the Sentinel of the URL, and to each of its peers before the cutover."""
+    """Yields a connection to each old Sentinel. Uses the stored addresses if their peers may include new Sentinels."""
     target = parse_target(sides.migration.url)
-    visitor = visitor_for([target], sides.access)
-    visitor.route = route_via(sides.host)
+    visitor = sides.visitor(sides.migration.url)
     stored = [parse_target(address).address for address in sides.migration.sentinels]
     addresses = stored if sides.migration.primary else [target.address]
     for address in addresses:

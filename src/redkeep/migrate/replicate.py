@@ -3,38 +3,37 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import field, replace
+from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from redkeep.errors import RefusedError, ReplyError, WireError
 from redkeep.keys.comparing import CompareResult, Difference
+from redkeep.keys.primaries import Primary
 from redkeep.migrate.bycopy import copy_all
 from redkeep.migrate.checks import check, check_empty
 from redkeep.migrate.compatibility import application_warnings
 from redkeep.migrate.intocluster import promote_in_cluster, replicate_in_cluster
-from redkeep.migrate.migration import FENCE, Sides, open_sides, replication
+from redkeep.migrate.migration import FENCE, Sides, config_set, open_sides, replication
 from redkeep.migrate.tls import local_addresses, open_tunnels
 from redkeep.migrate.verify import compare_live, wait_for_offset
-from redkeep.model.events import Approve, Emit, Note, Progress, question
+from redkeep.model.events import Approve, Emit, Note, Progress
+from redkeep.model.spec import Spec
+from redkeep.model.targets import Access
+from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.wire import replies
 
-if TYPE_CHECKING:
-    from redkeep.keys.primaries import Primary
-    from redkeep.model.spec import Spec
-    from redkeep.model.targets import Access
-
 #: Seconds without progress after which the initial synchronization fails.
 _STALL_SECONDS = 30.0
-_POLL = 0.2
 
 
 class MigrationResult(Value):
     """The result of a migrate command.
 
     ``phase``: ``following``, ``cut-over`` (the deployment is the primary), ``back``, ``finished`` or ``cancelled``.
-    ``writes_held_ms``: the pause during the role swap. ``clients``: remaining connections to the old server, as
+    ``writes_held_ms``: the pause during the change of roles. ``clients``: remaining connections to the old server, as
     ADDRESS or ADDRESS (NAME). ``way_back``: the old server replicates from the new one. ``copied``: keys were copied
     instead of replicated; ``behind_ms`` is then the expected duration of the final copy.
     """
@@ -42,34 +41,21 @@ class MigrationResult(Value):
     phase: str
     source: str
     keys: int = 0
-    compared: int = 0
     different: int = 0
     behind_ms: float = 0.0
     writes_held_ms: int | None = None
-    differences: list[Difference] = field(default_factory=list)
-    clients: list[str] = field(default_factory=list)
+    clients: Sequence[str] = ()
     way_back: bool = True
     copied: bool = False
-    warnings: list[str] = field(default_factory=list)
+    warnings: Sequence[str] = ()
+    differences: Sequence[Difference] = ()
 
     def as_json(self) -> dict[str, Any]:
-        return {
-            "phase": self.phase,
-            "source": self.source,
-            "keys": self.keys,
-            "compared": self.compared,
-            "different": self.different,
-            "behind_ms": round(self.behind_ms, 1),
-            "writes_held_ms": self.writes_held_ms,
-            "clients": self.clients,
-            "way_back": self.way_back,
-            "copied": self.copied,
-            "warnings": self.warnings,
-            "differences": [
-                {"database": d.database, "key": d.key.decode(errors="backslashreplace"), "what": d.what}
-                for d in self.differences
-            ],
-        }
+        differences = [
+            {"database": d.database, "key": d.key.decode(errors="backslashreplace"), "what": d.what}
+            for d in self.differences
+        ]
+        return {**super().as_json(), "compared": self.keys, "differences": differences}
 
 
 async def migrate(
@@ -83,35 +69,32 @@ async def migrate(
     emit: Emit,
 ) -> MigrationResult:
     """Starts or resumes a migration. Raises ``RefusedError`` before any change if it cannot work."""
-    async with open_sides(spec, file, approve, emit, url=url, given=access) as sides:
+    async with open_sides(spec, file, approve, emit, url=url, access=access) as sides:
         migration = sides.migration
         if migration.phase != "following":
             await sides.store()  # the password may be a new one
             raise RefusedError(
-                "the roles have been changed already, or a change of them was interrupted",
+                "the roles have been changed already, or a change of roles was interrupted",
                 where=migration.source,
-                next="redkeep migrate --cut-over goes on, and redkeep migrate --back returns to the old server",
+                next="redkeep migrate --cut-over continues, and redkeep migrate --back returns to the old server",
             )
-        reason = "" if sides.begun else await check(sides)
+        copy_reason = "" if sides.begun else await check(sides)
         if sample_seconds or not sides.begun:  # later statistics include the scripts that compare keys
             warnings = await application_warnings(sides, sample_seconds)
             sides.migration = replace(migration, warnings=warnings)
             for warning in warnings:
                 emit(Note(f"warning: {warning}"))
         if not sides.begun:
-            sides.migration = replace(sides.migration, copied=bool(reason))
+            sides.migration = replace(sides.migration, copied=bool(copy_reason))
             count = sum(sides.source.databases.values())
             text = f"copy {count:,} keys from {migration.source}, and keep the copy up to date?"
-            detail = "Applications go on as before. The old server sends one full copy, as to any replica."
-            if reason:
+            detail = "Applications are not affected. The old server sends one full copy, as to any replica."
+            if copy_reason:
                 detail = (
-                    f"Applications go on as before. Replication from the old server is not possible: {reason}. "
+                    f"Applications are not affected. Replication from the old server is not possible: {copy_reason}. "
                     "So --cut-over stops writes until the last changes are copied."
                 )
-            if not await approve(question(text, detail)):
-                raise RefusedError(
-                    "nothing was changed: not confirmed", where=str(file), next="redkeep migrate asks again"
-                )
+            await sides.confirm(text, detail)
         if sides.migration.copied:
             await sides.store()
             result, seconds = await copy_all(sides)
@@ -127,17 +110,15 @@ async def compare_sides(sides: Sides) -> MigrationResult:
 
 
 def _following(sides: Sides, result: CompareResult, behind_ms: float) -> MigrationResult:
-    count = result.equal + result.different
     return MigrationResult(
         "following",
         sides.migration.source,
-        count,
-        count,
+        result.equal + result.different,
         result.different,
         behind_ms,
         differences=result.differences,
         copied=sides.migration.copied,
-        warnings=list(sides.migration.warnings),
+        warnings=sides.migration.warnings,
     )
 
 
@@ -150,12 +131,16 @@ async def replicate_from_old(sides: Sides) -> None:
         await sides.target.refresh()
         await check_empty(sides)
     await prepare_as_replica(sides)
-    if (info.get("master_host"), info.get("master_port")) != (address.host, str(address.port)):
+    if not replicates_from(info, address):
         if sides.cluster:
             await replicate_in_cluster(sides)
         else:
             await become_replica(sides.new, address.host, address.port)
     await wait_for_sync(sides.new, sides.emit)
+
+
+def replicates_from(info: dict[str, str], address: Address) -> bool:
+    return (info.get("master_host"), info.get("master_port")) == (address.host, str(address.port))
 
 
 async def prepare_as_replica(sides: Sides) -> None:
@@ -166,7 +151,7 @@ async def prepare_as_replica(sides: Sides) -> None:
         saved = settings | FENCE
         del settings["min-replicas-to-write"]
     await sides.save_settings(saved)
-    await sides.new.client.all([("CONFIG", "SET", *pair) for pair in settings.items()])
+    await config_set(sides.new.client, settings)
 
 
 async def stop_monitoring(sides: Sides) -> None:
@@ -198,19 +183,19 @@ async def promote(sides: Sides, node: Primary) -> None:
 async def wait_for_sync(node: Primary, emit: Emit) -> None:
     """Waits until the replication link is up, and reports progress."""
     loop = asyncio.get_running_loop()
-    last_progress, before = loop.time(), ""
+    last_progress, last_state = loop.time(), ""
     while (info := await replication(node)).get("master_link_status") != "up":
         done, total = (int(info.get(f"master_sync_{k}_bytes") or 0) for k in ("read", "total"))
         if info.get("master_sync_in_progress") == "1":
             emit(Progress("copying", round(done / 2**20, 1), round(max(done, total) / 2**20, 1), "MiB"))
         state = f"{done} {info.get('master_sync_in_progress')}"
         persistence = replies.info(await node.client.call("INFO", "persistence"))
-        if state != before or persistence.get("loading") == "1":
-            last_progress, before = loop.time(), state
+        if state != last_state or persistence.get("loading") == "1":
+            last_progress, last_state = loop.time(), state
         if loop.time() - last_progress > _STALL_SECONDS:
             raise WireError(
                 f"{node.name} gets no copy from {info.get('master_host')}:{info.get('master_port')}",
                 where=node.name,
-                next="the logs of both servers say why (redkeep log); the user needs +psync +replconf +ping",
+                next="redkeep log and the old server's log show why; the user needs the permissions +psync +replconf +ping",
             )
-        await asyncio.sleep(_POLL)
+        await asyncio.sleep(0.2)

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
 
 from redkeep.errors import ReplyError
-from redkeep.migrate.migration import replication
-from redkeep.migrate.replicate import become_replica
+from redkeep.migrate.migration import Sides, config_set, replication
+from redkeep.migrate.replicate import become_replica, replicates_from
 from redkeep.migrate.tls import new_address
 from redkeep.model.engine import Capability
 from redkeep.planning.hostfiles.acl import REPLICATION
-
-if TYPE_CHECKING:
-    from redkeep.migrate.migration import Sides
 
 #: Timeout of the MIGRATE connection test, which blocks the old server's clients.
 _TIMEOUT_MS = 300
@@ -33,7 +29,7 @@ def incompatibility(sides: Sides) -> str:
     if sides.tls and not sides.state.tls.on:  # passwords would cross the network in the clear
         return "the old server has TLS, and the new one does not"
     if not sides.old.engine.supports(Capability.SET_AT):
-        return f"{sides.old.engine.name} does not know all commands that {sides.new.engine.name} sends to replicas"
+        return f"{sides.old.engine.name} does not have all commands that {sides.new.engine.name} sends to replicas"
     return ""
 
 
@@ -77,28 +73,30 @@ async def replicate_from_new(sides: Sides) -> bool:
     if incompatibility(sides):
         return False
     address, old = new_address(sides), sides.old.client
-    info, once = await replication(sides.old), not can_full_sync(sides)
-    if once:
+    info, partial_only = await replication(sides.old), not can_full_sync(sides)
+    if partial_only:
         if not _can_partial_sync(info, await replication(sides.new)):
             return False
-        await old.all([("CONFIG", "SET", *pair) for pair in replication_login(sides).items()])
-    if (info.get("master_host"), info.get("master_port")) != (address.host, str(address.port)):
+        await config_set(old, replication_login(sides))
+    if not replicates_from(info, address):
         await become_replica(sides.old, address.host, address.port)
     deadline = asyncio.get_running_loop().time() + _LINK_SECONDS
     while (info := await replication(sides.old)).get("master_link_status") != "up":
         if asyncio.get_running_loop().time() > deadline:
             break
         await asyncio.sleep(0.05)
-    if once:
+    if partial_only:
         await old.call("CONFIG", "SET", "masteruser", _INVALID_USER)
         await save_old_config(sides)
-    return info.get("master_link_status") == "up" or (info.get("master_sync_in_progress") == "1" and not once)
+    return info.get("master_link_status") == "up" or (
+        info.get("master_sync_in_progress") == "1" and not partial_only
+    )
 
 
 def _can_partial_sync(old: dict[str, str], new: dict[str, str]) -> bool:
     """Whether partial resynchronization is possible (``masterTryPartialResynchronization`` in replication.c)."""
-    known = old["master_replid"] in (new["master_replid"], new["master_replid2"])
-    return known and int(new["repl_backlog_first_byte_offset"]) <= int(old["master_repl_offset"]) + 1
+    same_history = old["master_replid"] in (new["master_replid"], new["master_replid2"])
+    return same_history and int(new["repl_backlog_first_byte_offset"]) <= int(old["master_repl_offset"]) + 1
 
 
 async def save_old_config(sides: Sides) -> None:

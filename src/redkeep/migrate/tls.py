@@ -1,32 +1,28 @@
 """TLS on either side of a migration.
 
-An engine trusts one CA for everything and compares no names, and ``cutover.sh`` speaks no TLS. So a program on the new
-primary's host (``tunnel.py``) listens on ports without TLS, and connects to the servers with TLS:
+A server trusts one CA for all its connections and does not check host names, and ``cutover.sh`` cannot use TLS. So
+``tunnel.py`` runs on the new primary's host. It listens on ports without TLS, and connects to the servers with TLS:
 
-    this host:PORT+3000                     -> the old server, if that has TLS
-    this host and the old server:PORT+2000  -> the new primary, if that has TLS
+    PORT+3000, open to this host                     -> the old server, if that has TLS
+    PORT+2000, open to this host and the old server  -> the new primary, if that has TLS
 """
 
 from __future__ import annotations
 
 import json
-from importlib.resources import files
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from redkeep.errors import EngineError
-from redkeep.migrate.migration import CERTIFICATES
+from redkeep.migrate.migration import CERTIFICATES, Sides, host_program
 from redkeep.model.files import RemoteFile
 from redkeep.model.topology import Address
 from redkeep.run.tasks import becomes_true
 
-if TYPE_CHECKING:
-    from redkeep.migrate.migration import Sides
-
 #: Tunnel ports, as offsets from the new server's port.
-_OLD, _NEW = 3000, 2000
+_OLD_OFFSET, _NEW_OFFSET = 3000, 2000
 #: Seconds for the tunnel to start or stop.
 _TIMEOUT = 10.0
-_START = """python=$(command -v python3 || command -v /usr/libexec/platform-python) || {
+_FIND_PYTHON = """python=$(command -v python3 || command -v /usr/libexec/platform-python) || {
   echo "TLS needs Python 3 on this host" >&2; exit 1; }
 """
 
@@ -34,20 +30,18 @@ _START = """python=$(command -v python3 || command -v /usr/libexec/platform-pyth
 def local_addresses(sides: Sides) -> tuple[Address, Address]:
     """Returns the addresses of the old and the new server, as used on the new server's host."""
     port = sides.node.port
-    old = Address("127.0.0.1", port + _OLD) if sides.tls else sides.old_address
-    return old, Address("127.0.0.1", port + _NEW if sides.state.tls.on else port)
+    old = Address("127.0.0.1", port + _OLD_OFFSET) if sides.tls else sides.old_address
+    return old, Address("127.0.0.1", port + _NEW_OFFSET if sides.state.tls.on else port)
 
 
 def new_address(sides: Sides) -> Address:
     """Returns the address at which the old server reaches the new one."""
     host, port = sides.node.announced
-    return Address(host, port + _NEW if sides.state.tls.on and not sides.tls else port)
+    return Address(host, port + _NEW_OFFSET if sides.state.tls.on and not sides.tls else port)
 
 
 async def open_tunnels(sides: Sides, *, restart: bool) -> None:
-    """Starts the tunnel if either side has TLS. ``restart``: even if it is running, since certificates may have
-    changed.
-    """
+    """Starts the tunnel if either side has TLS. ``restart``: replace a running tunnel, to load new certificates."""
     layout, host = sides.deployment.layout, sides.host
     folder = f"{layout.base}/tunnel"
     ports: list[dict[str, Any]] = []
@@ -84,10 +78,10 @@ async def open_tunnels(sides: Sides, *, restart: bool) -> None:
     numbers = " and ".join(str(port["listen"][1]) for port in ports)
     if not await becomes_true(free, within=_TIMEOUT):
         raise EngineError(
-            f"port {numbers} is in use", where=sides.node.host, next="migrate needs it: end the program there"
+            f"port {numbers} is in use", where=sides.node.host, next="stop the program that uses it"
         )
     texts = {**sides.migration.certificates, "ports": json.dumps(ports)}
-    texts["program"] = files("redkeep.migrate").joinpath("tunnel.py").read_text(encoding="utf-8")
+    texts["program"] = host_program("tunnel.py")
     await host.write([RemoteFile(f"{folder}/{name}", text.encode(), 0o600) for name, text in texts.items()])
     command = f'"$python" {folder}/program {folder}/ports'
     if sides.state.desired.hosts[sides.node.host].systemd:
@@ -95,12 +89,12 @@ async def open_tunnels(sides: Sides, *, restart: bool) -> None:
         start = f"systemd-run --quiet --collect {settings} {command}"
     else:
         start = f"setsid {command} </dev/null >/dev/null 2>{folder}/log &"
-    await host.run(_START + start)
+    await host.run(_FIND_PYTHON + start)
     if not await becomes_true(listens, within=_TIMEOUT):
         raise EngineError(
             f"the TLS tunnel does not listen on port {numbers}",
             where=sides.node.host,
-            next="journalctl -n 50 on that host says why",
+            next="journalctl -n 50 on that host shows why",
         )
 
 

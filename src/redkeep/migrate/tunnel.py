@@ -17,7 +17,7 @@ from typing import Any
 PARTIAL_CHAIN = 0x80000
 
 
-def context(port: "dict[str, Any]") -> ssl.SSLContext:
+def tls_context(port: "dict[str, Any]") -> ssl.SSLContext:
     tls = ssl.create_default_context(cafile=port["ca"] or None)
     if port["ca"]:  # a user's own CA is trusted for any name
         tls.check_hostname = False
@@ -42,7 +42,7 @@ async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
 
 
 async def listen(port: "dict[str, Any]") -> None:
-    tls = context(port)
+    tls = tls_context(port)
 
     async def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         peer = writer.get_extra_info("peername")[0].replace("::ffff:", "")

@@ -12,7 +12,8 @@ export LC_ALL=C
 exec 8>>"$1"
 for _ in {1..720}; do # an old server may be down or unreachable: try for an hour
     flock 8
-    [ -e taken ] || mv settings taken || exit # Redkeep cannot delete it any more, so it cannot report success
+    # After the rename, Redkeep cannot delete `settings`, so it cannot report a successful cutover.
+    [ -e taken ] || mv settings taken || exit
     . ./taken
     CLI_OPTIONS=(${GATE_USER:+--user "$GATE_USER"})
     if [ "$TLS" ]; then

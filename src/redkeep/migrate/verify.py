@@ -1,27 +1,25 @@
 """Compares the deployment with the old server while applications write to it.
 
-A frequently written key differs whenever the servers are read one after the other. Such keys are compared again, and
-those that still differ once more while writes to the old server are paused for some milliseconds.
+A frequently written key differs whenever the servers are read one after the other. So differing keys are compared
+again. If they still differ, they are compared while writes to the old server are paused for some milliseconds.
 """
 
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+from collections.abc import Awaitable, Callable
 
 from redkeep.errors import WireError
 from redkeep.keys.comparing import CompareResult, Difference, common_features, compare, differences
+from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.scanning import BATCH_KEYS, split_by_size
 from redkeep.keys.values import key_infos
 from redkeep.migrate.migration import replication
 from redkeep.model.engine import Capability
-
-if TYPE_CHECKING:
-    from redkeep.keys.primaries import Primaries, Primary
-    from redkeep.model.events import Emit
+from redkeep.model.events import Emit
 
 #: Maximum pause in milliseconds, and number of keys compared per pause.
-_PAUSE_MS, _BATCH = 300, 50
+_PAUSE_MS, _KEYS_PER_PAUSE = 300, 50
 #: Maximum number of comparisons of one batch, first without a pause and then with one.
 _TRIES = 5
 #: Maximum number of comparisons if writes cannot be paused (before Redis 6.2).
@@ -29,44 +27,46 @@ _MAX_RECHECKS = 200
 #: Seconds that the replica may take to catch up.
 _CATCH_UP_SECONDS = 60.0
 
+#: Handles a batch of keys that differed, and returns key -> difference for those that still differ.
+Recheck = Callable[[Primaries, Primaries, list[bytes]], Awaitable[dict[bytes, str]]]
 
-async def wait_for_offset(old: Primary, new: Primary, *, seconds: float = _CATCH_UP_SECONDS) -> float:
+
+async def wait_for_offset(old: Primary, new: Primary) -> float:
     """Waits until the replica has every byte that its primary has now. Returns the milliseconds that it took."""
     loop = asyncio.get_running_loop()
     started = loop.time()
     offset = int((await replication(old))["master_repl_offset"])
     while int((await replication(new))["master_repl_offset"]) < offset:
-        if loop.time() - started > seconds:
-            what = f"it is still behind after {seconds:.0f} s"
+        if loop.time() - started > _CATCH_UP_SECONDS:
+            what = f"the new server is still behind after {_CATCH_UP_SECONDS:.0f} s"
             raise WireError(what, where=new.name, next="wait until there are fewer writes, then try again")
         await asyncio.sleep(0.001)
     return (loop.time() - started) * 1000
 
 
-async def compare_once(source: Primaries, target: Primaries, emit: Emit) -> CompareResult:
-    """Reads each key once and lists every difference, also in databases that are empty on the old server."""
+async def compare_all(source: Primaries, target: Primaries, emit: Emit, recheck: Recheck) -> CompareResult:
+    """Compares all keys, also in databases that are empty on the old server. Passes differing keys to ``recheck``."""
     await asyncio.gather(source.refresh(), target.refresh())
     databases = {number: number for number in sorted(source.databases | target.databases)}
-    found: list[Difference] = []
-    result = await compare(source, target, databases=databases, retries=0, each=found.append, emit=emit)
-    result.differences = found
-    return result
+    suspects: list[Difference] = []
+    result = await compare(source, target, databases=databases, retries=0, each=suspects.append, emit=emit)
+    remaining: list[Difference] = []
+    for database in sorted({d.database for d in suspects}):
+        await source.select(database)
+        await target.select(database)
+        keys = [d.key for d in suspects if d.database == database]
+        for first in range(0, len(keys), BATCH_KEYS):
+            reasons = await recheck(source, target, keys[first : first + BATCH_KEYS])
+            remaining += [Difference(database, key, what) for key, what in reasons.items()]
+    return CompareResult(
+        result.equal + len(suspects) - len(remaining), len(remaining), result.gone, remaining
+    )
 
 
 async def compare_live(source: Primaries, target: Primaries, emit: Emit) -> CompareResult:
-    """Compares all keys, and rechecks differences that concurrent writes may have caused."""
+    """Compares a primary with its replica, and rechecks differences that concurrent writes may have caused."""
     await wait_for_offset(source.nodes[0], target.nodes[0])
-    result = await compare_once(source, target, emit)
-    remaining: list[Difference] = []
-    for database in sorted({d.database for d in result.differences}):
-        await source.select(database)
-        await target.select(database)
-        keys = [d.key for d in result.differences if d.database == database]
-        for first in range(0, len(keys), BATCH_KEYS):
-            reasons = await _recheck(source, target, keys[first : first + BATCH_KEYS])
-            remaining += [Difference(database, key, what) for key, what in reasons.items()]
-    equal = result.equal + result.different - len(remaining)
-    return CompareResult(equal, len(remaining), result.gone, remaining)
+    return await compare_all(source, target, emit, _recheck)
 
 
 async def _recheck(source: Primaries, target: Primaries, keys: list[bytes]) -> dict[bytes, str]:
@@ -79,8 +79,8 @@ async def _recheck(source: Primaries, target: Primaries, keys: list[bytes]) -> d
             break
     if can_pause:
         reasons = {}
-        for first in range(0, len(keys), _BATCH):
-            reasons |= await _recheck_paused(source, target, keys[first : first + _BATCH])
+        for first in range(0, len(keys), _KEYS_PER_PAUSE):
+            reasons |= await _recheck_paused(source, target, keys[first : first + _KEYS_PER_PAUSE])
     return reasons
 
 
@@ -111,11 +111,11 @@ async def diff_keys(source: Primaries, target: Primaries, keys: list[bytes]) -> 
     gone: list[bytes] = []
     for node, indexes in source.by_node(keys):
         batch = [keys[i] for i in indexes]
-        metadata = await key_infos(node, batch)
-        for portion in split_by_size(metadata):
+        infos = await key_infos(node, batch)
+        for portion in split_by_size(infos):
             details = await differences(node, target, portion, common_features(source, target))
-            reasons |= {head.key: what for head, what in zip(portion, details, strict=True) if what}
-        gone += [key for key, head in zip(batch, metadata, strict=True) if head is None]
+            reasons |= {info.key: what for info, what in zip(portion, details, strict=True) if what}
+        gone += [key for key, info in zip(batch, infos, strict=True) if info is None]
     for node, indexes in target.by_node(gone):
         batch = [gone[i] for i in indexes]
         exist = await node.client.all([("EXISTS", key) for key in batch])
