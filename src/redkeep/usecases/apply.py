@@ -55,11 +55,11 @@ from redkeep.usecases.url import Endpoint, application_lines, endpoints
 #: Seconds to wait after the last step for elections, initial syncs and Sentinel discovery.
 READY_LIMIT = 90.0
 #: Seconds between observations during that wait.
-SETTLE_LIMIT = 5.0
+_OBSERVE_INTERVAL = 5.0
 #: Maximum number of extra rounds for steps that appear during that wait. More means that something undoes them.
 _MAX_EXTRA_ROUNDS = 3
 
-#: Stages after which hosts must be observed again; the others change only servers.
+#: Stages after which hosts must be observed again; the others change only servers. "" is before the first stage.
 _HOST_STAGES = frozenset(
     {"engine", "host", "files", "start", "monitor", "restart", "remove", "clean", "tidy", ""}
 )
@@ -78,9 +78,9 @@ class ApplyResult(Verified, Value):
     endpoints: tuple[Endpoint, ...]
     #: connection details for applications, as lines of text
     application: tuple[str, ...] = ()
-    #: interrupted commands; see ``resume``
+    #: interrupted commands, which ``resume.py`` finishes
     unfinished: tuple[str, ...] = ()
-    #: as ``redkeep status`` lists them
+    #: the problems that ``redkeep status`` would list
     problems: tuple[str, ...] = ()
 
     def as_json(self) -> dict[str, Any]:
@@ -103,8 +103,8 @@ async def apply(
 ) -> ApplyResult:
     """Plans the changes, asks for confirmation, and runs them.
 
-    ``remove``: hosts whose removal was confirmed by name. ``lost``: permanently lost hosts. ``adopt``: see
-    ``open_deployment``. Raises ``RefusedError`` if not confirmed, ``LockedError``, ``HostUnreachable``, or a step's error.
+    ``remove``: hosts whose removal was confirmed by name. ``lost``: permanently lost hosts. For ``sessions``, ``base``
+    and ``adopt``, see ``open_deployment``. Raises ``RefusedError``, ``LockedError``, ``HostUnreachable``, or a step's error.
     """
     started = sessions.begun if sessions else time.monotonic()
     async with (
@@ -124,9 +124,9 @@ async def apply(
         plan = whole_plan(state.desired, state.observed)
         returned = await removed.returned(state)
         uncleaned = removed.names - (await removed.answering()).keys()
-        shown = None
+        shown_plan = None
         if returned or deployment.returned_hosts:
-            shown = plan
+            shown_plan = plan
             show(plan_report(deployment, state, tuple(returned)))
             _check_removals(deployment, state)
             uncleaned = uncleaned | await _clean_returned(deployment, state, returned, approve, emit)
@@ -143,7 +143,7 @@ async def apply(
                 if after:
                     await after(deployment, state, emit)
                 return _result(deployment, state, started, [], checks)
-        if plan != shown:  # also if removing the old servers changed the plan
+        if plan != shown_plan:  # not shown yet, or changed by the removal of old servers
             show(plan_report(deployment, state))
             _check_removals(deployment, state)
         await _confirm_plan(deployment, state, plan, approve, emit)
@@ -161,9 +161,8 @@ async def _ensure_primary(deployment: Deployment, state: State, approve: Approve
 
     This happens when a host dies during a switchover. It is the only change made while a host is unreachable.
     """
-    unreachable = [name for name in state.observed.hosts if name not in state.observed.facts]
-    # the plan handles lost hosts
-    missing = [name for name in unreachable if name not in deployment.lost_hosts]
+    handled = state.observed.facts.keys() | deployment.lost_hosts  # the plan handles lost hosts
+    missing = [name for name in state.observed.hosts if name not in handled]
     if not missing or deployment.spec.mode == "cluster":
         return
     node = replica_to_promote(state.desired, state.observed)
@@ -211,11 +210,10 @@ async def run_plan(
                 continue
             if not all(c.ok for c in checks):
                 if deployment.rotating:
-                    emit(
-                        Note(
-                            "old and new passwords and certificates both work; run the command again to continue"
-                        )
+                    text = (
+                        "old and new passwords and certificates both work; run the command again to continue"
                     )
+                    emit(Note(text))
                 break
             if not deployment.advance_rotation():
                 break
@@ -226,11 +224,11 @@ async def run_plan(
 
 
 def _result(
-    deployment: Deployment, state: State, begun: float, done: list[StepResult], checks: list[Check]
+    deployment: Deployment, state: State, started: float, done: list[StepResult], checks: list[Check]
 ) -> ApplyResult:
     return ApplyResult(
         bool(done),
-        time.monotonic() - begun,
+        time.monotonic() - started,
         tuple(done),
         tuple(checks),
         endpoints(deployment, state),
@@ -241,14 +239,13 @@ def _result(
 
 
 async def _wait_until_ready(deployment: Deployment, state: State) -> tuple[State, Plan, list[Check]]:
-    """Waits up to ``READY_LIMIT`` seconds for all checks to pass. Returns the last observation, a plan and the
-    checks.
+    """Waits up to ``READY_LIMIT`` seconds for all checks to pass.
 
-    The plan is empty unless new steps became necessary: detecting a removed Sentinel, for example, takes time.
+    The returned plan is empty unless new steps became necessary: detecting a removed Sentinel, for example, takes time.
     """
     deadline = time.monotonic() + READY_LIMIT
     while True:
-        checks = await verify(deployment, state, seconds=SETTLE_LIMIT)
+        checks = await verify(deployment, state, seconds=_OBSERVE_INTERVAL)
         if all(c.ok for c in checks) or time.monotonic() > deadline:
             return state, Plan(), checks
         state = await deployment.observe()
@@ -271,9 +268,11 @@ async def _converge(
 
     async def observe(after: str) -> Round[Context]:
         nonlocal state
-        # roles are compared with the servers' files, except in a Cluster
-        roles = after == "replicate" and deployment.spec.mode != "cluster"
-        state = await deployment.observe(hosts=roles or after in _HOST_STAGES, engine=after == "engine")
+        # Outside a Cluster, the plan compares the new roles with those in the files on the hosts.
+        roles_changed = after == "replicate" and deployment.spec.mode != "cluster"
+        state = await deployment.observe(
+            hosts=roles_changed or after in _HOST_STAGES, engine=after == "engine"
+        )
         deployment.require_all(state)
         if not after:  # another command may have started while we waited for confirmation
             require_majority(deployment, state)
@@ -286,14 +285,9 @@ async def _converge(
         engines = {host: i.engine for host, i in state.installed.items() if host in serving}
         if after in ("", "engine") and (risk := one_way_failover(engines)):
             await confirm_risk(approve, risk, deployment.spec)
+        passwords = {"sentinel": deployment.secrets.sentinel}
         context = Context(
-            deployment.fleet,
-            state.desired,
-            state.observed,
-            approve,
-            emit,
-            {"sentinel": deployment.secrets.sentinel},
-            move_state,
+            deployment.fleet, state.desired, state.observed, approve, emit, passwords, move_state
         )
         plan = whole_plan(state.desired, state.observed)
         if command == "apply" and any(step.stage == "restart" for step in plan):
@@ -301,14 +295,8 @@ async def _converge(
             await deployment.unfinished.put("apply", True)
         return Round(plan, context)
 
-    await converge(
-        await observe(""),
-        observe,
-        emit=emit,
-        journal=deployment.journal(command),
-        done=done,
-        actions=ACTIONS,
-    )
+    journal = deployment.journal(command)
+    await converge(await observe(""), observe, emit=emit, journal=journal, done=done, actions=ACTIONS)
     return state
 
 
@@ -328,13 +316,12 @@ def _check_removals(deployment: Deployment, state: State) -> None:
         return
     names = ", ".join(n.name for n in unknown)
     hosts = dict.fromkeys(n.host for n in unknown)
-    logins = {
-        h: deployment.membership.removed_hosts.get(h, {}).get("entry", {}).get("ssh", "") for h in hosts
-    }
-    reached = ", ".join(f"{host} is {login}" for host, login in logins.items() if login)
+    records = deployment.membership.removed_hosts
+    logins = {host: records.get(host, {}).get("entry", {}).get("ssh", "") for host in hosts}
+    details = ", ".join(f"{host} is {login}" for host, login in logins.items() if login)
     raise RefusedError(
         f"another computer added {names}, and the deployment file here does not name them",
-        where=f"{deployment.file} may be an older copy" + (f" ({reached})" if reached else ""),
+        where=f"{deployment.file} may be an older copy" + (f" ({details})" if details else ""),
         next="to keep them, get the current file. To remove them: redkeep apply "
         + " ".join(f"--remove {host}" for host in hosts),
     )
@@ -360,8 +347,8 @@ async def _clean_returned(
 ) -> set[str]:
     """Stops the old servers on hosts that were unreachable when they were removed, and moves their data aside.
 
-    ``returned`` has those hosts that are not in the deployment file. Returns the hosts in ``returned`` where the cleanup
-    failed: a removed host with a broken disk must not block changes to the others.
+    Such hosts are in ``deployment.returned_hosts`` if the deployment file names them again, otherwise in ``returned``.
+    Returns those of ``returned`` where this failed: a removed host with a broken disk must not block other changes.
     """
     failed = set()
     hosts = {name: (deployment.fleet.hosts[name], facts) for name, facts in deployment.returned_hosts.items()}
@@ -376,9 +363,9 @@ async def _clean_returned(
         for step in forget_rejoined(state.desired, state.observed, addresses):
             await ACTIONS["forget"](context, step)
         for name, (host, facts) in targets.items():
-            aside = f"{deployment.layout.base}.removed-{datetime.now(UTC):%Y%m%d-%H%M%S}"
+            move_to = f"{deployment.layout.base}.removed-{datetime.now(UTC):%Y%m%d-%H%M%S}"
             try:
-                old = await take_down(deployment, host, facts, aside)
+                output = await take_down(deployment, host, facts, move_to)
             except HostError as error:
                 if name not in returned:
                     raise
@@ -386,10 +373,11 @@ async def _clean_returned(
                 emit(Note(f"warning  {name}: its old servers could not be removed: {error.what}"))
                 continue
             deployment.cleaned_hosts.add(name)
-            folders = ", ".join(dict.fromkeys([aside, *(line for line in old if line[0] == "/")]))
+            folders = ", ".join(dict.fromkeys([move_to, *(line for line in output if line[0] == "/")]))
             emit(Note(f"{name}: its old servers are stopped; their data is in {folders}"))
-            for line in (line for line in old if line[0] != "/"):
-                emit(Note(f"warning  {name}: {line}"))
+            for line in output:
+                if line[0] != "/":
+                    emit(Note(f"warning  {name}: {line}"))
     return failed
 
 
@@ -415,10 +403,10 @@ async def _confirm_plan(
         if finding.severity == "warning":
             emit(Note(f"warning  {finding.subject}: {finding.evidence}. {finding.fix}"))
     raise_for_errors(findings)
-    count, destructive = len(list(plan)), sum(s.destructive for s in plan)
+    destructive = sum(s.destructive for s in plan)
     detail = f"servers to remove: {destructive}; their data is kept" if destructive else ""
     changes = application_impact(deployment, state, plan)
-    approval = question(f"carry out {steps_of(count)}?", detail, applications=changes)
+    approval = question(f"carry out {steps_of(len(list(plan)))}?", detail, applications=changes)
     await confirm(approve, approval, where=str(deployment.file), next="to see the plan again: redkeep plan")
 
 

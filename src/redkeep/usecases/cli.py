@@ -39,9 +39,8 @@ async def cli(
             program = (await bundled.on_this_machine(lambda text: emit(Note(text)))).cli
         except EngineError as error:
             what = "neither redis-cli nor valkey-cli is installed here"
-            raise RefusedError(
-                what, where=error.what, next="install one (macOS: brew install redis)"
-            ) from None
+            hint = "install one (macOS: brew install redis)"
+            raise RefusedError(what, where=error.what, next=hint) from None
     async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
         deployment.require_created()
         deployment.vault.ensure()  # the client reads the CA file
@@ -65,10 +64,9 @@ async def cli(
 async def _pick_node(state: State, words: Sequence[str], fleet: Fleet) -> tuple[DesiredNode, Sequence[str]]:
     """Returns (node, command). Picks the node named by the first word, else the primary of the key, else any primary."""
     nodes = state.desired.all_nodes
-    if words:
-        for node in nodes:
-            if words[0] in (node.name, node.host):
-                return node, words[1:]
+    for node in nodes:
+        if words and words[0] in (node.name, node.host):
+            return node, words[1:]
     views = state.observed.views
     primaries = [(n, views[n.name]) for n in nodes if n.name in views and views[n.name].role == "primary"]
     if not primaries:
@@ -94,15 +92,15 @@ async def _relay(host: Host, port: int) -> AsyncIterator[int]:
                 await writer.drain()
         writer.close()
 
-    async def join(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
-            remote = await host.connect("127.0.0.1", port, timeout=_CONNECT_TIMEOUT)
+            remote_reader, remote_writer = await host.connect("127.0.0.1", port, timeout=_CONNECT_TIMEOUT)
         except (OSError, HostError):
             writer.close()
             return
-        await asyncio.gather(copy(reader, remote[1]), copy(remote[0], writer))
+        await asyncio.gather(copy(reader, remote_writer), copy(remote_reader, writer))
 
-    server = await asyncio.start_server(join, "127.0.0.1", 0)
+    server = await asyncio.start_server(forward, "127.0.0.1", 0)
     try:
         yield server.sockets[0].getsockname()[1]
     finally:

@@ -62,7 +62,7 @@ async def client(
         deployment=spec.name,
         mode=spec.mode,
         servers=urls.servers,
-        sentinels=urls.sentinel_addresses,
+        sentinels=urls.sentinels,
         ca=urls.ca,
         login=urls.password is not None,
         password=urls.password if reveal else None,

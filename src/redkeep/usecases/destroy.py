@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from dataclasses import field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -31,26 +30,19 @@ from redkeep.run.steps.removal import remove_units_script, remove_user_script
 
 
 class DestroyResult(Value):
-    """``kept``: host -> the folder that its data was moved to; empty if the data was deleted.
-    ``unreached``: host -> reason. Its servers start again when the host does, so destroy must be run again.
-    ``earlier``: host -> data folders left by earlier removals of servers or an earlier destroy; never deleted.
-    """
-
+    #: host -> the folder that its data was moved to; empty if the data was deleted
     kept: dict[str, str]
-    unreached: dict[str, str] = field(default_factory=dict)
-    earlier: dict[str, list[str]] = field(default_factory=dict)
+    #: host -> reason. Its servers start again when the host does, so destroy must be run again.
+    unreached: dict[str, str]
+    #: host -> data folders from earlier removals of servers or an earlier destroy; never deleted
+    earlier: dict[str, list[str]]
 
     def as_json(self) -> dict[str, Any]:
         return {"destroyed": sorted(self.kept), **self.as_dict("kept", "unreached", "earlier")}
 
 
 async def destroy(
-    spec: Spec,
-    file: Path,
-    *,
-    approve: Approve,
-    emit: Emit,
-    delete_data: bool = False,
+    spec: Spec, file: Path, *, approve: Approve, emit: Emit, delete_data: bool = False
 ) -> DestroyResult:
     """Destroys the deployment on all reachable hosts, and reports the others.
 
@@ -64,33 +56,24 @@ async def destroy(
         duplicates = {second for _, second in duplicate_hosts(state)}
         hosts = [host for host in _deployed_hosts(deployment, state) if host not in duplicates]
         if not hosts:
-            emit(
-                Note(
-                    "nothing of this deployment is on its hosts"
-                    + (" that can be reached" if unreached else "")
-                )
-            )
-            return DestroyResult({}, unreached)
-        what = "deleted for good" if delete_data else "kept in a renamed folder on each host"
-        question = f"take down {spec.name} on {', '.join(hosts)}? its data is {what}"
+            which = "its hosts that can be reached" if unreached else "its hosts"
+            emit(Note(f"nothing of this deployment is on {which}"))
+            return DestroyResult({}, unreached, {})
+        data_fate = "deleted permanently" if delete_data else "kept in a renamed folder on each host"
+        question = f"take down {spec.name} on {', '.join(hosts)}? its data is {data_fate}"
         if unreached:
             question += f"; not reached, and left as it is: {', '.join(unreached)}"
         approval = Approval("ordinary", question, "applications lose their connections at once")
         await confirm(approve, approval, where=str(file), next="run redkeep destroy again")
         stamp = f"{datetime.now(UTC):%Y%m%d-%H%M%S}"
-        aside = "" if delete_data else f"{deployment.layout.base}.destroyed-{stamp}"
+        move_to = "" if delete_data else f"{deployment.layout.base}.destroyed-{stamp}"
         async with deployment.locked("destroy", hosts):
             earlier = await _old_data_folders(deployment, hosts)
             await _disable_switchover(deployment, state, hosts)
-            await asyncio.gather(
-                *(
-                    take_down(deployment, deployment.fleet.hosts[name], facts, aside)
-                    for name, facts in state.observed.facts.items()
-                    if name in hosts
-                )
-            )
-        deployment.journal("destroy").note(f"taken down on {', '.join(hosts)}; data {what}")
-        return DestroyResult(dict.fromkeys(hosts, aside), unreached, earlier)
+            sessions, facts = deployment.fleet.hosts, state.observed.facts
+            await asyncio.gather(*(take_down(deployment, sessions[h], facts[h], move_to) for h in hosts))
+        deployment.journal("destroy").note(f"taken down on {', '.join(hosts)}; data {data_fate}")
+        return DestroyResult(dict.fromkeys(hosts, move_to), unreached, earlier)
 
 
 def _deployed_hosts(deployment: Deployment, state: State) -> list[str]:
@@ -99,7 +82,7 @@ def _deployed_hosts(deployment: Deployment, state: State) -> list[str]:
     for host, identity in by_host.items():
         if contents is None or identity.id != contents.deployment_id:
             raise RefusedError(
-                f"{deployment.spec.name} on this host is another deployment than the one in .redkeep/",
+                f"{deployment.spec.name} on this host is a different deployment from the one in .redkeep/",
                 where=f"{host}: {deployment.layout.base} ({identity.id})",
                 next=f"if {deployment.vault.folder} is left from a deployment that is gone, rename it and try again",
             )
@@ -114,12 +97,12 @@ async def _disable_switchover(deployment: Deployment, state: State, hosts: list[
     """Disables the switchover on shutdown. All servers stop together, so there is no candidate to wait for."""
     mark = f"touch {shlex.quote(deployment.layout.taken_down)}"
     await asyncio.gather(*(deployment.fleet.hosts[name].run(mark, check=False) for name in hosts))
-    name = "shutdown-on-sigterm"
+    setting = "shutdown-on-sigterm"
     await asyncio.gather(
         *(
-            deployment.fleet.call(node, "CONFIG", "SET", name, "default")
+            deployment.fleet.call(node, "CONFIG", "SET", setting, "default")
             for node in state.desired.servers
-            if node.settings.get(name) and node.name in state.observed.views
+            if node.settings.get(setting) and node.name in state.observed.views
         ),
         return_exceptions=True,
     )
@@ -129,26 +112,22 @@ async def _old_data_folders(deployment: Deployment, hosts: list[str]) -> dict[st
     base = shlex.quote(deployment.layout.base)
     script = f"ls -d {base}.removed-* {base}.destroyed-* 2>/dev/null; true"
     results = await asyncio.gather(*(deployment.fleet.hosts[name].run(script) for name in hosts))
-    return {
-        name: folders
-        for name, done in zip(hosts, results, strict=True)
-        if (folders := done.stdout.splitlines())
-    }
+    return {name: ls.stdout.splitlines() for name, ls in zip(hosts, results, strict=True) if ls.stdout}
 
 
-async def take_down(deployment: Deployment, host: Host, facts: HostFacts, aside: str) -> list[str]:
-    """Stops every server of the deployment on a host, and moves its folder to ``aside`` (empty: deletes it).
+async def take_down(deployment: Deployment, host: Host, facts: HostFacts, move_to: str) -> list[str]:
+    """Stops every server of the deployment on a host, and moves its folder to ``move_to`` (empty: deletes it).
 
-    Returns the output of stopping the servers that were set up by hand and not yet replaced.
+    Also stops servers that were set up by hand and not yet replaced. Returns their data folders, and warnings.
     """
     layout = deployment.layout
     nodes = _nodes(deployment, host.name, facts)
-    old: list[str] = []
+    output: list[str] = []
     if deployment.systemd:
         await host.run(
             remove_units_script(layout, [n.unit for n in nodes], [n.unit_file for n in nodes]), timeout=180.0
         )
-        old = (await host.run(stop_old_script(nodes), timeout=REPLACE_LIMIT)).stdout.splitlines()
+        output = (await host.run(stop_old_script(nodes), timeout=REPLACE_LIMIT)).stdout.splitlines()
     else:
         # stop them concurrently: a stopping primary waits for its replicas, which are stopping too
         await asyncio.gather(*(host.run(stop_supervised(node.data), timeout=60.0) for node in nodes))
@@ -156,9 +135,9 @@ async def take_down(deployment: Deployment, host: Host, facts: HostFacts, aside:
     # delete the identity last, so that the next destroy can finish an interrupted one
     keep = f"! -name identity ! -name {OPERATOR_LOCK}"
     delete = f"find {base} -mindepth 1 -maxdepth 1 {keep} -exec rm -rf {{}} + && rm -rf {base}"
-    remove = f"mv -T {base} {shlex.quote(aside)}" if aside else delete
+    remove = f"mv -T {base} {shlex.quote(move_to)}" if move_to else delete
     await host.run(f"{{ {remove}; }} && {{ {remove_user_script(layout)}; }}", timeout=600.0)
-    return old
+    return output
 
 
 def _nodes(deployment: Deployment, host: str, facts: HostFacts) -> list[NodePaths]:

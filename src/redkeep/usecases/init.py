@@ -55,7 +55,7 @@ def render(answers: Answers) -> str:
     )
     chosen = {"flavor": answers.flavor, "source": answers.source, "path": answers.path}
     given = {key: value for key, value in chosen.items() if value}
-    engine = f"engine: {_flow(given)}\n" if given else ""
+    engine = f"engine: {_flow_mapping(given)}\n" if given else ""
     text = _TEMPLATE.format(
         name=scalar(answers.name),
         mode=scalar(answers.mode),
@@ -68,10 +68,9 @@ def render(answers: Answers) -> str:
         load(text, "redkeep.yaml")
     except SpecError as error:  # drop line numbers: the file does not exist yet
         key = error.where.partition(": ")[2]
-        more = re.sub(r"^also redkeep\.yaml:\d+: ", "also ", error.next, flags=re.MULTILINE)
-        raise UsageError(
-            error.what, where=f"redkeep init: {key}" if key else "redkeep init", next=more
-        ) from None
+        hint = re.sub(r"^also redkeep\.yaml:\d+: ", "also ", error.next, flags=re.MULTILINE)
+        where = f"redkeep init: {key}" if key else "redkeep init"
+        raise UsageError(error.what, where=where, next=hint) from None
     return text
 
 
@@ -85,11 +84,8 @@ def write(text: str, file: Path, *, force: bool = False) -> Spec:
         hint = "choose another file name, or overwrite it with --force"
         raise RefusedError(f"{file.name} already exists", where=str(file), next=hint) from None
     except OSError as error:
-        raise UsageError(
-            f"cannot write {file}: {error.strerror}",
-            where=str(file),
-            next="choose a file in a folder that you can write to",
-        ) from None
+        hint = "choose a file in a folder that you can write to"
+        raise UsageError(f"cannot write {file}: {error.strerror}", where=str(file), next=hint) from None
     return spec
 
 
@@ -113,18 +109,19 @@ def host_lines(hosts: tuple[dict[str, str], ...]) -> str:
         return "hosts: [local]"
     lines = ["hosts:"]
     for host in hosts:
-        line = f"  - {_flow(host)}"
+        line = f"  - {_flow_mapping(host)}"
         if len(line) > 80:
             line = "  - " + "\n    ".join(f"{key}: {scalar(value)}" for key, value in host.items())
         lines.append(line)
     return "\n".join(lines)
 
 
-def _flow(mapping: dict[str, str]) -> str:
+def _flow_mapping(mapping: dict[str, str]) -> str:
     return "{" + ", ".join(f"{key}: {scalar(value)}" for key, value in mapping.items()) + "}"
 
 
 def scalar(value: str) -> str:
+    """Returns the value as YAML, quoted only if necessary."""
     plain = _PLAIN.fullmatch(value) and value.lower() not in _YAML_KEYWORDS
     return value if plain else json.dumps(value, ensure_ascii=False)
 

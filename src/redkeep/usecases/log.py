@@ -34,19 +34,17 @@ _MAX_SKEW = timedelta(minutes=1)
 
 
 class Timeline(Value):
-    """``entries``: the journal of this computer's commands. ``events``: sorted by time.
-    ``missing``: hosts whose logs could not be read, with the reason.
-    """
-
+    #: the journal of this computer's commands
     entries: Sequence[dict[str, Any]]
+    #: sorted by time
     events: Sequence[LogEvent]
+    #: hosts whose logs could not be read, with the reason
     missing: Sequence[str]
 
 
-def journal(spec: Spec, file: Path, *, last: int | None = None) -> list[dict[str, Any]]:
-    """The last steps that this computer's commands took, in order."""
-    entries = list(read(Vault(file, spec.name).folder / "journal.jsonl"))
-    return entries[-last:] if last else entries
+def journal(spec: Spec, file: Path) -> list[dict[str, Any]]:
+    """Returns the steps that this computer's commands ran, oldest first."""
+    return list(read(Vault(file, spec.name).folder / "journal.jsonl"))
 
 
 async def log(spec: Spec, file: Path, *, hours: float, approve: Approve) -> Timeline:
@@ -73,8 +71,9 @@ async def log(spec: Spec, file: Path, *, hours: float, approve: Approve) -> Time
             elif isinstance(result, BaseException):
                 raise result
             else:
-                events += result[0]
-                for address in result[1]:
+                host_events, addresses = result
+                events += host_events
+                for address in addresses:
                     owners[address].add(name)
         events = [event._replace(text=_with_names(event.text, owners)) for event in events]
     recent = sorted(e for e in events if since <= e.time < datetime.now(UTC) + _MAX_SKEW)
@@ -94,19 +93,19 @@ async def _host_events(
 ) -> tuple[list[LogEvent], list[str]]:
     """Reads a host's events and IP addresses with one command. Skips rotated logs, which are compressed."""
     units = quote(f"redkeep-{layout.name}-*")
-    mark = f"== {secrets.token_hex(8)} "  # random, because applications can inject lines into a log
+    separator = f"== {secrets.token_hex(8)} "  # random, because applications can inject lines into a log
     script = f"""
 echo "$(date +%z) $(hostname -I 2>/dev/null)"
 journalctl -q --no-pager -o short-unix --since=@{int(since.timestamp())} --unit={units} 2>/dev/null |
     grep -E 'killed|exited|Failed|too quickly|odown master|switch-master|failover-abort' | tail -n 500
 for log in {quote(layout.base)}/*/data/server.log; do
     [ -f "$log" ] || continue
-    echo "{mark}$log"
+    echo "{separator}$log"
     {as_user(layout.user)}tail -c {_TAIL_BYTES} "$log" | grep -aE {quote(GREP_PATTERN)} | tail -n 1000
 done | head -c {_MAX_BYTES}
 true
 """
-    first, *parts = (await host.run(script, timeout=60)).stdout.split(f"\n{mark}")
+    first, *parts = (await host.run(script, timeout=60)).stdout.split(f"\n{separator}")
     header, _, journal = first.partition("\n")
     offset, _, addresses = header.partition(" ")
     events = list(unit_events(name, journal))
@@ -118,7 +117,7 @@ true
 
 
 def _command_events(entries: Sequence[dict[str, Any]]) -> Iterator[LogEvent]:
-    """One event for each run of a command, instead of two for each step."""
+    """Yields one event for each run of a command. The journal has two entries for each step."""
     for (command, _), run in groupby(entries, key=itemgetter("command", "process")):
         steps = list(run)
         done = sum(e.get("event") == "done" for e in steps)

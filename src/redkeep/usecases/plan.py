@@ -8,7 +8,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from redkeep.model.events import Approve
 from redkeep.model.finding import Finding
+from redkeep.model.plan import Plan
+from redkeep.model.spec import Spec
 from redkeep.model.topology import Role, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.applications import application_changes
@@ -37,10 +40,6 @@ from redkeep.usecases.preflight import run_preflight
 
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate
-
-    from redkeep.model.events import Approve
-    from redkeep.model.plan import Plan
-    from redkeep.model.spec import Spec
 
 
 class PlanReport(Value):
@@ -120,73 +119,87 @@ async def observe_with_restarts(deployment: Deployment) -> State:
 
 def plan_report(deployment: Deployment, state: State, returned: Sequence[str] = ()) -> PlanReport:
     """``returned``: hosts that the file does not name, and that still have their old servers."""
-    spec = deployment.spec
-    steps = whole_plan(state.desired, state.observed)
-    roles = _roles(state, steps)
-    engine = deployment.expected_engine
-    notes = [*_kernel_notes(state), *_port_notes(state), *deployment.vault.notes]
-    notes += unreachable_host_notes(state.desired, state.observed)
+    spec, desired, observed = deployment.spec, state.desired, state.observed
+    steps = whole_plan(desired, observed)
     # released servers run without an identity file
-    existing = stored_membership(state.observed.hosts) is not None or bool(state.observed.views)
-    if existing and not identities(state.observed.hosts) and not state.observed.adopted:
-        notes.append("these servers run without Redkeep (redkeep release): redkeep apply operates them again")
+    existing = stored_membership(observed.hosts) is not None or bool(observed.views)
     old_servers = (*deployment.returned_hosts, *returned)
-    notes += [
-        f"{host} could not be reached when it was removed from the deployment: apply stops its old servers first, and "
-        "keeps their data"
-        for host in old_servers
-    ]
-    if steps and spec.backup and spec.backup.every:
-        why = (
-            f"persistence: {spec.persistence}"
-            if not spec.aof
-            else f"{engine} cannot back up individual writes"
-        )
-        notes.append(
-            "backup: servers keep an append-only file, and new writes are backed up every minute"
-            if spec.stores_writes(engine)
-            else f"backup: snapshots only ({why}). Losing all hosts loses the writes since the last snapshot"
-        )
-    notes += rotation_lines(deployment.secrets_file)
-    notes += _ca_renewal_notes(deployment, state)
-    if unused := unused_hosts(with_network_zones(spec, state.observed.hosts), deployment.placement):
-        notes.append(unused)
-    if evicted := evictions(memory_overflows(state.desired, state.observed)):
-        notes.append(evicted.what)
-    if warning := engine.warning():
-        notes.append(warning)
-    if spec.mode == "sentinel" and (limit := publishing_note(engine)):
-        notes.append(limit)
+    # A takeover stores its own last step as an unfinished switchover.
+    switchovers = () if observed.adopted else deployment.unfinished.switchover
+    roles = _roles(state, steps) or None
     return PlanReport(
         spec=spec,
         plan=steps,
-        survives=survives(
-            with_network_zones(deployment.spec, state.observed.hosts), deployment.placement, roles or None
-        ),
+        survives=survives(with_network_zones(spec, observed.hosts), deployment.placement, roles),
         rules=security_group_rules(spec, deployment.placement, state.addresses),
         address_reason=state.addresses.why,
         tls=f"{'on' if state.tls.on else 'off'}: {state.tls.why}",
         clear_text=state.tls.clear_text,
         detected_addresses=tuple(state.addresses.notes),
-        notes=tuple(notes),
+        notes=tuple(filter(None, _notes(deployment, state, steps, old_servers, existing=existing))),
         suggestions=(
             *filter(None, [state.addresses.suggestion]),
-            # while servers are taken over, the last step is a switchover
-            *suggestions(
-                state.desired,
-                state.observed,
-                () if state.observed.adopted else deployment.unfinished.switchover,
-            ),
-            *unfinished_lines(deployment.unfinished, state.observed),
-            *suggested_restarts(state.desired, state.observed),
+            *suggestions(desired, observed, switchovers),
+            *unfinished_lines(deployment.unfinished, observed),
+            *suggested_restarts(desired, observed),
         ),
         applications=application_impact(deployment, state, steps),
         old_servers=old_servers,
-        moves=total_move_size(state.desired, state.observed),
-        copies=sync_size(state.desired, state.observed, steps),
+        moves=total_move_size(desired, observed),
+        copies=sync_size(desired, observed, steps),
         shards=() if existing else tuple(tuple(n.name for n in s) for s in deployment.placement.shards),
         sentinels=() if existing else tuple(n.name for n in deployment.placement.sentinels),
     )
+
+
+def _notes(
+    deployment: Deployment, state: State, steps: Plan, old_servers: Sequence[str], *, existing: bool
+) -> Iterator[str | None]:
+    """Yields the notes below a plan. Some are empty."""
+    spec, engine, observed = deployment.spec, deployment.expected_engine, state.observed
+    for name, facts in observed.facts.items():
+        kernel = facts.kernel  # read-only in a container
+        if kernel.get("vm.overcommit_memory") == "0" and "vm.overcommit_memory:read-only" in kernel:
+            yield f"{name}: vm.overcommit_memory is 0, and Redkeep cannot change it. Snapshots may fail when memory is low"
+    for name, facts in observed.facts.items():
+        if facts.root and facts.systemd and "nft" not in facts.tools and not state.tls.on:
+            yield (
+                f"{name}: nft does not work there. While a server is stopped, any user of that host can listen on its port "
+                "and gets the passwords that are sent to it. Install nftables there, or use an engine with TLS"
+            )
+    yield from deployment.vault.notes
+    yield from unreachable_host_notes(state.desired, observed)
+    if existing and not identities(observed.hosts) and not observed.adopted:
+        yield "these servers run without Redkeep (redkeep release): redkeep apply operates them again"
+    for host in old_servers:
+        yield (
+            f"{host} could not be reached when it was removed from the deployment: apply stops its old servers first, and "
+            "keeps their data"
+        )
+    if steps and spec.backup and spec.backup.every:
+        if spec.stores_writes(engine):
+            yield "backup: servers keep an append-only file, and new writes are backed up every minute"
+        else:
+            why = (
+                f"{engine} cannot back up individual writes"
+                if spec.aof
+                else f"persistence: {spec.persistence}"
+            )
+            yield f"backup: snapshots only ({why}). Losing all hosts loses the writes since the last snapshot"
+    yield from rotation_lines(deployment.secrets_file)
+    for old, new in _authorities(state):
+        if old != new and old.public_key() == new.public_key():
+            yield (
+                f"the CA file is renewed: give applications the new {deployment.vault.ca_file}. The old CA expires on "
+                f"{old.not_valid_after_utc:%Y-%m-%d}"
+            )
+            break
+    yield unused_hosts(with_network_zones(spec, observed.hosts), deployment.placement)
+    if evicted := evictions(memory_overflows(state.desired, observed)):
+        yield evicted.what
+    yield engine.warning()
+    if spec.mode == "sentinel":
+        yield publishing_note(engine)
 
 
 def application_impact(deployment: Deployment, state: State, plan: Plan) -> tuple[str, ...]:
@@ -195,7 +208,8 @@ def application_impact(deployment: Deployment, state: State, plan: Plan) -> tupl
     lines = application_changes(state.desired, state.observed, plan, rotating=rotating)
     authorities = _authorities(state)
     if CA in rotating or not authorities or any(a.public_key() == b.public_key() for a, b in authorities):
-        return lines  # a single host with another CA was restored from an old copy; applications are fine
+        # If any host already has the desired CA, the others were restored from an old copy. Applications have that CA.
+        return lines
     return (*lines, f"applications need the new CA file: {deployment.vault.ca_file}")
 
 
@@ -249,43 +263,6 @@ def _authorities(state: State) -> list[tuple[Certificate, Certificate]]:
             from cryptography import x509
 
             with suppress(ValueError):  # a damaged file
-                now = x509.load_pem_x509_certificate(facts.certificates.encode())
-                pairs.append((now, x509.load_pem_x509_certificate(wanted)))
+                current = x509.load_pem_x509_certificate(facts.certificates.encode())
+                pairs.append((current, x509.load_pem_x509_certificate(wanted)))
     return pairs
-
-
-def _ca_renewal_notes(deployment: Deployment, state: State) -> list[str]:
-    """Returns a note if the CA certificate is renewed, because the applications' copies of the old one expire."""
-    for old, new in _authorities(state):
-        if old != new and old.public_key() == new.public_key():
-            path = deployment.vault.ca_file
-            return [
-                f"the CA file is renewed: give applications the new {path}. The old CA expires on "
-                f"{old.not_valid_after_utc:%Y-%m-%d}"
-            ]
-    return []
-
-
-def _port_notes(state: State) -> list[str]:
-    """Warns about hosts without the firewall that stops local users from taking a server's port."""
-    return [
-        f"{name}: nft does not work there. While a server is stopped, any user of that host can listen on its port and gets "
-        "the passwords that are sent to it. Install nftables there, or use an engine with TLS"
-        for name, facts in state.observed.facts.items()
-        if facts.root and facts.systemd and "nft" not in facts.tools
-        if not state.tls.on
-    ]
-
-
-def _kernel_notes(state: State) -> list[str]:
-    """Warns about kernel settings that should change but are read-only, as in a container."""
-    notes = []
-    for name, facts in state.observed.facts.items():
-        if (
-            facts.kernel.get("vm.overcommit_memory") == "0"
-            and "vm.overcommit_memory:read-only" in facts.kernel
-        ):
-            notes.append(
-                f"{name}: vm.overcommit_memory is 0, and Redkeep cannot change it. Snapshots may fail when memory is low"
-            )
-    return notes

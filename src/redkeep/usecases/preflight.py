@@ -14,7 +14,7 @@ from redkeep.planning.provision import started
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.engines.common import fits
 
-#: Conflicts with software that Redkeep does not own. They raise ``RefusedError`` instead of a failure.
+#: Conflicts with software that Redkeep does not own. They raise ``RefusedError``, not ``EngineError``.
 _NOT_OURS = frozenset({"preflight-port-taken", "preflight-other-redis"})
 #: Maximum number of additional errors in one message.
 _MAX_LISTED = 5
@@ -22,16 +22,15 @@ _MAX_LISTED = 5
 
 async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> list[Finding]:
     """Returns the problems that affect the plan. If the plan starts no new process, checks only memory."""
-    hosts, known = state.desired.hosts, state.observed.facts
-    up = {n.name for n in state.desired.nodes if n.host in known and started(n, hosts[n.host], known[n.host])}
+    hosts, facts = state.desired.hosts, state.observed.facts
+    up = {n.name for n in state.desired.nodes if n.host in facts and started(n, hosts[n.host], facts[n.host])}
     starting = {s.node for s in plan if s.action == "start"} - up
     if not starting:
         growing = {s.host for s in plan if "maxmemory" in s.args.get("settings", ())}
         return memory(deployment.spec, deployment.placement, state.observed.hosts, growing)
-    wanted = wanted_probes(deployment.spec, deployment.placement, state.addresses)
     wanted = tuple(
         w
-        for w in wanted
+        for w in wanted_probes(deployment.spec, deployment.placement, state.addresses)
         if w.target not in deployment.returned_hosts  # its old firewall is removed with its old servers
         and not _closed_by_us(state, plan, w.source, w.target, w.purpose)
     )
@@ -50,7 +49,7 @@ def _started_by_hand(node: str) -> Finding:
         rule="preflight-started-by-hand",
         severity="error",
         subject=node,
-        evidence=f"{node} was started by hand, and not by its unit",
+        evidence=f"{node} was started by hand, and not by its systemd unit",
         why="nothing would start it again after a crash",
         fix=f"stop it, then run redkeep apply again: redkeep cli {node} SHUTDOWN",
     )
@@ -74,11 +73,11 @@ def _engine_mismatch(deployment: Deployment) -> Iterator[Finding]:
 def _closed_by_us(state: State, plan: Plan, source: str, target: str, purpose: str) -> bool:
     """Whether our own firewall on ``target`` blocks the new host ``source`` until the plan updates its rules."""
     facts, host = state.observed.facts.get(target), state.desired.hosts[target]
-    new = state.observed.facts.get(source)
+    source_facts = state.observed.facts.get(source)
     return (
         facts is not None
-        and new is not None
-        and not new.identity
+        and source_facts is not None
+        and not source_facts.identity
         and facts.services.get(host.layout.firewall_unit) == "active"
         and any(s.host == target and s.action == "prepare-host" for s in plan)
         and (purpose == "bus" or bool(state.desired.spec.allow_from))
@@ -92,5 +91,5 @@ def raise_for_errors(findings: list[Finding]) -> None:
         return
     first, rest = errors[0], errors[1:]
     also = f"; also {listed((f'{f.subject}: {f.evidence}' for f in rest), _MAX_LISTED, '; ')}" if rest else ""
-    kind = RefusedError if first.rule in _NOT_OURS else EngineError
-    raise kind(f"{first.evidence}; {first.why}", where=f"{first.subject}{also}", next=first.fix)
+    error_type = RefusedError if first.rule in _NOT_OURS else EngineError
+    raise error_type(f"{first.evidence}; {first.why}", where=f"{first.subject}{also}", next=first.fix)

@@ -32,11 +32,8 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
         state = await deployment.observe()
         if not _was_interrupted(state):
             state = await observe_for_change(deployment)
-            if (
-                whole_plan(state.desired, state.observed)
-                or deployment.rotating
-                or deployment.unfinished.requests
-            ):
+            plan = whole_plan(state.desired, state.observed)
+            if plan or deployment.rotating or deployment.unfinished.requests:
                 raise RefusedError(
                     "the deployment differs from its file; nothing was changed",
                     where=str(file),
@@ -50,17 +47,17 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
         )
         await confirm(approve, approval, where=str(file), next="run redkeep release again")
         async with deployment.locked("release"):
+            servers, hosts = state.desired.servers, state.desired.hosts.values()
+            await asyncio.gather(*(deployment.fleet.call(node, "CONFIG", "REWRITE") for node in servers))
             await asyncio.gather(
-                *(deployment.fleet.call(n, "CONFIG", "REWRITE") for n in state.desired.servers)
+                *(_install_plain_units(deployment, h, state.desired.on(h.name)) for h in hosts)
             )
-            hosts = [(h, state.desired.on(h.name)) for h in state.desired.hosts.values()]
-            await asyncio.gather(*(_install_plain_units(deployment, host, nodes) for host, nodes in hosts))
-            await asyncio.gather(*(_remove_own_files(deployment, host) for host, _ in hosts))
+            await asyncio.gather(*(_remove_own_files(deployment, host) for host in hosts))
         return tuple(dict.fromkeys(n.paths.unit for n in state.desired.nodes))
 
 
 def _was_interrupted(state: State) -> bool:
-    """Whether an earlier release was interrupted."""
+    """Whether an earlier release was interrupted: it has already deleted the start gate's settings of a server."""
     return any(
         n.paths.gate_env not in facts.digests
         for n in state.desired.servers

@@ -67,7 +67,7 @@ class ReshardRequest(Value):
     probe: bool = False
 
     def __str__(self) -> str:
-        """As on the command line: equal requests have equal texts."""
+        """Returns the options as they are typed. Equal requests have equal texts."""
         if self.empty:
             return f"--empty {self.empty}"
         if self.rebalance:
@@ -95,8 +95,8 @@ class ReshardPreview(Value):
     name: str
     request: str
     estimates: tuple[MoveEstimate, ...]
-    #: slots in the middle of a move, or with keys at a node that does not own them
-    open_slots: tuple[int, ...]
+    #: number of slots that are in the middle of a move, or have keys on a node that does not own them
+    open_slots: int
     resumed: bool
 
 
@@ -108,10 +108,6 @@ class ReshardResult(Verified, Value):
     checks: tuple[Check, ...] = ()
     probed: ProbeResult | None = None
 
-    @property
-    def method(self) -> str | None:
-        return "+".join(sorted(self.move_state.methods)) or None
-
     def as_json(self) -> dict[str, Any]:
         move_state, probed = self.move_state, self.probed
         return {
@@ -120,7 +116,7 @@ class ReshardResult(Verified, Value):
             "seconds": round(self.seconds, 3),
             "keys_per_second": round(move_state.moved_keys / self.seconds) if self.seconds else 0,
             "longest_pause_ms": round(probed.window_ms, 1) if probed else None,
-            "method": self.method,
+            "method": "+".join(sorted(move_state.methods)) or None,
             "settled_slots": move_state.repaired_slots,
             "acknowledged": probed.audit.acknowledged if probed else None,
             "lost": probed.audit.lost if probed else None,
@@ -132,9 +128,6 @@ class ReshardResult(Verified, Value):
         }
 
 
-ShowPreview = Callable[[ReshardPreview], None]
-
-
 async def reshard(
     spec: Spec,
     file: Path,
@@ -142,11 +135,9 @@ async def reshard(
     *,
     approve: Approve,
     emit: Emit,
-    show: ShowPreview = lambda _: None,
+    show: Callable[[ReshardPreview], None] = lambda _: None,
 ) -> ReshardResult:
-    """Raises ``UsageError`` for options that do not fit this deployment, ``RefusedError`` if another reshard is unfinished
-    or this one was not approved, ``LockedError``, and the errors of observing and moving.
-    """
+    """Raises ``UsageError`` for invalid options, ``RefusedError`` if another reshard is unfinished or the user says no."""
     if spec.mode != "cluster":
         raise UsageError(
             "only a deployment with mode: cluster has hash slots",
@@ -155,20 +146,20 @@ async def reshard(
         )
     async with open_deployment(spec, file, keep=True, approve=approve) as deployment:
         state = await _wait_until_healthy(deployment, emit)
-        known = None if request.abandon else deployment.unfinished.reshard
         stored = deployment.unfinished.requests
-        goal, resumed = await _goal(deployment, state, request, known)
+        goal, resumed = await _goal(deployment, state, request)
         stray = await stray_slots(deployment.fleet, state.desired, state.observed)
-        plan = _plan(state, goal, stray)
-        if not plan:
+        if not _plan(state, goal, stray):
             async with deployment.locked("reshard"):
                 _require_unchanged(deployment, stored)
                 await deployment.unfinished.put("reshard", None)
             return ReshardResult(MoveState(), 0.0)
-        proposed = await _preview(deployment, state, goal, stray, request, resumed=resumed)
-        show(proposed)
-        await _check_memory(proposed, state, spec, approve)
-        approval = Approval("ordinary", "move them?" if goal.slots else "repair them?")
+        preview = await _preview(deployment, state, goal, stray, request, resumed=resumed)
+        show(preview)
+        await _check_memory(preview, state, spec, approve)
+        approval = Approval(
+            "ordinary", "move these hash slots?" if goal.slots else "repair these hash slots?"
+        )
         await confirm(approve, approval, next="redkeep status shows the slots of each shard")
         async with deployment.locked("reshard"):
             _require_unchanged(deployment, stored)
@@ -201,11 +192,10 @@ async def _converge(
 
     first = await observe("")
     started = time.monotonic()
-    async with keep_empty_shards(
-        deployment, state, planning.emptied_shards(_shards(state), _remaining_moves(state, goal))
-    ):
+    emptied = planning.emptied_shards(_shards(state), _remaining_moves(state, goal))
+    async with keep_empty_shards(deployment, state, emptied):
         slots = {f"hash slot {s}": s for s in planning.probe_slots(_shards(state), first.plan)}
-        async with probing(deployment, state, slots) if request.probe else nullcontext() as measured:
+        async with probing(deployment, state, slots) if request.probe else nullcontext() as probed:
             journal = deployment.journal("reshard")
             try:
                 await converge(first, observe, emit=emit, journal=journal, done=[], actions=ACTIONS)
@@ -216,56 +206,45 @@ async def _converge(
                 raise
             seconds = time.monotonic() - started
         checks = await verify(deployment, state, seconds=_READY_LIMIT)
-    return ReshardResult(move_state, seconds, tuple(checks), measured)
+    return ReshardResult(move_state, seconds, tuple(checks), probed)
 
 
 def _plan(state: State, goal: ReshardGoal, stray: Sequence[int]) -> Plan:
     """Plans the repair of open slots, then the remaining moves."""
-    steps = [
-        *planning.settle_steps(state.desired, state.observed, also=stray),
-        *planning.move_steps(
-            state.desired, _remaining_moves(state, goal), why=f"redkeep reshard {goal.request}"
-        ),
-    ]
-    return Plan.of(steps)
+    repairs = planning.settle_steps(state.desired, state.observed, also=stray)
+    why = f"redkeep reshard {goal.request}"
+    return Plan.of([*repairs, *planning.move_steps(state.desired, _remaining_moves(state, goal), why=why)])
 
 
 def _remaining_moves(state: State, goal: ReshardGoal) -> tuple[SlotMove, ...]:
-    wanted = {_shard(name, state): in_ranges(ranges) for name, ranges in goal.slots.items()}
+    wanted = {_primary_name(name, state): in_ranges(ranges) for name, ranges in goal.slots.items()}
     return remaining_moves(_shards(state), wanted)
 
 
-async def _goal(
-    deployment: Deployment, state: State, request: ReshardRequest, unfinished: ReshardGoal | None
-) -> tuple[ReshardGoal, bool]:
+async def _goal(deployment: Deployment, state: State, request: ReshardRequest) -> tuple[ReshardGoal, bool]:
     """Resolves the request to a target owner for each slot. Also returns whether that goal is from an earlier run."""
     if request.abandon:
         return ReshardGoal("--abandon", {}), False
-    if unfinished is not None:
-        _require_targets(state, unfinished)
-    if unfinished is not None and (str(request) in ("", unfinished.request) or _plan(state, unfinished, ())):
-        if str(request) not in ("", unfinished.request):
+    if (unfinished := deployment.unfinished.reshard) is not None:
+        where = f"since {unfinished.at}: redkeep reshard {unfinished.request}"
+        if removed := sorted(unfinished.slots.keys() - {n.name for n in state.desired.servers}):
+            raise RefusedError(
+                f"an unfinished reshard moves slots to {', '.join(removed)}, which are no longer in this deployment",
+                where=where,
+                next="run redkeep reshard --abandon to cancel it and repair open slots, then start a new reshard",
+            )
+        if str(request) in ("", unfinished.request):
+            return unfinished, True
+        if _plan(state, unfinished, ()):
             raise RefusedError(
                 "a different reshard is unfinished",
-                where=f"since {unfinished.at}: redkeep reshard {unfinished.request}",
+                where=where,
                 next="run redkeep reshard to continue it, or add --abandon to leave the slots where they are now",
             )
-        return unfinished, True
     if not str(request):
         return ReshardGoal("", {}), False
     moves = _moves(await with_key_counts(deployment.fleet, state.desired, _shards(state)), state, request)
     return ReshardGoal(str(request), planning.slots_by_target(moves)), False
-
-
-def _require_targets(state: State, unfinished: ReshardGoal) -> None:
-    """Raises ``RefusedError`` if a shard that was to get slots is gone: it is unknown where they should go instead."""
-    removed = unfinished.slots.keys() - {n.name for n in state.desired.servers}
-    if removed:
-        raise RefusedError(
-            f"an unfinished reshard moves slots to {', '.join(sorted(removed))}, which are no longer in this deployment",
-            where=f"since {unfinished.at}: redkeep reshard {unfinished.request}",
-            next="run redkeep reshard --abandon to cancel it and repair open slots, then start a new reshard",
-        )
 
 
 def _require_unchanged(deployment: Deployment, stored: Mapping[str, Any]) -> None:
@@ -285,12 +264,12 @@ def _shards(state: State) -> tuple[Shard, ...]:
 def _moves(shards: Sequence[Shard], state: State, request: ReshardRequest) -> tuple[SlotMove, ...]:
     try:
         if request.empty:
-            return planning.drain_shard(shards, _shard(request.empty, state))
+            return planning.drain_shard(shards, _primary_name(request.empty, state))
         if request.rebalance:
-            weights = {_shard(name, state): weight for name, weight in request.weights.items()}
+            weights = {_primary_name(name, state): weight for name, weight in request.weights.items()}
             return planning.rebalance(shards, by=request.rebalance, weights=weights)
-        sources = [_shard(name, state) for name in request.sources]
-        return planning.take_slots(shards, sources, _shard(request.target, state), request.slots or 0)
+        sources = [_primary_name(name, state) for name in request.sources]
+        return planning.take_slots(shards, sources, _primary_name(request.target, state), request.slots or 0)
     except ValueError as error:
         raise UsageError(
             str(error),
@@ -299,7 +278,7 @@ def _moves(shards: Sequence[Shard], state: State, request: ReshardRequest) -> tu
         ) from None
 
 
-def _shard(name: str, state: State) -> str:
+def _primary_name(name: str, state: State) -> str:
     """Returns the name of the current primary of a node's shard."""
     node = state.desired.server(name, "redkeep reshard")
     primary = primary_of_node(node.name, state.desired, state.observed)
@@ -329,25 +308,16 @@ async def _preview(
         size = shard.memory * keys / max(shard.keys, 1)
         method = planning.move_method(state.observed, move.source, move.target, request.max_pause)
         estimates.append(MoveEstimate(move, keys, size, method))
-    open_ = {*unsettled_slots(views_of(state.desired, state.observed)), *stray}
-    return ReshardPreview(deployment.spec.name, goal.request, tuple(estimates), tuple(sorted(open_)), resumed)
+    open_slots = {*unsettled_slots(views_of(state.desired, state.observed)), *stray}
+    return ReshardPreview(deployment.spec.name, goal.request, tuple(estimates), len(open_slots), resumed)
 
 
-async def _check_memory(proposed: ReshardPreview, state: State, spec: Spec, approve: Approve) -> None:
-    """Raises ``RefusedError`` if the targets lack memory, or if keys would be evicted and the user does not accept
-    it.
-    """
-    shortages = memory_overflows(
-        state.desired,
-        state.observed,
-        ((estimate.move, estimate.keys, estimate.size) for estimate in proposed.estimates),
-    )
-    where = f"redkeep reshard {proposed.request}"
-    check_room(
-        shortages,
-        where=where,
-        instead="choose another target or fewer slots (--abandon cancels this request)",
-    )
+async def _check_memory(preview: ReshardPreview, state: State, spec: Spec, approve: Approve) -> None:
+    """Raises ``RefusedError`` if the targets lack memory, or if the user does not accept that keys are evicted."""
+    moves = ((estimate.move, estimate.keys, estimate.size) for estimate in preview.estimates)
+    shortages = memory_overflows(state.desired, state.observed, moves)
+    instead = "choose another target or fewer slots (--abandon cancels this request)"
+    check_room(shortages, where=f"redkeep reshard {preview.request}", instead=instead)
     if risk := evictions(shortages):
         await confirm_risk(approve, risk, spec)
 
@@ -355,24 +325,19 @@ async def _check_memory(proposed: ReshardPreview, state: State, spec: Spec, appr
 async def _wait_until_healthy(deployment: Deployment, emit: Emit) -> State:
     """Returns the first observation in which slots can move. Waits for servers that are starting or failing over."""
     state = await observe_for_change(deployment)
-    deadline, notified = asyncio.get_running_loop().time() + _HEALTHY_LIMIT, False
+    deadline, notified = time.monotonic() + _HEALTHY_LIMIT, False
     while problem := _problem(state.desired, state.observed):
-        if asyncio.get_running_loop().time() > deadline:
-            raise EngineError(
-                problem[0],
-                where=problem[1],
-                next="run redkeep check for advice, or redkeep apply if nothing is deployed yet",
-            )
+        what, where = problem
+        if time.monotonic() > deadline:
+            hint = "run redkeep check for advice, or redkeep apply if nothing is deployed yet"
+            raise EngineError(what, where=where, next=hint)
         if not notified:
-            emit(Note(f"waiting: {problem[0]} ({problem[1]})"))
+            emit(Note(f"waiting: {what} ({where})"))
             notified = True
         await asyncio.sleep(0.3)
         state = await deployment.observe(hosts=False)
-    unreachable = [n for n in state.observed.nodes if n not in state.observed.views]
-    if unreachable:
-        emit(
-            Note(f"warning  {', '.join(unreachable)}: no answer; it gets the new slot owners when it is back")
-        )
+    if unreachable := ", ".join(n for n in state.observed.nodes if n not in state.observed.views):
+        emit(Note(f"warning  {unreachable}: no answer; it gets the new slot owners when it is back"))
     return state
 
 

@@ -18,7 +18,7 @@ from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.run.converge import StepResult
-from redkeep.run.deployment import Deployment, State
+from redkeep.run.deployment import State
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import observe_for_change
 from redkeep.run.unfinished import restarts_left
@@ -43,45 +43,43 @@ async def restart(
     """Restarts the ``wanted`` nodes or hosts (default: all). Raises ``RefusedError`` if other changes are pending."""
     started = time.monotonic()
     async with open_deployment(spec, file, keep=True, approve=approve) as deployment:
-        state = await _require_applied(deployment)
-        named = _select_nodes(state, wanted)
+        state = await observe_for_change(deployment)
+        remaining = restarts_left(deployment.unfinished, state.observed)
+        pending = [step for step in whole_plan(state.desired, state.observed) if step.stage != "restart"]
+        if pending and not remaining:
+            raise RefusedError(
+                f"the deployment differs from its file: {len(pending)} steps are needed first",
+                where=str(file),
+                next="redkeep apply, then redkeep restart",
+            )
+        selected = _select_nodes(state, wanted)
         stored = deployment.unfinished.requests.get("restart", {})
-        left = restarts_left(deployment.unfinished, state.observed)
-        if left:
-            emit(Note(f"an earlier restart was interrupted; continuing with {', '.join(left)}"))
+        if remaining:
+            emit(Note(f"an earlier restart was interrupted; continuing with {', '.join(remaining)}"))
             # skip nodes that the interrupted run already restarted
-            named = [n for n in named if wanted and n not in stored]
-        views = {n: state.observed.views.get(n) for n in named}
-        deployment.to_restart = left | {name: view.run_id for name, view in views.items() if view is not None}
+            selected = [n for n in selected if wanted and n not in stored]
+        views = state.observed.views
+        deployment.to_restart = remaining | {name: views[name].run_id for name in selected if name in views}
         state = await deployment.observe()
-        plan = whole_plan(state.desired, state.observed)
-        proposed = plan_report(deployment, state)
-        show(replace(proposed, notes=()))
-        count = len(list(plan))
-        approval = question(f"carry out {steps_of(count)}?", applications=proposed.applications)
+        report = plan_report(deployment, state)
+        show(replace(report, notes=()))
+        count = len(list(report.plan))
+        approval = question(f"carry out {steps_of(count)}?", applications=report.applications)
         await confirm(approve, approval, next="run the command again")
-        names, request = tuple(deployment.to_restart), (stored if left else {}) | dict(deployment.to_restart)
+        names, request = (
+            tuple(deployment.to_restart),
+            (stored if remaining else {}) | dict(deployment.to_restart),
+        )
         done, _, checks = await run_plan(deployment, approve, emit, command="restart", restarts=request)
         return RestartResult(names, time.monotonic() - started, tuple(done), tuple(checks))
-
-
-async def _require_applied(deployment: Deployment) -> State:
-    """Observes the deployment. Raises ``RefusedError`` if it differs from its file, unless a restart is unfinished."""
-    state = await observe_for_change(deployment)
-    left = [s for s in whole_plan(state.desired, state.observed) if s.stage != "restart"]
-    if left and not restarts_left(deployment.unfinished, state.observed):
-        raise RefusedError(
-            f"the deployment differs from its file: {len(left)} steps are needed first",
-            where=str(deployment.file),
-            next="redkeep apply, then redkeep restart",
-        )
-    return state
 
 
 def _select_nodes(state: State, wanted: Sequence[str]) -> list[str]:
     nodes = state.desired.nodes
     for word in wanted:
         if not any(word in (n.name, n.host) for n in nodes):
-            known = ", ".join(n.name for n in nodes[:6])
-            raise UsageError(f"no such node or host: {word}", where="redkeep restart", next=f"nodes: {known}")
+            examples = ", ".join(n.name for n in nodes[:6])
+            raise UsageError(
+                f"no such node or host: {word}", where="redkeep restart", next=f"nodes: {examples}"
+            )
     return [n.name for n in nodes if not wanted or n.name in wanted or n.host in wanted]

@@ -24,7 +24,7 @@ from redkeep.usecases.apply import run_plan
 
 ALL = "all"
 #: Valid arguments on the command line.
-KNOWN = (*ROLES, CA, ALL)
+_ARGUMENTS = (*ROLES, CA, ALL)
 
 
 class RotateResult(Verified, Value):
@@ -67,84 +67,61 @@ async def rotate(
             approval = Approval("ordinary", f"continue the interrupted change of {describe_roles(roles)}?")
         else:
             roles, ending = _roles(deployment, wanted, emit, end=end, tls=state.tls.on), end
-            left = len(list(whole_plan(state.desired, state.observed)))
-            if left:
+            if steps := list(whole_plan(state.desired, state.observed)):
                 raise RefusedError(
-                    f"the deployment differs from its file: {left} steps are needed first",
+                    f"the deployment differs from its file: {len(steps)} steps are needed first",
                     where=str(file),
                     next="redkeep apply, then run the command again",
                 )
             if end:
                 updated = finish(deployment.secrets_file, roles)
             else:
-                updated = begin(
-                    deployment.secrets_file, {role: make_password() for role in roles if role != CA}
-                )
+                passwords = {role: make_password() for role in roles if role != CA}
+                updated = begin(deployment.secrets_file, passwords)
                 updated = begin_authority(updated) if CA in roles else updated
             deployment.use_secrets(updated)
             if not roles:
                 return RotateResult((), end, (), "", time.monotonic() - started, (), ())
-            approval = (
-                _finish_question(roles) if end else _start_question(roles, sentinels=spec.mode == "sentinel")
-            )
+            approval = _finish_question(roles) if end else _start_question(roles, spec)
         await confirm(approve, approval, next="run the command again")
         done, _, checks = await run_plan(deployment, approve, emit, command="rotate")
-        kept = waiting_roles(deployment.secrets_file)
+        waiting = waiting_roles(deployment.secrets_file)
         if unfinished and not end:
             all_roles = _roles(deployment, [ALL], emit, end=False, tls=state.tls.on)
-            if others := [
-                r for r in all_roles if r not in (*roles, *kept) and (ALL in wanted or r in wanted)
-            ]:
-                emit(
-                    Note(
-                        f"only the interrupted change was finished. Run the command again for {describe_roles(others)}"
-                    )
-                )
-        return RotateResult(
-            roles,
-            ending,
-            kept,
-            str(deployment.vault.ca_file) if CA in kept else "",
-            time.monotonic() - started,
-            tuple(done),
-            tuple(checks),
-        )
+            skipped = [r for r in all_roles if r not in (*roles, *waiting) and (ALL in wanted or r in wanted)]
+            if skipped:
+                names = describe_roles(skipped)
+                emit(Note(f"only the interrupted change was finished. Run the command again for {names}"))
+        ca = str(deployment.vault.ca_file) if CA in waiting else ""
+        seconds = time.monotonic() - started
+        return RotateResult(roles, ending, waiting, ca, seconds, tuple(done), tuple(checks))
 
 
 def _roles(
     deployment: Deployment, wanted: Sequence[str], emit: Emit, *, end: bool, tls: bool
 ) -> tuple[str, ...]:
     """Returns the secrets to rotate. Passwords from an external source must be changed at that source."""
+    choices = ", ".join(_ARGUMENTS)
     for word in wanted:
-        if word not in KNOWN:
-            raise UsageError(
-                f"no such password: {word}", where="redkeep rotate", next=f"one of {', '.join(KNOWN)}"
-            )
+        if word not in _ARGUMENTS:
+            raise UsageError(f"no such password: {word}", where="redkeep rotate", next=f"one of {choices}")
     everything = ALL in wanted or not wanted
     if end:
         return tuple(r for r in waiting_roles(deployment.secrets_file) if everything or r in wanted)
     if not wanted:
-        raise UsageError(
-            "rotate which password?",
-            where="redkeep rotate",
-            next=f"after a break-in: redkeep rotate {ALL}. Otherwise choose one of {', '.join(KNOWN)}",
-        )
-    open_to_all = deployment.secrets.app is None
+        hint = f"after a break-in: redkeep rotate {ALL}. Otherwise choose one of {choices}"
+        raise UsageError("rotate which password?", where="redkeep rotate", next=hint)
     roles = []
     for role in (*ROLES, CA) if everything else dict.fromkeys(wanted):
         if role in deployment.secrets_file.external_roles:
             text = f"the password of {role} comes from a source set in the deployment file"
             hint = "change the password at that source, then run redkeep apply"
-        elif role == "app" and open_to_all:
-            text, hint = (
-                "the application needs no password (auth: none)",
-                "set auth: password in the deployment file",
-            )
+        elif role == "app" and deployment.secrets.app is None:
+            text = "the application needs no password (auth: none)"
+            hint = "set auth: password in the deployment file"
         elif role == CA and not tls:
-            text, hint = (
-                "the deployment has no CA, because TLS is off",
-                "set tls: true in the deployment file",
-            )
+            text = "the deployment has no CA, because TLS is off"
+            hint = "set tls: true in the deployment file"
         else:
             roles.append(role)
             continue
@@ -155,9 +132,9 @@ def _roles(
     return tuple(roles)
 
 
-def _start_question(roles: Sequence[str], *, sentinels: bool) -> Approval:
+def _start_question(roles: Sequence[str], spec: Spec) -> Approval:
     lines = ["No connection is cut, and no server is restarted."]
-    if CA in roles and sentinels:
+    if CA in roles and spec.mode == "sentinel":
         lines = ["No connection to a server is cut. Sentinels restart, one after the other."]
     if old := _app_secrets(roles, "old"):
         lines.append(f"Applications can use {old} until redkeep rotate --finish.")
@@ -168,7 +145,7 @@ def _finish_question(roles: Sequence[str]) -> Approval:
     new = _app_secrets(roles, "new")
     return question(
         f"revoke {describe_roles(roles, 'old ')}?",
-        "Connections to servers that are open now stay open.",
+        "Existing connections stay open.",
         applications=[f"without {new}, applications cannot connect any more"],
     )
 

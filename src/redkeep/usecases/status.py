@@ -113,47 +113,36 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
         check_owner(desired, observed, state.identity)
         nodes = tuple(_node(n, desired, observed) for n in desired.all_nodes)
         migration = migration_status(deployment.unfinished, observed)
+        # A migration can change the layout on purpose. Then differences from the file are no problems.
         reshaped = migration is not None and migration.reshaped
-        problems: tuple[str, ...] = (
-            *second_primary(spec, observed),
-            *problems_of(observed),
-            *(fault for _, fault in vote_faults(desired, observed.nodes) if fault and not reshaped),
-            *(
-                f"{host} is not in the deployment file any more, and its old servers run: redkeep apply stops them"
-                for host in await removed.returned(state)
-            ),
-        )
+        problems = [*second_primary(spec, observed), *problems_of(observed)]
+        problems += [fault for _, fault in vote_faults(desired, observed.nodes) if fault and not reshaped]
+        problems += [
+            f"{host} is not in the deployment file any more, and its old servers run: redkeep apply stops them"
+            for host in await removed.returned(state)
+        ]
         holder = lock_holder(observed)[1]
-        left = "" if holder or migration else _steps_left(state)
-        # problems already explain the steps
-        if left and not problems and deployment.unfinished.applied(spec):
-            problems = (*problems, f"the deployment differs from its file: redkeep apply ({left})")
-        versions = {n.version for n in nodes} - {None}
+        advice = [f"another command is changing the deployment now: {holder}"] if holder else []
+        advice += rotation_lines(deployment.secrets_file)
+        pending = "" if holder or migration else _pending_steps(state)
+        if pending and not deployment.unfinished.applied(spec):
+            advice.append(f"the deployment file was changed since the last apply: redkeep plan ({pending})")
+        elif pending and not problems:  # otherwise the problems explain the steps
+            problems.append(f"the deployment differs from its file: redkeep apply ({pending})")
+        if not reshaped:
+            advice += suggestions(desired, observed, deployment.unfinished.switchover)
+        advice += unfinished_lines(deployment.unfinished, observed)
         health = "down" if any(p.refused for p in pressures(observed)) else _health(desired, observed)
         if migration and reshaped and len(observed.views) == len(nodes):
             health = "migrating" if migration.healthy else "down"
         elif migration and health == "ok":
             health = "migrating" if migration.healthy else "degraded"
-        return Status(
-            spec.name,
-            spec.mode,
-            str(versions.pop() if len(versions) == 1 else deployment.expected_engine),
-            "degraded" if health in ("ok", "migrating") and problems else health,
-            nodes,
-            problems,
-            (
-                *([f"another command is changing the deployment now: {holder}"] if holder else ()),
-                *rotation_lines(deployment.secrets_file),
-                *(
-                    [f"the deployment file was changed since the last apply: redkeep plan ({left})"]
-                    if left and not deployment.unfinished.applied(spec)
-                    else ()
-                ),
-                *(() if reshaped else suggestions(desired, observed, deployment.unfinished.switchover)),
-                *unfinished_lines(deployment.unfinished, observed),
-            ),
-            await backup_times(deployment, deployment.fleet.answering),
-        )
+        if problems and health != "down":
+            health = "degraded"
+        versions = {n.version for n in nodes} - {None}
+        engine = str(versions.pop() if len(versions) == 1 else deployment.expected_engine)
+        backup = await backup_times(deployment, deployment.fleet.answering)
+        return Status(spec.name, spec.mode, engine, health, nodes, tuple(problems), tuple(advice), backup)
 
 
 def second_primary(spec: Spec, observed: Observed) -> Iterator[str]:
@@ -186,8 +175,8 @@ def _expiring_certificates(observed: Observed) -> Iterator[str]:
                     yield f"{name}: a certificate expires on {end:%Y-%m-%d}; redkeep apply replaces it"
 
 
-def _steps_left(state: State) -> str:
-    """Returns the number of steps that ``apply`` would run, as text. Empty if there are none or they are unknown."""
+def _pending_steps(state: State) -> str:
+    """Returns the number of steps that ``apply`` would run, as text. Empty if there are none."""
     try:
         steps = steps_left(state.desired, state.observed)
     except RedkeepError:  # the deployment file is refused; redkeep plan shows why
@@ -218,14 +207,10 @@ def _health(desired: Desired, observed: Observed) -> Health:
     views = [v for n in desired.all_servers if (v := observed.views.get(n.name))]
     linked = all((v := observed.views.get(n.name)) and v.link_up for n in desired.nodes)
     if desired.spec.mode == "cluster":
-        # a shard may lack a replica whose move was interrupted, or that replicates from another shard's primary
-        lines = [v.cluster.me for v in views if v.cluster]
-        replica_counts = Counter(line.primary_id for line in lines if not line.is_primary)
-        complete = all(
-            replica_counts[line.id] >= desired.spec.replicas
-            for line in lines
-            if line.is_primary and line.slots
-        )
+        # Count the replicas of each shard: after an interrupted change, one may belong to another shard.
+        members = [v.cluster.me for v in views if v.cluster]
+        replicas = Counter(m.primary_id for m in members if not m.is_primary)
+        complete = all(replicas[m.id] >= desired.spec.replicas for m in members if m.is_primary and m.slots)
     else:
         complete = sum(v.role == "primary" for v in views) == 1
     return "ok" if linked and complete else "degraded"

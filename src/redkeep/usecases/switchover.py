@@ -38,10 +38,13 @@ from redkeep.planning.switchover import (
 )
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.measure import primaries, probing, shard_name
+from redkeep.run.measure import ProbeResult, primaries, probing, shard_name
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_majority
 from redkeep.run.steps import ACTIONS, Context
+
+#: The place that errors about ``--to`` name.
+_TO = "redkeep switchover --to"
 
 
 class SwitchoverRequest(Value):
@@ -56,25 +59,22 @@ class SwitchoverRequest(Value):
 
 
 class ShardResult(Value):
-    """One finished switchover, which took ``seconds``. ``window_ms``, ``acknowledged`` and ``lost`` need a probe."""
+    """One finished switchover, which took ``seconds``. ``probed``: ``None`` if it was not measured."""
 
-    shard: int
-    primary: str
-    replica: str
+    change: PrimaryChange
     seconds: float
-    window_ms: float | None = None
-    acknowledged: int | None = None
-    lost: int | None = None
+    probed: ProbeResult | None
 
     def as_json(self) -> dict[str, Any]:
+        change, probed = self.change, self.probed
         return {
-            "shard": self.shard + 1,
-            "from": self.primary,
-            "to": self.replica,
+            "shard": change.shard + 1,
+            "from": change.primary,
+            "to": change.replica,
             "seconds": round(self.seconds, 3),
-            "window_ms": None if self.window_ms is None else round(self.window_ms, 1),
-            "acknowledged": self.acknowledged,
-            "lost": self.lost,
+            "window_ms": round(probed.window_ms, 1) if probed else None,
+            "acknowledged": probed.audit.acknowledged if probed else None,
+            "lost": probed.audit.lost if probed else None,
         }
 
 
@@ -86,7 +86,7 @@ class SwitchoverResult(Value):
 
     @property
     def ok(self) -> bool:
-        return not any(m.lost for m in self.moves)
+        return not any(m.probed and m.probed.audit.lost for m in self.moves)
 
     def as_json(self) -> dict[str, Any]:
         """Repeats the keys of a single move at the top level. They are null if there is not exactly one move."""
@@ -107,7 +107,7 @@ async def switchover(
         state = await deployment.observe(engine=True)
         require_majority(deployment, state)
         _require_running(deployment, state)
-        moves, unfinished = _targets(deployment, state, request, emit)
+        moves, unfinished = _moves_to_run(deployment, state, request, emit)
         if not moves:
             if deployment.unfinished.switchover:  # clear it, or apply would resume it
                 async with deployment.locked("switchover"):
@@ -137,34 +137,30 @@ def _require_running(deployment: Deployment, state: State) -> None:
         )
 
 
-_TO = "redkeep switchover --to"
-
-
-def _targets(
+def _moves_to_run(
     deployment: Deployment, state: State, request: SwitchoverRequest, emit: Emit
 ) -> tuple[tuple[PrimaryChange, ...], tuple[PrimaryChange, ...]]:
     """Returns (all switchovers to run, those of them that an earlier run began)."""
-    begun = [
+    stored = [
         m
         for m in deployment.unfinished.switchover
         if nodes_exist(state.desired, m) and not needs_new_approval(state.desired, state.observed, m)
     ]
-    unfinished = tuple(move for m in begun if (move := _resumed_move(state, request, m)))
+    unfinished = tuple(move for m in stored if (move := _resumed_move(state, request, m)))
     for move in unfinished:
         if is_primary(state.observed, state.desired.node(move.replica)):
-            emit(
-                Note(
-                    f"an earlier switchover was interrupted after {move.replica} became the primary. It is finished, and "
-                    f"nothing else moves. To switch over again: redkeep switchover {move.replica}"
-                )
+            text = (
+                f"an earlier switchover was interrupted after {move.replica} became the primary. It is finished, and "
+                f"nothing else moves. To switch over again: redkeep switchover {move.replica}"
             )
         else:
-            emit(Note(f"a switchover is unfinished: {move}"))
+            text = f"a switchover is unfinished: {move}"
+        emit(Note(text))
     if request.resume:
         return unfinished, unfinished
-    busy = {m.shard for m in unfinished}
+    busy_shards = {m.shard for m in unfinished}
     try:
-        wanted = _requested_moves(state, request, busy)
+        wanted = _requested_moves(state, request, busy_shards)
     except RefusedError:
         if not unfinished:
             raise
@@ -173,7 +169,7 @@ def _targets(
         if not unfinished or request.target or request.to:
             raise
         wanted = ()  # no arguments: only finish the interrupted switchover
-    return (*unfinished, *(m for m in wanted if m.shard not in busy)), unfinished
+    return (*unfinished, *(m for m in wanted if m.shard not in busy_shards)), unfinished
 
 
 def _resumed_move(state: State, request: SwitchoverRequest, move: PrimaryChange) -> PrimaryChange | None:
@@ -186,6 +182,7 @@ def _resumed_move(state: State, request: SwitchoverRequest, move: PrimaryChange)
     primary = primary_of_shard(desired, state.observed, move.shard)
     # after an interruption, the Sentinels may have promoted another replica
     updated = move if primary is None or primary.name == move.replica else replace(move, primary=primary.name)
+    # ``allowed``: the servers that satisfy the request as the primary
     if request.restore:
         allowed = {n.name for n in servers if n.initial_role == "primary"}
     elif request.to is not None and (node := desired.server(request.to, _TO)) in servers:
@@ -199,7 +196,9 @@ def _resumed_move(state: State, request: SwitchoverRequest, move: PrimaryChange)
     return updated if move.replica in allowed else None
 
 
-def _requested_moves(state: State, request: SwitchoverRequest, busy: set[int]) -> tuple[PrimaryChange, ...]:
+def _requested_moves(
+    state: State, request: SwitchoverRequest, busy_shards: set[int]
+) -> tuple[PrimaryChange, ...]:
     desired, observed = state.desired, state.observed
     if request.restore:
         return restoring_switchovers(desired, observed)
@@ -214,42 +213,39 @@ def _requested_moves(state: State, request: SwitchoverRequest, busy: set[int]) -
         if is_primary(observed, node):
             return ()
         primary = _primary(state, node.shard)
-        return (
-            PrimaryChange(
-                node.shard, primary.name, choose_candidate(desired, observed, primary, to=node.name).name
-            ),
-        )
+        candidate = choose_candidate(desired, observed, primary, to=node.name)
+        return (PrimaryChange(node.shard, primary.name, candidate.name),)
     elsewhere = request.target in desired.hosts
     return tuple(
         PrimaryChange(p.shard, p.name, choose_candidate(desired, observed, p, elsewhere=elsewhere).name)
-        for p in _sources(state, request.target)
-        if p.shard not in busy
+        for p in _select_primaries(state, request.target)
+        if p.shard not in busy_shards
     )
 
 
-def _sources(state: State, what: str) -> list[DesiredNode]:
-    """Returns the primaries that ``what`` selects. A node that is already a replica selects none."""
+def _select_primaries(state: State, target: str) -> list[DesiredNode]:
+    """Returns the primaries that ``target`` selects. A node that is already a replica selects none."""
     desired = state.desired
-    if what in desired.hosts or what in {n.name for n in desired.servers}:
-        named = [n for n in desired.servers if what in (n.name, n.host)]
+    if target in desired.hosts or target in {n.name for n in desired.servers}:
+        named = [n for n in desired.servers if target in (n.name, n.host)]
         check_roles_known(desired, state.observed, named)
         return [n for n in named if is_primary(state.observed, n)]
-    return [_primary(state, shard) for shard in sorted(_select_shards(state, what))]
+    return [_primary(state, shard) for shard in sorted(_select_shards(state, target))]
 
 
-def _select_shards(state: State, what: str) -> set[int]:
-    """Returns the shards that ``what`` selects."""
+def _select_shards(state: State, target: str) -> set[int]:
+    """Returns the shards that ``target`` selects."""
     servers = state.desired.servers
     shards = {n.shard for n in servers}
-    if matching := {n.shard for n in servers if what in (n.name, n.host)}:
+    if matching := {n.shard for n in servers if target in (n.name, n.host)}:
         return matching
-    number = re.fullmatch(r"(?:shard[ -]?)?(\d+)", what)
+    number = re.fullmatch(r"(?:shard[ -]?)?(\d+)", target)
     if number and int(number[1]) - 1 in shards:
         return {int(number[1]) - 1}
-    if not what and len(shards) == 1:
+    if not target and len(shards) == 1:
         return shards
     raise UsageError(
-        f"no such shard, node or host: {what}" if what else "which shard?",
+        f"no such shard, node or host: {target}" if target else "which shard?",
         where="redkeep switchover",
         next=f"name a shard (1 to {len(shards)}), a node or a host; redkeep status shows them",
     )
@@ -288,56 +284,40 @@ async def _converge(
     deployment: Deployment,
     request: SwitchoverRequest,
     moves: tuple[PrimaryChange, ...],
-    begun: tuple[PrimaryChange, ...],
+    unfinished: tuple[PrimaryChange, ...],
     approve: Approve,
     emit: Emit,
 ) -> SwitchoverResult:
-    left, moved, done = list(moves), list[ShardResult](), list[StepResult]()
+    remaining, results, done = list(moves), list[ShardResult](), list[StepResult]()
     state: State
 
     async def observe(after: str) -> Round[Context]:
         nonlocal state
         state = await deployment.observe(hosts=False)
-        changed = {d.step.args["to"] for d in done if d.status == "done"}
-        for move in list(left):
+        promoted = {d.step.args["to"] for d in done if d.status == "done"}
+        for move in list(remaining):
             # always run an interrupted switchover once more, to complete its final part
-            again = move in begun and move.replica not in changed
+            again = move in unfinished and move.replica not in promoted
             if is_primary(state.observed, state.desired.node(move.replica)) and not again:
-                left.remove(move)
-        await deployment.unfinished.put_switchover(left)
-        plan = Plan.of(switchover_step(state.desired, m.primary, m.replica, "requested") for m in left)
+                remaining.remove(move)
+        await deployment.unfinished.put_switchover(remaining)
+        plan = Plan.of(switchover_step(state.desired, m.primary, m.replica, "requested") for m in remaining)
         return Round(plan, Context(deployment.fleet, state.desired, state.observed, approve, emit))
 
     async def switch(context: Context, step: Step) -> None:
-        move = next(m for m in left if m.replica == step.args["to"])
-        moved.append(await _run_and_measure(deployment, state, move, context, step, probe=request.probe))
+        move = next(m for m in remaining if m.replica == step.args["to"])
+        name = shard_name(move.shard)
+        slots = {name: (await primaries(deployment, state))[name][1]} if request.probe else {}
+        async with probing(deployment, state, slots) if request.probe else nullcontext() as probed:
+            started = time.monotonic()
+            await ACTIONS["switchover"](context, step)
+            seconds = time.monotonic() - started
+        results.append(ShardResult(move, seconds, probed))
 
+    journal, actions = deployment.journal("switchover"), {**ACTIONS, "switchover": switch}
     try:
-        await converge(
-            await observe(""),
-            observe,
-            emit=emit,
-            journal=deployment.journal("switchover"),
-            done=done,
-            actions={**ACTIONS, "switchover": switch},
-        )
+        await converge(await observe(""), observe, emit=emit, journal=journal, done=done, actions=actions)
     except RefusedError:
         await deployment.unfinished.put_switchover(())  # nothing was changed: the next request is a new one
         raise
-    return SwitchoverResult(tuple(moved), "" if moved else "it was done in the meantime")
-
-
-async def _run_and_measure(
-    deployment: Deployment, state: State, move: PrimaryChange, context: Context, step: Step, *, probe: bool
-) -> ShardResult:
-    name = shard_name(move.shard)
-    slots = {name: (await primaries(deployment, state))[name][1]} if probe else {}
-    async with probing(deployment, state, slots) if probe else nullcontext() as probed:
-        started = time.monotonic()
-        await ACTIONS["switchover"](context, step)
-        seconds = time.monotonic() - started
-    result = ShardResult(move.shard, move.primary, move.replica, seconds)
-    if probed is None:
-        return result
-    audit = probed.audit
-    return replace(result, window_ms=probed.window_ms, acknowledged=audit.acknowledged, lost=audit.lost)
+    return SwitchoverResult(tuple(results), "" if results else "the primary has changed in the meantime")

@@ -33,29 +33,42 @@ class Endpoint(Value):
 
 
 class Urls(Value):
-    """Connection URLs for one user, with the password only if ``revealed``. ``roles``: the role of each URL's server."""
+    """How one user connects. ``password`` is ``None`` if none is needed, and is shown only if ``revealed``."""
 
-    urls: tuple[str, ...]
     user: str
     password: str | None
-    mode: str
-    sentinels: tuple[str, ...]
-    primary_name: str
-    tls: bool
-    ca: str
     revealed: bool
-    servers: tuple[Address, ...] = ()
-    sentinel_addresses: tuple[Address, ...] = ()
-    roles: tuple[str, ...] = ()
+    mode: str
+    servers: tuple[Address, ...]
+    #: the role of each server, or ``no answer``
+    roles: tuple[str, ...]
+    sentinels: tuple[Address, ...]
+    primary_name: str
+    #: path of the CA file; empty without TLS
+    ca: str
+
+    @property
+    def tls(self) -> bool:
+        return bool(self.ca)
+
+    def urls(self, role: str = "") -> list[str]:
+        """Returns the URLs of the servers with this role (default: all)."""
+        password = self.password if self.revealed or self.password is None else "PASSWORD"
+        return [
+            redis_url(address, user=self.user, password=password, tls=self.tls)
+            for address, server_role in zip(self.servers, self.roles, strict=True)
+            if role in ("", server_role)
+        ]
 
     def as_json(self) -> dict[str, Any]:
-        shown: dict[str, Any] = {"password": self.password} if self.revealed else {}
         return {
-            "urls": list(self.urls),
-            "primaries": [url for url, role in zip(self.urls, self.roles, strict=True) if role == "primary"],
+            "urls": self.urls(),
+            "primaries": self.urls("primary"),
             "user": self.user,
-            **shown,
-            **self.as_dict("mode", "sentinels", "primary_name", "tls", "ca"),
+            **({"password": self.password} if self.revealed else {}),
+            "mode": self.mode,
+            "sentinels": list(map(str, self.sentinels)),
+            **self.as_dict("primary_name", "tls", "ca"),
         }
 
 
@@ -85,7 +98,7 @@ def application_lines(deployment: Deployment, state: State) -> tuple[str, ...]:
     nodes = endpoints(deployment, state)
     spec, tls = deployment.spec, state.tls.on
     servers = _servers(nodes, state)
-    password = "" if deployment.secrets.app is None else "PASSWORD"
+    password = None if deployment.secrets.app is None else "PASSWORD"
     lines = []
     if spec.mode == "sentinel":
         lines.append(f"Sentinels: {','.join(str(e.address) for e in nodes if e.kind == 'sentinel')}")
@@ -93,7 +106,7 @@ def application_lines(deployment: Deployment, state: State) -> tuple[str, ...]:
     elif spec.mode == "cluster":
         lines.append(f"Cluster nodes: {','.join(str(e.address) for e in servers)}")
     else:
-        url = redis_url(servers[0].address, user=APP, password=password or None, tls=tls)
+        url = redis_url(servers[0].address, user=APP, password=password, tls=tls)
         lines.append(f"URL: {url}")
     if password:
         lines.append("user: default (or leave it empty). Show the password: redkeep url --reveal")
@@ -108,33 +121,25 @@ async def url(spec: Spec, file: Path, *, approve: Approve, user: User = "app", r
         deployment.require_created()
         deployment.vault.ensure()  # the CA file must exist, because we print its path
         state = await deployment.observe()
-        # once the addresses are on record, one reachable host is enough
+        # once the hosts have stored the addresses, one reachable host is enough
         if stored_decisions(state.observed.hosts) is None:
             deployment.require_all(state)
         nodes = [e for e in endpoints(deployment, state) if e.address.host]
-        secrets, login = deployment.secrets, _LOGINS[user]
-        password = {"app": secrets.app, "admin": secrets.admin, "watch": secrets.watch}[user]
-        shown = password if reveal else None if password is None else "PASSWORD"
-        servers = _servers(nodes, state)
+        secrets, servers, views = deployment.secrets, _servers(nodes, state), state.observed.views
         return Urls(
-            urls=tuple(redis_url(e.address, user=login, password=shown, tls=state.tls.on) for e in servers),
-            user=login,
-            password=password,
-            mode=spec.mode,
-            sentinels=tuple(str(e.address) for e in nodes if e.kind == "sentinel"),
-            primary_name=spec.name if spec.mode == "sentinel" else "",
-            tls=state.tls.on,
-            ca=str(deployment.vault.ca_file) if state.tls.on else "",
+            user=_LOGINS[user],
+            password={"app": secrets.app, "admin": secrets.admin, "watch": secrets.watch}[user],
             revealed=reveal,
+            mode=spec.mode,
             servers=tuple(e.address for e in servers),
-            roles=tuple(
-                view.role if (view := state.observed.views.get(e.node)) else "no answer" for e in servers
-            ),
-            sentinel_addresses=tuple(e.address for e in nodes if e.kind == "sentinel"),
+            roles=tuple(views[e.node].role if e.node in views else "no answer" for e in servers),
+            sentinels=tuple(e.address for e in nodes if e.kind == "sentinel"),
+            primary_name=spec.name if spec.mode == "sentinel" else "",
+            ca=str(deployment.vault.ca_file) if state.tls.on else "",
         )
 
 
 def stored_password(spec: Spec, file: Path) -> str:
     """Returns the application password stored on this computer, or an empty string."""
-    known = Vault(file, spec.name).contents()
-    return known.passwords.get("app", "") if known and spec.auth == "password" else ""
+    stored = Vault(file, spec.name).contents()
+    return stored.passwords.get("app", "") if stored and spec.auth == "password" else ""

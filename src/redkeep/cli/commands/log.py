@@ -40,7 +40,7 @@ def log(
     from redkeep.usecases.log import log as use_case
 
     if steps:
-        entries = journal(spec, file, last=last or None)
+        entries = journal(spec, file)[-last:]
         show({"entries": entries}, json, lambda _: _steps_text(entries))
         return
     result = run(lambda approve, emit: use_case(spec, file, hours=hours, approve=approve))

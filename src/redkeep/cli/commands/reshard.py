@@ -117,7 +117,7 @@ def _proposed_text(proposal: ReshardPreview) -> str:
         parts.append(f"{proposal.name}: resuming redkeep reshard {clean(proposal.request)}")
     if proposal.open_slots:
         parts.append(
-            f"{proposal.name}: {len(proposal.open_slots)} hash slots are in the middle of a move; they are repaired first"
+            f"{proposal.name}: {proposal.open_slots} hash slots are in the middle of a move; they are repaired first"
         )
     if proposal.estimates:
         slots, keys = (

@@ -65,10 +65,13 @@ def _text(result: SwitchoverResult) -> str:
         return f"nothing to do: {result.reason}"
     lines = []
     for move in result.moves:
-        lines.append(f"shard {move.shard + 1}: {move.replica} is the primary now (before: {move.primary})")
-        if move.window_ms is not None:
+        change, probed = move.change, move.probed
+        lines.append(
+            f"shard {change.shard + 1}: {change.replica} is the primary now (before: {change.primary})"
+        )
+        if probed:
             lines.append(
-                f"  writes paused for {move.window_ms:.0f} ms; "
-                f"{move.acknowledged} were acknowledged, {move.lost} of them lost"
+                f"  writes paused for {probed.window_ms:.0f} ms; "
+                f"{probed.audit.acknowledged} were acknowledged, {probed.audit.lost} of them lost"
             )
     return "\n".join(lines)

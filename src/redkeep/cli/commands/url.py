@@ -39,22 +39,19 @@ def _text(result: Urls) -> str:
 
     lines = []
     for role, title in (("primary", "Primary"), ("replica", "Replicas"), ("no answer", "Not answering")):
-        urls = [url for url, url_role in zip(result.urls, result.roles, strict=True) if url_role == role]
-        if urls:
+        if urls := result.urls(role):
             lines.append("Primaries" if role == "primary" and len(urls) > 1 else title)
             lines += [f"  {url}" for url in urls]
     if result.sentinels:
-        lines += [
-            f"Sentinels (ask them for the name {result.primary_name})",
-            f"  {','.join(result.sentinels)}",
-        ]
-    first = next((url for url, role in zip(result.urls, result.roles, strict=True) if role == "primary"), "")
+        addresses = ",".join(map(str, result.sentinels))
+        lines += [f"Sentinels (ask them for the name {result.primary_name})", f"  {addresses}"]
+    primary = next(iter(result.urls("primary")), "")
     if result.tls:
         lines += ["CA file, which applications need", f"  {result.ca}"]
-    if result.tls and first:
-        lines += ["With the CA file in it, for Python", f"  {first}?ssl_ca_certs={quote(result.ca)}"]
-    if first:
-        client = ["redis-cli", *(["--cacert", result.ca] if result.tls else []), "-u", first]
+    if result.tls and primary:
+        lines += ["URL with the CA file, for Python", f"  {primary}?ssl_ca_certs={quote(result.ca)}"]
+    if primary:
+        client = ["redis-cli", *(["--cacert", result.ca] if result.tls else []), "-u", primary]
         lines += ["Try it", f"  {shlex.join([*client, 'PING'])}"]
     lines += ["Settings that let your application follow a failover", "  redkeep client"]
     if not result.revealed and result.password is not None:
