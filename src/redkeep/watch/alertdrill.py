@@ -4,37 +4,24 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
 
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.model.events import Approval, Approve, Emit, Note
-from redkeep.model.values import Value
+from redkeep.model.spec import Spec
 from redkeep.run import measure
 from redkeep.run.opening import open_deployment
 from redkeep.watch import history
 from redkeep.watch.clock import now
-from redkeep.watch.incidents import NO_WRITES
-from redkeep.watch.texts import GAP, as_json
+from redkeep.watch.history import GAP
+from redkeep.watch.incidents import NO_WRITES, Incident
 
-if TYPE_CHECKING:
-    from redkeep.model.spec import Spec
-    from redkeep.watch.incidents import Incident
-
-#: Seconds: the pause, long enough for an alert; the wait for the recovery message, which recent incidents delay.
-_PAUSE, _TIMEOUT = NO_WRITES + 2, 900.0
+#: Seconds for which writes are paused: long enough for an alert.
+_PAUSE = NO_WRITES + 2
+#: Seconds to wait for the recovery message. Recent incidents delay it.
+_TIMEOUT = 900.0
 
 
-class AlertResult(Value):
-    """``delivered``: name of the variable with the address -> number of messages."""
-
-    incident: Incident
-    delivered: dict[str, int]
-
-    def as_json(self) -> dict[str, Any]:
-        return as_json(self.incident)
-
-
-async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> AlertResult:
+async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Incident:
     """Pauses writes, and waits for both messages. Raises ``RedkeepError`` if one does not arrive.
 
     No write is lost: clients wait, and the server ends the pause by itself.
@@ -42,7 +29,7 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Aler
     # The pause also blocks the hello that a Sentinel publishes every two seconds, so the primary would seem down.
     if spec.mode == "sentinel" and spec.timing.detection_ms <= _PAUSE * 1000:
         raise RefusedError(
-            f"the Sentinels would take a pause of {_PAUSE:.0f} s for a failure",
+            f"the Sentinels would treat a pause of {_PAUSE:.0f} s as a failure",
             where=f"{file}: failover",
             next="redkeep watch --test sends a message without a fault",
         )
@@ -73,15 +60,14 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Aler
                 f"{node.name} holds writes for {_PAUSE:.0f} s; the second message comes once the deployment is stable again"
             )
         )
-    recipients = [to.env for to in spec.alerts.to]
-    incident = None
+    missing = recipients = [to.env for to in spec.alerts.to]
     while now() - began < _TIMEOUT:
         await asyncio.sleep(1)
         incidents, _ = history.read(file, spec.name, began - 1)
-        incident = next((i for i in incidents if not i.planned), None)
-        if incident and all(incident.delivered.get(name, 0) >= 2 for name in recipients):
-            return AlertResult(incident, incident.delivered)
-    missing = [name for name in recipients if not incident or incident.delivered.get(name, 0) < 2]
+        if incident := next((i for i in incidents if not i.planned), None):
+            missing = [name for name in recipients if incident.delivered.get(name, 0) < 2]
+            if not missing:
+                return incident
     raise RedkeepError(
         f"messages did not arrive within {_TIMEOUT / 60:.0f} minutes",
         where=f"alerts.to: {', '.join(missing)}",

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 import time
 
-#: Seconds by which a short sleep may be late before that counts.
+#: A sleep that ends late by at most this number of seconds is normal.
 _TOLERATED = 0.1
 #: Total seconds for which this process was suspended or overloaded. They do not count as server delays.
-late = 0.0
+own_delay = 0.0
 
 _offset = time.time() - time.monotonic()
 
@@ -24,9 +24,9 @@ def resync() -> None:
 
 
 async def measure_own_delays() -> None:
-    global late
+    global own_delay
     while True:
         before = time.monotonic()
         await asyncio.sleep(0.05)
         if (delay := time.monotonic() - before - 0.05) > _TOLERATED:
-            late += delay
+            own_delay += delay

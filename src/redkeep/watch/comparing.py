@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass
 from datetime import datetime
 from math import exp, lgamma, log
 from pathlib import Path
 from typing import Any
 
+from redkeep.model.values import Value
 from redkeep.watch.clock import now
 from redkeep.watch.history import minutes, read
 from redkeep.watch.incidents import Outage
@@ -16,20 +16,20 @@ from redkeep.watch.texts import ENGLISH
 
 #: A difference is significant if its p-value is below this.
 _SIGNIFICANCE = 0.01
+#: Number of days that the table lists.
 _DAYS = 14
 #: Milliseconds from which a write counts as slow.
 _SLOW_MS = 100
 
 
-@dataclass(frozen=True)
-class OutageRecord:
-    """One deployment's history, without planned changes. ``watched``: seconds. ``slowest``: minute -> its slowest
-    write over all shards, in milliseconds.
-    """
+class OutageRecord(Value):
+    """One deployment's history, without planned changes."""
 
     name: str
+    #: seconds for which the watch ran
     watched: float
     outages: list[Outage]
+    #: minute -> its slowest write over all shards, in milliseconds
     slowest: dict[int, int]
 
     @classmethod
@@ -53,6 +53,10 @@ class OutageRecord:
         broken = (o for o in self.outages if o.errors.get(o.primary, "").startswith("connection failed"))
         return [o for o in broken if not o.failover]
 
+    @property
+    def seconds_without_writes(self) -> float:
+        return sum(o.seconds(now()) for o in self.outages)
+
     def by_day(self) -> dict[str, Counter[str]]:
         times: dict[str, list[float]] = {
             "interruptions": [o.began for o in self.outages],
@@ -69,7 +73,7 @@ class OutageRecord:
             "failovers": sum(o.failover for o in self.outages),
             "disconnects": len(self.disconnects),
             "by_day": self.by_day(),
-            "without_writes_seconds": round(sum(o.seconds(now()) for o in self.outages), 3),
+            "without_writes_seconds": round(self.seconds_without_writes, 3),
         }
 
 
@@ -80,22 +84,22 @@ def p_value(first: OutageRecord, second: OutageRecord) -> float:
     if share in (0, 1):
         return 1.0
     # Logarithms, because the binomial coefficients of more than 1,029 outages do not fit a float.
-    ways = [lgamma(total + 1) - lgamma(n + 1) - lgamma(total - n + 1) for n in range(total + 1)]
-    likely = [exp(w + n * log(share) + (total - n) * log(1 - share)) for n, w in enumerate(ways)]
-    return min(1.0, sum(p for p in likely if p <= likely[len(first.outages)] * (1 + 1e-7)))
+    log_binomials = [lgamma(total + 1) - lgamma(n + 1) - lgamma(total - n + 1) for n in range(total + 1)]
+    probabilities = [
+        exp(w + n * log(share) + (total - n) * log(1 - share)) for n, w in enumerate(log_binomials)
+    ]
+    return min(1.0, sum(p for p in probabilities if p <= probabilities[len(first.outages)] * (1 + 1e-7)))
 
 
 def verdict(first: OutageRecord, second: OutageRecord) -> str:
     if min(first.watched, second.watched) < 86400:
-        return "Watch both for a day at least; the longer, the smaller the differences that show."
+        return "Watch both for at least a day. Small differences need more time to show."
     p = p_value(first, second)
     if p >= _SIGNIFICANCE:
         return "No difference: chance alone may explain these numbers of interruptions."
     rates = [len(r.outages) / r.watched for r in (first, second)]
     worse = (first if rates[0] > rates[1] else second).name
-    return (
-        f"{worse} is interrupted more often.\nChance alone does this once in {1 / max(p, 1e-6):,.0f} times."
-    )
+    return f"{worse} is interrupted more often.\nEqual deployments differ this much in 1 of {1 / max(p, 1e-6):,.0f} cases."
 
 
 def table(first: OutageRecord, second: OutageRecord) -> str:
@@ -107,7 +111,7 @@ def table(first: OutageRecord, second: OutageRecord) -> str:
         ("  a replica took over", *(str(sum(o.failover for o in r.outages)) for r in records)),
         ("  disconnects", *(str(len(r.disconnects)) for r in records)),
         ("  for over a second", *(str(sum(o.seconds(now()) > 1 for o in r.outages)) for r in records)),
-        ("without writes", *(ENGLISH.length(sum(o.seconds(now()) for o in r.outages)) for r in records)),
+        ("without writes", *(ENGLISH.duration(r.seconds_without_writes) for r in records)),
         ("slowest write, half of all minutes", *(r.percentile(0.5) for r in records)),
         ("slowest write, 1 of 100 minutes", *(r.percentile(0.99) for r in records)),
     ]

@@ -1,4 +1,4 @@
-"""What the watch has to know about a deployment.
+"""Describes the watched deployment: its name, its alert settings, and how to reach its servers.
 
 The watch runs for months, so it leaves rare work that needs much memory to subprocesses: reading the deployment file,
 observing all nodes, ``redkeep check`` and ``redkeep log``. Above all, it must not import pydantic (13 MB).
@@ -45,7 +45,7 @@ class Alerts(Value):
 
 
 class WatchedDeployment(Value):
-    """``arguments``: how other commands name this deployment."""
+    """``arguments``: the command-line arguments that select this deployment."""
 
     name: str
     file: Path
@@ -58,8 +58,8 @@ class WatchedDeployment(Value):
         return {}
 
     @property
-    def check(self) -> str:
-        """The command that messages suggest instead of those that need a deployment made by Redkeep."""
+    def check_command(self) -> str:
+        """The only command that messages suggest for an external deployment. Empty for a managed deployment."""
         return ""
 
 
@@ -74,7 +74,7 @@ class ExternalDeployment(WatchedDeployment):
         return {"REDKEEP_PASSWORD": self.access.password}
 
     @property
-    def check(self) -> str:
+    def check_command(self) -> str:
         return f"redkeep check {' '.join(self.arguments)}"
 
 
@@ -108,8 +108,8 @@ async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
     async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
         state = await deployment.observe()
     check_owner(state.desired, state.observed, state.identity)
-    facts = {name: found for name, found in state.observed.hosts.items() if isinstance(found, HostFacts)}
-    if len(facts) == len(state.observed.hosts) and not any(found.started_folders for found in facts.values()):
+    facts = {name: host for name, host in state.observed.hosts.items() if isinstance(host, HostFacts)}
+    if len(facts) == len(state.observed.hosts) and not any(host.started_folders for host in facts.values()):
         raise RefusedError("nothing runs yet", where=str(file), next="redkeep apply")
     shards: dict[int, dict[str, tuple[str, int]]] = {}
     for node in state.desired.servers:
@@ -126,7 +126,7 @@ async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
         "password": deployment.secrets.watch,
         "ca": (deployment.vault.read("pki/ca.crt") or b"").decode() if state.tls.on else "",
         "certificates": {name: facts[name].certificates for name in deployment.fleet.host_tls},
-        # according to most hosts: a host that was down may have a stale record
+        # This is the record of most hosts. A host that was down may have a stale one.
         "unfinished": next((name for name in RESUMABLE if name in deployment.unfinished.requests), ""),
     }
 

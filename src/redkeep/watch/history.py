@@ -6,23 +6,18 @@ import fcntl
 import json
 import os
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.run.vault import Vault
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import Incident
-from redkeep.watch.texts import GAP
 
-if TYPE_CHECKING:
-    from redkeep.model.events import Approve
-    from redkeep.model.spec import Spec
-    from redkeep.usecases.log import Timeline
-
+#: The watch was not running if it recorded no sign of life for this number of seconds.
+GAP = 60.0
 #: Seconds for which per-minute metrics are kept, and that one row of the table ``period`` covers.
 RETENTION, PERIOD = 30 * 86400, 4 * 3600
 #: ``period`` is a summary of ``minute``, so that the page does not read every minute of 30 days.
@@ -41,12 +36,12 @@ create trigger if not exists summarize after insert on minute begin
         slowest = max(slowest, new.slowest), memory = max(memory, new.memory), minutes = minutes + 1;
 end;
 """  # noqa: S608
-#: Shard -> time, commands per second, slowest write (ms) and memory.
-Columns = dict[int, list[tuple[int, int, int, int]]]
+#: Start and end, in Unix time.
+Period = tuple[float, float]
 
 
 class History:
-    """Writes the history. Disk errors are not raised, so that monitoring continues; ``alive`` returns them as text."""
+    """Writes the history. Does not raise disk errors, so that monitoring continues."""
 
     def __init__(self, file: Path, name: str) -> None:
         self._file, self._name = file, name
@@ -75,16 +70,15 @@ class History:
         """Stores a host's free bytes. Returns (time, free bytes) of the last day, or nothing after a disk error."""
         time = int(now())
         self._write("delete from disk where time < ?", time - 86400)
-        if (
-            not self._write("insert or replace into disk values (?, ?, ?)", host, time, free)
-            and self._database
-        ):
+        error = self._write("insert or replace into disk values (?, ?, ?)", host, time, free)
+        if self._database and not error:
             with suppress(sqlite3.Error):
                 query = "select time, free from disk where host = ? order by time"
                 return self._database.execute(query, (host,)).fetchall()
         return []
 
     def alive(self, now: float) -> str:
+        """Records that the watch runs. Returns the text of a disk error, or an empty string."""
         if abs(now - self._last) > GAP:
             self._began = now
         self._last = now
@@ -97,7 +91,7 @@ class History:
             self._database.close()
 
     def _open(self) -> sqlite3.Connection:
-        with Vault(self._file, self._name).locked():  # makes the folder
+        with Vault(self._file, self._name).locked():  # creates the folder
             database = sqlite3.connect(path(self._file, self._name), isolation_level=None)
         try:
             database.executescript(_TABLES)
@@ -119,7 +113,7 @@ class History:
 def watch_lock(file: Path, name: str) -> Iterator[None]:
     """Raises ``RefusedError`` if another watch runs: two would send every message twice, and mix their histories."""
     try:
-        with Vault(file, name).locked():  # makes the folder
+        with Vault(file, name).locked():  # creates the folder
             lock = os.open(path(file, name).with_name("watch.lock"), os.O_RDWR | os.O_CREAT, 0o600)
     except OSError:  # continue without a history; the error is reported on the first write
         yield
@@ -146,7 +140,7 @@ def path(file: Path, name: str) -> Path:
     return Vault(file, name).folder / "history.sqlite"
 
 
-def read(file: Path, name: str, since: float) -> tuple[list[Incident], list[tuple[float, float]]]:
+def read(file: Path, name: str, since: float) -> tuple[list[Incident], list[Period]]:
     """Returns incidents and monitored periods, oldest first. Raises ``RedkeepError`` if there is no history."""
     incidents, watched = read_raw(file, name, since)
     last_alive = max((ended for _, ended in watched), default=0.0)
@@ -159,62 +153,50 @@ def read(file: Path, name: str, since: float) -> tuple[list[Incident], list[tupl
     return incidents, watched
 
 
-def read_raw(file: Path, name: str, since: float) -> tuple[list[Incident], list[tuple[float, float]]]:
+def read_raw(file: Path, name: str, since: float) -> tuple[list[Incident], list[Period]]:
     """Like ``read``, but leaves unfinished incidents open."""
     where = path(file, name)
     if not where.exists():
         raise RedkeepError(
             "redkeep watch has not run here yet", where=str(where), next="start it: redkeep watch --install"
         )
-    try:
-        with closing(sqlite3.connect(where)) as database:
-            rows = database.execute("select facts from incident where began >= ? order by began", (since,))
-            incidents = [Incident.from_json(json.loads(facts)) for (facts,) in rows]
-            watched = database.execute(  # also the last period before ``since``, where a gap may begin
-                "select began, ended from watched "
-                "where began >= (select coalesce(max(began), 0) from watched where began <= ?) order by began",
-                (since,),
-            ).fetchall()
-    except (sqlite3.Error, ValueError, TypeError) as error:
-        raise _unusable(file, name, error) from error
+    with _reading(file, name) as database:
+        rows = database.execute("select facts from incident where began >= ? order by began", (since,))
+        incidents = [Incident.from_json(json.loads(facts)) for (facts,) in rows]
+        watched = database.execute(  # also the last period before ``since``, where a gap may begin
+            "select began, ended from watched "
+            "where began >= (select coalesce(max(began), 0) from watched where began <= ?) order by began",
+            (since,),
+        ).fetchall()
     return incidents, watched
 
 
-async def gap_events(
-    spec: Spec, file: Path, gaps: Sequence[tuple[float, float]], approve: Approve
-) -> Timeline:
-    """Returns what the servers and hosts logged while the watch did not run. Unreachable hosts are no error."""
-    from redkeep.usecases.log import Timeline, log
+def minutes(file: Path, name: str, since: float, step: int) -> dict[int, list[tuple[int, int, int, int]]]:
+    """Returns for each shard a row per ``step`` seconds: time, commands per second, slowest write (ms) and memory.
 
-    try:
-        found = await log(spec, file, hours=(now() - gaps[0][0]) / 3600, approve=approve)
-    except RedkeepError as error:
-        return Timeline([], [], [error.what])
-    events = [e for e in found.events if any(a <= e.time.timestamp() <= b for a, b in gaps)]
-    return Timeline([], events, found.missing)
-
-
-def minutes(file: Path, name: str, since: float, step: int) -> Columns:
-    """Returns each shard's metrics, aggregated per ``step`` seconds. Raises ``RedkeepError``."""
-    columns: Columns = {}
-    try:
-        with closing(sqlite3.connect(path(file, name))) as database:
-            database.execute("pragma cache_size = -128")  # KiB; each page is read only once
-            rows = database.execute(
-                "select shard, time / ?1 * ?1, avg(commands), max(slowest), max(memory) "  # noqa: S608
-                f"from {'period' if step == PERIOD else 'minute'} where time >= ?2 group by 1, 2",
-                (step, since),
-            )
-            for shard, time, commands, slowest, memory in rows:
-                columns.setdefault(shard, []).append((time, round(commands), slowest, memory))
-    except sqlite3.Error as error:
-        raise _unusable(file, name, error) from error
+    Raises ``RedkeepError``.
+    """
+    columns: dict[int, list[tuple[int, int, int, int]]] = {}
+    with _reading(file, name) as database:
+        database.execute("pragma cache_size = -128")  # KiB; each page is read only once
+        rows = database.execute(
+            "select shard, time / ?1 * ?1, avg(commands), max(slowest), max(memory) "  # noqa: S608
+            f"from {'period' if step == PERIOD else 'minute'} where time >= ?2 group by 1, 2",
+            (step, since),
+        )
+        for shard, time, commands, slowest, memory in rows:
+            columns.setdefault(shard, []).append((time, round(commands), slowest, memory))
     return columns
 
 
-def _unusable(file: Path, name: str, error: Exception) -> RedkeepError:
-    return RedkeepError(
-        f"the history cannot be used: {error}",
-        where=str(path(file, name)),
-        next="is there space on the disk? If the file is damaged, move it away",
-    )
+@contextmanager
+def _reading(file: Path, name: str) -> Iterator[sqlite3.Connection]:
+    try:
+        with closing(sqlite3.connect(path(file, name))) as database:
+            yield database
+    except (sqlite3.Error, ValueError, TypeError) as error:
+        raise RedkeepError(
+            f"the history cannot be used: {error}",
+            where=str(path(file, name)),
+            next="is there space on the disk? If the file is damaged, move it away",
+        ) from error

@@ -5,7 +5,7 @@ An incident begins with the first fault, and ends when every shard accepts write
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -21,9 +21,8 @@ PLANNED_FACTOR = 10
 #: that a flapping server does not cause a message each time.
 SETTLED, RECENT = 10.0, 600.0
 
-#: ``down``: a shard accepts no writes. ``alone``: a shard has no replica in sync. ``writes``: writes work again, but a
-#: replica is still missing. ``over``: fully recovered. No messages are sent for ``began`` and ``ended``.
-IncidentEvent = Literal["began", "down", "alone", "writes", "over", "ended"]
+#: ``writes again``: writes work, but a replica is still missing. No messages are sent for ``began`` and ``ended``.
+IncidentEvent = Literal["began", "no writes", "no replica", "writes again", "recovered", "ended"]
 
 
 @dataclass
@@ -51,11 +50,10 @@ class Incident:
     ended: float | None = None
     outages: list[Outage] = field(default_factory=list)
     #: shards that had no replica in sync for a while
-    alone: list[int] = field(default_factory=list)
+    without_replica: list[int] = field(default_factory=list)
     #: none of the hosts answered: most likely, the network of this machine failed
     unreachable: bool = False
-    #: automatic failover appears possible
-    failover: bool = False
+    failover_possible: bool = False
     #: number of replicas still missing at the end; their shards have other replicas
     missing: int = 0
     #: the user who was changing the deployment meanwhile, and the command
@@ -95,25 +93,25 @@ class Incidents:
         self._last_fault = 0.0
         self._ends: list[float] = []
 
-    def resume(self, incident: Incident, seen: float) -> None:
-        """Resumes an open incident of an earlier watch, which stopped at the time ``seen``."""
-        self.current, self._last_fault = incident, seen
+    def resume(self, incident: Incident, stopped: float) -> None:
+        """Resumes an open incident of an earlier watch, which ran until the time ``stopped``."""
+        self.current, self._last_fault = incident, stopped
 
     def update(
         self,
         now: float,
-        outages: Iterable[Outage],
-        alone: Mapping[int, float],
+        new: Sequence[Outage],
+        no_replica_since: Mapping[int, float],
         planned: str = "",
         *,
-        unsure: bool = False,
+        maybe_planned: bool = False,
     ) -> list[tuple[Incident, IncidentEvent]]:
-        """Returns the events that are due. ``outages``: new since the last call. ``alone``: shard -> time since which
-        it has no replica in sync. ``planned``: the command that explains the faults. ``unsure``: there may be such a
-        command.
+        """Returns the events that are due.
+
+        ``new``: outages since the last call. ``no_replica_since``: a time for each shard without a replica in sync.
+        ``planned``: the command that explains the faults. ``maybe_planned``: the hosts have yet to say if there is one.
         """
-        new = list(outages)
-        lasting = {shard: since for shard, since in alone.items() if now - since >= NO_REPLICA}
+        lasting = {shard: since for shard, since in no_replica_since.items() if now - since >= NO_REPLICA}
         events: list[tuple[Incident, IncidentEvent]] = []
         incident = self.current
         if incident and incident.planned and new and not planned and not incident.down:
@@ -126,37 +124,38 @@ class Incidents:
             incident = self.current = Incident(min([o.began for o in new] + list(lasting.values())))
             events.append((incident, "began"))
         incident.outages += new
-        incident.alone = sorted({*incident.alone, *lasting})
+        incident.without_replica = sorted({*incident.without_replica, *lasting})
         if planned and not incident.announced:
             incident.planned = planned
         down = incident.down
-        if down or alone:
+        if down or no_replica_since:
             self._last_fault = now
-        factor = PLANNED_FACTOR if planned or unsure else 1
-        sent, event = incident.announced, None
+        factor = PLANNED_FACTOR if planned or maybe_planned else 1
+        sent = incident.announced
+        event: IncidentEvent | None = None
         if down:
-            if max(o.seconds(now) for o in down) >= NO_WRITES * factor and sent != ["down"]:
+            if max(o.seconds(now) for o in down) >= NO_WRITES * factor and sent != ["no writes"]:
                 if sent:  # the last message reported a better state, so alert with a new incident
                     incident.outages = [o for o in incident.outages if o not in down]
                     events += [self._end(incident, min(o.began for o in down), "ended")]
                     incident = self.current = Incident(incident.ended or now, outages=down)
-                event = "down"
-        elif alone:
+                event = "no writes"
+        elif no_replica_since:
             writes_since = max((o.ended or now for o in incident.outages), default=now)
-            if not sent and now - min(alone.values()) >= NO_REPLICA_MESSAGE * factor:
-                event = "alone"
-            elif sent == ["down"] and now - writes_since >= PARTIAL_RECOVERY:
-                event = "writes"
+            if not sent and now - min(no_replica_since.values()) >= NO_REPLICA_MESSAGE * factor:
+                event = "no replica"
+            elif sent == ["no writes"] and now - writes_since >= PARTIAL_RECOVERY:
+                event = "writes again"
         else:
             ended = max([self._last_fault, *(o.ended or now for o in incident.outages)])
             self._ends = [end for end in self._ends if now - end < RECENT]
             if now - ended >= SETTLED * 2 ** len(self._ends):
                 noticed = any(o.seconds(0) >= NO_WRITES or o.failover for o in incident.outages)
                 notify = len(sent) < 2 if sent else noticed and not incident.planned
-                events.append(self._end(incident, ended, "over" if notify else "ended"))
+                events.append(self._end(incident, ended, "recovered" if notify else "ended"))
         if event:
-            incident.announced.append(event)  # type: ignore[arg-type]
-            events.append((incident, event))  # type: ignore[arg-type]
+            incident.announced.append(event)
+            events.append((incident, event))
         return events
 
     def _end(self, incident: Incident, ended: float, event: IncidentEvent) -> tuple[Incident, IncidentEvent]:

@@ -14,32 +14,33 @@ from redkeep.errors import RedkeepError
 from redkeep.watch import clock, notify, service
 from redkeep.watch.deployments import ManagedDeployment, WatchedDeployment, run_redkeep
 from redkeep.watch.forecast import until_full
-from redkeep.watch.history import RETENTION, History, minutes, path, read_raw, watch_lock
+from redkeep.watch.history import GAP, RETENTION, History, minutes, path, read_raw, watch_lock
 from redkeep.watch.incidents import Incident, IncidentEvent, Incidents, Outage
 from redkeep.watch.probe import Probe
 from redkeep.watch.source import Changes, WatchSource, run_probes
-from redkeep.watch.texts import ENGLISH, GAP, Words
+from redkeep.watch.texts import ENGLISH, Texts
 
 if TYPE_CHECKING:
     from redkeep.watch.page import StatusPage
 
 #: Seconds between polls of the probes, between liveness records, and between reconnection attempts.
-_TICK, _ALIVE, _RETRY = 0.2, 10.0, 10.0
+_TICK, _ALIVE_INTERVAL, _RECONNECT_PAUSE = 0.2, 10.0, 10.0
 #: Seconds allowed for writes to recover after this machine's network returns: hosts do not all answer at once.
-_RECOVERY = 5.0
+_NETWORK_RECOVERY = 5.0
 #: Seconds for which a stopping watch waits for messages that it is sending.
 _STOP_TIMEOUT = 10.0
 #: Seconds that a message may be delayed to find out whether the fault is a planned change.
 _POLL_WAIT = 10.0
 #: Seconds between two surveys of a deployment that Redkeep did not create, and the timeout for reading logs.
-_SURVEY, _LOG_TIMEOUT = 60.0, 60.0
+_SURVEY_INTERVAL, _LOG_TIMEOUT = 60.0, 60.0
 #: Seconds between repeated warnings, and between forecasts.
-_DAY, _SAMPLE = 86400, 600
+_DAY, _FORECAST_INTERVAL = 86400, 600
 #: Seconds between runs of redkeep check: normally, while the page shows an error, and during an incident.
-_CHECK, _CHECK_AFTER_ERROR, _CHECK_IN_INCIDENT = 3600.0, 300.0, 50.0
+_CHECK_INTERVAL, _CHECK_AFTER_ERROR, _CHECK_IN_INCIDENT = 3600.0, 300.0, 50.0
 #: Findings that cause a message: within days, they can stop writes or lose data.
 _ALERT_RULES = ("disk-low", "certificate-expiring", "backup-overdue", "backup-unproven")
-_KINDS = {"began": "warning", "down": "failure", "alone": "warning", "writes": "warning", "over": "success"}
+#: Event -> Apprise's notification type, if it is not "warning".
+_NOTIFICATION_TYPES = {"no writes": "failure", "recovered": "success"}
 
 
 class Watch:
@@ -59,19 +60,17 @@ class Watch:
         self._probes: dict[int, Probe] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
         self._errors: dict[str, str] = {}
-        self._words = Words()
+        self._texts = Texts()
         self._minute = 0
         self._last_forecast = 0.0
         self._last_unreachable = 0.0
         #: topic -> time of the last warning
         self._warned: dict[str, float] = {}
-        self._checked = clock.now() - _CHECK + 60
+        self._last_check = clock.now() - _CHECK_INTERVAL + 60
         self._checking: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
-        """Runs until cancelled. Raises ``RedkeepError`` if the deployment is unreachable at the start, or already
-        watched.
-        """
+        """Runs until cancelled. Raises ``RedkeepError`` if the deployment is already watched, or unreachable at first."""
         if current := asyncio.current_task():  # stop cleanly on systemd's SIGTERM, to complete the history
             asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, current.cancel)
         with watch_lock(self.file, self.name), closing(self._history):
@@ -91,15 +90,17 @@ class Watch:
         while True:
             try:
                 async with run_probes(self.deployment, self._probes) as source:
-                    words = {code: Words(code, source.mode, self.deployment.check) for code in ("en", "zh")}
-                    self._words = words[self.deployment.alerts.language]
+                    texts = {
+                        code: Texts(code, source.mode, self.deployment.check_command) for code in ("en", "zh")
+                    }
+                    self._texts = texts[self.deployment.alerts.language]
                     if self.page:
-                        self.page.words = words
+                        self.page.texts = texts
                     await wait_for_probes(self._probes)
                     if not resumed:
                         self._resume()
                         resumed = True
-                    self._print(f"{datetime.now():%H:%M:%S} {status_sentence(self._probes)}")
+                    self._print(f"{datetime.now():%H:%M:%S} {ENGLISH.status(self._probes.values())}")
                     service.notify("READY=1")
                     try:
                         await self._until_changed(source)
@@ -110,45 +111,36 @@ class Watch:
                     raise
                 self._print(f"not watching: {error}")
                 service.notify("WATCHDOG=1")
-                await asyncio.sleep(_RETRY)
+                await asyncio.sleep(_RECONNECT_PAUSE)
 
     async def _until_changed(self, source: WatchSource) -> None:
         """Monitors until another command changes the deployment, whose nodes or passwords may then differ."""
         poll: asyncio.Task[Changes] | None = None
-        changes, alive, polled_at, poll_started, known_until, missing = Changes(), 0.0, 0.0, 0.0, 0.0, 0
-        down = 0
         reread: asyncio.Task[None] | None = None
-        pause, incident_pause = (_ALIVE, 1.0) if self._managed else (_SURVEY, _ALIVE)
+        changes, changes_as_of = Changes(), 0.0
+        poll_started = poll_ended = last_alive = 0.0
+        down = missing = 0
+        pause, incident_pause = (
+            (_ALIVE_INTERVAL, 1.0) if self._managed else (_SURVEY_INTERVAL, _ALIVE_INTERVAL)
+        )
         while True:
             now = clock.now()
             outages = [probe.outages.pop(0) for probe in self._probes.values() for _ in list(probe.outages)]
-            alone = {p.shard: p.alone_since for p in self._probes.values() if p.alone_since is not None}
-            if self._incidents.current:
-                self._mark_unreachable(self._incidents.current, now)
-                self._incidents.current.failover = failover_possible(self._probes, source)
-            first, last = self._fault_times(outages, now)
-            # Allow 2 s: the command's start time is in whole seconds, and from another machine's clock.
-            explained = changes.since - 2 <= first and last <= min(known_until, changes.until)
-            for incident, event in self._incidents.update(
-                now,
-                outages,
-                alone,
-                changes.planned if explained else "",
-                unsure=self._managed and known_until < last and now - last < _POLL_WAIT,
-            ):
-                self._handle_event(incident, event)
-                if incident.ended:
-                    self._forget_findings()
+            if current := self._incidents.current:
+                self._mark_unreachable(current, now)
+                current.failover_possible = failover_possible(self._probes, source)
+            self._update_incidents(now, outages, changes, changes_as_of)
             if (current := self._incidents.current) and (outages or len(current.down) != down):
                 down = len(current.down)
                 self._history.save(current)  # the page reads outages from the history
-            missing, before = sum(probe.missing for probe in self._probes.values()), missing
-            if missing < before:
+            missing, missing_before = sum(probe.missing for probe in self._probes.values()), missing
+            if missing < missing_before:
                 self._forget_findings()
-            if poll is None and abs(now - polled_at) > (incident_pause if self._incidents.current else pause):
+            if poll is None and abs(now - poll_ended) > (incident_pause if current else pause):
                 poll, poll_started = self._start(source.changes()), now
             if poll is not None and poll.done():
-                changes, polled_at, known_until, poll = poll.result(), now, poll_started, None
+                changes, changes_as_of = poll.result(), poll_started
+                poll, poll_ended = None, now
                 self._track_interrupted(changes.interrupted)
                 if changes.changed and not reread:
                     reread = self._start(self._reread(changes.version))
@@ -161,41 +153,66 @@ class Watch:
             if now // 60 != self._minute:  # also after the machine's clock was set back
                 self._minute = int(now // 60)
                 self._each_minute(now, source)
-            if abs(now - alive) > _ALIVE:
-                alive = now
-                if not self._incidents.current:
+            if abs(now - last_alive) > _ALIVE_INTERVAL:
+                last_alive = now
+                if not current:
                     clock.resync()
                 self._record_alive()
                 service.notify("WATCHDOG=1")
             await asyncio.sleep(_TICK)
+
+    def _update_incidents(
+        self, now: float, new: Sequence[Outage], changes: Changes, changes_as_of: float
+    ) -> None:
+        """Adds the faults to the current incident, and stores or announces the events that are due."""
+        current = self._incidents.current
+        starts = [o.began for o in (*new, *(current.outages if current else ()))]
+        starts = starts or [current.began if current else now]
+        first, last = min(starts), max(starts)
+        # Allow 2 s: the command's start time is in whole seconds, and from another machine's clock.
+        explained = changes.since - 2 <= first and last <= min(changes_as_of, changes.until)
+        planned = changes.planned if explained else ""
+        maybe_planned = self._managed and changes_as_of < last and now - last < _POLL_WAIT
+        no_replica = {
+            p.shard: p.no_replica_since for p in self._probes.values() if p.no_replica_since is not None
+        }
+        for incident, event in self._incidents.update(
+            now, new, no_replica, planned, maybe_planned=maybe_planned
+        ):
+            adding_log = None
+            if incident.ended:
+                incident.missing = sum(probe.missing for probe in self._probes.values())
+                adding_log = self._start(self._add_log(incident))
+                self._forget_findings()
+            if event in ("began", "ended"):
+                self._history.save(incident)
+            else:
+                self._announce(incident, event, after=adding_log)
 
     async def _reread(self, version: str) -> None:
         """Reads the changed deployment. The probes continue with the old nodes until that succeeds."""
         while self._managed:
             try:
                 self.deployment = await ManagedDeployment.read(self.file, version) or self.deployment
-                self._report_error("", about="file")
+                self._report_error("", topic="file")
                 return
             except RedkeepError as error:
-                self._report_error(f"still watching the nodes from before the change: {error}", about="file")
-                await asyncio.sleep(_SURVEY)
+                self._report_error(f"still watching the nodes from before the change: {error}", topic="file")
+                await asyncio.sleep(_SURVEY_INTERVAL)
 
     def _track_interrupted(self, command: str | None) -> None:
         """Begins or ends the incident of an interrupted command. ``command``: as in ``Changes``."""
-        event: IncidentEvent
         if command and not self._interrupted:
-            incident = self._interrupted = Incident(clock.now(), interrupted=command)
-            event = "began"
+            self._interrupted = Incident(clock.now(), interrupted=command)
+            self._announce(self._interrupted, "began")
         elif command == "" and self._interrupted:
-            incident, self._interrupted = self._interrupted, None
-            incident.ended, event = clock.now(), "over"
-        else:
-            return
-        self._announce(incident, event)
+            self._interrupted.ended = clock.now()
+            self._announce(self._interrupted, "recovered")
+            self._interrupted = None
 
     def _forget_findings(self) -> None:
         """Drops findings that a recovery may have made stale. The next redkeep check starts within a minute."""
-        self._checked = 0.0
+        self._last_check = 0.0
         if self.page:
             self.page.findings = None
 
@@ -204,7 +221,7 @@ class Watch:
             self._history.save(self._incidents.current)
         error = self._history.alive(clock.now())
         file = path(self.file, self.name)
-        self._notice("history", partial(Words.no_history, file=file, error=error) if error else None)
+        self._notice("history", partial(Texts.no_history, file=file, error=error) if error else None)
 
     def _resume(self) -> None:
         """Resumes or closes the incidents that the previous watch left open, and sends its undelivered messages."""
@@ -213,11 +230,11 @@ class Watch:
             incidents, watched = read_raw(self.file, self.name, now - RETENTION)
         except RedkeepError:  # no history yet, or _record_alive will report it
             return
-        last = max((ended for _, ended in watched), default=0.0)
+        stopped = max((ended for _, ended in watched), default=0.0)
         self._interrupted = next((i for i in incidents if i.interrupted and not i.ended), None)
         faults = [i for i in incidents if not i.interrupted]
         for incident in (i for i in faults if not i.ended):
-            last_alive = max(last, incident.began)
+            last_alive = max(stopped, incident.began)
             for index, outage in enumerate(incident.outages):
                 probe = self._probes.get(outage.shard)
                 if outage.ended:
@@ -241,72 +258,63 @@ class Watch:
                 if recipient in self._urls and _still_true(incident, event):
                     self._start(self._deliver(incident, event, recipient))
 
-    def _fault_times(self, new: Sequence[Outage], now: float) -> tuple[float, float]:
-        """Returns the start times of the first and the last fault of the current incident."""
-        incident = self._incidents.current
-        times = [o.began for o in (*new, *(incident.outages if incident else ()))]
-        times = times or [incident.began if incident else now]
-        return min(times), max(times)
-
     def _mark_unreachable(self, incident: Incident, now: float) -> None:
-        """Marks whether this machine's network is the likely cause. It is not if hosts answer and writes still fail."""
+        """Blames this machine's network if there are several hosts, and none of them answers."""
         if not incident.down:
             return
-        if self._all_unreachable():
+        hosts = {host for probe in self._probes.values() for host in probe.hosts}
+        if len(hosts) > 1 and all(probe.unreachable for probe in self._probes.values()):
             incident.unreachable, self._last_unreachable = True, now
-        elif now - self._last_unreachable > _RECOVERY:
+        elif now - self._last_unreachable > _NETWORK_RECOVERY:
             incident.unreachable = False
-
-    def _all_unreachable(self) -> bool:
-        """Whether there are several hosts, and none of them answers."""
-        hosts = {node.rpartition(":")[0] for probe in self._probes.values() for node in probe.nodes}
-        return len(hosts) > 1 and all(probe.unreachable for probe in self._probes.values())
 
     def _each_minute(self, now: float, source: WatchSource) -> None:
         for probe in self._probes.values():
             slowest, probe.slowest = round(probe.slowest * 1000), 0.0
             self._history.minute(probe.shard, probe.commands, slowest, probe.memory)
-        if abs(now - self._last_forecast) > _SAMPLE:
+        if abs(now - self._last_forecast) > _FORECAST_INTERVAL:
             self._last_forecast = now
             self._forecast_memory(now)
             self._start(self._forecast_disks(source))
         errors = self.page and any(finding["severity"] == "error" for finding in self.page.findings or ())
-        pause = _CHECK_IN_INCIDENT if self._incidents.current else _CHECK_AFTER_ERROR if errors else _CHECK
-        if now - self._checked > pause and (self._checking is None or self._checking.done()):
-            self._checked, self._checking = now, self._start(self._check())
+        pause = _CHECK_AFTER_ERROR if errors else _CHECK_INTERVAL
+        if self._incidents.current:
+            pause = _CHECK_IN_INCIDENT
+        if now - self._last_check > pause and (self._checking is None or self._checking.done()):
+            self._last_check, self._checking = now, self._start(self._check())
         if self.deployment.alerts.heartbeat:
-            self._start(self._beat(self.deployment.alerts.heartbeat))
+            self._start(self._send_heartbeat(self.deployment.alerts.heartbeat))
 
     def _forecast_memory(self, now: float) -> None:
         try:
-            past = minutes(self.file, self.name, now - _DAY, _SAMPLE)
+            past = minutes(self.file, self.name, now - _DAY, _FORECAST_INTERVAL)
         except RedkeepError:  # _record_alive reports it
             past = {}
         for probe in self._probes.values():
             free = [(time, probe.limit - memory) for time, _, _, memory in past.get(probe.shard, ())]
             full = until_full(free) if probe.limit and not probe.evicts else None
             if self.page:
-                self.page.full[probe.shard] = full
+                self.page.memory_full_in[probe.shard] = full
             if full is not None:
-                self._warn(*self._words.memory_full(probe.shard, full), about=f"memory {probe.shard}")
+                self._warn(*self._texts.memory_full(probe.shard, full), topic=f"memory {probe.shard}")
 
     async def _forecast_disks(self, source: WatchSource) -> None:
         for host, free in (await source.free_disk()).items() if source.free_disk else ():
             full = until_full(self._history.disk(host, free))
-            warning = None if full is None else partial(Words.disk_full, host=host, seconds=full)
+            warning = None if full is None else partial(Texts.disk_full, host=host, seconds=full)
             self._notice(f"disk {host}", warning)
 
-    def _notice(self, about: str, warning: Callable[[Words], tuple[str, str]] | None) -> None:
+    def _notice(self, topic: str, warning: Callable[[Texts], tuple[str, str]] | None) -> None:
         """Shows a warning on the page and sends it. ``None``: the problem is over."""
         if self.page:
-            self.page.notice(about, warning)
+            self.page.notice(topic, warning)
         if warning:
-            self._warn(*warning(self._words), about=about)
+            self._warn(*warning(self._texts), topic=topic)
 
-    def _warn(self, title: str, text: str, about: str) -> None:
+    def _warn(self, title: str, text: str, topic: str) -> None:
         """Sends a warning, at most once a day for each topic."""
-        if clock.now() - self._warned.get(about, 0.0) > _DAY:
-            self._warned[about], title = clock.now(), self._words.say("title", self.name, title)
+        if clock.now() - self._warned.get(topic, 0.0) > _DAY:
+            self._warned[topic], title = clock.now(), self._texts.say("title", self.name, title)
             self._print(f"{title}\n{text}")
             for name, url in self._urls.items():
                 self._start(notify.deliver(name, url, title, text, "warning", report=self._print))
@@ -319,33 +327,23 @@ class Watch:
             findings = (await run_redkeep("check", *arguments, environment=environment))["findings"]
         except RedkeepError:  # unreachable hosts; the probes report that
             return
-        if incident is not self._incidents.current or not self._checked:  # the findings may be stale
-            self._checked = 0.0
+        if incident is not self._incidents.current or not self._last_check:  # the findings may be stale
+            self._last_check = 0.0
             return
         if self.page:
-            self.page.check(findings)
+            self.page.show_findings(findings)
         for rule in _ALERT_RULES:
-            if found := [finding for finding in findings if finding["rule"] == rule]:
-                self._warn(*self._words.warning(found), about=rule)
+            if of_rule := [finding for finding in findings if finding["rule"] == rule]:
+                self._warn(*self._texts.warning(of_rule), topic=rule)
 
-    async def _beat(self, variable: str) -> None:
-        self._report_error(await notify.heartbeat(variable), about="heartbeat")
+    async def _send_heartbeat(self, variable: str) -> None:
+        self._report_error(await notify.heartbeat(variable), topic="heartbeat")
 
     def _start(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
-
-    def _handle_event(self, incident: Incident, event: IncidentEvent) -> None:
-        log = None
-        if incident.ended:
-            incident.missing = sum(probe.missing for probe in self._probes.values())
-            log = self._start(self._add_log(incident))
-        if event in ("began", "ended"):
-            self._history.save(incident)
-        else:
-            self._announce(incident, event, after=log)
 
     def _announce(
         self, incident: Incident, event: IncidentEvent, after: asyncio.Task[None] | None = None
@@ -357,27 +355,26 @@ class Watch:
         async def send() -> None:
             if after:
                 await after
-            self._print("\n".join(self._words.message(self.name, incident, event)))
+            self._print("\n".join(self._texts.message(self.name, incident, event)))
             await asyncio.gather(*(self._deliver(incident, event, recipient) for recipient in self._urls))
 
         self._start(send())
 
     async def _deliver(self, incident: Incident, event: IncidentEvent, recipient: str) -> None:
-        title, text = self._words.message(self.name, incident, event)
-        url, wanted = self._urls[recipient], partial(_still_true, incident, event)
-        if await notify.deliver(
-            recipient, url, title, text, _KINDS[event], report=self._print, wanted=wanted
-        ):
+        title, text = self._texts.message(self.name, incident, event)
+        url, kind = self._urls[recipient], _NOTIFICATION_TYPES.get(event, "warning")
+        wanted = partial(_still_true, incident, event)
+        if await notify.deliver(recipient, url, title, text, kind, report=self._print, wanted=wanted):
             incident.delivered[recipient] = incident.delivered.get(recipient, 0) + 1
         if incident.unsent.get(recipient) == event:
             del incident.unsent[recipient]
         self._history.save(incident)
 
-    def _report_error(self, error: str, about: str) -> None:
+    def _report_error(self, error: str, topic: str) -> None:
         """Prints an error, unless it is the same as the previous one."""
-        if error and error != self._errors.get(about):
+        if error and error != self._errors.get(topic):
             self._print(error)
-        self._errors[about] = error
+        self._errors[topic] = error
 
     async def _add_log(self, incident: Incident) -> None:
         """Adds what the servers and hosts logged during the incident, with a margin of one second."""
@@ -398,26 +395,21 @@ class Watch:
 
 
 def _still_true(incident: Incident, event: IncidentEvent) -> bool:
-    return event == "over" or bool(incident.down if event == "down" else not incident.ended)
+    return event == "recovered" or bool(incident.down if event == "no writes" else not incident.ended)
 
 
 async def wait_for_probes(probes: dict[int, Probe]) -> None:
     """Waits until the state of every shard is known."""
-    while not all(probe.known for probe in probes.values()):  # noqa: ASYNC110
+    while not all(probe.state_known for probe in probes.values()):  # noqa: ASYNC110
         await asyncio.sleep(0.05)
 
 
 def failover_possible(probes: dict[int, Probe], source: WatchSource) -> bool:
     """Whether every failed shard has a candidate, and a majority of voters is reachable."""
-    down = [probe for probe in probes.values() if probe.down_since is not None]
+    down = [probe for probe in probes.values() if probe.down]
     if source.mode == "cluster":
-        majority = 2 * sum(not p.primary or p.primary in p.silent for p in down) < len(probes)
+        majority = 2 * sum(not p.primary or p.primary in p.silent_servers for p in down) < len(probes)
     else:
         unreachable = {host for probe in down for host in probe.silent_hosts}
         majority = 2 * sum(host in unreachable for host in source.sentinels) < len(source.sentinels)
-    return majority and all(probe.candidate for probe in down)
-
-
-def status_sentence(probes: dict[int, Probe], words: Words = ENGLISH) -> str:
-    down = [p.shard for p in probes.values() if p.down_since is not None]
-    return words.sentence(len(probes), down, [p.shard for p in probes.values() if p.alone_since is not None])
+    return majority and all(probe.has_candidate for probe in down)

@@ -36,7 +36,7 @@ def urls(alerts: Alerts) -> dict[str, str]:
     return {name: os.environ[name] for name in alerts.to}
 
 
-async def test(deployment: str, alerts: Alerts) -> list[str]:
+async def send_test(deployment: str, alerts: Alerts) -> list[str]:
     """Sends a message to all addresses, and returns the names of their variables. Raises ``RedkeepError``."""
     if not (recipients := urls(alerts)):
         raise UsageError(
@@ -75,15 +75,15 @@ async def send(url: str, title: str, text: str, kind: str) -> str:
     lines = [
         line.rpartition(" - WARNING - ")[2] for line in output.decode(errors="replace").strip().splitlines()
     ]
-    if process.returncode and "You must specify at least one server URL" in "\n".join(lines):
+    if not process.returncode:
+        return ""
+    if "You must specify at least one server URL" in "\n".join(lines):
         return "Apprise cannot read this URL"  # Apprise's own message contains the secret URL
-    return "" if process.returncode == 0 else (lines[-1] if lines else f"status {process.returncode}")
+    return lines[-1] if lines else f"status {process.returncode}"
 
 
 async def heartbeat(variable: str) -> str:
-    """Requests the heartbeat URL in ``variable``, whose service alerts when requests stop. Returns the error text or
-    "".
-    """
+    """Requests the URL in ``variable``, whose service alerts when requests stop. Returns the error text or ""."""
     from urllib.request import urlopen
 
     try:

@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from redkeep.model.values import Value
-from redkeep.watch import clock, history, texts
-from redkeep.watch.monitor import failover_possible, status_sentence, wait_for_probes
+from redkeep.watch import clock, history
+from redkeep.watch.deployments import WatchedDeployment
+from redkeep.watch.monitor import failover_possible, wait_for_probes
+from redkeep.watch.probe import Probe
 from redkeep.watch.source import run_probes
-
-if TYPE_CHECKING:
-    from redkeep.watch.deployments import WatchedDeployment
-    from redkeep.watch.probe import Probe
-
-_DAY = 86400
+from redkeep.watch.texts import Texts, incident_json
 
 
 class WatchStatus(Value):
@@ -25,23 +22,28 @@ class WatchStatus(Value):
     #: incidents of the last day, if this machine has a history
     events: list[dict[str, Any]]
 
-    def as_json(self) -> dict[str, Any]:
-        return dict(self.__dict__)
-
 
 async def check_once(deployment: WatchedDeployment) -> WatchStatus:
     file, name = deployment.file, deployment.name
     probes: dict[int, Probe] = {}
     async with run_probes(deployment, probes) as source:
         await wait_for_probes(probes)
-        text = texts.Words("en", source.mode, deployment.check)
-        failover = failover_possible(probes, source)
-        findings = [
-            texts.finding(text, p.shard, p.outages, failover=failover)
-            for p in probes.values()
-            if p.outages or p.alone_since
-        ]
-        summary = status_sentence(probes)
+        texts = Texts("en", source.mode, deployment.check_command)
+        can_fail_over = failover_possible(probes, source)
+        findings = []
+        for probe in probes.values():
+            if probe.outages:
+                severity, (cause, advice) = (
+                    "error",
+                    texts.reason(probe.outages, failover_possible=can_fail_over),
+                )
+            elif probe.no_replica_since:
+                severity, cause, advice = "warning", "it has no replica in sync", texts.say("start replicas")
+            else:
+                continue
+            subject = texts.shards([probe.shard])
+            findings.append({"severity": severity, "subject": subject, "text": cause, "next": advice})
+        sentence = texts.status(probes.values())
     state = "error" if any(p.outages for p in probes.values()) else "warning" if findings else "ok"
-    events = history.read(file, name, clock.now() - _DAY)[0] if history.path(file, name).exists() else []
-    return WatchStatus(state, summary, findings, [texts.as_json(incident) for incident in events])
+    incidents = history.read(file, name, clock.now() - 86400)[0] if history.path(file, name).exists() else []
+    return WatchStatus(state, sentence, findings, [incident_json(incident) for incident in incidents])

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from redkeep.errors import HostError, RedkeepError, ReplyError, WireError
@@ -15,19 +16,22 @@ from redkeep.model.slots import hash_tag
 from redkeep.watch import clock
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import Outage
-from redkeep.watch.texts import SILENT
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
-#: Seconds between writes, and the write timeout, after which all servers of the shard are tried. A shorter delay is
-#: not an outage: clients wait that long.
-INTERVAL, WRITE_TIMEOUT = 0.1, 1.0
+#: Seconds between writes.
+INTERVAL = 0.1
+#: Seconds after which a write has failed, and all servers of the shard are tried. Clients also wait that long.
+WRITE_TIMEOUT = 1.0
 #: Seconds that a first write may take, with new sessions and connections.
 FIRST_TIMEOUT = 3.0
 #: Seconds between replica checks, and the lag at which a replica counts as lost.
 INFO_INTERVAL, MAX_LAG = 1.0, 10
-#: Seconds within which healthy servers answer, and the error prefixes of unreachable ones.
-_SILENCE, _UNREACHABLE = 2.0, ("host: ", "no answer in time", "connection failed")
+#: Seconds within which healthy servers answer.
+_ANSWER_TIME = 2.0
+#: Error prefixes that mean that nothing came from a host, and that nothing came from a server.
+_HOST_SILENT = ("host: ", "no answer in time", "connection failed")
+_SERVER_SILENT = (*_HOST_SILENT, "no server listens")
 
 
 @dataclass
@@ -38,9 +42,7 @@ class _Primary:
 
 
 class Probe:
-    """Probes one shard. ``run`` continues until cancelled, and may be called again with other ``nodes`` and
-    ``connect``.
-    """
+    """Probes one shard. ``run`` continues until cancelled. Between runs, ``nodes`` and ``connect`` may change."""
 
     def __init__(self, shard: int) -> None:
         self.shard = shard
@@ -52,86 +54,79 @@ class Probe:
         self.outages: list[Outage] = []
         self.primary = ""
         #: since when no replica is in sync; ``None`` if one is, or if none is configured
-        self.alone_since: float | None = None
+        self.no_replica_since: float | None = None
         #: replicas that the deployment should have, and that are not in sync
         self.missing = 0
-        #: time of the last write that was answered
-        self.answered = 0.0
-        #: of the primary: commands per second, memory and its limit in bytes (0: none)
+        #: the primary's commands per second, its memory and its memory limit in bytes (0: no limit)
         self.commands, self.memory, self.limit = 0, 0, 0
-        #: a cache: full memory is its normal state
+        #: whether the server is a cache, for which full memory is normal
         self.evicts = False
         #: slowest write in seconds; the reader resets it to 0
         self.slowest = 0.0
         self._outage: Outage | None = None
         self._errors: dict[str, str] = {}
+        self._has_written = False
         self._info_time = 0.0
 
     @property
-    def down_since(self) -> float | None:
-        return self._outage.began if self._outage else None
+    def down(self) -> bool:
+        return self._outage is not None
 
     @property
-    def silent(self) -> set[str]:
+    def hosts(self) -> set[str]:
+        return set(map(_host, self.nodes))
+
+    @property
+    def silent_servers(self) -> set[str]:
         """Servers that have not answered during the current outage."""
-        return {name for name, error in self._errors.items() if self._outage and error.startswith(SILENT)}
-
-    @property
-    def unreachable(self) -> bool:
-        """Whether no server has sent any reply for a while, not even an error."""
-        if self._outage is None or now() - self._outage.began < _SILENCE:
-            return False
-        return all(self._errors.get(node, _UNREACHABLE[0]).startswith(_UNREACHABLE) for node in self.nodes)
-
-    @property
-    def candidate(self) -> bool:
-        """Whether a replica was in sync before the outage, and answers. False if the probe started during the outage."""
-        replicas = (error for node, error in self._errors.items() if node != self.primary)
-        return (
-            bool(self.primary)
-            and self.alone_since is None
-            and any(not error.startswith(SILENT) for error in replicas)
-        )
+        return {
+            name for name, error in self._errors.items() if self.down and error.startswith(_SERVER_SILENT)
+        }
 
     @property
     def silent_hosts(self) -> set[str]:
-        """Hosts that have not answered at all during the current outage."""
-        if self._outage is None:
-            return set()
-        answered = {
-            _host(n) for n in self.nodes if not self._errors.get(n, _UNREACHABLE[0]).startswith(_UNREACHABLE)
-        }
-        return {_host(node) for node in self.nodes} - answered
+        """Hosts that have sent nothing during the current outage, not even an error."""
+        errors = {node: error for node, error in self._errors.items() if node in self.nodes}
+        answered = {_host(node) for node, error in errors.items() if not error.startswith(_HOST_SILENT)}
+        return self.hosts - answered if self.down else set()
 
     @property
-    def known(self) -> bool:
-        """Whether the state of the shard has been determined."""
-        return self._outage is not None or (
-            self.answered > 0 and (len(self.nodes) == 1 or self._info_time > 0)
-        )
+    def unreachable(self) -> bool:
+        """Whether all hosts of the shard have been silent for a while."""
+        lasts = self._outage is not None and now() - self._outage.began >= _ANSWER_TIME
+        return lasts and self.silent_hosts == self.hosts
+
+    @property
+    def has_candidate(self) -> bool:
+        """Whether a replica was in sync before the outage, and answers. False if the probe started during the outage."""
+        answering = {node for node, error in self._errors.items() if not error.startswith(_SERVER_SILENT)}
+        return bool(self.primary and self.no_replica_since is None and answering - {self.primary})
+
+    @property
+    def state_known(self) -> bool:
+        return self.down or (self._has_written and (len(self.nodes) == 1 or self._info_time > 0))
 
     async def run(self) -> None:
         primary: _Primary | None = None
         try:
             while True:
-                began, late, before, confirmed = now(), clock.late, "", self._outage is not None
+                began, own_delay = now(), clock.own_delay
+                failed_primary, surely_down = "", self.down
                 if primary is not None:
                     try:
                         await self._write(primary)
                     except (RedkeepError, OSError) as error:
-                        self._errors = {primary.name: _text(error)}
+                        text = _error_text(error)
+                        self._errors = {primary.name: text}
                         primary.client.close()
+                        failed_primary, primary = primary.name, None
                         # A timeout proves nothing if this process itself was delayed.
-                        before, confirmed = (
-                            primary.name,
-                            not _text(error).startswith("no answer") or clock.late == late,
-                        )
-                        primary = None
-                if primary is None and not confirmed:
-                    primary = await self._find_primary(began, before)
+                        surely_down = not text.startswith("no answer") or clock.own_delay == own_delay
+                if primary is None and not surely_down:
+                    primary = await self._find_primary(began, failed_primary)
                 if primary is None:
                     primary = await self._wait(began)
-                self.answered = now()
+                self._has_written = True
                 # All probes wake at the same moments, which takes less processor time.
                 await asyncio.sleep(self.interval - now() % self.interval)
         finally:
@@ -141,9 +136,11 @@ class Probe:
     async def _find_primary(self, began: float, before: str) -> _Primary | None:
         """Searches for the primary briefly. Records an outage if it differs from ``before``, or answers slowly."""
         for _ in range(3):
-            start, late = now(), clock.late
-            primary = await self._search_for(FIRST_TIMEOUT)
-            waited = now() - start - (clock.late - late)
+            start, own_delay, primary = now(), clock.own_delay, None
+            with suppress(TimeoutError):
+                async with asyncio.timeout(FIRST_TIMEOUT):
+                    primary = await self._search()
+            waited = now() - start - (clock.own_delay - own_delay)
             if primary is not None:
                 if before and (primary.name != before or waited >= WRITE_TIMEOUT):
                     self.outages.append(Outage(self.shard, began, before, now(), primary.name, self._errors))
@@ -171,7 +168,7 @@ class Probe:
             return
         info = replies.info(await primary.client.call("INFO"))
         self._info_time = now()
-        # some services hide these
+        # Some cloud services hide these fields.
         self.commands = int(info.get("instantaneous_ops_per_sec") or 0)
         self.memory = int(info.get("used_memory") or 0)
         self.limit = int(info.get("maxmemory") or 0)
@@ -180,16 +177,9 @@ class Probe:
             synced = [r for r in replies.replica_lines(info) if r.state == "online" and r.lag <= MAX_LAG]
             self.missing = max(0, len(self.nodes) - 1 - len(synced))
             if synced:
-                self.alone_since = None
-            elif self.alone_since is None:
-                self.alone_since = self._info_time
-
-    async def _search_for(self, seconds: float) -> _Primary | None:
-        try:
-            async with asyncio.timeout(seconds):
-                return await self._search()
-        except TimeoutError:
-            return None
+                self.no_replica_since = None
+            elif self.no_replica_since is None:
+                self.no_replica_since = self._info_time
 
     async def _search(self) -> _Primary:
         """Tries all servers of the shard in parallel until one accepts a write, and returns it."""
@@ -219,7 +209,7 @@ class Probe:
                     primary = _Primary(node, client, key)
                     return primary
                 except (RedkeepError, OSError) as error:
-                    self._errors[node] = _text(error)
+                    self._errors[node] = _error_text(error)
                 await asyncio.sleep(INTERVAL)
         finally:
             if client is not None and primary is None:
@@ -249,7 +239,7 @@ def _host(node: str) -> str:
     return node.rpartition(":")[0]
 
 
-def _text(error: RedkeepError | OSError) -> str:
+def _error_text(error: RedkeepError | OSError) -> str:
     """Returns the error's first line, prefixed with ``host:`` if the host is unreachable."""
     text = str(error).partition("\n")[0]
     return f"host: {text}" if isinstance(error, HostError) else text

@@ -6,22 +6,19 @@ They work in every mode: no rule counts primaries, and redis_exporter scrapes ea
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import yaml
 
 from redkeep.errors import UsageError
+from redkeep.model.events import Approve
+from redkeep.model.spec import Spec
 from redkeep.usecases.url import url
+from redkeep.watch.deployments import ExternalDeployment
 from redkeep.watch.page import PORT
+from redkeep.watch.probe import Probe
 from redkeep.watch.source import run_probes
-
-if TYPE_CHECKING:
-    from redkeep.model.events import Approve
-    from redkeep.model.spec import Spec
-    from redkeep.watch.deployments import ExternalDeployment
-    from redkeep.watch.probe import Probe
 
 #: Where redis_exporter listens.
 _EXPORTER = "127.0.0.1:9121"
@@ -53,8 +50,8 @@ _RULES = {
     ),
 }
 _SHARD, _SERVER = "shard {{shard}}", "{{instance}}"
-#: title, unit, legend and query; the first one shows states instead of a curve
-PANELS = (
+#: Title, unit, legend and query of each panel.
+_PANELS = (
     ("Shard takes writes", "none", _SHARD, "redkeep_shard_writable{%s}"),
     ("Slowest write", "s", _SHARD, "redkeep_shard_slowest_write_seconds{%s}"),
     ("Replicas missing", "none", _SHARD, "redkeep_shard_replicas_missing{%s}"),
@@ -87,26 +84,17 @@ async def write(
         user, password, ca = urls.user, urls.password or "", urls.ca
     targets = [f"redis{'s' if tls else ''}://{server}" for server in servers]
     login = {"REDIS_USER": user, "REDIS_PASSWORD": password, "REDIS_EXPORTER_TLS_CA_CERT_FILE": ca}
+    scrape_config = _yaml(_scrape_config(spec.name, targets, page or PORT))
+    environment = "".join(f"{name}={value}\n" for name, value in login.items() if value)
     files = {
-        "prometheus.yml": (
-            _yaml(_scrape_config(spec.name, targets, page or PORT)),
-            "start Prometheus with it, or copy its jobs",
-        ),
+        "prometheus.yml": (scrape_config, "start Prometheus with it, or copy its jobs"),
         "redkeep-rules.yml": (_yaml(_rules()), "alert rules"),
         "dashboard.json": (json.dumps(_dashboard(), indent=1), "import it in Grafana"),
-        "exporter.env": (
-            "".join(f"{name}={value}\n" for name, value in login.items() if value),
-            "environment of redis_exporter, with a password",
-        ),
+        "exporter.env": (environment, "environment of redis_exporter, with a password"),
     }
-    _store(folder, {name: text for name, (text, _) in files.items()})
-    return {folder / name: what for name, (_, what) in files.items()}
-
-
-def _store(folder: Path, files: Mapping[str, str]) -> None:
     try:
-        folder.mkdir(parents=True, exist_ok=True)
-        for name, text in files.items():
+        folder.mkdir(parents=True, exist_ok=True)  # noqa: ASYNC240
+        for name, (text, _) in files.items():
             (folder / name).touch()
             (folder / name).chmod(0o600 if name.endswith(".env") else 0o644)
             (folder / name).write_text(text, encoding="utf-8")
@@ -114,6 +102,7 @@ def _store(folder: Path, files: Mapping[str, str]) -> None:
         raise UsageError(
             f"the files cannot be written: {error.strerror}", where=str(folder), next="name another folder"
         ) from None
+    return {folder / name: purpose for name, (_, purpose) in files.items()}
 
 
 def _scrape_config(name: str, targets: list[str], page: int) -> dict[str, Any]:
@@ -152,32 +141,24 @@ def _rules() -> dict[str, Any]:
 
 def _dashboard() -> dict[str, Any]:
     source = {"type": "prometheus", "uid": "${source}"}
-    panels = []
-    for i, (title, unit, legend, query) in enumerate(PANELS):
-        states = i == 0
-        shown = {"0": {"text": "no writes", "color": "red"}, "1": {"text": "writes", "color": "green"}}
+    panels: list[dict[str, Any]] = []
+    for i, (title, unit, legend, query) in enumerate(_PANELS):
+        expression = query.replace("%s", 'deployment="$deployment"')
         panels.append(
             {
                 "id": i + 1,
-                "type": "state-timeline" if states else "timeseries",
+                "type": "timeseries",
                 "title": title,
                 "datasource": source,
                 "gridPos": {"h": 8, "w": 12, "x": i % 2 * 12, "y": i // 2 * 8},
-                "targets": [
-                    {
-                        "refId": "A",
-                        "datasource": source,
-                        "expr": query.replace("%s", 'deployment="$deployment"'),
-                        "legendFormat": legend,
-                    }
-                ],
-                "fieldConfig": {
-                    "defaults": {"unit": unit, "min": 0}
-                    | ({"mappings": [{"type": "value", "options": shown}]} if states else {}),
-                    "overrides": [],
-                },
+                "targets": [{"refId": "A", "datasource": source, "expr": expression, "legendFormat": legend}],
+                "fieldConfig": {"defaults": {"unit": unit, "min": 0}, "overrides": []},
             }
         )
+    # The first panel shows two states instead of a curve.
+    states = {"0": {"text": "no writes", "color": "red"}, "1": {"text": "writes", "color": "green"}}
+    panels[0]["type"] = "state-timeline"
+    panels[0]["fieldConfig"]["defaults"]["mappings"] = [{"type": "value", "options": states}]
     deployment = "label_values(redkeep_shard_writable, deployment)"
     return {
         "title": "Redkeep",

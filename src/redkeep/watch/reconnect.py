@@ -20,8 +20,10 @@ if TYPE_CHECKING:
     from redkeep.wire.client import Opener
 
 Streams = tuple[Any, Any]
-#: Seconds: after which a session counts as silent; between two logins to one host; and the limit of one connection.
-_SILENT, _LOGIN_PAUSE, _TIMEOUT = 0.5, 5.0, 5.0
+#: Seconds without an answer after which a session counts as silent.
+_SILENT = 0.5
+#: Seconds between two logins to one host, and the timeout of one connection attempt.
+_LOGIN_PAUSE, _TIMEOUT = 5.0, 5.0
 #: Maximum number of concurrent attempts to connect to one address.
 _ATTEMPTS = 4
 
@@ -43,7 +45,7 @@ async def first_connection(opener: Opener) -> Streams:
             _discard(attempt)
 
 
-class Session:
+class ReconnectingSession:
     """The SSH session with one host. It is replaced if it is silent although the host accepts connections."""
 
     def __init__(self, new_host: Callable[[], SshHost]) -> None:

@@ -30,7 +30,7 @@ def notify(state: str) -> None:
             sock.sendto(state.encode(), re.sub("^@", "\0", address))
 
 
-async def install(spec: Spec, deployment: WatchedDeployment, page: Sequence[str] = ()) -> str:
+async def install(spec: Spec, deployment: WatchedDeployment, page: Sequence[str]) -> str:
     """Installs, enables and starts the unit, and returns its name. ``page``: the options for the status page."""
     name, host = f"redkeep-watch-{spec.name}", LocalHost(sudo=False)
     await host.write(_files(name, spec, deployment, page))
@@ -60,17 +60,13 @@ def _files(name: str, spec: Spec, deployment: WatchedDeployment, page: Sequence[
     folder = Vault(file, spec.name).folder
     directory = file.absolute().parent  # with a URL there is no file
     user = pwd.getpwuid(next(p for p in (folder, file, directory) if p.exists()).stat().st_uid)
-    beat = deployment.alerts.heartbeat
-    variables = (
-        urls(deployment.alerts)
-        | ({beat: os.environ.get(beat, "")} if beat else {})
-        | {
-            source.env: from_environment(source.env, os.environ, f"{file}: passwords.{role}")
-            for role, source in spec.passwords
-            if source and source.env
-        }
-        | deployment.environment
-    )
+    variables = urls(deployment.alerts)
+    if heartbeat := deployment.alerts.heartbeat:
+        variables[heartbeat] = os.environ.get(heartbeat, "")
+    for role, source in spec.passwords:
+        if source and source.env:
+            variables[source.env] = from_environment(source.env, os.environ, f"{file}: passwords.{role}")
+    variables |= deployment.environment
     command = [sys.executable, "-P", "-m", "redkeep", "watch", *arguments, *page]
     unit = f"""\
 # Written by redkeep watch --install.

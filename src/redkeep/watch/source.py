@@ -27,7 +27,7 @@ from redkeep.run.vault import Vault
 from redkeep.watch import clock
 from redkeep.watch.deployments import RESUMABLE, ExternalDeployment, ManagedDeployment, WatchedDeployment
 from redkeep.watch.probe import FIRST_TIMEOUT, INTERVAL, Probe
-from redkeep.watch.reconnect import Session, first_connection
+from redkeep.watch.reconnect import ReconnectingSession, first_connection
 from redkeep.wire.client import Client, Login, direct
 from redkeep.wire.tls import client_context
 
@@ -38,10 +38,10 @@ if TYPE_CHECKING:
     from redkeep.observe.visits import Visitor
 
 
-#: As in ``run/lock.py``.
+#: The line that ``run/lock.py`` writes into the lock file.
 _HOLDER = re.compile(r"(?P<user>\S+) since (?P<since>[-0-9]+ [:0-9]+) UTC \((?P<command>.*)\)")
-#: With more shards than this, each is tried less often: 40 writes a second in all, but at least one each.
-_SHARDS = 4
+#: With more shards than this, each is probed less often: 40 writes a second in total, but at least one per shard.
+_FULL_RATE_SHARDS = 4
 #: Seconds after which a command that stopped before its end counts as interrupted.
 _INTERRUPTED_AFTER = 30.0
 
@@ -64,6 +64,8 @@ class Changes(Value):
 
 @dataclass
 class WatchSource:
+    """What the monitor learns about the deployment, apart from the results of the probes."""
+
     engine: str
     mode: str
     changes: Callable[[], Coroutine[Any, Any, Changes]]
@@ -104,7 +106,9 @@ async def _probe_managed(
         return SshHost(name, destination, keys, fingerprint=fingerprint, bastions=bastions)
 
     sessions = {
-        n: Session(partial(ssh_host, n)) for n, (ssh, _) in described["hosts"].items() if ssh != "local"
+        n: ReconnectingSession(partial(ssh_host, n))
+        for n, (ssh, _) in described["hosts"].items()
+        if ssh != "local"
     }
     local = LocalHost(sudo=False, server_user=layout.user)
 
@@ -150,11 +154,10 @@ async def _probe_external(
     async def changes() -> Changes:
         current = await survey(visitor_for(targets, access))
         shards = _shards(current)
-        # a server that does not answer may still belong to the deployment; a new one may be the next primary
-        reliable = len(current.answering) == len(current.nodes) or not set(chain(*shards)) <= set(
-            chain(*initial)
-        )
-        return Changes(changed=reliable and shards != initial)
+        # A server that does not answer may still belong to the deployment. A new server may be the next primary.
+        all_answer = len(current.answering) == len(current.nodes)
+        new_servers = set(chain(*shards)) - set(chain(*initial))
+        return Changes(changed=bool(new_servers) or (all_answer and shards != initial))
 
     visitor = visitor_for(targets, access)
     checkup = await survey(visitor)
@@ -223,7 +226,7 @@ async def _probing(
     for number, names in numbered.items():
         probe = probes.setdefault(number, Probe(number))
         probe.nodes, probe.cluster, probe.connect = names, source.mode == "cluster", connect
-        probe.interval = min(1.0, INTERVAL * max(1, len(numbered) / _SHARDS))
+        probe.interval = min(1.0, INTERVAL * max(1, len(numbered) / _FULL_RATE_SHARDS))
     for gone in probes.keys() - numbered.keys():
         del probes[gone]
     # A crashed probe ends the process, and systemd restarts it.
@@ -248,7 +251,8 @@ class _HostPoller:
         host: Callable[[str], Host],
     ) -> None:
         lock = quote(f"{layout.base}/{OPERATOR_LOCK}")
-        # Finds the holder of the lock as ``hosts/facts.py`` does.
+        # Prints the seconds since the lock was released (-1: it is held, see ``hosts/facts.py``), its last holder,
+        # the unfinished commands, and a digest of the host's records.
         self._script = f"""
 age=$(echo "$(date +%s.%N) $(stat -c %.3Y {lock})" | awk '{{print $1 - $2}}')
 for f in /proc/[0-9]*/fd/9; do [ "$f" -ef {lock} ] && age=-1; done
@@ -273,14 +277,14 @@ echo "$age|$(cat {lock})|$request|$(cat {quote(layout.unfinished)} {quote(layout
                 known = not running and (not pending or clock.now() - self._since > _INTERRUPTED_AFTER)
                 match = _HOLDER.fullmatch(holder)
                 return Changes(
-                    f"redkeep {match['command']} by {match['user']}" if match else "",
-                    datetime.fromisoformat(f"{match['since']}+00:00").timestamp() if match else inf,
-                    inf if running else clock.now() - float(age),
-                    version != self._version and not running,
-                    pending if known else None,
-                    version,
+                    planned=f"redkeep {match['command']} by {match['user']}" if match else "",
+                    since=datetime.fromisoformat(f"{match['since']}+00:00").timestamp() if match else inf,
+                    until=inf if running else clock.now() - float(age),
+                    changed=version != self._version and not running,
+                    interrupted=pending if known else None,
+                    version=version,
                 )
-            except (RedkeepError, ValueError):
+            except (RedkeepError, ValueError):  # ask this host last from now on
                 self._names.append(self._names.pop(0))
         return Changes()
 

@@ -184,7 +184,7 @@ def test_warning_about_a_disk_that_fills(site: WatchedSite) -> None:
 
 
 def test_drill_alert_causes_no_failover(site: WatchedSite) -> None:
-    site.run("drill", "alert", "--yes").error(4, "the Sentinels would take a pause", "redkeep watch --test")
+    site.run("drill", "alert", "--yes").error(4, "the Sentinels would treat a pause", "redkeep watch --test")
 
 
 def test_switchover_and_pause_of_the_watch_send_no_message(site: WatchedSite) -> None:

@@ -10,8 +10,9 @@ import pytest
 from redkeep.errors import RefusedError
 from redkeep.watch.clock import now
 from redkeep.watch.history import PERIOD, History, minutes, path, read, watch_lock
+from redkeep.watch.historyreport import gaps, history_text
 from redkeep.watch.incidents import Incident, Outage
-from redkeep.watch.texts import Words, as_json, gaps, history
+from redkeep.watch.texts import Texts, incident_json
 
 
 def test_long_periods_keep_the_mean_and_the_worst(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -33,7 +34,7 @@ def test_gap_that_began_before_the_requested_days(tmp_path: Path) -> None:
 
 def test_one_warning_names_several_nodes() -> None:
     finding = {"rule": "certificate-expiring", "evidence": "ends", "fix": "redkeep apply"}
-    title, text = Words("zh").warning([finding | {"subject": node} for node in "ab"])
+    title, text = Texts("zh").warning([finding | {"subject": node} for node in "ab"])
     assert title.startswith("证书")
     assert text == "a: ends\nb: ends\n处理方法：redkeep apply"
 
@@ -50,7 +51,7 @@ def test_incidents_changes_and_gaps(tmp_path: Path) -> None:
     written.close()
 
     incidents, watched = read(file, "shop", began - 1000)
-    text = history("shop", incidents, watched, 30)
+    text = history_text("shop", incidents, watched, 30)
     assert text.startswith(
         "shop: 1 incident in the last 30 days.\nShard 2 took no writes for 8.0 s in total."
     )
@@ -59,7 +60,7 @@ def test_incidents_changes_and_gaps(tmp_path: Path) -> None:
     assert "a:1: was killed (SIGKILL)" in text
     assert "redkeep switchover by anna@laptop: Shard 1 took no writes for 0.4 s" in text
     assert text.count(" to ") == 2, "twice, nothing was watched for more than a minute"
-    assert [as_json(i)["kind"] for i in incidents] == ["incident", "change"]
+    assert [incident_json(i)["kind"] for i in incidents] == ["incident", "change"]
 
 
 def test_incident_without_an_end(tmp_path: Path) -> None:

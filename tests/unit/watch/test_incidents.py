@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from redkeep.watch.incidents import Incident, Incidents, Outage
-from redkeep.watch.texts import ENGLISH, Words
+from redkeep.watch.texts import ENGLISH, Texts
 
 
 class Timeline:
@@ -12,7 +12,7 @@ class Timeline:
     def __init__(self) -> None:
         self.incidents = Incidents()
         self.now = 1000.0
-        self.alone: dict[int, float] = {}
+        self.no_replica_since: dict[int, float] = {}
         self.planned = ""
         self.announced: list[str] = []
         self.over: list[Incident] = []
@@ -28,7 +28,9 @@ class Timeline:
     def go(self, seconds: int) -> None:
         for _ in range(seconds):
             self.now += 1
-            for incident, event in self.incidents.update(self.now, self._new, self.alone, self.planned):
+            for incident, event in self.incidents.update(
+                self.now, self._new, self.no_replica_since, self.planned
+            ):
                 if event not in ("began", "ended"):
                     self.announced.append(event)
                 if incident.ended and incident not in self.over:
@@ -42,13 +44,13 @@ def test_two_messages_about_a_slow_failover() -> None:
     course.go(2)
     assert course.announced == []
     course.go(6)
-    assert course.announced == ["down"]
+    assert course.announced == ["no writes"]
     course.recover(outage)
-    course.alone = {1: course.now}
+    course.no_replica_since = {1: course.now}
     course.go(5)
-    course.alone = {}
+    course.no_replica_since = {}
     course.go(60)
-    assert course.announced == ["down", "over"]
+    assert course.announced == ["no writes", "recovered"]
     assert [(i.began, i.ended) for i in course.over] == [(1000.0, 1013.0)]
     assert course.over[0].without_writes(course.now) == {1: 8.0}
 
@@ -59,12 +61,12 @@ def test_one_message_about_a_quick_failover_and_none_about_a_short_pause() -> No
     course.go(1)
     course.recover(outage)
     course.go(60)
-    assert course.announced == ["over"]
+    assert course.announced == ["recovered"]
     pause = course.fail()
     course.go(1)
     course.recover(pause, "a:1")
     course.go(60)
-    assert course.announced == ["over"]
+    assert course.announced == ["recovered"]
     assert len(course.over) == 2
 
 
@@ -83,7 +85,7 @@ def test_message_about_a_planned_change_only_if_a_fault_remains() -> None:
     course.go(5)
     course.planned = ""  # it ended, or was cut off
     course.go(5)
-    assert course.announced == ["down"]
+    assert course.announced == ["no writes"]
 
 
 def test_message_about_a_fault_soon_after_a_planned_change() -> None:
@@ -99,7 +101,7 @@ def test_message_about_a_fault_soon_after_a_planned_change() -> None:
     course.go(1)
     course.recover(outage)
     course.go(60)
-    assert course.announced == ["over"]
+    assert course.announced == ["recovered"]
     assert [bool(incident.planned) for incident in course.over] == [True, False]
 
 
@@ -108,29 +110,29 @@ def test_messages_about_a_missing_replica_and_the_next_outage() -> None:
     outage = course.fail()
     course.go(4)
     course.recover(outage)
-    course.alone = {1: course.now}
+    course.no_replica_since = {1: course.now}
     course.go(300)
-    assert course.announced == ["down", "writes"]
+    assert course.announced == ["no writes", "writes again"]
     again = course.fail()
     course.go(10)
-    assert course.announced == ["down", "writes", "down"]
+    assert course.announced == ["no writes", "writes again", "no writes"]
     assert len(course.over) == 1
     course.recover(again)
-    course.alone = {}
+    course.no_replica_since = {}
     course.go(60)
-    assert course.announced == ["down", "writes", "down", "over"]
+    assert course.announced == ["no writes", "writes again", "no writes", "recovered"]
 
 
 def test_message_about_a_missing_replica_after_minutes() -> None:
     course = Timeline()
-    course.alone = {2: course.now}
+    course.no_replica_since = {2: course.now}
     course.go(290)
     assert course.announced == []
     course.go(20)
-    assert course.announced == ["alone"]
-    course.alone = {}
+    assert course.announced == ["no replica"]
+    course.no_replica_since = {}
     course.go(20)
-    assert course.announced == ["alone", "over"]
+    assert course.announced == ["no replica", "recovered"]
 
 
 def test_few_messages_about_a_server_that_fails_repeatedly() -> None:
@@ -146,18 +148,18 @@ def test_few_messages_about_a_server_that_fails_repeatedly() -> None:
 def test_messages_say_what_to_do() -> None:
     full = Outage(2, 1000.0, "a:1", errors={"a:1": "OOM command not allowed", "b:1": "it is a replica"})
     others = Outage(1, 1000.0, "c:1", errors={"c:1": "CLUSTERDOWN The cluster is down"})
-    title, text = ENGLISH.message("shop", Incident(1000.0, outages=[others, full]), "down")
+    title, text = ENGLISH.message("shop", Incident(1000.0, outages=[others, full]), "no writes")
     assert title == "shop: shards 1, 2 take no writes"
     assert "the memory of a:1 is full" in text
     assert "raise maxmemory" in text
-    _, text = ENGLISH.message("shop", Incident(1000.0, outages=[Outage(2, 1000.0, "a:1")]), "down")
+    _, text = ENGLISH.message("shop", Incident(1000.0, outages=[Outage(2, 1000.0, "a:1")]), "no writes")
     assert "none of its servers" in text
-    title, text = ENGLISH.message("shop", Incident(1000.0, outages=[full], unreachable=True), "down")
+    title, text = ENGLISH.message("shop", Incident(1000.0, outages=[full], unreachable=True), "no writes")
     assert title == "shop: none of its hosts can be reached"
     assert "this machine reaches none of the hosts" in text
 
 
 def test_chinese_messages_use_chinese_list_punctuation() -> None:
-    chinese = Words("zh")
-    assert chinese.sentence(3, [2, 1], []) == "分片 1、2 无法写入。"
-    assert chinese.sentence(10, range(10), []) == "分片 0、1、2、3、4、5、6、7 等 10 个无法写入。"
+    chinese = Texts("zh")
+    assert chinese.sentence(chinese.no_writes([2, 1])) == "分片 1、2 无法写入。"
+    assert chinese.sentence(chinese.no_writes(range(10))) == "分片 0、1、2、3、4、5、6、7 等 10 个无法写入。"

@@ -20,7 +20,7 @@ from redkeep.watch.monitor import Watch, failover_possible
 from redkeep.watch.page import StatusPage
 from redkeep.watch.probe import Probe
 from redkeep.watch.source import Changes, WatchSource
-from redkeep.watch.texts import Words
+from redkeep.watch.texts import Texts
 
 
 @pytest.mark.parametrize("evicts", [False, True])
@@ -66,12 +66,12 @@ def test_watch_survives_a_damaged_history_and_a_clock_set_back(
             for _ in range(2):
                 await signs.get()
             loop.cancel()
-            state = json.loads((await page._state(None)).body)  # type: ignore[arg-type]
+            state = json.loads(json.dumps(page.current_state()))
             assert (state["state"], state["incidents"]) == ("ok", [])
             assert state["notices"][0]["zh"].startswith("无法写入历史记录")
-            assert b"redkeep_shard_writable" in (await page._metrics(None)).body  # type: ignore[arg-type]
+            assert "redkeep_shard_writable" in page.metrics()
             page.state["looked"] -= 60
-            assert b"redkeep_shard_writable" not in (await page._metrics(None)).body  # type: ignore[arg-type]
+            assert "redkeep_shard_writable" not in page.metrics()
 
     asyncio.run(run())
     assert len(printed) == 1
@@ -82,7 +82,7 @@ def test_watch_survives_a_damaged_history_and_a_clock_set_back(
 def test_next_watch_goes_on_with_an_outage(tmp_path: Path, works: bool) -> None:
     file, now = tmp_path / "redkeep.yaml", clock.now()
     last = history.History(file, "shop")
-    last.save(Incident(now - 30, outages=[Outage(0, now - 30, "a:1")], announced=["down"]))
+    last.save(Incident(now - 30, outages=[Outage(0, now - 30, "a:1")], announced=["no writes"]))
     last.alive(now - 10)
     last.close()
 
@@ -99,7 +99,7 @@ def test_next_watch_goes_on_with_an_outage(tmp_path: Path, works: bool) -> None:
     ((incident, event),) = events
     watch._history.save(incident)
     watch._history.close()
-    assert event == "over"
+    assert event == "recovered"
     (kept,), _ = history.read(file, "shop", 0)
     length = 20 if works else 30
     assert kept.ended == now - 30 + length
@@ -125,12 +125,14 @@ def test_failover_is_announced_only_where_it_can_happen(
 ) -> None:
     probe, unused = Probe(0), cast("Any", None)
     probe.nodes, probe.primary = ("a:1", "b:1", "c:1"), "a:1"
-    probe.alone_since = 1.0 if alone else None
+    probe.no_replica_since = 1.0 if alone else None
     outage = probe._outage = Outage(0, 1.0, "a:1", errors=dict(zip(probe.nodes, errors, strict=True)))
     probe._errors = outage.errors
     possible = failover_possible({0: probe}, WatchSource("Valkey 9", "sentinel", unused, ("a", "b", "c")))
     assert possible == expected
-    _, text = Words().message("shop", Incident(1.0, outages=[outage], failover=possible), "down")
+    _, text = Texts().message(
+        "shop", Incident(1.0, outages=[outage], failover_possible=possible), "no writes"
+    )
     assert ("A replica should take over by itself" in text) == expected
     assert "redkeep check" in text
 
@@ -219,7 +221,9 @@ def test_page_drops_findings_when_a_replica_is_back(tmp_path: Path, monkeypatch:
 
 
 def test_watch_does_not_import_pydantic() -> None:
-    modules = "sys, redkeep.cli.commands.watch, redkeep.hosts.ssh, redkeep.watch.monitor, redkeep.watch.page"
+    modules = (
+        "sys, redkeep.cli.commands.watch, redkeep.hosts.ssh, redkeep.watch.monitor, redkeep.watch.webserver"
+    )
     subprocess.run(
         [sys.executable, "-c", f"import {modules}; assert 'pydantic' not in sys.modules"], check=True
     )

@@ -121,12 +121,13 @@ def drill(
 def _alert(file: Path, *, yes: bool, json: bool) -> None:
     from redkeep.drill.targeting import check_allowed
     from redkeep.watch.alertdrill import drill as use_case
+    from redkeep.watch.texts import incident_json
 
     spec = load_spec(file)
     check_allowed(spec, str(file))
     result = run(lambda approve, emit: use_case(spec, file, approve=approve, emit=emit), yes=yes)
     if json:
-        out_json(result.as_json())
+        out_json(incident_json(result))
         return
     for name, count in result.delivered.items():
         out(f"{count} messages were delivered to {name}. Check that they appear there.")

@@ -11,6 +11,7 @@ from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import show, wrapped_lines
 from redkeep.cli.session import run
 from redkeep.cli.target import TargetArgument, load_deployment
+from redkeep.errors import RedkeepError
 
 
 def history(
@@ -33,29 +34,34 @@ def history(
     Example: redkeep history --days 7
     """
     spec = load_deployment(target, file)
-    from redkeep.watch import texts
-    from redkeep.watch.history import gap_events, read
+    from redkeep.watch.history import read
+    from redkeep.watch.historyreport import events_during, gaps, history_text
+    from redkeep.watch.texts import incident_json
 
     since = time.time() - days * 86400
     if compare:
         from redkeep.watch.comparing import OutageRecord, table, verdict
 
-        url = "://" in compare
-        path = file if url else Path(compare)
-        other = load_deployment(compare if url else "", path)
+        is_url = "://" in compare
+        path = file if is_url else Path(compare)
+        other = load_deployment(compare if is_url else "", path)
         both = [OutageRecord.of(file, spec.name, since), OutageRecord.of(path, other.name, since)]
         document = {"deployments": [record.as_json() for record in both], "verdict": verdict(*both)}
         show(document, json, lambda _: table(*both))
         return
     incidents, watched = read(file, spec.name, since)
-    gaps = texts.gaps(watched, since)
-    logs = run(lambda approve, emit: gap_events(spec, file, gaps, approve)) if gaps else None
-    logged, missing = (logs.events, logs.missing) if logs else ((), ())
-    lines = [
-        texts.history(spec.name, incidents, watched, days, logged),
-        *(f"Logs not read: {m}" for m in missing),
-    ]
-    text = wrapped_lines("\n".join(lines))
-    events = [*map(texts.as_json, incidents), *(event.as_json() | {"kind": "log"} for event in logged)]
+    logged, unread_logs = [], []
+    if unwatched := gaps(watched, since):
+        from redkeep.usecases.log import log
+
+        hours = (time.time() - unwatched[0][0]) / 3600
+        try:
+            timeline = run(lambda approve, emit: log(spec, file, hours=hours, approve=approve))
+            logged, unread_logs = events_during(unwatched, timeline.events), list(timeline.missing)
+        except RedkeepError as error:
+            unread_logs = [error.what]
+    text = history_text(spec.name, incidents, watched, days, logged)
+    text += "".join(f"\nLogs not read: {reason}" for reason in unread_logs)
+    events = [*map(incident_json, incidents), *(event.as_json() | {"kind": "log"} for event in logged)]
     events.sort(key=lambda event: event["time"])
-    show({"events": events, "missing": missing}, json, lambda _: text)
+    show({"events": events, "missing": unread_logs}, json, lambda _: wrapped_lines(text))

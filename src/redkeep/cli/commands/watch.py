@@ -10,16 +10,11 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.options import (
-    DEFAULT_FILE,
-    FROM_OPTIONS,
-    FileOption,
-    JsonOption,
-    with_access,
-)
+from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, FileOption, JsonOption, with_access
 from redkeep.cli.output import OutputError, out, out_json, show, wrapped_lines
 from redkeep.cli.session import ERRORS_FOUND, run
 from redkeep.cli.target import ALERTS, TargetArgument, load_deployment
+from redkeep.errors import RedkeepError
 
 if TYPE_CHECKING:
     from redkeep.model.spec import Spec
@@ -42,7 +37,7 @@ def watch(
     listen: str = typer.Option(
         "127.0.0.1",
         metavar="ADDRESS",
-        help="IPv4 address of the page. Any other than the default needs --page-cert.",
+        help="IPv4 address of the page. An address other than the default needs --page-cert.",
     ),
     page_cert: Path | None = typer.Option(
         None, metavar="FILE", help="Serve the page with this TLS certificate, and require a token."
@@ -86,7 +81,7 @@ def watch(
         out_json(run(lambda approve, emit: deployments.describe(spec, file, approve)))
         return 0
     if test:
-        from redkeep.watch.notify import test as send_test
+        from redkeep.watch.notify import send_test
 
         for name in run(lambda approve, emit: send_test(spec.name, Alerts.of(spec))):
             out(f"Sent to {name}.")
@@ -130,7 +125,15 @@ def _watch_until_stopped(deployment: WatchedDeployment, page: StatusPage | None)
     from redkeep.watch.monitor import Watch
 
     if page:
-        page.start()
+        try:
+            from redkeep.watch.webserver import serve
+        except ImportError as error:
+            raise RedkeepError(
+                f"the page needs {error.name}, which is not installed",
+                where="redkeep watch --page",
+                next="pip install 'redkeep[watch]'",
+            ) from None
+        serve(page)
         out(page.instructions)
 
     def output(text: str) -> None:

@@ -21,15 +21,15 @@ const shown = {}, opened = {};
 
 // Never insert text as HTML: node names and server messages are untrusted.
 function element(parent, tag, className, text) {
-  const made = document.createElement(tag);
-  if (className) made.className = className;
-  if (text !== undefined) made.textContent = text;
-  parent.append(made);
-  return made;
+  const created = document.createElement(tag);
+  if (className) created.className = className;
+  if (text !== undefined) created.textContent = text;
+  parent.append(created);
+  return created;
 }
 
 // Redraw only what changed: otherwise a click or a selection would be lost each second
-function put(id, data, make) {
+function redraw(id, data, make) {
   const now = language + JSON.stringify(data);
   if (shown[id] === now) return;
   shown[id] = now;
@@ -44,7 +44,7 @@ const clock = (seconds, format = MINUTE) =>
 const moment = (seconds, format) => (Date.now() / 1000 - seconds > 72000 ? `${clock(seconds, DAY)} ` : "") + clock(seconds, format);
 
 function buttons(id, names, chosen, choose) {
-  put(id, [names, chosen], (parent) => names.forEach((name, i) => {
+  redraw(id, [names, chosen], (parent) => names.forEach((name, i) => {
     const button = element(parent, "button", "", name);
     button.setAttribute("aria-pressed", i === chosen);
     button.onclick = () => choose(i);
@@ -63,21 +63,21 @@ function show() {
   const sentence = silent ? words.unwatched : state.sentence[language];
   $("sentence").textContent = sentence;
   document.title = `${level === "ok" ? "" : "● "}${state ? state.name : "Redkeep"}: ${sentence}`;
-  const last = state && state.incidents.find((one) => one.without_writes);
+  const last = state && state.incidents.find((entry) => entry.without_writes);
   $("reason").textContent = silent ? (state ? words.since + moment(state.looked, SECOND) : words.stopped)
     : state.reason[language] || (last ? words.last(moment(last.began), last.without_writes[language]) : "");
-  buttons("ranges", words.hours, HOURS.indexOf(hours), (i) => { hours = HOURS[i]; look(); });
+  buttons("ranges", words.hours, HOURS.indexOf(hours), (i) => { hours = HOURS[i]; refresh(); });
   buttons("measures", words.measures, measure, (i) => { measure = i; show(); });
-  put("icon", level, (icon) => {
+  redraw("icon", level, (icon) => {
     const color = getComputedStyle(document.body, "::before").backgroundColor;
     icon.href = `data:image/svg+xml,${encodeURIComponent(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 2 2"><circle cx="1" cy="1" r="1" fill="${color}"/></svg>`)}`;
   });
   if (!state) return;
-  put("notices", state.notices, (parent) => state.notices.forEach((notice) => element(parent, "p", "", notice[language])));
+  redraw("notices", state.notices, (parent) => state.notices.forEach((notice) => element(parent, "p", "", notice[language])));
   // with many shards, those with a fault come first
   const rank = (shard) => (state.shards.length <= MANY ? 0 : !shard.writable ? -2 : shard.missing ? -1 : 0);
   state.shards.sort((a, b) => rank(a) - rank(b));
-  put("shards", [state.shards, band, measure, innerWidth, document.fonts.status, matchMedia("(prefers-color-scheme: dark)").matches], (parent) => {
+  redraw("shards", [state.shards, band, measure, innerWidth, document.fonts.status, matchMedia("(prefers-color-scheme: dark)").matches], (parent) => {
     const canvases = state.shards.map((shard) => row(parent, shard));
     if (!band) return;
     // Read the size once: each read after a change makes the browser lay out the page again.
@@ -85,28 +85,28 @@ function show() {
     const highest = Math.max(1, ...Object.values(band.shards).flat().map((point) => point[1 + measure]));
     state.shards.forEach((shard, i) => draw(canvases[i], shard.number, width, height, highest));
   });
-  put("axis", band && [band.from, hours], (parent) => {
+  redraw("axis", band && [band.from, hours], (parent) => {
     const axis = element(parent, "div");
     for (let i = 0; band && i <= 4; i++) element(axis, "span", "", clock(band.from + (band.to - band.from) * i / 4, hours > 24 ? DAY : MINUTE));
   });
-  put("incidents", state.incidents, (parent) => {
-    state.incidents.forEach((one, i) => incident(parent, one, i));
+  redraw("incidents", state.incidents, (parent) => {
+    state.incidents.forEach((entry, i) => incident(parent, entry, i));
     if (!state.incidents.length) element(parent, "article", "soft", words.nothing);
   });
-  put("findings", state.findings, (parent) => {
-    (state.findings || []).forEach((one) => finding(parent, one));
+  redraw("findings", state.findings, (parent) => {
+    (state.findings || []).forEach((entry) => finding(parent, entry));
     if (!state.findings || !state.findings.length) element(parent, "article", "soft", state.findings ? words.fine : words.unknown);
   });
 }
 
 function row(parent, shard) {
-  const words = WORDS[language], made = element(parent, "div", "shard"), nodes = element(made, "div", "nodes");
+  const words = WORDS[language], created = element(parent, "div", "shard"), nodes = element(created, "div", "nodes");
   if (shard.number) element(nodes, "b", "", `${words.shard} ${shard.number}`);
   for (const node of shard.nodes) element(nodes, "div", node.role, node.name).title = words.roles[node.role];
-  const canvas = element(made, "canvas");
-  element(made, "div", measure === 0 ? "number chosen" : "number", shard.commands.toLocaleString());
-  element(made, "div", measure === 1 ? "number chosen" : "number", `${shard.slowest} ms`);
-  const memory = element(made, "div", shard.full_in ? "memory soon" : "memory"), size = `${(shard.memory / 2 ** 20).toFixed(0)}`;
+  const canvas = element(created, "canvas");
+  element(created, "div", measure === 0 ? "number chosen" : "number", shard.commands.toLocaleString());
+  element(created, "div", measure === 1 ? "number chosen" : "number", `${shard.slowest} ms`);
+  const memory = element(created, "div", shard.full_in ? "memory soon" : "memory"), size = `${(shard.memory / 2 ** 20).toFixed(0)}`;
   if (shard.limit) Object.assign(element(memory, "progress"), { max: shard.limit, value: shard.memory });
   element(memory, "div", "", shard.full_in ? words.full(shard.full_in[language])
     : shard.limit ? `${size} / ${(shard.limit / 2 ** 20).toFixed(0)} MiB` : `${size} MiB`);
@@ -145,29 +145,29 @@ function draw(canvas, number, width, height, highest) {
 }
 
 // Only the newest incident shows its steps until the reader opens another one.
-function incident(parent, one, i) {
-  const made = element(element(parent, "article"), "details"), head = element(made, "summary");
-  made.open = opened[one.began] ?? i === 0;
-  head.onclick = () => { opened[one.began] = !made.open; };
-  element(head, "time", "", moment(one.began, SECOND));
-  element(head, "b", "", one.text[language]);
-  element(head, "span", "soft", one.outcome[language]);
-  const steps = element(made, "ul");
-  for (const [time, text] of one.steps[language]) {
+function incident(parent, entry, i) {
+  const created = element(element(parent, "article"), "details"), head = element(created, "summary");
+  created.open = opened[entry.began] ?? i === 0;
+  head.onclick = () => { opened[entry.began] = !created.open; };
+  element(head, "time", "", moment(entry.began, SECOND));
+  element(head, "b", "", entry.text[language]);
+  element(head, "span", "soft", entry.outcome[language]);
+  const steps = element(created, "ul");
+  for (const [time, text] of entry.steps[language]) {
     const step = element(steps, "li");
-    element(step, "time", "", `+${Math.max(0, time - one.began).toFixed(1)} s`);
+    element(step, "time", "", `+${Math.max(0, time - entry.began).toFixed(1)} s`);
     element(step, "span", "", text);
   }
 }
 
-function finding(parent, one) {
-  const made = element(parent, "article");
-  element(made, "b", "", one.title[language]);
-  element(made, "p", "", `${one.subject}: ${one.evidence}`);
+function finding(parent, entry) {
+  const created = element(parent, "article");
+  element(created, "b", "", entry.title[language]);
+  element(created, "p", "", `${entry.subject}: ${entry.evidence}`);
   // a command may be right only under the condition before it
-  for (const line of one.fix.split("\n")) {
-    if (!line.startsWith("  ")) { element(made, "p", "", line); continue; }
-    const code = element(made, "code", "", line.trim()), copy = element(code, "button", "", WORDS[language].copy);
+  for (const line of entry.fix.split("\n")) {
+    if (!line.startsWith("  ")) { element(created, "p", "", line); continue; }
+    const code = element(created, "code", "", line.trim()), copy = element(code, "button", "", WORDS[language].copy);
     copy.onclick = () => navigator.clipboard.writeText(line.trim()).then(() => { copy.textContent = WORDS[language].copied; });
   }
 }
@@ -178,7 +178,7 @@ async function get(path) {
   return answer.json();
 }
 
-async function look() {
+async function refresh() {
   try {
     [state, band] = await Promise.all([get("state"), get(`band?hours=${hours}`)]);
     if (!state.shards) state = null; // the watch is still connecting
@@ -187,5 +187,5 @@ async function look() {
 }
 
 $("language").onclick = () => { language = localStorage.language = language === "en" ? "zh" : "en"; show(); };
-const again = () => look().finally(() => setTimeout(again, 500));
+const again = () => refresh().finally(() => setTimeout(again, 500));
 again();
