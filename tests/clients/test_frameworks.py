@@ -22,7 +22,7 @@ from typing import cast
 
 import pytest
 
-from redkeep.clients import find
+from redkeep.clients.libraries import find
 from redkeep.drill.clientprograms import cache
 from tests.clients.stage import Mode, Stage, staged, until
 

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import difflib
 import tomllib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from importlib.resources import files
 from typing import Final
+
+from redkeep.errors import UsageError
 
 #: The environment variable that the settings read the password from.
 PASSWORD_VARIABLE: Final = "REDIS_PASSWORD"
@@ -37,9 +40,25 @@ class Library:
     unsupported_modes: tuple[str, ...] = ()
 
     @property
-    def password(self) -> str:
+    def password_expression(self) -> str:
         return _GETENV[self.language]
 
 
 _TOML = files("redkeep.clients").joinpath("libraries.toml").read_text(encoding="utf-8")
 LIBRARIES: Final = tuple(Library(name, **values) for name, values in tomllib.loads(_TOML).items())
+
+
+def find(name: str) -> Library:
+    """Returns the library with this name or alias. Raises a ``UsageError`` that lists the known names."""
+    normalized = name.strip().lower().replace("_", "-")
+    for library in LIBRARIES:
+        if normalized in (library.name, *library.aliases):
+            return library
+    names = [library.name for library in LIBRARIES]
+    similar = difflib.get_close_matches(normalized, names, n=1, cutoff=0.6)
+    hint = f"did you mean {similar[0]}? " if similar else ""
+    raise UsageError(
+        f"no settings for a client library {normalized!r}",
+        where="redkeep client NAME",
+        next=f"{hint}available: {', '.join(names)}",
+    )

@@ -6,23 +6,21 @@ libraries (see ``tested_with`` in ``libraries.toml``).
 
 from __future__ import annotations
 
-import difflib
 import json
+import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from importlib.resources import files
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from redkeep.clients.libraries import LIBRARIES, PASSWORD_VARIABLE, Library
+from redkeep.clients.libraries import PASSWORD_VARIABLE, Library
 from redkeep.clients.template import render
 from redkeep.errors import UsageError
+from redkeep.model.topology import Address
+from redkeep.model.values import Value
 
-if TYPE_CHECKING:
-    from redkeep.model.topology import Address
 
-
-@dataclass(frozen=True)
-class ClientFacts:
+class ClientFacts(Value):
     """The properties of a deployment that the templates need.
 
     ``ca`` is the CA file, empty without TLS. ``password`` is ``None`` unless the user asked to see it. ``login``:
@@ -39,31 +37,11 @@ class ClientFacts:
     timeouts: Mapping[str, float]
 
 
-@dataclass(frozen=True)
-class SettingsFile:
+class SettingsFile(Value):
     """One file for the application. With ``--reveal``, ``text`` contains the password."""
 
     name: str
     text: str = field(repr=False)
-
-    def as_json(self) -> dict[str, str]:
-        return {"name": self.name, "text": self.text}
-
-
-def find(name: str) -> Library:
-    """Returns the library with this name or alias. Raises a ``UsageError`` that lists the known names."""
-    normalized = name.strip().lower().replace("_", "-")
-    for library in LIBRARIES:
-        if normalized in (library.name, *library.aliases):
-            return library
-    names = [library.name for library in LIBRARIES]
-    similar = difflib.get_close_matches(normalized, names, n=1, cutoff=0.6)
-    hint = f"did you mean {similar[0]}? " if similar else ""
-    raise UsageError(
-        f"no settings for a client library {normalized!r}",
-        where="redkeep client NAME",
-        next=f"{hint}available: {', '.join(names)}",
-    )
 
 
 def settings(library: Library, facts: ClientFacts) -> tuple[SettingsFile, ...]:
@@ -76,11 +54,13 @@ def settings(library: Library, facts: ClientFacts) -> tuple[SettingsFile, ...]:
         hint = "create a separate deployment with mode: sentinel for this application"
         raise UsageError(what, where=f"redkeep client {library.name}", next=hint)
     values = _values(library, facts)
-    folder = files("redkeep.clients").joinpath("templates")
-    return tuple(
-        SettingsFile(name, render(folder.joinpath(template).read_text(encoding="utf-8"), values))
-        for name, template in library.files.items()
-    )
+    return tuple(SettingsFile(name, render(_template(file), values)) for name, file in library.files.items())
+
+
+def _template(name: str) -> str:
+    """Reads a template, and replaces each line ``%% include NAME`` with ``templates/shared/NAME.txt``."""
+    text = files("redkeep.clients").joinpath("templates", name).read_text(encoding="utf-8")
+    return re.sub(r"(?m)^%% include (\S+)\n", lambda match: _template(f"shared/{match[1]}.txt"), text)
 
 
 def quoted(password: str, library: Library) -> str:
@@ -92,21 +72,22 @@ def quoted(password: str, library: Library) -> str:
 
 def _values(library: Library, facts: ClientFacts) -> dict[str, Any]:
     """Returns the template variables: flags for ``if``, lists for ``each``, and text."""
-    secret = library.password
+    password = library.password_expression
     if facts.password is not None:
-        if "${" in facts.password and secret.startswith("${"):
+        if "${" in facts.password and library.language == "spring":
             raise UsageError(
                 "Spring would read ${ in this password as a placeholder",
                 where="redkeep client --reveal",
                 next=f"leave out --reveal, and set the environment variable {PASSWORD_VARIABLE}",
             )
-        secret = quoted(facts.password, library)
+        password = quoted(facts.password, library)
+    untested = "NOT TESTED: it cannot run where Redkeep is tested."
+    password_in_variable = facts.login and facts.password is None
     return {
         "deployment": facts.deployment,
         "library": library.name,
-        "tested": f"Tested with {library.tested_with}."
-        if library.tested_with
-        else "NOT TESTED: it cannot run where Redkeep is tested.",
+        "tested": f"Tested with {library.tested_with}." if library.tested_with else untested,
+        "comment": {"python": "#", "ruby": "#", "spring": "#", "rust": "//!"}.get(library.language, "//"),
         "package": "com.example.demo",
         "rustls": ",tls-rustls" if facts.ca else "",
         "scheme": "rediss" if facts.ca else "redis",
@@ -114,23 +95,18 @@ def _values(library: Library, facts: ClientFacts) -> dict[str, Any]:
         "cluster": facts.mode == "cluster",
         "sentinel": facts.mode == "sentinel",
         "standalone": facts.mode == "standalone",
-        "replicated": facts.mode == "standalone" and len(facts.servers) > 1,
         "tls": bool(facts.ca),
         "login": facts.login,
-        "secret": facts.login and facts.password is None,
-        "reads": bool(facts.ca) or (facts.login and facts.password is None),
+        "password_in_variable": password_in_variable,
         "password_argument": "password, " if facts.login else "",
         "password_parameter": "String password, " if facts.login else "",
-        "password": secret,
+        "password": password,
         "variable": PASSWORD_VARIABLE,
         "ca": json.dumps(facts.ca, ensure_ascii=False),
         "ca_url": json.dumps(f"file:{facts.ca}", ensure_ascii=False),
         "servers": [_address(a) for a in facts.servers],
         "sentinels": [_address(a) for a in facts.sentinels],
-        "first_host": json.dumps(facts.servers[0].host),
-        "first_port": facts.servers[0].port,
-        "first_plain": str(facts.servers[0]),
-        "first_address": json.dumps(str(facts.servers[0])),
+        **{f"first_{name}": value for name, value in _address(facts.servers[0]).items()},
         **facts.timeouts,
     }
 
@@ -142,15 +118,3 @@ def _address(address: Address) -> dict[str, Any]:
         "address": json.dumps(str(address)),
         "plain": str(address),
     }
-
-
-__all__ = [
-    "LIBRARIES",
-    "PASSWORD_VARIABLE",
-    "ClientFacts",
-    "Library",
-    "SettingsFile",
-    "find",
-    "quoted",
-    "settings",
-]

@@ -6,10 +6,7 @@ waits longer than that for one reply blocks its threads needlessly.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from redkeep.model.timing import Timing
+from redkeep.model.timing import Timing
 
 _MIN_REPLY_MS, _MAX_REPLY_MS = 1_000, 3_000
 #: Time for election, promotion and notification after the detection. Measured: 1-2 s with every profile.
@@ -35,7 +32,7 @@ def client_timeouts(timing: Timing) -> dict[str, float]:
     detection = timing.detection_ms
     reply_ms = min(max(detection // 2, _MIN_REPLY_MS), _MAX_REPLY_MS)
     retry_for = detection * 2 + _ELECTION_MS
-    # for libraries with nested retries, where the number of pauses in each attempt grows with the retry count
+    # Some libraries nest their retries: with a limit of N, each of the N attempts also has N + 1 pauses.
     rounds = 1
     while rounds * (reply_ms + (rounds + 1) * _PAUSE_MS) < retry_for:
         rounds += 1

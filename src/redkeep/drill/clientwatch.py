@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import IO, TYPE_CHECKING
 
-from redkeep.clients import PASSWORD_VARIABLE
+from redkeep.clients.libraries import PASSWORD_VARIABLE
 from redkeep.drill.clientprograms import BuiltProgram
 from redkeep.errors import RedkeepError
 from redkeep.meter.load import PREFIX

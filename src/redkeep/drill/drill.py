@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from redkeep.clients import find
+from redkeep.clients.libraries import find
 from redkeep.drill import clientprograms, targeting
 from redkeep.drill.clientprograms import BuiltProgram
 from redkeep.drill.clientwatch import client_load, remove_keys

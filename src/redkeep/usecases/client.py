@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from redkeep import clients
-from redkeep.clients import ClientFacts, Library, SettingsFile
+from redkeep.clients.libraries import LIBRARIES, PASSWORD_VARIABLE, Library
+from redkeep.clients.settings import ClientFacts, SettingsFile, settings
 from redkeep.clients.timeouts import client_timeouts
 from redkeep.errors import RefusedError
 from redkeep.model.events import Approve
@@ -28,7 +28,7 @@ class ClientSettings(Value):
             "title": self.library.title,
             "proven": self.library.tested_with,
             "mode": self.mode,
-            "password_variable": clients.PASSWORD_VARIABLE,
+            "password_variable": PASSWORD_VARIABLE,
             "files": [file.as_json() for file in self.files],
         }
 
@@ -43,7 +43,7 @@ def libraries() -> list[dict[str, str]]:
             "limits": "".join(f"; cannot use mode: {mode}" for mode in lib.unsupported_modes)
             + ("" if lib.tested_with else "; NOT TESTED"),
         }
-        for lib in clients.LIBRARIES
+        for lib in LIBRARIES
     ]
 
 
@@ -68,4 +68,4 @@ async def client(
         password=urls.password if reveal else None,
         timeouts=client_timeouts(spec.timing),
     )
-    return ClientSettings(library, spec.mode, clients.settings(library, facts))
+    return ClientSettings(library, spec.mode, settings(library, facts))

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 import yaml
 
-from redkeep.clients import LIBRARIES, ClientFacts, Library, find, quoted, settings
+from redkeep.clients.libraries import LIBRARIES, Library, find
+from redkeep.clients.settings import ClientFacts, quoted, settings
 from redkeep.clients.template import render
 from redkeep.clients.timeouts import client_timeouts
 from redkeep.errors import UsageError

@@ -29,7 +29,7 @@ def client(
 
     Example: redkeep client spring-boot
     """
-    from redkeep.clients import find
+    from redkeep.clients.libraries import find
     from redkeep.usecases.client import client as use_case
     from redkeep.usecases.client import libraries
 

@@ -19,10 +19,10 @@ import (
 const buckets, bucketMs, pause = 360_000, 10, 20 * time.Millisecond
 
 var (
-	start  = time.Now()
-	told   = map[string]bool{}
-	lock   sync.Mutex
-	digits = regexp.MustCompile(`[0-9]+`)
+	start    = time.Now()
+	reported = map[string]bool{}
+	lock     sync.Mutex
+	digits   = regexp.MustCompile(`[0-9]+`)
 )
 
 // Connects with the library's defaults, as in its quick start.
@@ -51,8 +51,8 @@ func write(client redis.UniversalClient, tag, key string, counters *[2][buckets]
 			text := strings.Join(strings.Fields(err.Error()), " ")
 			lock.Lock()
 			shape := digits.ReplaceAllString(text, "N")
-			isNew := len(told) < 20 && !told[shape]
-			told[shape] = true
+			isNew := len(reported) < 20 && !reported[shape]
+			reported[shape] = true
 			lock.Unlock()
 			if isNew {
 				say("E " + tag + " " + text)

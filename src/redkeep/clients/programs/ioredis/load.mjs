@@ -4,7 +4,7 @@ import { connect } from "./redis-settings.mjs";
 
 const BUCKET_MS = 10, PAUSE_MS = 20;
 const start = Date.now();
-const told = new Set();
+const reported = new Set();
 
 /** Connects with the library's defaults, as in its quick start. */
 function naive() {
@@ -36,14 +36,14 @@ async function write(tag, key) {
       kind = 1;
       const text = String(error.message).replaceAll(/\s+/g, " ");
       const shape = text.replaceAll(/[0-9]+/g, "N");
-      if (told.size < 20 && !told.has(shape)) {
-        told.add(shape);
+      if (reported.size < 20 && !reported.has(shape)) {
+        reported.add(shape);
         console.log(`E ${tag} ${text}`);
       }
     }
-    const its = counters.get(tag)[kind];
+    const buckets = counters.get(tag)[kind];
     const bucket = Math.floor((Date.now() - start) / BUCKET_MS);
-    its[bucket] = (its[bucket] ?? 0) + 1;
+    buckets[bucket] = (buckets[bucket] ?? 0) + 1;
     await sleep(Math.max(1, PAUSE_MS - (Date.now() - began)));
   }
 }
@@ -58,7 +58,7 @@ let from = 0;
 setInterval(() => {
   const to = Math.floor((Date.now() - start) / BUCKET_MS) - 1;
   for (const [tag, kinds] of counters) {
-    const lists = kinds.map((its) => Array.from({ length: to - from }, (_, i) => its[from + i] ?? 0).join(","));
+    const lists = kinds.map((buckets) => Array.from({ length: to - from }, (_, i) => buckets[from + i] ?? 0).join(","));
     console.log(`B ${start + from * BUCKET_MS} ${tag} ${lists.join(" ")}`);
   }
   from = to;

@@ -14,18 +14,18 @@ public final class Load {
 
     private static final int BUCKETS = 360_000, BUCKET_MS = 10, PAUSE_MS = 20;
     private static final long START = System.currentTimeMillis();
-    private static final Set<String> TOLD = ConcurrentHashMap.newKeySet();
+    private static final Set<String> REPORTED = ConcurrentHashMap.newKeySet();
 
     public static void run(Writer writer) throws Exception {
         String[] tags = System.getenv("LOAD_TAGS").split(",");
         int workers = Integer.parseInt(System.getenv("LOAD_WORKERS"));
         List<AtomicIntegerArray[]> counters = new ArrayList<>();
         for (String tag : tags) {
-            AtomicIntegerArray[] its = {new AtomicIntegerArray(BUCKETS), new AtomicIntegerArray(BUCKETS)};
-            counters.add(its);
+            AtomicIntegerArray[] okAndFailed = {new AtomicIntegerArray(BUCKETS), new AtomicIntegerArray(BUCKETS)};
+            counters.add(okAndFailed);
             for (int i = 0; i < workers; i++) {
                 String key = "redkeep:drill:{" + tag + "}:client-" + i;
-                Thread thread = new Thread(() -> write(writer, tag, key, its));
+                Thread thread = new Thread(() -> write(writer, tag, key, okAndFailed));
                 thread.setDaemon(true);
                 thread.start();
             }
@@ -35,8 +35,8 @@ public final class Load {
                 while (System.in.read() >= 0) {
                     continue;
                 }
-            } catch (Exception gone) {
-                // the same
+            } catch (Exception closed) {
+                // exit, as at the end of the input
             }
             Runtime.getRuntime().halt(0);
         });
@@ -47,8 +47,8 @@ public final class Load {
             Thread.sleep(250);
             int to = (int) ((System.currentTimeMillis() - START) / BUCKET_MS) - 1;
             for (int i = 0; i < tags.length; i++) {
-                AtomicIntegerArray[] its = counters.get(i);
-                say("B " + (START + (long) from * BUCKET_MS) + " " + tags[i] + " " + list(its[0], from, to) + " " + list(its[1], from, to));
+                AtomicIntegerArray[] okAndFailed = counters.get(i);
+                say("B " + (START + (long) from * BUCKET_MS) + " " + tags[i] + " " + list(okAndFailed[0], from, to) + " " + list(okAndFailed[1], from, to));
             }
             from = to;
         }
@@ -63,7 +63,7 @@ public final class Load {
             } catch (Throwable error) {
                 kind = 1;
                 String text = String.valueOf(error).replaceAll("\\s+", " ");
-                if (TOLD.size() < 20 && TOLD.add(text.replaceAll("[0-9]+", "N"))) {
+                if (REPORTED.size() < 20 && REPORTED.add(text.replaceAll("[0-9]+", "N"))) {
                     say("E " + tag + " " + text);
                 }
             }
@@ -71,7 +71,7 @@ public final class Load {
             counters[kind].incrementAndGet((int) ((now - START) / BUCKET_MS));
             try {
                 Thread.sleep(Math.max(1, PAUSE_MS - (now - began)));
-            } catch (InterruptedException never) {
+            } catch (InterruptedException interrupted) {
                 return;
             }
         }
