@@ -305,9 +305,7 @@ class Deployment:
         if engine:
             self._installed = early or await engines.find_all(ours, self.engine_request, self._facts) or {}
         if not self._installed:
-            self._expected_engine = await engines.expected(self.engine_request) or engines.presumed(
-                self.engine_request
-            )
+            self._expected_engine = await engines.expected(self.engine_request)
 
     def _addresses(self, expected: Engine) -> AddressPlan:
         """Plans the addresses. If that fails while a host is unreachable, reports the host and not the deployment

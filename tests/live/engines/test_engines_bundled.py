@@ -96,7 +96,6 @@ async def test_another_processor_is_refused(host: LocalHost) -> None:
 async def test_a_version_is_chosen(host: LocalHost, flavor: Flavor, version: str | None) -> None:
     want = EngineRequest(flavor, "bundled", version=version)
     engine = await engines.expected(want)
-    assert engine
     assert str(engine).startswith(f"{flavor} {version or ''}")
 
 

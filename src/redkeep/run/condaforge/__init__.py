@@ -1,4 +1,4 @@
-"""Servers and rclone as conda-forge builds them, with the libraries that they need.
+"""The bundled servers and rclone, as conda-forge builds them, with the libraries that they need.
 
 ``x86_64.json`` pins the packages with their SHA-256; ``pin.py`` writes it. A program is downloaded once (``download.py``),
 kept on this computer, and copied from here to hosts, which need no internet:
@@ -28,8 +28,7 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.model.values import Value
 
-#: Mirrors of conda-forge, for a message.
-_MIRRORS = "export REDKEEP_MIRROR=https://mirrors.tuna.tsinghua.edu.cn/anaconda/cloud/conda-forge"
+_MIRROR_EXAMPLE = "export REDKEEP_MIRROR=https://mirrors.tuna.tsinghua.edu.cn/anaconda/cloud/conda-forge"
 
 
 class Program(Value):
@@ -58,8 +57,8 @@ def pinned(architecture: str) -> tuple[Program, ...]:
 
 def cache_path(program: Program) -> Path:
     """Returns the program's cache folder. Root uses /var/cache, since its servers run as other users."""
-    own = os.environ.get("XDG_CACHE_HOME") or "~/.cache"
-    cache = Path("/var/cache" if os.geteuid() == 0 else own).expanduser()
+    user_cache = os.environ.get("XDG_CACHE_HOME") or "~/.cache"
+    cache = Path("/var/cache" if os.geteuid() == 0 else user_cache).expanduser()
     return cache / "redkeep/programs" / program.folder
 
 
@@ -91,7 +90,7 @@ async def fetch(program: Program, note: Callable[[str], None]) -> Path:
     raise EngineError(
         f"{program} could not be downloaded: {(errors or ['no reason given'])[-1]}",
         where=os.environ.get("REDKEEP_MIRROR") or "conda-forge",
-        next=f"run the command again. If conda-forge is slow, use a mirror: {_MIRRORS}",
+        next=f"run the command again. If conda-forge is slow, use a mirror: {_MIRROR_EXAMPLE}",
     )
 
 

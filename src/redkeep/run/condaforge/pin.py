@@ -82,4 +82,4 @@ if __name__ == "__main__":
     pinned = [_pin(program) for name in names for program in asyncio.run(_newest(name))]
     path = Path(__file__).with_name(f"{os.uname().machine}.json")
     path.write_text(json.dumps(pinned, indent=1) + "\n", encoding="utf-8")
-    os._exit(0)  # as download.py does
+    os._exit(0)  # py-rattler may crash Python at a normal exit

@@ -1,7 +1,9 @@
-"""Finds and installs the server software on a host.
+"""Finds and installs the server software on a host. There is one module for each ``source`` in the deployment file:
 
-There is one module for each ``source`` in the deployment file. They use only ``Host``, so they work the same locally
-and over SSH. Installation is idempotent.
+bundled.py   copies conda-forge's build from this computer
+package.py   installs the distribution's package, with apt.py or dnf.py
+tarball.py   compiles a source archive on the host, with archive.py and toolchain.py
+binary.py    uses a program that is already on the host
 """
 
 from __future__ import annotations
@@ -15,15 +17,13 @@ from redkeep.hosts.base import Host
 from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.run.engines import binary, bundled, package, tarball
-from redkeep.run.engines.common import Ask, Notify
+from redkeep.run.engines.common import Ask, Installation, Notify
 
-__all__ = ["Ask", "Notify", "expected", "find", "find_all", "install", "presumed"]
-
-#: Each has ``find(host, facts, want)`` and ``install(host, facts, want, note, ask)``.
+#: Each module has the functions ``find`` and ``install``.
 _SOURCES: dict[str, Any] = {"bundled": bundled, "package": package, "tarball": tarball, "binary": binary}
 
 
-async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installed | None:
+async def find(host: Host, facts: HostFacts | None, request: EngineRequest) -> Installed | None:
     """Returns the requested server if it is installed. Takes one command, about 10 ms.
 
     Raises ``EngineError`` if something is missing on this computer, such as the source archive.
@@ -44,12 +44,11 @@ async def find_all(
         return None
 
     async def find_on(name: str) -> Installed | None:
-        known = facts[name] if facts else None
-        if isinstance(known, Unreachable):
+        host_facts = facts[name] if facts else None
+        if isinstance(host_facts, Unreachable):
             return None
         try:
-            installed: Installed | None = await _SOURCES[request.source].find(hosts[name], known, request)
-            return installed
+            return await find(hosts[name], host_facts, request)
         except HostError:
             if facts:
                 raise
@@ -67,23 +66,17 @@ async def install(
     ``note`` reports progress and warnings. ``ask`` requests confirmation before a compiler is installed.
     Raises ``HostError``, or ``EngineError`` if the server cannot be obtained, built or run.
     """
-    installed: Installed = await _SOURCES[request.source].install(host, facts, request, note, ask)
+    installed: Installed = await _SOURCES[request.source].install(
+        Installation(host, facts, request, note, ask)
+    )
     return installed
 
 
-async def expected(request: EngineRequest) -> Engine | None:
-    """Returns the engine that an installation will provide, without contacting a host.
-
-    Known for ``bundled`` and ``tarball`` (assuming TLS); ``None`` for other sources.
-    """
+async def expected(request: EngineRequest) -> Engine:
+    """Returns the engine that a plan assumes before the installation, without contacting a host."""
     if request.source == "tarball":
         return await tarball.expected(request)
-    return bundled.expected(request) if request.source == "bundled" else None
-
-
-def presumed(request: EngineRequest) -> Engine:
-    """Returns the engine that a plan assumes before a package is installed: the pinned version, or a low default."""
-    if request.version:
-        text = request.version if "." in request.version else f"{request.version}.0"
-        return Engine(request.flavor, Version.parse(text))
-    return Engine(request.flavor, Version(7, 0) if request.flavor == "redis" else Version(7, 2))
+    if request.source == "bundled":
+        return bundled.expected(request)
+    version = request.version or ("7.0" if request.flavor == "redis" else "7.2")
+    return Engine(request.flavor, Version.parse(version if "." in version else f"{version}.0"))

@@ -7,13 +7,14 @@ import shlex
 from collections.abc import Sequence
 
 from redkeep.hosts.shell import fill_script
+from redkeep.run.engines.common import ABSENT
 
 #: Exists during an installation. Holds the original policy-rc.d and the units to disable afterwards.
 _STATE = "/var/lib/redkeep-apt"
 _POLICY = "/usr/sbin/policy-rc.d"
 
-#: Exits with ``{status}`` if an installation was interrupted, so that it is resumed.
-UNFINISHED = f"[ ! -e {_STATE} ] || exit {{status}}\n"
+#: Reports the server as absent if an installation was interrupted, so that the installation is resumed.
+UNFINISHED = f"[ ! -e {_STATE} ] || exit {ABSENT}\n"
 
 _HEAD = """\
 set -eu
@@ -111,7 +112,7 @@ class Apt:
         )
 
     def tools(self, names: Sequence[str]) -> tuple[str, ...]:
-        """The packages that hold a compiler, make and the headers for TLS."""
+        """Returns the packages that provide these build tools."""
         known = {"cc": "gcc", "c++": "g++", "make": "make", "openssl": "libssl-dev"}
         return tuple(dict.fromkeys(["libc6-dev", "pkg-config", *(known[name] for name in names)]))
 

@@ -6,17 +6,17 @@ The source tree may be anywhere in the archive, for example inside a Python sdis
 from __future__ import annotations
 
 import functools
-import hashlib
 import re
 import tarfile
 from pathlib import Path
 
 from redkeep.errors import EngineError
+from redkeep.hosts.shell import sha256
 from redkeep.model.engine import Engine, Flavor, Version
 from redkeep.model.values import Value
 
 
-class Sources(Value):
+class SourceArchive(Value):
     """``inner``: path of the source tree in the archive (``a/b/`` or empty). ``jemalloc``: the tree includes
     jemalloc. ``cplusplus``: it needs a C++ compiler (for fast_float).
     """
@@ -45,17 +45,16 @@ def digest(path: Path) -> str:
 
 @functools.lru_cache(maxsize=8)
 def _digest(path: Path, _mtime: int, _size: int) -> str:
-    with path.open("rb") as stream:
-        return hashlib.file_digest(stream, "sha256").hexdigest()
+    return sha256(path)
 
 
-def read(path: Path) -> Sources:
-    """Finds the tree and reads its version. Raises ``EngineError`` where there is none."""
+def read(path: Path) -> SourceArchive:
+    """Finds the source tree and reads its version. Raises ``EngineError`` if the archive has no source tree."""
     return _read(path, digest(path))
 
 
 @functools.lru_cache(maxsize=8)
-def _read(path: Path, sha256: str) -> Sources:
+def _read(path: Path, checksum: str) -> SourceArchive:
     try:
         with tarfile.open(path) as archive:
             names = {member.name.removeprefix("./"): member for member in archive if member.isfile()}
@@ -74,11 +73,11 @@ def _read(path: Path, sha256: str) -> Sources:
     # Valkey also declares REDIS_VERSION, for compatibility
     declared = dict(re.findall(r'#define\s+(VALKEY|REDIS)_VERSION\s+"([^"]+)"', header))
     flavor: Flavor = "valkey" if "VALKEY" in declared else "redis"
-    return Sources(
+    return SourceArchive(
         path,
         inner,
         Engine(flavor, Version.parse(declared.get(flavor.upper(), ""))),
-        sha256,
+        checksum,
         jemalloc=f"{inner}deps/jemalloc/configure" in names,
         cplusplus=flavor == "redis" and any(name.startswith(f"{inner}deps/fast_float/") for name in names),
     )

@@ -6,25 +6,16 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.model.engine import EngineRequest, Installed
 from redkeep.model.topology import HostFacts
-from redkeep.run.engines.common import Ask, Notify, check_engine, fits, identify
+from redkeep.run.engines.common import Installation, check_engine, find_usable, fits, identify
 
 
 async def find(host: Host, _facts: HostFacts | None, request: EngineRequest) -> Installed | None:
-    """Returns the server at ``want.path`` if it runs and has the requested flavor and version."""
-    installed = await identify(host, _path(host, request))
-    if (
-        installed is None
-        or not fits(request, installed.engine)
-        or installed.engine.refusal(from_source=False)
-    ):
-        return None
-    return installed
+    return await find_usable(host, request, _path(host, request))
 
 
-async def install(
-    host: Host, _facts: HostFacts, request: EngineRequest, note: Notify, _ask: Ask | None
-) -> Installed:
+async def install(job: Installation) -> Installed:
     """Installs nothing. Returns the server, or raises ``EngineError`` if it is not usable."""
+    host, request = job.host, job.request
     path, where = _path(host, request), f"host {host.name}"
     installed = await identify(host, path)
     if installed is None:
@@ -33,7 +24,7 @@ async def install(
             where=where,
             next="correct path: under engine:, or install the server at that path on every host",
         )
-    check_engine(host, request, installed.engine, note)
+    check_engine(host, request, installed.engine, job.note)
     if not fits(request, installed.engine):
         raise EngineError(
             f"{path} is {installed.engine}, but version {request.version} was requested",

@@ -16,56 +16,43 @@ from redkeep.model.topology import HostFacts
 from redkeep.planning.placing.preflight import LEAST_GLIBC
 from redkeep.run import condaforge
 from redkeep.run.condaforge import Program
-from redkeep.run.engines.common import Ask, Notify, alternatives, check_engine, fits, prefix
+from redkeep.run.engines.common import Installation, Notify, check_engine, fits, prefix
 
 
 async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installed | None:
-    """Returns the copy on the host or, with ``want.in_place``, the server in the download cache."""
+    """Returns the copy on the host or, with ``request.in_place``, the server in the download cache."""
     program = _newest(request, facts.architecture)
     if program is None:
         return None
-    folder = (
-        str(condaforge.cache_path(program)) if request.in_place else f"{prefix(host, facts)}/{program.folder}"
-    )
-    installed = _installed(program, folder)
+    copy = f"{prefix(host, facts)}/{program.folder}"
+    installed = _installed(program, str(condaforge.cache_path(program)) if request.in_place else copy)
     return installed if (await host.run(f"[ -x {shlex.quote(installed.server)} ]", check=False)).ok else None
 
 
-async def install(
-    host: Host, facts: HostFacts, request: EngineRequest, note: Notify, _ask: Ask | None = None
-) -> Installed:
-    """Copies the server to the host after checking that it can run there; verifies that it does."""
-    where = f"host {host.name}"
+async def install(job: Installation) -> Installed:
+    """Copies the server to the host, and checks that it runs there."""
+    host, facts, request = job.host, job.facts, job.request
     program = _newest(request, facts.architecture)
     if program is None:
-        offers = [str(p) for p in _servers(request, facts.architecture)]
-        raise EngineError(
-            f"{request} was requested, but for {facts.architecture} there is "
-            + (f"only {', '.join(offers)}" if offers else "none"),
-            where=where,
-            next=alternatives(request),
-        )
+        offers = ", ".join(map(str, _servers(request, facts.architecture)))
+        available = f"only {offers}" if offers else "none"
+        raise job.failure(f"{request} was requested, but for {facts.architecture} there is {available}")
     glibc = re.fullmatch(r"glibc (\d+)\.(\d+).*", facts.libc)
     if not glibc or (int(glibc[1]), int(glibc[2])) < LEAST_GLIBC:
-        raise EngineError(
+        raise job.failure(
             f"the bundled server needs glibc {LEAST_GLIBC[0]}.{LEAST_GLIBC[1]} or later, and the host has "
-            f"{facts.libc or 'an unknown C library'}",
-            where=where,
-            next=alternatives(request),
+            f"{facts.libc or 'an unknown C library'}"
         )
-    check_engine(host, request, _engine(program), note)
+    check_engine(host, request, _engine(program), job.note)
     if request.in_place:
-        folder = str(await condaforge.fetch(program, note))
+        folder = str(await condaforge.fetch(program, job.note))
     else:
-        folder = await condaforge.copy(program, host, prefix(host, facts), note)
+        folder = await condaforge.copy(program, host, prefix(host, facts), job.note)
     installed = _installed(program, folder)
-    banner = await host.run(f"{shlex.quote(installed.server)} --version", check=False)
-    if not banner.ok:
-        raise EngineError(
-            f"the bundled server does not run there: {(banner.stderr.strip() or 'no output').splitlines()[-1]}",
-            where=where,
-            next=alternatives(request),
-        )
+    result = await host.run(f"{shlex.quote(installed.server)} --version", check=False)
+    if not result.ok:
+        reason = (result.stderr.strip() or "no output").splitlines()[-1]
+        raise job.failure(f"the bundled server does not run there: {reason}")
     return installed
 
 

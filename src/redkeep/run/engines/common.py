@@ -11,6 +11,7 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import HostFacts
+from redkeep.model.values import Value
 
 #: Shows the operator a one-line message.
 Notify = Callable[[str], None]
@@ -20,7 +21,7 @@ Ask = Callable[[str], Awaitable[bool]]
 #: Our scripts' exit status for "there is no such server".
 ABSENT = 66
 
-#: Prints the banner, ``server=PATH``, ``tls=yes|no`` and ``cli=PATH`` of the first server that WORD expands to.
+#: Prints the banner, ``server=PATH``, ``tls=yes|no`` and ``cli=PATH`` of the first file that matches PATTERN.
 #:
 #: TLS support is detected from the linked libraries (1 ms; ``--version`` is for loaders without tracing). If OpenSSL
 #: is not linked, the server is started with TLS and a missing certificate. With TLS support it prints "Failed to
@@ -28,7 +29,7 @@ ABSENT = 66
 #: exits before it listens.
 _IDENTITY = """\
 export LC_ALL=C
-set -- WORD
+set -- PATTERN
 s=$1
 [ -x "$s" ] || exit 66
 "$s" --version &
@@ -48,6 +49,24 @@ exit 0
 """
 
 
+class Installation(Value):
+    """What to install on which host, and how to report progress and ask for approval."""
+
+    host: Host
+    facts: HostFacts
+    request: EngineRequest
+    note: Notify
+    ask: Ask | None
+
+    @property
+    def where(self) -> str:
+        return f"host {self.host.name} ({self.facts.system} {self.facts.system_version})"
+
+    def failure(self, what: str, hint: str = "") -> EngineError:
+        """Returns an error that suggests ``hint``, and then the other sources."""
+        return EngineError(what, where=self.where, next=hint + alternatives(self.request))
+
+
 def prefix(host: Host, facts: HostFacts) -> str:
     """Returns the installation folder: system-wide, or in the home folder for a local user without root."""
     if facts.root or not host.is_local:
@@ -55,28 +74,20 @@ def prefix(host: Host, facts: HostFacts) -> str:
     return os.path.expanduser("~/.local/share/redkeep/engines")  # noqa: PTH111 - text for a shell
 
 
-async def identify(host: Host, server: str, *, guard: str = "") -> Installed | None:
-    """Identifies a server binary in one command. Returns ``None`` if it is missing or ``guard`` exits with
-    ``ABSENT``.
+async def identify(host: Host, path: str, *, glob: str = "", guard: str = "") -> Installed | None:
+    """Identifies a server program in one command. ``glob``: a shell pattern that is appended to the path.
 
-    Raises ``EngineError`` if the file cannot be run or is not a server.
+    Returns ``None`` if the file is missing, or if the script ``guard`` exits with ``ABSENT``. Raises ``EngineError``
+    if the file cannot be run or is not a server.
     """
-    return await _identify(host, shlex.quote(server), guard)
-
-
-async def identify_like(host: Host, folder: str, pattern: str) -> Installed | None:
-    """As ``identify``, for the first server whose path below ``folder`` matches a shell pattern."""
-    return await _identify(host, f"{shlex.quote(folder)}/{pattern}", "")
-
-
-async def _identify(host: Host, word: str, guard: str) -> Installed | None:
-    result = await host.run(guard + _IDENTITY.replace("WORD", word), check=False)
+    pattern = shlex.quote(path) + glob
+    result = await host.run(guard + _IDENTITY.replace("PATTERN", pattern), check=False)
     if result.status == ABSENT:
         return None
     lines = result.stdout.splitlines()
     if not result.ok or not lines:
         raise EngineError(
-            f"{word} cannot be run: {(result.stderr.strip() or 'it prints nothing').splitlines()[-1]}",
+            f"{pattern} cannot be run: {(result.stderr.strip() or 'it prints nothing').splitlines()[-1]}",
             where=f"host {host.name}",
             next="use a server that was built for this host's processor and C library",
         )
@@ -84,12 +95,20 @@ async def _identify(host: Host, word: str, guard: str) -> Installed | None:
         banner = Engine.from_banner(lines[0])
     except EngineError as error:
         advice = "give the path of redis-server or valkey-server itself"
-        raise EngineError(error.what, where=f"{word} on host {host.name}", next=advice) from None
+        raise EngineError(error.what, where=f"{pattern} on host {host.name}", next=advice) from None
     engine = Engine(banner.flavor, banner.version, tls="tls=yes" in lines)
     server = next(line.removeprefix("server=") for line in lines if line.startswith("server="))
-    tools = [line.removeprefix("cli=") for line in lines if line.startswith("cli=")]
-    own = next((tool for tool in tools if tool.endswith(f"/{engine.cli}")), None)
-    return Installed(server, own or (tools[0] if tools else None), engine)
+    clis = [line.removeprefix("cli=") for line in lines if line.startswith("cli=")]
+    same_flavor = [cli for cli in clis if cli.endswith(f"/{engine.cli}")]
+    return Installed(server, next(iter(same_flavor + clis), None), engine)
+
+
+async def find_usable(host: Host, request: EngineRequest, path: str, *, guard: str = "") -> Installed | None:
+    """Like ``identify``, but returns ``None`` unless the server is the requested one and is not too old."""
+    installed = await identify(host, path, guard=guard)
+    if installed and fits(request, installed.engine) and not installed.engine.refusal(from_source=False):
+        return installed
+    return None
 
 
 def check_engine(host: Host, request: EngineRequest, engine: Engine, note: Notify | None = None) -> None:
@@ -101,11 +120,9 @@ def check_engine(host: Host, request: EngineRequest, engine: Engine, note: Notif
             where=where,
             next=f"write flavor: {engine.flavor} under engine:, or choose another source",
         )
-    reason = engine.refusal(from_source=request.source == "tarball")
-    if reason:
+    if reason := engine.refusal(from_source=request.source == "tarball"):
         raise EngineError(reason, where=where, next=alternatives(request))
-    warning = engine.warning()
-    if warning and note:
+    if note and (warning := engine.warning()):
         note(warning)
 
 
@@ -141,6 +158,5 @@ def alternatives(request: EngineRequest) -> str:
         "tarball": "source: tarball with path: to its sources",
         "binary": "source: binary with path: to a server",
     }
-    return "alternatives under engine: " + ", or ".join(
-        hint for kind, hint in hints.items() if kind != request.source
-    )
+    del hints[request.source]
+    return "alternatives under engine: " + ", or ".join(hints.values())

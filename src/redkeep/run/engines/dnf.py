@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Sequence
 
 from redkeep.hosts.shell import fill_script
+from redkeep.model.values import Value
 
 #: Fedora's presets neither start nor enable a server, but a derivative's may. So new units are disabled afterwards.
 _INSTALL = """\
@@ -21,11 +22,10 @@ for unit in $fresh; do systemctl disable --now "$unit" >/dev/null 2>&1 || true; 
 """
 
 
-class Dnf:
-    """Uses ``dnf``, or ``yum`` on hosts without it."""
+class Dnf(Value):
+    """Has the same methods as ``Apt``, which explains them. ``tool``: ``dnf``, or ``yum`` on hosts without it."""
 
-    def __init__(self, tool: str = "dnf") -> None:
-        self.tool = tool
+    tool: str
 
     def packages(self, flavor: str) -> tuple[str, ...]:
         return (flavor,)
@@ -34,7 +34,6 @@ class Dnf:
         return f"{flavor}.service", f"{flavor}-sentinel.service"
 
     def offers(self, package: str, *, refresh: bool) -> str:
-        """Returns a script that lists the available versions. ``refresh`` updates the package lists first."""
         return f"LC_ALL=C {self.tool} -q {'--refresh ' if refresh else ''}list --showduplicates {shlex.quote(package)}"
 
     def parse(self, output: str) -> tuple[str, ...]:
@@ -42,16 +41,13 @@ class Dnf:
         return tuple(dict.fromkeys(re.findall(r"^\S+\.\S+ +(\d\S*) +\S+", output, re.MULTILINE)[::-1]))
 
     def install(self, packages: Sequence[str], version: str | None, units: Sequence[str]) -> str:
-        """Returns the installation script. On failure, it prints the end of its log."""
         pin = version.rpartition(":")[2] if version else None
         wanted = [f"{package}-{pin}" if pin else package for package in packages]
         return fill_script(_INSTALL, PACKAGES=shlex.join(wanted), UNITS=shlex.join(units), TOOL=self.tool)
 
     def tools(self, names: Sequence[str]) -> tuple[str, ...]:
-        """The packages that hold a compiler, make and the headers for TLS."""
         known = {"cc": "gcc", "c++": "gcc-c++", "make": "make", "openssl": "openssl-devel"}
         return tuple(dict.fromkeys(known[name] for name in names))
 
     def command(self, packages: Sequence[str]) -> str:
-        """Returns the installation command to show to the user."""
         return f"{self.tool} install -y {' '.join(packages)}"

@@ -2,8 +2,8 @@
 
 apt was tested on real systems; dnf (Rocky, Alma, Fedora, OpenCloudOS, Alibaba Cloud Linux) was not.
 
-A new installation leaves the distribution's units stopped and disabled, and its configuration unchanged. An existing
-instance is not Redkeep's: it is never changed, or restarted by an upgrade.
+A new installation leaves the distribution's units stopped and disabled, and its configuration unchanged. If the
+distribution's instance already runs, Redkeep never changes it, and refuses an upgrade that would restart it.
 """
 
 from __future__ import annotations
@@ -17,12 +17,10 @@ from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.model.topology import HostFacts
 from redkeep.run.engines.apt import UNFINISHED, Apt
 from redkeep.run.engines.common import (
-    ABSENT,
-    Ask,
-    Notify,
+    Installation,
     alternatives,
     check_engine,
-    fits,
+    find_usable,
     identify,
     matches,
 )
@@ -30,7 +28,6 @@ from redkeep.run.engines.dnf import Dnf
 
 #: Seconds for a package list, and for an installation that may wait for another one to end.
 _LIST_LIMIT, _INSTALL_LIMIT = 300.0, 1200.0
-
 
 #: Builds a package manager's scripts and parses their output. Both classes have the same methods.
 Manager = Apt | Dnf
@@ -45,115 +42,90 @@ def manager(facts: HostFacts) -> Manager | None:
 
 async def find(host: Host, _facts: HostFacts | None, request: EngineRequest) -> Installed | None:
     """Returns the packaged server if it is fully installed and has the requested version."""
-    installed = await identify(
-        host, f"/usr/bin/{request.flavor}-server", guard=UNFINISHED.format(status=ABSENT)
-    )
-    if (
-        installed is None
-        or not fits(request, installed.engine)
-        or installed.engine.refusal(from_source=False)
-    ):
-        return None
-    return installed
+    return await find_usable(host, request, f"/usr/bin/{request.flavor}-server", guard=UNFINISHED)
 
 
-async def install(
-    host: Host, facts: HostFacts, request: EngineRequest, note: Notify, _ask: Ask | None = None
-) -> Installed:
+async def install(job: Installation) -> Installed:
     """Installs the pinned version, or else the default one. Needs root on the host."""
-    tool = manager(facts)
-    if tool is None or not facts.root:
-        reason = "gives Redkeep no root access" if tool else "has neither apt nor dnf"
-        by_hand = ""
-        if tool and host.is_local:  # once installed, the package can be used without root
-            by_hand = (
-                f"as root: {tool.command(tool.packages(request.flavor))}, then run redkeep apply again; "
-            )
-        raise EngineError(
-            f"source: package is not possible: {host.name} {reason}",
-            where=where(host, facts),
-            next=by_hand + alternatives(request),
-        )
-    installed = await find(host, facts, request)
+    host, flavor, tool = job.host, job.request.flavor, manager(job.facts)
+    if tool is None:
+        raise job.failure(f"source: package is not possible: {host.name} has neither apt nor dnf")
+    if not job.facts.root:
+        # on this computer, the installed package can be used without root
+        by_hand = f"as root: {tool.command(tool.packages(flavor))}, then run redkeep apply again; "
+        what = f"source: package is not possible: {host.name} gives Redkeep no root access"
+        raise job.failure(what, by_hand if host.is_local else "")
+    installed = await find(host, job.facts, job.request)
     if installed is None:
-        version = await _version(host, facts, request, tool)
-        await _install(host, facts, request, note, tool, version)
-        installed = await identify(host, f"/usr/bin/{request.flavor}-server")
+        await _install_server(job, tool)
+        installed = await identify(host, f"/usr/bin/{flavor}-server")
     if installed is None:
-        raise EngineError(
-            f"the package is installed, but there is no /usr/bin/{request.flavor}-server",
-            where=where(host, facts),
-            next=alternatives(request),
-        )
-    check_engine(host, request, installed.engine, note)
-    if await _instance_active(host, tool, request):
-        note(f"the distribution's own {request.flavor} runs on {host.name} and is left alone")
+        raise job.failure(f"the package is installed, but there is no /usr/bin/{flavor}-server")
+    check_engine(host, job.request, installed.engine, job.note)
+    if await _instance_runs(job, tool):
+        job.note(f"the distribution's own {flavor} runs on {host.name} and is left alone")
     return installed
 
 
-async def _version(host: Host, facts: HostFacts, request: EngineRequest, tool: Manager) -> str:
-    """Returns the version to install. Raises ``EngineError`` with the available versions if none matches."""
-    package = tool.packages(request.flavor)[0]
-    offers: tuple[str, ...] = ()
-    stderr = ""
-    for refresh in (False, True):
-        listed = await host.run(tool.offers(package, refresh=refresh), check=False, timeout=_LIST_LIMIT)
-        offers, stderr = tool.parse(listed.stdout), listed.stderr.strip()
-        for offer in offers:
-            if request.version is None or matches(request.version, offer):
-                check_engine(host, request, Engine(request.flavor, Version.parse(offer.rpartition(":")[2])))
-                return offer
-    release = f"{facts.system} {facts.system_version}".strip()
-    if offers:
-        what = f"{package} {request.version} is not available in {release}, only {', '.join(offers)}"
-    else:
-        what = f"{release} has no package {package}"
-        if stderr:
-            what += f" (reading the lists: {stderr.splitlines()[-1]})"
-    raise EngineError(what, where=where(host, facts), next=alternatives(request))
-
-
-async def _install(
-    host: Host, facts: HostFacts, request: EngineRequest, note: Notify, tool: Manager, version: str
-) -> None:
-    if await _instance_active(host, tool, request):
+async def _install_server(job: Installation, tool: Manager) -> None:
+    flavor, version = job.request.flavor, await _choose_version(job, tool)
+    if await _instance_runs(job, tool):
         raise EngineError(
-            f"{request.flavor} runs as the distribution's own instance, which installing {version} would restart",
-            where=where(host, facts),
+            f"{flavor} runs as the distribution's own instance, which installing {version} would restart",
+            where=job.where,
             next="leave version: out to use the installed version, stop that instance, or use source: tarball",
         )
-    packages = tool.packages(request.flavor)
-    note(f"installing {packages[0]} {version}")
-    script = tool.install(packages, version if request.version else None, tool.units(request.flavor))
-    await _run_installation(host, facts, script, packages[0], alternatives(request))
+    packages = tool.packages(flavor)
+    job.note(f"installing {packages[0]} {version}")
+    script = tool.install(packages, version if job.request.version else None, tool.units(flavor))
+    await _run_installation(job, script, packages[0], f"; {alternatives(job.request)}")
 
 
-async def install_packages(host: Host, facts: HostFacts, tool: Manager, packages: Sequence[str]) -> None:
-    """Installs build tools. Updates the package lists if they lack the first package."""
-    listed = await host.run(tool.offers(packages[0], refresh=False), check=False, timeout=_LIST_LIMIT)
+async def _choose_version(job: Installation, tool: Manager) -> str:
+    """Raises ``EngineError`` with the available versions if none matches."""
+    request, package = job.request, tool.packages(job.request.flavor)[0]
+    for refresh in (False, True):
+        listed = await job.host.run(tool.offers(package, refresh=refresh), check=False, timeout=_LIST_LIMIT)
+        offers = tool.parse(listed.stdout)
+        for offer in offers:
+            if request.version is None or matches(request.version, offer):
+                version = Version.parse(offer.rpartition(":")[2])
+                check_engine(job.host, request, Engine(request.flavor, version))
+                return offer
+    release = f"{job.facts.system} {job.facts.system_version}".strip()
+    if offers:
+        raise job.failure(
+            f"{package} {request.version} is not available in {release}, only {', '.join(offers)}"
+        )
+    errors = listed.stderr.strip().splitlines()
+    reason = f" (reading the lists: {errors[-1]})" if errors else ""
+    raise job.failure(f"{release} has no package {package}{reason}")
+
+
+async def install_build_tools(job: Installation, tool: Manager, packages: Sequence[str]) -> None:
+    """Updates the package lists first if they lack the first package."""
+    listed = await job.host.run(tool.offers(packages[0], refresh=False), check=False, timeout=_LIST_LIMIT)
     if not tool.parse(listed.stdout):
-        await host.run(tool.offers(packages[0], refresh=True), check=False, timeout=_LIST_LIMIT)
-    await _run_installation(host, facts, tool.install(packages, None, ()), " ".join(packages), "")
+        await job.host.run(tool.offers(packages[0], refresh=True), check=False, timeout=_LIST_LIMIT)
+    await _run_installation(job, tool.install(packages, None, ()), " ".join(packages))
 
 
-async def _run_installation(host: Host, facts: HostFacts, script: str, subject: str, otherwise: str) -> None:
-    """Runs an installation script. Raises ``EngineError`` with the package manager's message if it fails."""
-    result = await host.run(script, check=False, timeout=_INSTALL_LIMIT)
+async def _run_installation(job: Installation, script: str, subject: str, hint: str = "") -> None:
+    """Raises ``EngineError`` with the package manager's message if the script fails."""
+    result = await job.host.run(script, check=False, timeout=_INSTALL_LIMIT)
     if not result.ok:
         lines = [line.strip() for line in (result.stdout + result.stderr).splitlines() if line.strip()]
         errors = [line for line in lines if line.startswith(("E:", "Error", "dpkg: error"))]
         raise EngineError(
             f"{subject} could not be installed: {(errors or lines or ['no reason given'])[-1]}",
-            where=where(host, facts),
-            next="fix this and run the command again" + (f"; {otherwise}" if otherwise else ""),
+            where=job.where,
+            next=f"fix this and run the command again{hint}",
         )
 
 
-async def _instance_active(host: Host, tool: Manager, request: EngineRequest) -> bool:
+async def _instance_runs(job: Installation, tool: Manager) -> bool:
     """Whether the distribution's own instance is running. Always false without systemd."""
-    result = await host.run(f"systemctl is-active {shlex.join(tool.units(request.flavor))}", check=False)
+    result = await job.host.run(
+        f"systemctl is-active {shlex.join(tool.units(job.request.flavor))}", check=False
+    )
     return "active" in result.stdout.split()
-
-
-def where(host: Host, facts: HostFacts) -> str:
-    return f"host {host.name} ({facts.system} {facts.system_version})"

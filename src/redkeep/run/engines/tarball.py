@@ -17,27 +17,15 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import HostFacts
-from redkeep.run.engines.archive import Sources, digest, read
-from redkeep.run.engines.common import (
-    Ask,
-    Notify,
-    alternatives,
-    check_engine,
-    fits,
-    identify,
-    identify_like,
-    prefix,
-)
+from redkeep.run.engines.archive import SourceArchive, digest, read
+from redkeep.run.engines.common import Installation, alternatives, check_engine, fits, identify, prefix
 from redkeep.run.engines.toolchain import Toolchain, prepare
 
 #: Seconds for a build on a small machine.
 _BUILD_LIMIT = 3600.0
 
-#: The script's exit status by the stage that failed.
-_STAGES = {
-    71: "the build failed",
-    72: "the server was built but does not work",
-}
+#: Messages by the exit status of the build script.
+_FAILURES = {71: "the build failed", 72: "the server was built but does not work"}
 
 #: Matches the lines of build output that explain a failure.
 _ERROR_LINE = re.compile(
@@ -88,7 +76,6 @@ $as timeout 5 "$cli" -s "$socket" set redkeep works >>"$log" 2>&1 || fail 72
 $as timeout 5 "$cli" -s "$socket" shutdown nosave >>"$log" 2>&1 || true
 wait
 
-
 stage=$(mktemp -d "$prefix/.$name.XXXXXX")
 mkdir "$stage/bin"
 for program in server cli benchmark; do cp "$src/$flavor-$program" "$stage/bin/"; done
@@ -103,29 +90,25 @@ sync
 async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installed | None:
     """Returns the server that was built from exactly this archive, if any."""
     short_digest = digest(_path(request))[:12]
-    pattern = f"{request.flavor}-*-{short_digest}/bin/{request.flavor}-server"
-    installed = await identify_like(host, prefix(host, facts), pattern)
+    glob = f"/{request.flavor}-*-{short_digest}/bin/{request.flavor}-server"
+    installed = await identify(host, prefix(host, facts), glob=glob)
     return installed if installed and fits(request, installed.engine) else None
 
 
-async def install(
-    host: Host, facts: HostFacts, request: EngineRequest, note: Notify, ask: Ask | None
-) -> Installed:
+async def install(job: Installation) -> Installed:
     """Builds and installs the server, which takes a minute or more. Reuses an earlier build."""
+    host, facts, request = job.host, job.facts, job.request
     sources = await asyncio.to_thread(read, _path(request))
-    check_engine(host, request, sources.engine, note)
+    check_engine(host, request, sources.engine, job.note)
     if not fits(request, sources.engine):
         raise EngineError(
             f"the sources are {sources.engine}, but version {request.version} was requested",
             where=str(sources.path),
             next="correct version: or path: under engine:",
         )
-    installed = await find(host, facts, request)
-    if installed is not None:
+    if installed := await find(host, facts, request):
         return installed
-    tools = await prepare(host, facts, sources, note, ask)
-    note(f"building {sources.engine}")
-    await _build(host, facts, sources, request, tools, note)
+    await _build(job, sources, await prepare(job, sources))
     server = f"{prefix(host, facts)}/{sources.name}/bin/{request.flavor}-server"
     built = await identify(host, server)
     if built is None or built.engine.version != sources.engine.version:
@@ -142,14 +125,13 @@ async def expected(request: EngineRequest) -> Engine:
     return (await asyncio.to_thread(read, _path(request))).engine
 
 
-async def _build(
-    host: Host, facts: HostFacts, sources: Sources, request: EngineRequest, tools: Toolchain, note: Notify
-) -> None:
-    base = prefix(host, facts)
+async def _build(job: Installation, sources: SourceArchive, tools: Toolchain) -> None:
+    host, base = job.host, prefix(job.host, job.facts)
+    job.note(f"building {sources.engine}")
     # not in a world-writable folder: other users see the name in the process list and could create the file first
     archive = f"{base}/.{sources.name}.{secrets.token_hex(4)}"
     if not sources.jemalloc:
-        note(f"the sources include no jemalloc: {sources.engine} is built with libc's allocator")
+        job.note(f"the sources include no jemalloc: {sources.engine} is built with libc's allocator")
     settings = {
         "prefix": base,
         "name": sources.name,
@@ -166,18 +148,18 @@ async def _build(
     result = await host.run(variables + _BUILD, check=False, timeout=_BUILD_LIMIT)
     if result.ok:
         if sources.jemalloc and "malloc=libc" in result.stdout:
-            note(f"jemalloc could not be built on {host.name}: libc's allocator is used")
+            job.note(f"jemalloc could not be built on {host.name}: libc's allocator is used")
         return
     output = (result.stdout or result.stderr).splitlines()
     lines = [line.strip() for line in output if line.strip() and "ing directory '" not in line]
     not_from_make = [line for line in lines if not line.startswith("make")]
     errors = list(filter(_ERROR_LINE.search, not_from_make)) or not_from_make or lines or ["no output"]
     last_error = re.sub(r"/var/tmp/redkeep-build\.\w+/", "", errors[-1])
-    stage = _STAGES.get(result.status, "the build was aborted")
+    failure = _FAILURES.get(result.status, "the build was aborted")
     raise EngineError(
-        f"{sources.engine}: {stage}: {last_error}",
+        f"{sources.engine}: {failure}: {last_error}",
         where=f"host {host.name}, whole log: {base}/{sources.name}.log",
-        next="fix this and run the command again; " + alternatives(request),
+        next="fix this and run the command again; " + alternatives(job.request),
     )
 
 

@@ -5,12 +5,10 @@ from __future__ import annotations
 import re
 
 from redkeep.errors import EngineError
-from redkeep.hosts.base import Host
-from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
-from redkeep.run.engines.archive import Sources
-from redkeep.run.engines.common import Ask, Notify
-from redkeep.run.engines.package import install_packages, manager, where
+from redkeep.run.engines.archive import SourceArchive
+from redkeep.run.engines.common import Installation
+from redkeep.run.engines.package import install_build_tools, manager
 
 #: Valkey and Redis 6.0 and later need C11 with <stdatomic.h> (Redis's src/Makefile tests the same include).
 _OLDEST_GCC = (4, 9)
@@ -42,52 +40,47 @@ class Toolchain(Value):
     tls: bool
 
 
-async def prepare(host: Host, facts: HostFacts, sources: Sources, note: Notify, ask: Ask | None) -> Toolchain:
-    """Installs missing tools if ``ask`` confirms. Raises ``EngineError`` if a required tool is still missing."""
-    needed = ["cc", "make", *(["c++"] if sources.cplusplus else [])]
-    detected, missing = await _detect(host, facts, sources, needed)
-    tool = manager(facts)
+async def prepare(job: Installation, archive: SourceArchive) -> Toolchain:
+    """Installs missing tools if the operator approves. Raises ``EngineError`` if a required tool is still missing."""
+    detected, missing = await _detect(job, archive)
+    tool = manager(job.facts)
     packages = tool.tools([*missing, "openssl"]) if tool else ()
     command = tool.command(packages) if tool else "the distribution's package manager"
-    if tool and ask and facts.root and (missing or not detected.get("openssl")):
+    if tool and job.ask and job.facts.root and (missing or not detected.get("openssl")):
         what = ", ".join([*missing, "openssl"])
-        if await ask(f"{host.name} lacks {what} to build {sources.engine}: {command}?"):
-            note(f"installing {' '.join(packages)}")
-            await install_packages(host, facts, tool, packages)
-            detected, missing = await _detect(host, facts, sources, needed)
+        if await job.ask(f"{job.host.name} lacks {what} to build {archive.engine}: {command}?"):
+            job.note(f"installing {' '.join(packages)}")
+            await install_build_tools(job, tool, packages)
+            detected, missing = await _detect(job, archive)
     if missing:
         names = {"cc": "a C compiler", "c++": "a C++ compiler"}
         what = " and ".join(names.get(name, name) for name in missing)
         if detected.get("cc") and "cc" in missing:
-            what = (
-                f"a working C compiler ({detected['cc']}: {detected.get('error', 'it cannot compile C11')})"
-            )
+            reason = detected.get("error", "it cannot compile C11")
+            what = f"a working C compiler ({detected['cc']}: {reason})"
         raise EngineError(
-            f"{sources.engine} cannot be built there: {what} is missing",
-            where=where(host, facts),
+            f"{archive.engine} cannot be built there: {what} is missing",
+            where=job.where,
             next=f"install it: {command}; or use source: package or bundled, which need no compiler",
         )
     if not detected.get("openssl"):
-        note(f"{host.name} has no OpenSSL headers: {sources.engine} is built without TLS")
+        job.note(f"{job.host.name} has no OpenSSL headers: {archive.engine} is built without TLS")
     return Toolchain(detected["cc"], tls=bool(detected.get("openssl")))
 
 
-async def _detect(
-    host: Host, facts: HostFacts, sources: Sources, needed: list[str]
-) -> tuple[dict[str, str], list[str]]:
+async def _detect(job: Installation, archive: SourceArchive) -> tuple[dict[str, str], list[str]]:
     """Returns the detected tools and the missing ones. Raises ``EngineError`` if the compiler is too old."""
-    result = await host.run(_SCRIPT, check=False)
+    result = await job.host.run(_SCRIPT, check=False)
     detected = dict(line.split("=", 1) for line in result.stdout.splitlines() if "=" in line)
-    version = re.search(
-        r"\b(?:gcc|cc)\b.*?(\d+)\.(\d+)(?:\.\d+)?", detected.get("version", ""), re.IGNORECASE
-    )
+    version = re.search(r"(?i)\b(?:gcc|cc)\b.*?(\d+)\.(\d+)", detected.get("version", ""))
     if version and (int(version[1]), int(version[2])) < _OLDEST_GCC:
         raise EngineError(
-            f"the compiler is too old for {sources.engine}: {detected['version']}; it needs C11 atomics, gcc 4.9 or later",
-            where=where(host, facts),
+            f"the compiler is too old for {archive.engine}: {detected['version']}; it needs C11 atomics, gcc 4.9 or later",
+            where=job.where,
             next="install gcc 5 or later as cc; or use source: package or bundled, which need no compiler",
         )
-    # without c11: a compiler without the C library's headers
-    return detected, [
-        name for name in needed if not detected.get(name) or (name == "cc" and not detected.get("c11"))
-    ]
+    missing = (
+        [] if detected.get("c11") else ["cc"]
+    )  # a compiler without the C library's headers also fails that test
+    others = ("make", "c++") if archive.cplusplus else ("make",)
+    return detected, missing + [name for name in others if not detected.get(name)]
