@@ -9,6 +9,7 @@ MIGRATION).
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Literal
 
@@ -56,24 +57,24 @@ async def move_atomically(
 
     Raises ``EngineError`` if the migration fails; the source then still owns the slots.
     """
-    async with open_node(context.fleet, source) as a, open_node(context.fleet, target) as b:
-        await until_ok(b)
-        keys = sum((await a.counts(slots)).values())
+    async with open_node(context.fleet, source) as sender, open_node(context.fleet, target) as receiver:
+        await until_ok(receiver)
+        keys = sum((await sender.counts(slots)).values())
         ranges = [edge for r in to_ranges(slots) for edge in (r.first, r.last)]
         view = context.observed.views.get(target.name)
         if view and view.engine.supports(Capability.ATOMIC_MIGRATION_TARGET):
-            initiator, direction = b, "in"
+            initiator, direction = receiver, "in"
             command: tuple[str | int, ...] = ("CLUSTER", "MIGRATION", "IMPORT", *ranges)
         else:
-            initiator, direction = a, "out"
-            command = ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *ranges, "NODE", b.id)
-        known = {job.id for job in await jobs(initiator)}
+            initiator, direction = sender, "out"
+            command = ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *ranges, "NODE", receiver.id)
+        earlier_ids = {job.id for job in await _jobs(initiator)}
         job_id = await _begin(initiator, command)
         cancelled = False
-        deadline = asyncio.get_running_loop().time() + _APPEAR_LIMIT
+        deadline = time.monotonic() + _APPEAR_LIMIT
         # Valkey returns no ID, but a source runs only one migration at a time
-        while (job := await _find_job(initiator, direction, job_id, known)) is None or not job.ended:
-            if job is None and asyncio.get_running_loop().time() > deadline:
+        while (job := await _find_job(initiator, direction, job_id, earlier_ids)) is None or not job.ended:
+            if job is None and time.monotonic() > deadline:
                 raise EngineError(
                     "the server does not list the migration", where=initiator.name, next="run it again"
                 )
@@ -84,7 +85,7 @@ async def move_atomically(
                 await initiator.client.pipeline([by_source if job.direction == "out" else by_target])
             await asyncio.sleep(_POLL)
         if job.state in _DONE:
-            await until_idle(a, seconds=_AGREE_LIMIT)
+            await until_idle(sender, seconds=_AGREE_LIMIT)
             context.move_state.moved_keys += keys
             context.move_state.add_moved(len(slots), context.emit)
         elif not cancelled:
@@ -100,21 +101,21 @@ async def _begin(initiator: MoveNode, command: Sequence[str | int]) -> str:
 
     Redis runs one import at a time ("another ASM task is already in progress"), so that error is retried.
     """
-    deadline = asyncio.get_running_loop().time() + _BUSY_LIMIT
+    deadline = time.monotonic() + _BUSY_LIMIT
     while True:
         try:
             return text(await initiator.client.call(*command))
         except ReplyError as error:
-            if "already in progress" not in error.what or asyncio.get_running_loop().time() > deadline:
+            if "already in progress" not in error.what or time.monotonic() > deadline:
                 raise
         await asyncio.sleep(_POLL)
 
 
 async def until_idle(source: MoveNode, *, seconds: float) -> None:
-    """Waits for migrations of another operator or of a killed run: the engine continues them by itself."""
-    deadline = asyncio.get_running_loop().time() + seconds
-    while any(job.direction == "out" and not job.ended for job in await jobs(source)):
-        if asyncio.get_running_loop().time() > deadline:
+    """Waits until no migration from this node runs. The server continues those of a killed command by itself."""
+    deadline = time.monotonic() + seconds
+    while any(job.direction == "out" and not job.ended for job in await _jobs(source)):
+        if time.monotonic() > deadline:
             raise EngineError(
                 "another slot migration is still running there",
                 where=f"{source.name}: CLUSTER GETSLOTMIGRATIONS, or CLUSTER MIGRATION STATUS ALL",
@@ -124,7 +125,7 @@ async def until_idle(source: MoveNode, *, seconds: float) -> None:
         await asyncio.sleep(_POLL)
 
 
-async def jobs(node: MoveNode) -> list[MigrationJob]:
+async def _jobs(node: MoveNode) -> list[MigrationJob]:
     """Returns the node's running and finished migrations; none if it does not support atomic migration."""
     result: list[MigrationJob] = []
     for answer in await node.client.pipeline(_STATUS_COMMANDS):
@@ -145,8 +146,10 @@ def _job(fields: dict[str, str]) -> MigrationJob:
     )
 
 
-async def _find_job(initiator: MoveNode, direction: str, job_id: str, known: set[str]) -> MigrationJob | None:
-    """Returns the migration with this ID, or else the one that is not in ``known``."""
-    candidates = [job for job in await jobs(initiator) if job.direction == direction]
+async def _find_job(
+    initiator: MoveNode, direction: str, job_id: str, earlier_ids: set[str]
+) -> MigrationJob | None:
+    """Returns the migration with this ID, or else the one that is not in ``earlier_ids``."""
+    candidates = [job for job in await _jobs(initiator) if job.direction == direction]
     named = [job for job in candidates if job.id == job_id]
-    return next(iter(named or (job for job in candidates if job.id not in known)), None)
+    return next(iter(named or (job for job in candidates if job.id not in earlier_ids)), None)

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from redkeep.model.slots import SLOTS, in_ranges
-from redkeep.model.topology import NodeView, Observed
+from redkeep.model.topology import ClusterView, Observed
 from redkeep.planning.desired import Desired
 from redkeep.planning.reshard import Shard
 from redkeep.run.fleet import Fleet
@@ -30,21 +30,17 @@ async def with_key_counts(fleet: Fleet, desired: Desired, shards: Sequence[Shard
 async def stray_slots(fleet: Fleet, desired: Desired, observed: Observed) -> tuple[int, ...]:
     """Returns the slots in which a primary has keys although it does not own them."""
 
-    async def strays_on(name: str, view: NodeView) -> set[int]:
-        assert view.cluster is not None
-        own = set(in_ranges(view.cluster.me.slots))
-        if not view.keys:
-            return set()
-        counts = await _counts(fleet, desired, name, [s for s in range(SLOTS) if s not in own])
+    async def strays_on(name: str, cluster: ClusterView) -> set[int]:
+        owned = set(in_ranges(cluster.me.slots))
+        counts = await _counts(fleet, desired, name, [s for s in range(SLOTS) if s not in owned])
         return {slot for slot, count in counts.items() if count}
 
     queries = [
-        strays_on(n.name, view)
+        strays_on(n.name, view.cluster)
         for n in desired.all_servers
-        if (view := observed.views.get(n.name)) and view.cluster and view.cluster.me.is_primary
+        if (view := observed.views.get(n.name)) and view.keys and view.cluster and view.cluster.me.is_primary
     ]
-    slots: set[int] = set()
-    return tuple(sorted(slots.union(*await asyncio.gather(*queries))))
+    return tuple(sorted(set[int]().union(*await asyncio.gather(*queries))))
 
 
 async def _counts(fleet: Fleet, desired: Desired, name: str, slots: Sequence[int]) -> dict[int, float]:

@@ -9,12 +9,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from redkeep.errors import EngineError, ReplyError
-from redkeep.model.slots import key_slot
 from redkeep.run.fleet import Fleet
 from redkeep.run.moving import duplicates
 from redkeep.run.moving.largekeys import SCAN_LIMIT, LargeKey, filter_large_keys
@@ -46,31 +45,34 @@ _HINTS = {
 
 @dataclass
 class Drain:
-    """``large_keys``: by slot; they move one at a time. ``owner_is_source``: keep the source's value if both
-    nodes have a key.
-    """
+    """``owner_is_source``: keep the source's value if both nodes have a key."""
 
     fleet: Fleet
     transfer: Transfer
     throttle: Throttle
     move_state: MoveState
-    large_keys: dict[int, dict[bytes, LargeKey]] = field(default_factory=dict)
     owner_is_source: bool = True
+    _large_keys: dict[int, dict[bytes, LargeKey]] = field(default_factory=dict)
     _failures: int = 0
+
+    def move_separately(self, large_keys: Iterable[LargeKey]) -> None:
+        """Keeps these keys out of the batches. They move one at a time."""
+        for large in large_keys:
+            self._large_keys.setdefault(large.slot, {})[large.key] = large
 
     async def slots(self, counts: Mapping[int, int]) -> None:
         """Moves all keys of these slots. ``counts``: the approximate number of keys in each."""
         left = {slot: count for slot, count in counts.items() if count}
-        before, idle = -1, 0
+        before, stalled_rounds = -1, 0
         while left:
             await self._move_batches(left)
             for slot in left:
-                for large in self.large_keys.get(slot, {}).values():
+                for large in self._large_keys.get(slot, {}).values():
                     await self._move_large_key(large)
-            left = {s: n for s, n in (await self.transfer.source.counts(list(counts))).items() if n}
-            idle = idle + 1 if sum(left.values()) == before else 0
+            left = await self.transfer.source.slots_with_keys(list(counts))
+            stalled_rounds = stalled_rounds + 1 if sum(left.values()) == before else 0
             before = sum(left.values())
-            if idle > _MAX_FAILURES:
+            if stalled_rounds > _MAX_FAILURES:
                 raise EngineError(
                     f"{before} keys could not be moved",
                     where=self.transfer.source.name,
@@ -99,16 +101,15 @@ class Drain:
             wanted = self._take(queue)
             commands = [self.transfer.migrate(keys, timeout=_TIMEOUT_MS) for _, keys in batch]
             queries = [
-                ("CLUSTER", "GETKEYSINSLOT", s, n + len(self.large_keys.get(s, ()))) for s, n, _ in wanted
+                ("CLUSTER", "GETKEYSINSLOT", s, n + len(self._large_keys.get(s, ()))) for s, n, _ in wanted
             ]
             began, *answers = await client.pipeline(
                 [("TIME",), *commands, ("TIME",), *queries], timeout=COMMAND_TIMEOUT
             )
             moved, ended, listed = answers[: len(batch)], answers[len(batch)], answers[len(batch) + 1 :]
             if batch:
-                self.throttle.record_batch(
-                    sum(len(keys) for _, keys in batch), seconds(ended) - seconds(began)
-                )
+                blocked = seconds(ended) - seconds(began)
+                self.throttle.record_batch(sum(len(keys) for _, keys in batch), blocked)
             for (slot, keys), answer in zip(batch, moved, strict=True):
                 await self._handle_reply(slot, keys, answer)
             batch = await self._next_batch(wanted, listed)
@@ -122,15 +123,13 @@ class Drain:
         while queue and room > 0 and len(taken) < _SLOTS_PER_BATCH:
             slot, count = queue.popleft()
             part = min(count, room)
-            if part < count:
-                if taken and part < count // 2:  # prefer whole slots
-                    queue.appendleft((slot, count))
-                    break
-                queue.appendleft((slot, count - part))
+            if taken and part < count // 2:  # prefer whole slots
+                queue.appendleft((slot, count))
+                break
             taken.append((slot, part, count))
             room -= part
-            if part < count:
-                break
+            if part < count:  # the batch is full
+                queue.appendleft((slot, count - part))
         return taken
 
     async def _next_batch(
@@ -141,11 +140,10 @@ class Drain:
         for (slot, _, count), answer in zip(wanted, answers, strict=True):
             if isinstance(answer, ReplyError):
                 raise answer
-            keys = [key for key in answer if key not in self.large_keys.get(slot, ())]
+            keys = [key for key in answer if key not in self._large_keys.get(slot, ())]
             if count > SCAN_LIMIT and keys:  # the initial scan did not cover all keys of this slot
-                for large in await filter_large_keys(self.transfer.source, slot, keys):
-                    self.large_keys.setdefault(slot, {})[large.key] = large
-                keys = [key for key in keys if key not in self.large_keys.get(slot, ())]
+                self.move_separately(await filter_large_keys(self.transfer.source, slot, keys))
+                keys = [key for key in keys if key not in self._large_keys.get(slot, ())]
             if keys:
                 batch.append((slot, keys))
         return batch
@@ -153,14 +151,16 @@ class Drain:
     async def _move_large_key(self, large: LargeKey) -> None:
         """Moves one large key, with a longer timeout: the target does not answer while it loads the key."""
         timeout = int(max(2 * _TIMEOUT_MS, large.cost * 10_000))
-        client = await self.fleet.new_client(
-            self.transfer.source.node, timeout=COMMAND_TIMEOUT + timeout / 1000
-        )
-        try:
-            (answer,) = await client.pipeline([self.transfer.migrate([large.key], timeout=timeout)])
-        finally:
-            client.close()
-        await self._handle_reply(large.slot, [large.key], answer)
+        command = self.transfer.migrate([large.key], timeout=timeout)
+        await self._migrate_alone(large.slot, [large.key], command, COMMAND_TIMEOUT + timeout / 1000)
+
+    async def _migrate_alone(
+        self, slot: int, keys: Sequence[bytes], command: Sequence[Any], timeout: float
+    ) -> None:
+        """Sends one MIGRATE command on a new connection. ``timeout``: seconds to wait for its reply."""
+        async with await self.fleet.new_client(self.transfer.source.node, timeout=timeout) as client:
+            (answer,) = await client.pipeline([command])
+        await self._handle_reply(slot, keys, answer)
 
     async def _handle_reply(self, slot: int, keys: Sequence[bytes], answer: Any) -> None:
         """Handles MIGRATE's reply. Keys that did not move are found by the next count."""
@@ -186,13 +186,11 @@ class Drain:
                     next="repair that server, then run the command again to continue",
                 )
         else:
-            hint = next(
-                (h for prefix, h in _HINTS.items() if message.startswith(prefix)), "run the command again"
-            )
+            hints = (hint for prefix, hint in _HINTS.items() if message.startswith(prefix))
             raise EngineError(
                 f"{self.transfer.target.name} refuses keys: {message[:200]}",
                 where=f"hash slot {slot}, from {self.transfer.source.name}",
-                next=hint,
+                next=next(hints, "run the command again"),
             )
 
     async def _resolve_duplicates(self, slot: int, keys: Sequence[bytes]) -> None:
@@ -213,18 +211,5 @@ class Drain:
             await duplicates.drop(source, both)
             return
         await duplicates.save(self.move_state, both, winner=source, loser=target)
-        client = await self.fleet.new_client(source.node, timeout=COMMAND_TIMEOUT)
-        try:
-            (answer,) = await client.pipeline(
-                [self.transfer.migrate(both, timeout=_TIMEOUT_MS * 10, replace=True)]
-            )
-        finally:
-            client.close()
-        await self._handle_reply(slot, both, answer)
-
-
-def by_slot(large: Sequence[LargeKey]) -> dict[int, dict[bytes, LargeKey]]:
-    grouped: dict[int, dict[bytes, LargeKey]] = {}
-    for item in large:
-        grouped.setdefault(key_slot(item.key), {})[item.key] = item
-    return grouped
+        command = self.transfer.migrate(both, timeout=_TIMEOUT_MS * 10, replace=True)
+        await self._migrate_alone(slot, both, command, COMMAND_TIMEOUT)

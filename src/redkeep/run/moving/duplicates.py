@@ -25,8 +25,8 @@ async def present(node: MoveNode, keys: Sequence[bytes]) -> list[bytes]:
     return [key for key, count in zip(keys, answers, strict=True) if count == 1]
 
 
-async def save(move_state: MoveState, keys: Sequence[bytes], *, winner: MoveNode, loser: MoveNode) -> int:
-    """Saves both values of each key to a file. Returns the number of keys whose values differ.
+async def save(move_state: MoveState, keys: Sequence[bytes], *, winner: MoveNode, loser: MoveNode) -> None:
+    """Saves both values of each key to a file, and syncs the file to disk.
 
     Each line is a JSON document with the key and, for both nodes, the DUMP (base64, for RESTORE) and the TTL in
     milliseconds (-1: none). Raises ``EngineError`` if there is no folder to save to.
@@ -39,15 +39,32 @@ async def save(move_state: MoveState, keys: Sequence[bytes], *, winner: MoveNode
         )
     commands = [(word, key) for key in keys for word in ("DUMP", "PTTL")]
     kept, given_up = await _asking(winner, commands), await _asking(loser, commands)
-    lines, differ = [], 0
-    for index, key in enumerate(keys):
-        ours, theirs = kept[2 * index : 2 * index + 2], given_up[2 * index : 2 * index + 2]
-        if ours[0] is None or theirs[0] is None:
-            continue  # gone meanwhile
-        differ += ours[0] != theirs[0]
-        lines.append(_line(key, (winner, *ours), (loser, *theirs)))
-    _append(move_state, lines)
-    return differ
+    lines = []
+    for key, kept_dump, kept_ttl, other_dump, other_ttl in zip(
+        keys, kept[::2], kept[1::2], given_up[::2], given_up[1::2], strict=True
+    ):
+        if kept_dump is None or other_dump is None:
+            continue  # deleted meanwhile
+        document = {
+            "at": datetime.now(UTC).isoformat(timespec="milliseconds"),
+            "slot": key_slot(key),
+            "key": base64.b64encode(key).decode(),
+            "kept": _side(winner, kept_dump, kept_ttl),
+            "given_up": _side(loser, other_dump, other_ttl),
+            "differ": kept_dump != other_dump,
+        }
+        lines.append((json.dumps(document) + "\n").encode())
+    if not lines:
+        return
+    if move_state.duplicates_file is None:
+        name = f"both-sides-{datetime.now(UTC):%Y%m%d-%H%M%S}-{os.getpid()}.jsonl"
+        move_state.duplicates_file = move_state.folder / name
+    descriptor = os.open(move_state.duplicates_file, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+    with os.fdopen(descriptor, "ab") as file:
+        file.write(b"".join(lines))
+        file.flush()
+        os.fsync(descriptor)
+    move_state.duplicate_keys += len(lines)
 
 
 async def drop(node: MoveNode, keys: Sequence[bytes]) -> None:
@@ -68,32 +85,5 @@ async def _asking(node: MoveNode, commands: Sequence[tuple[Any, ...]]) -> list[A
     return answers
 
 
-def _line(key: bytes, kept: tuple[Any, ...], given_up: tuple[Any, ...]) -> bytes:
-    document = {
-        "at": datetime.now(UTC).isoformat(timespec="milliseconds"),
-        "slot": key_slot(key),
-        "key": base64.b64encode(key).decode(),
-        "kept": _side(*kept),
-        "given_up": _side(*given_up),
-        "differ": kept[1] != given_up[1],
-    }
-    return (json.dumps(document) + "\n").encode()
-
-
 def _side(node: MoveNode, dump: bytes, ttl: int) -> dict[str, Any]:
     return {"node": node.name, "dump": base64.b64encode(dump).decode(), "ttl_ms": int(ttl)}
-
-
-def _append(move_state: MoveState, lines: Sequence[bytes]) -> None:
-    """Appends the lines and syncs them to disk, before any value is replaced."""
-    if not lines or move_state.folder is None:
-        return
-    if move_state.duplicates_file is None:
-        name = f"both-sides-{datetime.now(UTC):%Y%m%d-%H%M%S}-{os.getpid()}.jsonl"
-        move_state.duplicates_file = move_state.folder / name
-    descriptor = os.open(move_state.duplicates_file, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
-    with os.fdopen(descriptor, "ab") as file:
-        file.write(b"".join(lines))
-        file.flush()
-        os.fsync(descriptor)
-    move_state.duplicate_keys += len(lines)

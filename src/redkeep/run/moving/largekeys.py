@@ -6,7 +6,7 @@ scans the first ``SCAN_LIMIT``; the others are checked just before they move.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from redkeep.errors import ReplyError
@@ -20,8 +20,8 @@ LARGE = 64 * 1024
 SCAN_LIMIT = 2000
 #: Slots in one pipeline.
 _SLOTS = 16
-#: Seconds that DUMP, the transfer and RESTORE take for each element and each byte: a hash of a million fields took 1.4 s on
-#: Redis 7.0 and two cores, strings of 10 KB 30 microseconds.
+#: Seconds that DUMP, the transfer and RESTORE take per element and per byte. Measured with Redis 7.0 on two cores:
+#: 1.4 s for a hash with a million fields, and 30 microseconds for a string of 10 KB.
 _PER_ELEMENT, _PER_BYTE = 1.4e-6, 3e-9
 
 _SCRIPT = """
@@ -67,19 +67,18 @@ async def find_large_keys(source: MoveNode, counts: Mapping[int, int]) -> list[L
     for start in range(0, len(slots), _SLOTS):
         batch = slots[start : start + _SLOTS]
         calls = [("EVAL", _IN_SLOT, 0, LARGE, slot, min(counts[slot], SCAN_LIMIT)) for slot in batch]
-        answers = await source.client.pipeline(calls)
-        for slot, answer in zip(batch, answers, strict=True):
-            large += _read(slot, answer)
+        for slot, answer in zip(batch, await source.client.pipeline(calls), strict=True):
+            large += _parse(slot, answer)
     return large
 
 
 async def filter_large_keys(source: MoveNode, slot: int, keys: Sequence[bytes]) -> list[LargeKey]:
-    """The large ones among these keys of one slot."""
+    """Returns the large keys among these keys of one slot."""
     (answer,) = await source.client.pipeline([("EVAL", _NAMED, len(keys), *keys, LARGE)])
-    return list(_read(slot, answer))
+    return _parse(slot, answer)
 
 
-def _read(slot: int, answer: Any) -> Iterable[LargeKey]:
+def _parse(slot: int, answer: Any) -> list[LargeKey]:
     if isinstance(answer, ReplyError):
         return []  # EVAL is not allowed: the measured time limits the batches instead
     return [LargeKey(key, slot, text(kind), int(size), int(count)) for key, size, count, kind in answer]

@@ -8,20 +8,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from redkeep.errors import EngineError, WireError
-from redkeep.model.slots import in_ranges, ranges_text
+from redkeep.model.slots import ranges_text
 from redkeep.model.values import Value
 from redkeep.planning.openslots import SlotDecision, UndecidedSlot, decide_slots
 from redkeep.planning.reshard import unsettled_slots
-from redkeep.run.moving.drain import Drain, by_slot
+from redkeep.run.moving.drain import Drain
 from redkeep.run.moving.largekeys import find_large_keys
 from redkeep.run.moving.throttle import throttled
 from redkeep.run.moving.transfer import MoveNode, Transfer, open_node, until_ok
 from redkeep.run.moving.windows import confirm_large_keys
-from redkeep.wire.client import Login
 
 if TYPE_CHECKING:
     from redkeep.model.topology import ClusterView
@@ -46,11 +46,9 @@ async def settle(context: Context, slots: Sequence[int]) -> None:
     """Repairs the slots. Afterwards raises ``EngineError`` for those whose owner cannot be determined."""
     async with contextlib.AsyncExitStack() as stack:
         nodes = await _connect_primaries(context, stack)
-        views = await asyncio.gather(*(e.view() for e in nodes.values()))
-        counts = await asyncio.gather(*(e.counts(slots) for e in nodes.values()))
-        cluster = _Primaries(
-            nodes, dict(zip(nodes, views, strict=True)), dict(zip(nodes, counts, strict=True))
-        )
+        views = await _views(nodes)
+        counts = await asyncio.gather(*(node.counts(slots) for node in nodes.values()))
+        cluster = _Primaries(nodes, views, dict(zip(nodes, counts, strict=True)))
         decisions = decide_slots(cluster.views, frozenset(slots))
         groups: dict[SlotDecision, list[int]] = {}
         for slot, decision in sorted(decisions.items()):
@@ -61,14 +59,14 @@ async def settle(context: Context, slots: Sequence[int]) -> None:
                 await _keep_owner(context, cluster, decision.owner, group)
             else:
                 await _finish_move(context, cluster, decision, group)
+            context.move_state.repaired_slots += len(group)
             await _clear_marks(cluster, decision.destination, group)
         await _wait_for_agreement(nodes, [s for group in groups.values() for s in group])
-        lost = {s: v.reason for s, v in decisions.items() if isinstance(v, UndecidedSlot)}
-        if lost:
-            slot, reason = min(lost.items())
+        if undecided := {s: d.reason for s, d in decisions.items() if isinstance(d, UndecidedSlot)}:
+            slot, reason = min(undecided.items())
             raise EngineError(
                 f"hash slot {slot} cannot be repaired: {reason}",
-                where=f"hash slots {ranges_text(lost)}",
+                where=f"hash slots {ranges_text(undecided)}",
                 next="bring that node back, then run the command again. redkeep check shows the differences",
             )
 
@@ -86,20 +84,22 @@ async def _connect_primaries(context: Context, stack: contextlib.AsyncExitStack)
     return nodes
 
 
+async def _views(nodes: Mapping[str, MoveNode]) -> dict[str, ClusterView]:
+    return dict(zip(nodes, await asyncio.gather(*(node.view() for node in nodes.values())), strict=True))
+
+
 async def _finish_move(
     context: Context, cluster: _Primaries, decision: SlotDecision, slots: Sequence[int]
 ) -> None:
     """Finishes the move. Keys on third nodes move last, so that the values on the owner and the target win."""
-    transfer = Transfer(
-        cluster.nodes[decision.owner], cluster.nodes[decision.destination], context.fleet.login or Login()
-    )
-    await until_ok(transfer.target)
+    source, target = cluster.nodes[decision.owner], cluster.nodes[decision.destination]
+    transfer = Transfer(source, target, context.fleet.login)
+    await until_ok(target)
     await transfer.mark(slots)
     await _move_keys(context, transfer, slots, owner_is_source=True)
     for name in cluster.nodes.keys() - {decision.owner, decision.destination}:
         await _move_strays(context, cluster, name, decision.destination, decision.owner, slots)
     await transfer.assign(slots)
-    context.move_state.repaired_slots += len(slots)
 
 
 async def _keep_owner(context: Context, cluster: _Primaries, owner: str, slots: Sequence[int]) -> None:
@@ -109,19 +109,13 @@ async def _keep_owner(context: Context, cluster: _Primaries, owner: str, slots: 
     migrating = [s for s in slots if s in cluster.views[owner].me.migrating]
     await destination.all([("CLUSTER", "SETSLOT", s, "STABLE") for s in migrating])
     unclaimed = [s for s in slots if not cluster.owns(owner, s)]
-    other = next((e.id for n, e in cluster.nodes.items() if n != owner), "")
+    other_id = next((node.id for name, node in cluster.nodes.items() if name != owner), "")
     # Only a slot that was marked as importing gets a new config epoch, without which the other nodes ignore it.
-    await destination.all(
-        [
-            ("CLUSTER", "SETSLOT", s, "IMPORTING", other)
-            for s in unclaimed
-            if s not in cluster.views[owner].me.importing
-        ]
-    )
+    unmarked = [s for s in unclaimed if s not in cluster.views[owner].me.importing]
+    await destination.all([("CLUSTER", "SETSLOT", s, "IMPORTING", other_id) for s in unmarked])
     await destination.all([("CLUSTER", "SETSLOT", s, "NODE", destination.id) for s in unclaimed])
     for name in cluster.nodes.keys() - {owner}:
         await _move_strays(context, cluster, name, owner, owner, slots)
-    context.move_state.repaired_slots += len(slots)
 
 
 async def _move_strays(
@@ -136,7 +130,7 @@ async def _move_strays(
     not_owned = [s for s in held if not cluster.owns(holder, s)]
     await source.set_owner(cluster.nodes[owner].id, not_owned)
     await source.all([("CLUSTER", "SETSLOT", s, "IMPORTING", cluster.nodes[owner].id) for s in not_owned])
-    transfer = Transfer(source, cluster.nodes[destination], context.fleet.login or Login())
+    transfer = Transfer(source, cluster.nodes[destination], context.fleet.login)
     await _move_keys(context, transfer, held, owner_is_source=False)
 
 
@@ -149,51 +143,36 @@ async def _move_keys(
     async with throttled(context.fleet, transfer.source.node, context.move_state.max_latency) as throttle:
         large = await find_large_keys(transfer.source, counts)
         await confirm_large_keys(context, transfer.source.node, large)
-        drain = Drain(
-            context.fleet,
-            transfer,
-            throttle,
-            context.move_state,
-            by_slot(large),
-            owner_is_source=owner_is_source,
-        )
+        drain = Drain(context.fleet, transfer, throttle, context.move_state, owner_is_source)
+        drain.move_separately(large)
         await drain.slots(counts)
 
 
 async def _clear_marks(cluster: _Primaries, destination: str, slots: Sequence[int]) -> None:
     """Clears the remaining importing and migrating states. Only ``destination`` may have keys of these slots now."""
-    for name, peer in cluster.nodes.items():
-        others: list[tuple[object, ...]] = []
-        if name != destination:
-            kept = {slot for slot, count in (await peer.counts(slots)).items() if count}
-            if kept:
-                raise EngineError(
-                    f"keys of hash slots {ranges_text(kept)} came back while the slots were being repaired",
-                    where=name,
-                    next="run the command again",
-                )
-            owner = [("CLUSTER", "SETSLOT", s, "NODE", cluster.nodes[destination].id) for s in slots]
-            others += [c for s, c in zip(slots, owner, strict=True) if cluster.owns(name, s)]
-        await peer.all([*others, *(("CLUSTER", "SETSLOT", s, "STABLE") for s in slots)])
+    owner_id = cluster.nodes[destination].id
+    for name, node in cluster.nodes.items():
+        if name != destination and (occupied := await node.slots_with_keys(slots)):
+            raise EngineError(
+                f"keys of hash slots {ranges_text(occupied)} came back while the slots were being repaired",
+                where=name,
+                next="run the command again",
+            )
+        wrongly_owned = [s for s in slots if name != destination and cluster.owns(name, s)]
+        give_up = [("CLUSTER", "SETSLOT", s, "NODE", owner_id) for s in wrongly_owned]
+        await node.all([*give_up, *(("CLUSTER", "SETSLOT", s, "STABLE") for s in slots)])
 
 
 async def _wait_for_agreement(nodes: Mapping[str, MoveNode], slots: Sequence[int]) -> None:
-    deadline = asyncio.get_running_loop().time() + _AGREE_LIMIT
+    deadline = time.monotonic() + _AGREE_LIMIT
     while True:
-        views = dict(zip(nodes, await asyncio.gather(*(e.view() for e in nodes.values())), strict=True))
-        open_ = set(unsettled_slots(views)) & set(slots)
-        if not open_:
+        unsettled = set(unsettled_slots(await _views(nodes))) & set(slots)
+        if not unsettled:
             return
-        if asyncio.get_running_loop().time() > deadline:
+        if time.monotonic() > deadline:
             raise EngineError(
-                f"{len(open_)} hash slots are still not repaired after {_AGREE_LIMIT:.0f} s",
-                where=f"hash slots {ranges_text(open_)}",
+                f"{len(unsettled)} hash slots are still not repaired after {_AGREE_LIMIT:.0f} s",
+                where=f"hash slots {ranges_text(unsettled)}",
                 next="use redkeep check to see whether the nodes reach each other, then run the command again",
             )
         await asyncio.sleep(0.05)
-
-
-async def owned_slots(node: MoveNode, slots: Sequence[int]) -> list[int]:
-    """Returns those of the slots that the node currently reports as its own."""
-    mine = set(in_ranges((await node.view()).me.slots))
-    return [s for s in slots if s in mine]

@@ -31,12 +31,13 @@ class MoveState:
     max_latency: float = MAX_LATENCY
     max_pause: float | None = None
     folder: Path | None = None
-    #: one move at a time from each source; key by key, a limited number of sources into each target
+    #: by source: only one move runs at a time
     source_locks: dict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
+    #: by target: limits the number of sources that send keys with MIGRATE
     target_semaphores: dict[str, asyncio.Semaphore] = field(
         default_factory=lambda: defaultdict(lambda: asyncio.Semaphore(MAX_SOURCES))
     )
-    #: by target; held while functions are copied to it
+    #: by target: held while functions are copied to it
     function_locks: dict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
     planned_slots: int = 0
     moved_slots: int = 0
@@ -44,7 +45,7 @@ class MoveState:
     #: number of slots repaired after interrupted moves
     repaired_slots: int = 0
     methods: set[str] = field(default_factory=set)
-    #: keys that existed on both sides, and the file with both of their values
+    #: number of keys that existed on both nodes, and the file with both of their values
     duplicate_keys: int = 0
     duplicates_file: Path | None = None
     _reserved: dict[MoveMethod, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
@@ -62,9 +63,8 @@ class MoveState:
         """
 
         def free() -> bool:
-            return not any(
-                self._reserved[other][n] for other in list(self._reserved) if other != method for n in nodes
-            )
+            others = (counts for other, counts in self._reserved.items() if other != method)
+            return not any(counts[node] for counts in others for node in nodes)
 
         async with self._ended:
             await self._ended.wait_for(free)
@@ -77,7 +77,6 @@ class MoveState:
                 self._ended.notify_all()
 
     def add_planned(self, slots: int) -> None:
-        """Adds a move of this number of slots."""
         self.planned_slots += slots
         self._begun = self._begun or time.monotonic()
 
@@ -90,8 +89,6 @@ class MoveState:
             return
         self._shown = now
         seconds = max(now - self._begun, 1e-3)
-        left = (
-            seconds / self.moved_slots * (self.planned_slots - self.moved_slots) if self.moved_slots else 0.0
-        )
+        left = seconds * (self.planned_slots / self.moved_slots - 1) if self.moved_slots else 0.0
         rate = f"{self.moved_keys / seconds:,.0f} keys/s" + ("" if done else f", about {left:.0f} s left")
         emit(Progress(f"moving hash slots ({rate})", self.moved_slots, self.planned_slots, "slots"))

@@ -17,9 +17,10 @@ from collections import deque
 from collections.abc import AsyncIterator
 from statistics import linear_regression
 
-from redkeep.errors import RedkeepError
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.fleet import Fleet
+from redkeep.run.tasks import in_background
+from redkeep.wire.client import Client
 
 #: Seconds between two probes, and the number of probes evaluated together.
 INTERVAL = 0.005
@@ -32,7 +33,7 @@ _FIRST_BATCH, _MAX_BATCH = 32, 2000
 _SMALL_BATCH = 8
 #: Number of recent batches used to estimate the cost per key.
 _HISTORY = 20
-#: Seconds of a pause between two batches.
+#: Limits of the pause between two batches, in seconds.
 _SHORTEST_GAP, _LONGEST_GAP = 0.0005, 0.02
 #: Maximum number of consecutive slowdowns without effect.
 _MAX_SLOWDOWNS = 3
@@ -48,11 +49,11 @@ class Throttle:
         self._budget = limit / SHARE
         self._samples: list[float] = []
         self._batches: deque[tuple[int, float]] = deque(maxlen=_HISTORY)
-        self._base = float("inf")
+        self._fastest = float("inf")
         #: the latency that the move does not cause, and the latency before the first slowdown
         self._baseline = 0.0
-        self._before = 0.0
-        self._slowed = 0
+        self._first_latency = 0.0
+        self._slowdowns = 0
 
     def record_batch(self, keys: int, seconds: float) -> None:
         """Adjusts the batch size after a batch of ``keys`` blocked the source for ``seconds``.
@@ -74,7 +75,7 @@ class Throttle:
 
     def record_probe(self, seconds: float) -> None:
         """Records the response time of a probe."""
-        self._base = min(self._base, seconds)
+        self._fastest = min(self._fastest, seconds)
         self._samples.append(seconds)
         if len(self._samples) >= _SAMPLES:
             latency, self._samples = self._p95(), []
@@ -86,8 +87,8 @@ class Throttle:
 
     @property
     def round_trip(self) -> float:
-        """Seconds; the quickest answer so far."""
-        return 0.0 if self._base == float("inf") else self._base
+        """The shortest response time so far, in seconds."""
+        return 0.0 if self._fastest == float("inf") else self._fastest
 
     def _p95(self) -> float:
         """Returns the p95 of the samples in seconds, minus the round-trip time."""
@@ -103,14 +104,14 @@ class Throttle:
                 self._budget = min(self.limit / SHARE, self._budget * 1.3)
                 self.gap = 0.0 if self.gap < _SHORTEST_GAP else self.gap * 0.6
             self._baseline *= 0.95
-            self._slowed = 0
+            self._slowdowns = 0
             return
-        if not self._slowed:
-            self._before = latency
-        self._slowed += 1
-        if self._slowed > _MAX_SLOWDOWNS and latency > 0.8 * self._before:
+        if not self._slowdowns:
+            self._first_latency = latency
+        self._slowdowns += 1
+        if self._slowdowns > _MAX_SLOWDOWNS and latency > 0.8 * self._first_latency:
             # Going slower does not help, so the machine is busy with something else.
-            self._baseline, self._slowed = latency, 0
+            self._baseline, self._slowdowns = latency, 0
             self._budget, self.gap = self.limit / SHARE, 0.0
             return
         self._budget = max(self.limit / 10, self._budget * 0.7)
@@ -122,22 +123,13 @@ class Throttle:
 async def throttled(fleet: Fleet, node: DesiredNode, limit: float) -> AsyncIterator[Throttle]:
     """Yields a throttle that a latency probe on the node keeps up to date."""
     throttle = Throttle(limit)
-    client = await fleet.new_client(node)
 
-    async def probe() -> None:
-        while True:
+    async def probe(client: Client) -> None:
+        while True:  # until an error, which the code that moves keys also sees and reports
             began = time.monotonic()
-            try:
-                await client.call("PING")
-            except RedkeepError:
-                return  # the code that moves keys sees that too, and reports it
+            await client.call("PING")
             throttle.record_probe(time.monotonic() - began)
             await asyncio.sleep(INTERVAL)
 
-    task = asyncio.create_task(probe())
-    try:
+    async with await fleet.new_client(node) as client, in_background(probe(client)):
         yield throttle
-    finally:
-        task.cancel()
-        await asyncio.gather(task, return_exceptions=True)
-        client.close()

@@ -10,15 +10,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from redkeep.errors import EngineError, NodeUnreachable, ReplyError
+from redkeep.errors import EngineError, ReplyError
 from redkeep.model.slots import in_ranges
 from redkeep.model.topology import ClusterView
+from redkeep.model.values import Value
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.fleet import Fleet
+from redkeep.run.tasks import becomes_true
 from redkeep.wire.client import Client, Login
 from redkeep.wire.replies import cluster_view, info, text
 
@@ -54,9 +57,13 @@ class MoveNode:
             raise
 
     async def counts(self, slots: Sequence[int]) -> dict[int, int]:
-        """Number of keys in each of its slots, whichever node owns them."""
+        """Returns the number of keys that this node has in each slot, even if it does not own the slot."""
         answers = await self.all([("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots])
         return {slot: int(count) for slot, count in zip(slots, answers, strict=True)}
+
+    async def slots_with_keys(self, slots: Sequence[int]) -> dict[int, int]:
+        """Like ``counts``, without the empty slots."""
+        return {slot: count for slot, count in (await self.counts(slots)).items() if count}
 
     async def view(self) -> ClusterView:
         return cluster_view(*await self.all([("CLUSTER", "NODES"), ("CLUSTER", "INFO")]))
@@ -73,18 +80,17 @@ class MoveNode:
         await self.all([("CLUSTER", "SETSLOT", s, "NODE", owner) for s in slots if s not in known])
 
 
-@dataclass
-class Transfer:
+class Transfer(Value):
     """A source and a target. ``login``: how the source authenticates to the target."""
 
     source: MoveNode
     target: MoveNode
-    login: Login
+    login: Login | None
 
     def migrate(self, keys: Sequence[bytes], *, timeout: int, replace: bool = False) -> tuple[Any, ...]:
-        """Returns a MIGRATE command. ``timeout``: milliseconds that the source, blocked, waits for the target."""
+        """Returns a MIGRATE command. ``timeout``: milliseconds that the source blocks while it waits for the target."""
         host, port = self.target.node.announced
-        auth = ("AUTH2", self.login.user, self.login.password) if self.login.password else ()
+        auth = ("AUTH2", self.login.user, self.login.password) if self.login and self.login.password else ()
         options = ("REPLACE",) if replace else ()
         return ("MIGRATE", host, port, "", 0, timeout, *options, *auth, "KEYS", *keys)
 
@@ -96,18 +102,17 @@ class Transfer:
 
     async def assign(self, slots: Sequence[int]) -> None:
         """Assigns the slots to the target. Raises ``EngineError`` if the source still has keys, which would be lost."""
-        left = {slot: count for slot, count in (await self.source.counts(slots)).items() if count}
-        if left:
+        if left := await self.source.slots_with_keys(slots):
             raise EngineError(
                 f"{sum(left.values())} keys of {len(left)} hash slots are still there",
                 where=self.source.name,
                 next="run the command again to continue",
             )
-        owner = [("CLUSTER", "SETSLOT", slot, "NODE", self.target.id) for slot in slots]
-        for start in range(0, len(owner), ASSIGN_BATCH):
-            await self.target.all(owner[start : start + ASSIGN_BATCH])
+        commands = [("CLUSTER", "SETSLOT", slot, "NODE", self.target.id) for slot in slots]
+        for start in range(0, len(commands), ASSIGN_BATCH):
+            await self.target.all(commands[start : start + ASSIGN_BATCH])
             await asyncio.sleep(ASSIGN_PAUSE)
-        for answer in await self.source.client.pipeline(owner, timeout=COMMAND_TIMEOUT):
+        for answer in await self.source.client.pipeline(commands, timeout=COMMAND_TIMEOUT):
             if isinstance(answer, ReplyError) and await self._source_is_primary():
                 answer.where = self.source.name
                 raise answer
@@ -124,29 +129,15 @@ class Transfer:
 
 @contextlib.asynccontextmanager
 async def open_node(fleet: Fleet, node: DesiredNode) -> AsyncIterator[MoveNode]:
-    client = await fleet.new_client(node)
-    try:
+    async with await fleet.new_client(node) as client:
         yield MoveNode(node, text(await client.call("CLUSTER", "MYID")), client)
-    finally:
-        client.close()
-
-
-@contextlib.asynccontextmanager
-async def open_transfer(fleet: Fleet, source: DesiredNode, target: DesiredNode) -> AsyncIterator[Transfer]:
-    """Connects to both nodes. Raises ``EngineError`` if the target does not report a healthy Cluster in time."""
-    async with open_node(fleet, source) as a, open_node(fleet, target) as b:
-        await until_ok(b)
-        yield Transfer(a, b, fleet.login or Login())
 
 
 async def until_ok(target: MoveNode) -> None:
     """Waits for ``cluster_state:ok``. Until then, the target answers CLUSTERDOWN."""
-    deadline = asyncio.get_running_loop().time() + OK_LIMIT
-    while True:
-        fields = info(await target.client.call("CLUSTER", "INFO"))
-        if fields.get("cluster_state") == "ok":
-            return
-        if asyncio.get_running_loop().time() > deadline:
+    deadline = time.monotonic() + OK_LIMIT
+    while info(await target.client.call("CLUSTER", "INFO")).get("cluster_state") != "ok":
+        if time.monotonic() > deadline:
             raise EngineError(
                 f"{target.name} reports that the Cluster is down, and would refuse every key",
                 where=target.node.host,
@@ -157,14 +148,11 @@ async def until_ok(target: MoveNode) -> None:
 
 async def until_answers(fleet: Fleet, target: MoveNode, *, seconds: float) -> bool:
     """Returns whether the node answers within ``seconds``. Reconnects if necessary."""
-    deadline = asyncio.get_running_loop().time() + seconds
-    while True:
-        try:
-            if target.client.closed:
-                target.client = await fleet.new_client(target.node)
-            await target.client.call("PING")
-            return True
-        except NodeUnreachable:
-            if asyncio.get_running_loop().time() > deadline:
-                return False
-            await asyncio.sleep(0.1)
+
+    async def answers() -> bool:
+        if target.client.closed:
+            target.client = await fleet.new_client(target.node)
+        await target.client.call("PING")
+        return True
+
+    return await becomes_true(answers, within=seconds, poll=0.1)

@@ -7,22 +7,23 @@ windows, and leaves no slot open.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from redkeep.errors import RefusedError
 from redkeep.model.events import Approval
-from redkeep.run.moving.drain import Drain, by_slot
+from redkeep.model.slots import SLOTS
+from redkeep.run.moving.drain import Drain
 from redkeep.run.moving.largekeys import LargeKey, find_large_keys
 from redkeep.run.moving.throttle import throttled
-from redkeep.run.moving.transfer import open_transfer
+from redkeep.run.moving.transfer import Transfer, open_node, until_ok
 
 if TYPE_CHECKING:
     from redkeep.planning.desired import DesiredNode
     from redkeep.run.steps.context import Context
 
 #: Limits for the number of slots and keys in a window.
-SLOTS, KEYS = 64, 5000
+_MAX_SLOTS, _MAX_KEYS = 64, 5000
 #: Seconds that one key may block all clients without the user's confirmation.
 DEFAULT_MAX_PAUSE = 0.1
 _MAX_LISTED = 5
@@ -33,75 +34,72 @@ async def move_in_windows(
 ) -> None:
     """Moves the slots to the target. If ``stop`` is set, returns after finishing the open windows."""
     move_state, fleet = context.move_state, context.fleet
-    async with (
-        open_transfer(fleet, source, target) as transfer,
-        throttled(fleet, source, move_state.max_latency) as throttle,
-    ):
-        counts = await transfer.source.counts(slots)
-        large = await find_large_keys(transfer.source, counts)
-        await confirm_large_keys(context, source, large)
-        throttle.set_baseline()
-        drain = Drain(
-            fleet,
-            transfer,
-            throttle,
-            move_state,
-            by_slot([h for h in large if h.cost > move_state.max_latency / 4]),
-        )
-        marking: asyncio.Task[None] | None = None
-        assigning: asyncio.Task[None] | None = None
-        try:
-            windows = list(_windows(slots, counts))
-            marking = asyncio.create_task(transfer.mark(windows[0]))
-            for index, window in enumerate(windows):
-                await marking
-                more = index + 1 < len(windows) and not stop.is_set()
-                marking = asyncio.create_task(transfer.mark(windows[index + 1])) if more else None
-                await drain.slots({slot: counts[slot] for slot in window})
-                if assigning is not None:
-                    await assigning
-                assigning = asyncio.create_task(transfer.assign(window))
-                move_state.add_moved(len(window), context.emit)
-                if marking is None:
-                    break
+    async with open_node(fleet, source) as sender, open_node(fleet, target) as receiver:
+        await until_ok(receiver)
+        async with throttled(fleet, source, move_state.max_latency) as throttle:
+            counts = await sender.counts(slots)
+            large_keys = await find_large_keys(sender, counts)
+            await confirm_large_keys(context, source, large_keys)
+            throttle.set_baseline()
+            drain = Drain(fleet, Transfer(sender, receiver, fleet.login), throttle, move_state)
+            drain.move_separately(key for key in large_keys if key.cost > move_state.max_latency / 4)
+            await _move_windows(context, drain, counts, stop)
+
+
+async def _move_windows(
+    context: Context, drain: Drain, counts: Mapping[int, int], stop: asyncio.Event
+) -> None:
+    transfer, windows = drain.transfer, group_slots(counts, _MAX_KEYS, _MAX_SLOTS)
+    marking: asyncio.Task[None] | None = asyncio.create_task(transfer.mark(windows[0]))
+    assigning: asyncio.Task[None] | None = None
+    try:
+        for index, window in enumerate(windows):
+            if marking is None:
+                break
+            await marking
+            more = index + 1 < len(windows) and not stop.is_set()
+            marking = asyncio.create_task(transfer.mark(windows[index + 1])) if more else None
+            await drain.slots({slot: counts[slot] for slot in window})
             if assigning is not None:
                 await assigning
-        finally:
-            await asyncio.gather(*(t for t in (marking, assigning) if t is not None), return_exceptions=True)
+            assigning = asyncio.create_task(transfer.assign(window))
+            context.move_state.add_moved(len(window), context.emit)
+        if assigning is not None:
+            await assigning
+    finally:
+        await asyncio.gather(*(t for t in (marking, assigning) if t is not None), return_exceptions=True)
 
 
 async def confirm_large_keys(context: Context, source: DesiredNode, large: Sequence[LargeKey]) -> None:
-    """Asks for confirmation if single keys will block the server for a long time. Raises ``RefusedError`` if
-    declined.
-    """
+    """Asks before moving keys that block the server for a long time. Raises ``RefusedError`` if declined."""
     limit = context.move_state.max_pause or DEFAULT_MAX_PAUSE
-    long = sorted((h for h in large if h.cost > limit), key=lambda h: -h.cost)
-    if not long:
+    slow = sorted((key for key in large if key.cost > limit), key=lambda key: -key.cost)
+    if not slow:
         return
-    lines = [
+    heading = (
         f"{source.name} serves no clients while one of these keys moves, because a key moves as a whole:"
-    ]
-    lines += [f"  {h}" for h in long[:_MAX_LISTED]]
-    lines += [f"  and {len(long) - _MAX_LISTED} more"] if len(long) > _MAX_LISTED else []
+    )
+    lines = [heading, *(f"  {key}" for key in slow[:_MAX_LISTED])]
+    lines += [f"  and {len(slow) - _MAX_LISTED} more"] if len(slow) > _MAX_LISTED else []
     question = Approval(
-        "ordinary", f"move {len(long)} such keys from {source.name} anyway?", "\n".join(lines)
+        "ordinary", f"move {len(slow)} such keys from {source.name} anyway?", "\n".join(lines)
     )
     if not await context.approve(question):
         raise RefusedError(
             f"nothing was moved from {source.name}: moving its large keys was not confirmed",
-            where=str(long[0]),
+            where=str(slow[0]),
             next="split such keys, or leave their hash slots where they are",
         )
 
 
-def _windows(slots: Sequence[int], counts: Mapping[int, int]) -> Iterator[list[int]]:
-    window: list[int] = []
+def group_slots(counts: Mapping[int, int], max_keys: int, max_slots: int = SLOTS) -> list[list[int]]:
+    """Splits the slots into groups, in ascending order. ``counts``: the number of keys in each slot."""
+    groups: list[list[int]] = [[]]
     keys = 0
-    for slot in slots:
-        if window and (len(window) >= SLOTS or keys + counts[slot] > KEYS):
-            yield window
-            window, keys = [], 0
-        window.append(slot)
-        keys += counts[slot]
-    if window:
-        yield window
+    for slot, count in sorted(counts.items()):
+        if groups[-1] and (len(groups[-1]) >= max_slots or keys + count > max_keys):
+            groups.append([])
+            keys = 0
+        groups[-1].append(slot)
+        keys += count
+    return groups

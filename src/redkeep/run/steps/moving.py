@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine
 from typing import Any
 
 from redkeep.errors import EngineError, RedkeepError, ReplyError
@@ -15,9 +15,9 @@ from redkeep.planning.desired import DesiredNode
 from redkeep.planning.reshard import ATOMIC_PAUSE, move_method
 from redkeep.run.moving.atomic import move_atomically, until_idle
 from redkeep.run.moving.largekeys import find_large_keys
-from redkeep.run.moving.settle import owned_slots, settle
+from redkeep.run.moving.settle import settle
 from redkeep.run.moving.transfer import MoveNode, open_node
-from redkeep.run.moving.windows import move_in_windows
+from redkeep.run.moving.windows import group_slots, move_in_windows
 from redkeep.run.steps.context import Context
 
 #: Seconds to wait for another program's migration, and for a cancelled move to stop cleanly.
@@ -66,10 +66,11 @@ async def _move(context: Context, step: Step, stop: asyncio.Event) -> None:
     async with context.move_state.source_locks[source.name]:
         async with open_node(context.fleet, source) as peer:
             await until_idle(peer, seconds=_IDLE_LIMIT)
-            slots = await owned_slots(peer, wanted)
+            owned = set(in_ranges((await peer.view()).me.slots))
+            slots = [slot for slot in wanted if slot in owned]
             context.move_state.planned_slots -= len(wanted) - len(slots)
             await _prepare_target(context, source, target, slots)
-            atomic, by_key = await _split(context, source, target, slots, peer)
+            atomic, by_key = await _split_by_method(context, source, target, slots, peer)
         if atomic and not stop.is_set():
             async with context.move_state.reserve("atomic", source.name, target.name):
                 by_key = await _try_atomic(context, source, target, atomic, stop) + by_key
@@ -79,7 +80,7 @@ async def _move(context: Context, step: Step, stop: asyncio.Event) -> None:
                 context.move_state.target_semaphores[target.name],
             ):
                 context.move_state.methods.add("migrate")
-                await move_in_windows(context, source, target, sorted(by_key), stop)
+                await move_in_windows(context, source, target, by_key, stop)
 
 
 async def _prepare_target(
@@ -87,7 +88,7 @@ async def _prepare_target(
 ) -> None:
     """Copies the source's functions to the target.
 
-    Keys that the target already has in these slots first go back to the owner, which may have them too.
+    If the target already has keys in these slots, moves them back to the source, which may have the same keys.
     """
     async with open_node(context.fleet, source) as sender, open_node(context.fleet, target) as receiver:
         async with context.move_state.function_locks[target.name]:
@@ -95,14 +96,14 @@ async def _prepare_target(
                 context.note(
                     f"{target.name} has the functions of {source.name} now, before it gets its first slots"
                 )
-        strays = [slot for slot, count in (await receiver.counts(slots)).items() if count]
+        strays = list(await receiver.slots_with_keys(slots))
     if strays:
         async with context.move_state.reserve("migrate", source.name, target.name):
             await settle(context, strays)
 
 
-async def _split(
-    context: Context, source: DesiredNode, target: DesiredNode, slots: list[int], peer: Any
+async def _split_by_method(
+    context: Context, source: DesiredNode, target: DesiredNode, slots: list[int], peer: MoveNode
 ) -> tuple[list[int], list[int]]:
     """Returns the slots to move atomically, and the slots to move key by key.
 
@@ -113,7 +114,8 @@ async def _split(
         return slots, []
     if move_method(context.observed, source.name, target.name, None) == "migrate":
         return [], slots
-    large = {h.slot for h in await find_large_keys(peer, await peer.counts(slots)) if h.cost > ATOMIC_PAUSE}
+    large_keys = await find_large_keys(peer, await peer.counts(slots))
+    large = {key.slot for key in large_keys if key.cost > ATOMIC_PAUSE}
     return [s for s in slots if s in large], [s for s in slots if s not in large]
 
 
@@ -124,7 +126,8 @@ async def _try_atomic(
     parts, view = [slots], context.observed.views.get(source.name)
     if view and view.engine.supports(Capability.ATOMIC_MIGRATION_SOURCE):
         async with open_node(context.fleet, source) as peer:
-            parts = _parts(await peer.counts(slots))
+            counts = await peer.counts(slots)
+        parts = group_slots(counts, max(_KEYS_PER_PART, sum(counts.values()) // _MAX_PARTS))
     for number, part in enumerate(parts):
         if stop.is_set():
             break
@@ -139,20 +142,6 @@ async def _try_atomic(
     return []
 
 
-def _parts(counts: Mapping[int, int]) -> list[list[int]]:
-    """Slots in groups with a limited number of keys."""
-    limit = max(_KEYS_PER_PART, sum(counts.values()) // _MAX_PARTS)
-    parts: list[list[int]] = [[]]
-    keys = 0
-    for slot, count in sorted(counts.items()):
-        if parts[-1] and keys + count > limit:
-            parts.append([])
-            keys = 0
-        parts[-1].append(slot)
-        keys += count
-    return parts
-
-
 async def _copy_functions(source: MoveNode, target: MoveNode) -> bool:
     """Copies functions to a target that has neither slots nor functions. Returns whether it copied any.
 
@@ -161,11 +150,10 @@ async def _copy_functions(source: MoveNode, target: MoveNode) -> bool:
 
     Raises ``EngineError`` if the target cannot load them, for example because its version is older.
     """
+    listings = [(await node.client.pipeline([("FUNCTION", "LIST")]))[0] for node in (source, target)]
     # a version without functions returns an error
-    ours, theirs = [(await peer.client.pipeline([("FUNCTION", "LIST")]))[0] for peer in (source, target)]
-    if isinstance(ours, ReplyError) or not ours or (not isinstance(theirs, ReplyError) and theirs):
-        return False
-    if (await target.view()).me.slots:
+    on_source, on_target = (functions and not isinstance(functions, ReplyError) for functions in listings)
+    if not on_source or on_target or (await target.view()).me.slots:
         return False
     (payload,) = await source.all([("FUNCTION", "DUMP")])
     try:
