@@ -27,9 +27,9 @@ UNIT = "redkeep-takeover-{}-{}"
 #: Seconds for a server to save its data, and for copying that file.
 REPLACE_LIMIT = 3600.0
 
-#: ``down PORT FILE``: FILE is the node's own configuration file, which exists once Redkeep's service has replaced the
-#: old one. Before that, a server on PORT that has Redkeep's users is the old server: stops it and prints its data
-#: folder. For any other server, only prints a message.
+#: ``down PORT FILE`` stops the old server on PORT, and prints its data folder. It stops nothing if FILE (the node's own
+#: configuration file) exists, because Redkeep's service has then replaced the old one. The old server is recognized by
+#: Redkeep's user in its files; for any other server, ``down`` only prints a message.
 _STOP_OLD = r"""
 set -eu
 down() {
@@ -106,7 +106,7 @@ async def with_command_stats(
 
 
 async def services(hosts: Mapping[str, Host], views: Views) -> dict[str, ProcessFacts]:
-    """The processes of old nodes, with the services that run them."""
+    """Returns the processes of old nodes, with the services that run them."""
 
     async def on_host(host: str) -> dict[str, ProcessFacts]:
         by_node = {
@@ -117,7 +117,7 @@ async def services(hosts: Mapping[str, Host], views: Views) -> dict[str, Process
         by_pid = await processes(hosts[host], list(by_node.values())) if by_node else {}
         return {name: by_pid.get(process.pid, ProcessFacts()) for name, process in by_node.items()}
 
-    results = await asyncio.gather(*map(on_host, {host_of(name) for name in views}))
-    return dict.fromkeys(views, ProcessFacts()) | {
-        n: process for by_node in results for n, process in by_node.items()
-    }
+    by_node = dict.fromkeys(views, ProcessFacts())
+    for on_one_host in await asyncio.gather(*map(on_host, {host_of(name) for name in views})):
+        by_node |= on_one_host
+    return by_node

@@ -17,22 +17,32 @@ async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> Bac
     if spec is None or spec.every is None:
         return None
     folder = f"{deployment.layout.base}/backup"
-    snapshots = await asyncio.gather(*(_numbers(host, f"{folder}/proved") for host in hosts.values()))
-    if not deployment.systemd and not any(snapshots):  # no timer, and nothing else runs the script
+
+    async def read_all(name: str) -> list[str]:
+        return await asyncio.gather(*(_read(host, f"{folder}/{name}") for host in hosts.values()))
+
+    # proved: the time of the newest verified snapshot
+    snapshots = [times[0] for text in await read_all("proved") if (times := _times(text))]
+    if not deployment.systemd and not snapshots:  # no timer, and nothing else runs the script
         return None
-    files = [(name, f"{folder}/problem-{command}") for name in hosts for command in ("writes", "due")]
-    texts = await asyncio.gather(*(_text(hosts[name], path) for name, path in files))
-    writes = await asyncio.gather(*(_numbers(host, f"{folder}/writes") for host in hosts.values()))
-    unproved = [numbers[1] for numbers in writes if len(numbers) > 1]
+    write_problems, snapshot_problems = await asyncio.gather(
+        read_all("problem-writes"), read_all("problem-due")
+    )
+    problems = zip(hosts, write_problems, snapshot_problems, strict=True)
+    # writes: the time until which writes are stored and, if some are not verified yet, the time of the oldest of those
+    writes = [times for text in await read_all("writes") if (times := _times(text))]
     return BackupTimes(
-        max((numbers[0] for numbers in snapshots if numbers), default=0),
-        min((numbers[0] for numbers in writes if numbers), default=None),
-        min(unproved, default=None),
-        next((f"{name}: {text}" for (name, _), text in zip(files, texts, strict=True) if text), ""),
+        snapshot=max(snapshots, default=0),
+        writes=min((times[0] for times in writes), default=None),
+        unverified_since=min((times[1] for times in writes if len(times) > 1), default=None),
+        problem=next(
+            (f"{host}: {first or second}" for host, first, second in problems if first or second), ""
+        ),
     )
 
 
-async def _text(host: Host, path: str) -> str:
+async def _read(host: Host, path: str) -> str:
+    """Returns the printable start of the file, or an empty string."""
     try:
         content = await host.read(path) or b""
     except RedkeepError:
@@ -40,5 +50,5 @@ async def _text(host: Host, path: str) -> str:
     return "".join(filter(str.isprintable, content[:500].decode(errors="replace")))
 
 
-async def _numbers(host: Host, path: str) -> list[int]:
-    return [int(word) for word in (await _text(host, path)).split() if word.isdecimal()]
+def _times(text: str) -> list[int]:
+    return [int(word) for word in text.split() if word.isdecimal()]

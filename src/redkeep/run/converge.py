@@ -10,9 +10,10 @@ from typing import Any, Generic, TypeVar
 
 from redkeep.errors import StuckError
 from redkeep.model.events import Emit, StageStarted, Status, StepDone, StepStarted
-from redkeep.model.plan import Plan, Stage, Step
+from redkeep.model.plan import Plan, Step
 from redkeep.model.values import Value
 from redkeep.run.journal import Journal
+from redkeep.run.tasks import raise_first_error
 
 #: Stages whose steps run one at a time, with a new observation after each.
 ONE_BY_ONE = frozenset({"restart", "in-turn", "switchover", "reset"})
@@ -54,38 +55,9 @@ async def converge(
     Appends each step's result to ``done``. Raises the error of a failed step, or ``StuckError`` if the same steps are
     planned twice in a row or a third time in total.
     """
-    current, before, times = first, frozenset[str](), Counter[str]()
-    while current.plan:
-        stage = current.plan.stages[0]
-        if stage.name in ONE_BY_ONE:
-            stage = Stage(stage.name, stage.steps[:1])
-        ids = frozenset(s.id for s in stage.steps)
-        if ids <= before or all(times[i] >= _MAX_RUNS for i in ids):
-            step = stage.steps[0]
-            raise StuckError(
-                f"{step.action} was carried out but had no effect: {step.why}",
-                where=step.node or step.host,
-                next="find the program on that host that undoes the change. To see recent events: redkeep log",
-            )
-        await _run_stage(stage, current.context, actions, emit=emit, journal=journal, done=done)
-        before = ids
-        times.update(ids)
-        current = await observe(stage.name)
-
-
-async def _run_stage(
-    stage: Stage,
-    context: C,
-    actions: Mapping[str, Callable[[C, Step], Awaitable[None]]],
-    *,
-    emit: Emit,
-    journal: Journal,
-    done: list[StepResult],
-) -> None:
-    emit(StageStarted(stage.name, stage.steps))
     semaphore = asyncio.Semaphore(MAX_PARALLEL)
 
-    async def run_step(step: Step) -> None:
+    async def run_step(context: C, step: Step) -> None:
         async with semaphore:
             emit(StepStarted(step))
             journal.started(step)
@@ -102,8 +74,22 @@ async def _run_stage(
         journal.ended(step, status, seconds, error)
         emit(StepDone(step, seconds, status))
 
-    # Let the other steps finish when one fails, so that none is left half done.
-    results = await asyncio.gather(*(run_step(s) for s in stage.steps), return_exceptions=True)
-    failures = [r for r in results if isinstance(r, BaseException)]
-    if failures:
-        raise failures[0]
+    current, previous_ids, runs = first, frozenset[str](), Counter[str]()
+    while current.plan:
+        stage = current.plan.stages[0]
+        steps = stage.steps[:1] if stage.name in ONE_BY_ONE else stage.steps
+        ids = frozenset(s.id for s in steps)
+        if ids <= previous_ids or all(runs[i] >= _MAX_RUNS for i in ids):
+            step = steps[0]
+            raise StuckError(
+                f"{step.action} was carried out but had no effect: {step.why}",
+                where=step.node or step.host,
+                next="find the program on that host that undoes the change. To see recent events: redkeep log",
+            )
+        emit(StageStarted(stage.name, steps))
+        # Let the other steps finish when one fails, so that none is left half done.
+        results = await asyncio.gather(*(run_step(current.context, s) for s in steps), return_exceptions=True)
+        raise_first_error(results)
+        previous_ids = ids
+        runs.update(ids)
+        current = await observe(stage.name)

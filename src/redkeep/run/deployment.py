@@ -73,10 +73,8 @@ class Deployment:
     file: Path
     vault: Vault
     secrets_file: SecretsFile
-    secrets: Secrets
     membership: Membership
     fleet: Fleet
-    systemd: bool
     keep: bool
     unfinished: Unfinished
     #: a demo: it must leave no files behind, so the bundled server runs from the download cache
@@ -111,6 +109,18 @@ class Deployment:
         return self.fleet.layout
 
     @property
+    def systemd(self) -> bool:
+        return self.fleet.systemd
+
+    @property
+    def secrets(self) -> Secrets:
+        return secrets_of(self.secrets_file, auth=self.spec.auth == "password")
+
+    @property
+    def app_login(self) -> Login:
+        return Login(APP, self.secrets.app or "")
+
+    @property
     def engine_request(self) -> EngineRequest:
         engine = self.spec.engine
         path = engine.path
@@ -129,7 +139,7 @@ class Deployment:
         first.
         """
         if not self.keep or self.vault.contents() != self.secrets_file:
-            self.vault.adopt(self.secrets_file)
+            self.vault.save(self.secrets_file)
             self.keep, self._pki = True, None
         if phase := self.secrets_file.phases.get(CA):
             from redkeep.run.pki import Pki
@@ -139,7 +149,6 @@ class Deployment:
     def use_secrets(self, contents: SecretsFile) -> None:
         """Switches to these passwords. The next ``save_secrets`` saves them."""
         self.secrets_file = contents
-        self.secrets = secrets_of(contents, auth=self.spec.auth == "password")
 
     @property
     def rotating(self) -> bool:
@@ -151,10 +160,10 @@ class Deployment:
         contents = advance(self.secrets_file)
         if contents is None:
             return False
-        same = for_hosts(contents) == for_hosts(self.secrets_file)
-        self.use_secrets(contents)
+        hosts_change = for_hosts(contents) != for_hosts(self.secrets_file)
+        self.secrets_file = contents
         self.save_secrets()
-        return not same
+        return hosts_change
 
     async def check_passwords(self) -> None:
         """Raises ``RefusedError`` if passwords or the CA changed since they were read. Call it with the lock held."""
@@ -173,9 +182,8 @@ class Deployment:
         """Locks these hosts (default: all reachable hosts in the deployment file). Reads the unfinished requests
         again, since another command may have changed them.
         """
-        names = [
-            h.name for h in self.spec.hosts if h.name in (self.fleet.answering if hosts is None else hosts)
-        ]
+        wanted = self.fleet.answering if hosts is None else hosts
+        names = [h.name for h in self.spec.hosts if h.name in wanted]
         async with locked([(self.fleet.hosts[n], self.layout.base) for n in names], purpose=command):
             await self.unfinished.read()
             yield
@@ -199,39 +207,27 @@ class Deployment:
                 for name, f in self._facts.items()
             }
         await self._update_membership()
-        expected = self.expected_engine
-        plan = self._addresses(expected)
-        before = stored_decisions(self._facts)
-        wanted = decide_tls(self.spec, plan, expected, before)
+        address_plan = self._plan_addresses()
+        decided = stored_decisions(self._facts)
+        wanted_tls = decide_tls(self.spec, address_plan, self.expected_engine, decided)
         # keep the current TLS mode: apply refuses a deployment file that changes it
-        tls = replace(wanted, on=before.tls) if before else wanted
-        certificates = self._certificates(plan) if tls.on else {}
+        tls = replace(wanted_tls, on=decided.tls) if decided else wanted_tls
+        certificates = self._certificates(address_plan) if tls.on else {}
         self._set_credentials(certificates, tls=tls.on)
-        inputs = self._compose_inputs(plan, wanted, certificates, tls=tls.on)
+        inputs = self._compose_inputs(address_plan, wanted_tls, certificates, tls=tls.on)
         desired = compose(inputs)
-        self.fleet.logins = dict.fromkeys(self._old_nodes, Login(APP, self.secrets.app or ""))
-        # skip nodes that were never set up: another program may listen on the port and would get our password
-        views = await self.fleet.views(
-            node
-            for node in desired.all_nodes
-            if not isinstance(facts := self._facts[node.host], HostFacts)
-            or node.paths.name in facts.started_folders
-            or node.name in self._old_nodes
-        )
-        old_nodes = [n for n in desired.all_nodes if n.name in self._old_nodes]
-        views = await adopting.with_command_stats(self.fleet, old_nodes, views)
-        self.fleet.close_unused()
-        self._roles = observed_roles(
-            self.membership,
-            views,
-            {n.name for n in desired.leaving if is_removed(n, Observed(self._facts, {}))},
-        )
+        views = await self._observe_nodes(desired)
+        removed = {n.name for n in desired.leaving if is_removed(n, Observed(self._facts, {}))}
+        self._roles = observed_roles(self.membership, views, removed)
         if await self._update_membership():  # which nodes leave depends on their roles
-            inputs = self._compose_inputs(plan, wanted, certificates, tls=tls.on)
+            inputs = self._compose_inputs(address_plan, wanted_tls, certificates, tls=tls.on)
             desired = compose(inputs)
-        missing = Unreachable("not started", refused=True)
-        old = await adopting.services(self.fleet.hosts, {n: views[n] for n in self._old_nodes if n in views})
-        observed = Observed(self._facts, {n.name: views.get(n.name, missing) for n in desired.all_nodes}, old)
+        not_started = Unreachable("not started", refused=True)
+        old_services = await adopting.services(
+            self.fleet.hosts, {n: views[n] for n in self._old_nodes if n in views}
+        )
+        all_views = {n.name: views.get(n.name, not_started) for n in desired.all_nodes}
+        observed = Observed(self._facts, all_views, old_services)
         # include the modes stored on the hosts: the mode in the deployment file may have been edited
         modes = {self.spec.mode, *(i.mode for i in identities(self._facts).values())}
         if "cluster" not in modes and any(isinstance(v, NodeView) for v in views.values()):
@@ -247,7 +243,24 @@ class Deployment:
         )
         if updated != inputs:
             desired = compose(updated)
-        return State(observed, self._installed, plan, tls, desired, inputs.identity)
+        return State(observed, self._installed, address_plan, tls, desired, inputs.identity)
+
+    async def _observe_nodes(self, desired: Desired) -> dict[str, NodeView | Unreachable]:
+        """Skips nodes that were never set up: another program may listen on the port and would get our password."""
+        old_nodes = self._old_nodes
+        self.fleet.logins = dict.fromkeys(old_nodes, self.app_login)
+        views = await self.fleet.views(
+            node
+            for node in desired.all_nodes
+            if not isinstance(facts := self._facts[node.host], HostFacts)
+            or node.paths.name in facts.started_folders
+            or node.name in old_nodes
+        )
+        views = await adopting.with_command_stats(
+            self.fleet, [n for n in desired.all_nodes if n.name in old_nodes], views
+        )
+        self.fleet.close_unused()
+        return views
 
     async def _update_membership(self) -> bool:
         """Recomputes which nodes stay, join and leave. If that changed, observes the hosts again and returns True."""
@@ -263,14 +276,16 @@ class Deployment:
         unknown = {h: e for h, e in updated.removed_hosts.items() if h not in self.fleet.hosts}
         recorded = members.read(self.vault).hosts if unknown else {}
         # never connect to a lost host at an address that another host supplied
-        named = self.confirmed_removals - self.lost_hosts
+        confirmed = self.confirmed_removals - self.lost_hosts
         trusted = {
-            h: e
-            for h, e in unknown.items()
-            if e.get("entry") and (h in named or e["entry"] == recorded.get(h))
+            host: record
+            for host, record in unknown.items()
+            if record.get("entry") and (host in confirmed or record["entry"] == recorded.get(host))
         }
         if trusted:
-            self.fleet.join(await connect_removed(trusted, self.vault.root))
+            sessions = await connect_removed(trusted, self.vault.root)
+            self.fleet.hosts |= sessions.hosts
+            self.fleet.failed |= sessions.failed
         for host in unknown.keys() - trusted.keys():
             self.unconfirmed_hosts.add(host)
             reason = "not contacted: no deployment file on this computer names it"
@@ -281,21 +296,21 @@ class Deployment:
     @property
     def _old_nodes(self) -> frozenset[str]:
         """Nodes that still run as they were set up by hand."""
-        return (
-            adopting.old_nodes(self.membership, self.layout, self._facts) if self.takes_over else frozenset()
-        )
+        if not self.takes_over:
+            return frozenset()
+        return adopting.old_nodes(self.membership, self.layout, self._facts)
 
     async def _observe_hosts(self, *, engine: bool) -> None:
-        """Reads host facts and installed engines, and opens connections to servers, in as few round trips as
-        possible.
-        """
+        """Reads host facts and installed engines, and connects to servers. Runs all at once, to save round trips."""
         names = (*(h.name for h in self.spec.hosts), *self.membership.removed_hosts)
         wanted = {name: self._facts_query(name) for name in names}
         first = not self._facts
-        ours = {h.name: self.fleet.hosts[h.name] for h in self.spec.hosts if h.name not in self.fleet.failed}
-        self._facts, early, _ = await asyncio.gather(
+        reachable = {
+            h.name: self.fleet.hosts[h.name] for h in self.spec.hosts if h.name not in self.fleet.failed
+        }
+        self._facts, installed, _ = await asyncio.gather(
             self.fleet.facts(wanted),
-            engines.find_all(ours if engine else {}, self.engine_request),
+            engines.find_all(reachable if engine else {}, self.engine_request),
             self.fleet.preconnect(self.placement.nodes if first else ()),
         )
         self.returned_hosts = returned_hosts(
@@ -303,41 +318,40 @@ class Deployment:
         )
         self._facts |= {name: without_old_servers(name, facts) for name, facts in self.returned_hosts.items()}
         if engine:
-            self._installed = early or await engines.find_all(ours, self.engine_request, self._facts) or {}
+            self._installed = (
+                installed or await engines.find_all(reachable, self.engine_request, self._facts) or {}
+            )
         if not self._installed:
             self._expected_engine = await engines.expected(self.engine_request)
 
-    def _addresses(self, expected: Engine) -> AddressPlan:
-        """Plans the addresses. If that fails while a host is unreachable, reports the host and not the deployment
-        file.
-        """
+    def _plan_addresses(self) -> AddressPlan:
+        """If this fails while a host is unreachable, the error names the host and not the deployment file."""
         try:
-            return addresses(self.spec, self._facts, expected, stored_decisions(self._facts))
+            return addresses(self.spec, self._facts, self.expected_engine, stored_decisions(self._facts))
         except SpecError as error:
-            self._require(self._facts)
+            self._require_reachable(self._facts)
             error.where = f"{self.file}: {error.where}"
             raise
 
     def require_all(self, state: State) -> None:
         """Raises ``HostUnreachable`` if any host of the deployment file is unreachable."""
-        writes = writable(state.desired, state.observed)
-        self._require(
-            state.observed.hosts, "applications can write" if writes else "applications probably cannot write"
-        )
+        can_write = writable(state.desired, state.observed)
+        impact = "applications can write" if can_write else "applications probably cannot write"
+        self._require_reachable(state.observed.hosts, impact)
 
-    def _require(self, hosts: Mapping[str, HostFacts | Unreachable], writes: str = "") -> None:
+    def _require_reachable(self, hosts: Mapping[str, HostFacts | Unreachable], impact: str = "") -> None:
         named = {h.name for h in self.spec.hosts}
         lost = {n: f for n, f in hosts.items() if isinstance(f, Unreachable) and n in named}
         if not lost:
             return
-        first = self.fleet.fact_errors.get(next(iter(lost)))
-        only = first if len(lost) == 1 else None
+        error = self.fleet.fact_errors.get(next(iter(lost)))
+        only = error if len(lost) == 1 else None
         reasons = "; ".join(f"{n} ({f.reason})" for n, f in list(lost.items())[:6])
         what = only.what if only else f"{len(lost)} of {len(hosts)} hosts cannot be reached: {reasons}"
         where = only.where if only else f"{self.file}: hosts"
-        hint = first.next if first and first.next else "start the hosts, then run the command again"
+        hint = error.next if error and error.next else "start the hosts, then run the command again"
         if identities(hosts):  # the deployment exists and can continue without these hosts
-            what += f"; {writes}" if writes else ""
+            what += f"; {impact}" if impact else ""
             hint += (
                 f". If {' and '.join(lost)} will not come back, replace or remove {'it' if only else 'them'} in the "
                 f"deployment file, then: redkeep apply {' '.join(f'--lost {name}' for name in lost)}"
@@ -350,10 +364,8 @@ class Deployment:
 
         If versions differ, this is the oldest: only its features can be used.
         """
-        installed = [i.engine for i in self._installed.values()]
-        if installed:
-            return min(installed, key=lambda e: e.version)
-        return self._expected_engine
+        installed = (i.engine for i in self._installed.values())
+        return min(installed, key=lambda e: e.version, default=self._expected_engine)
 
     def _facts_query(self, host: str) -> FactsQuery:
         layout = self.layout
@@ -366,7 +378,7 @@ class Deployment:
 
     def _certificates(self, plan: AddressPlan) -> dict[str, HostCertificate]:
         if not self.keep and not (self.vault.read("pki/ca.crt") and self.vault.read("pki/ca.key")):
-            return {}  # a plan writes nothing: certificates are made when it is carried out
+            return {}  # redkeep plan writes nothing, so only apply creates the CA
         from redkeep.run.pki import Pki, certificate_names
 
         self._pki = self._pki or Pki(self.vault, keep=self.keep)
@@ -398,16 +410,16 @@ class Deployment:
     def _compose_inputs(
         self,
         plan: AddressPlan,
-        wanted: TlsDecision,
+        wanted_tls: TlsDecision,
         certificates: Mapping[str, HostCertificate],
         *,
         tls: bool,
     ) -> ComposeInputs:
         """Returns the inputs of ``compose`` that are known before the nodes are queried."""
-        known = {name: facts for name, facts in self._facts.items() if isinstance(facts, HostFacts)}
-        old = set(map(host_of, self._old_nodes))
+        reachable = {name: facts for name, facts in self._facts.items() if isinstance(facts, HostFacts)}
+        old_hosts = set(map(host_of, self._old_nodes))
         identity = Identity.of(
-            self.spec, self.membership, self.secrets_file.deployment_id, plan, tls=wanted.on
+            self.spec, self.membership, self.secrets_file.deployment_id, plan, tls=wanted_tls.on
         )
         lost = [h for h in self.membership.removed_hosts if isinstance(self._facts[h], Unreachable)]
         return ComposeInputs(
@@ -427,7 +439,9 @@ class Deployment:
             secrets_file=HostRecord.of(self.vault, self.secrets_file).to_json(),
             to_restart=self.to_restart,
             lost_hosts=self.lost_hosts,
-            somaxconn={name: int(f.kernel.get("net.core.somaxconn", "0")) for name, f in known.items()},
+            somaxconn={name: int(f.kernel.get("net.core.somaxconn", "0")) for name, f in reachable.items()},
             # old servers run as another user, so our firewall would block their replies
-            nft_hosts=frozenset(name for name, f in known.items() if "nft" in f.tools and name not in old),
+            nft_hosts=frozenset(
+                name for name, f in reachable.items() if "nft" in f.tools and name not in old_hosts
+            ),
         )

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from redkeep.errors import RedkeepError
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.tasks import in_background
 from redkeep.wire.client import Client
 
 #: Seconds between two polls of a node, and until the node counts as unreachable.
@@ -41,54 +42,50 @@ class EventLog:
 
 @contextlib.asynccontextmanager
 async def record_events(deployment: Deployment, state: State) -> AsyncIterator[EventLog]:
-    """A log that fills while the block runs."""
+    """Yields a log that is filled while the block runs."""
     log = EventLog()
-    tasks = [asyncio.create_task(_watch(deployment, node, log)) for node in state.desired.servers]
-    tasks += [asyncio.create_task(_listen(deployment, node, log)) for node in state.desired.sentinels]
-    try:
+    servers = (_poll_role(deployment, node, log) for node in state.desired.servers)
+    sentinels = (_subscribe(deployment, node, log) for node in state.desired.sentinels)
+    async with in_background(*servers, *sentinels):
         yield log
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def _watch(deployment: Deployment, node: DesiredNode, log: EventLog) -> None:
+async def _poll_role(deployment: Deployment, node: DesiredNode, log: EventLog) -> None:
     """Logs changes of the node's role and reachability."""
     client: Client | None = None
-    before = ""
+    previous_role = ""
     while True:
         try:
             client = client or await deployment.fleet.new_client(node, timeout=TIMEOUT)
             reply = await client.call("ROLE")
-            now = _ROLES.get(reply[0], reply[0].decode())
+            role = _ROLES.get(reply[0], reply[0].decode())
         except (RedkeepError, OSError):
             if client is not None:
                 client.close()
-            client, now = None, "silent"
-        if now != before and before:
-            log.add(node.name, "stopped answering" if now == "silent" else f"is {now}")
-        before = now
+            client, role = None, "unreachable"
+        if role != previous_role and previous_role:
+            log.add(node.name, "stopped answering" if role == "unreachable" else f"is {role}")
+        previous_role = role
         await asyncio.sleep(INTERVAL)
 
 
-async def _listen(deployment: Deployment, node: DesiredNode, log: EventLog) -> None:
+async def _subscribe(deployment: Deployment, node: DesiredNode, log: EventLog) -> None:
     """Logs the events that a Sentinel publishes."""
-    silent = False
+    unreachable = False
     while True:
         try:
             async with await deployment.fleet.new_client(node, timeout=TIMEOUT) as client:
                 await client.call("PSUBSCRIBE", *_SENTINEL_EVENTS)
-                if silent:
+                if unreachable:
                     log.add(node.name, "answers again")
-                silent = False
+                unreachable = False
                 while True:
                     message = await client.message(timeout=60.0)
                     if isinstance(message, list) and message[0] == b"pmessage":
                         _, _, channel, text = message
                         log.add(node.name, f"{channel.decode()} {text.decode(errors='replace')}"[:120])
         except (RedkeepError, OSError):
-            if not silent:
+            if not unreachable:
                 log.add(node.name, "stopped answering")
-            silent = True
+            unreachable = True
             await asyncio.sleep(0.2)

@@ -16,7 +16,6 @@ from redkeep.errors import HostError, HostUnreachable, RedkeepError, WireError
 from redkeep.hosts import facts
 from redkeep.hosts.base import Host
 from redkeep.hosts.connections import connections
-from redkeep.hosts.sessions import Sessions
 from redkeep.model.checkup import TOO_MANY_CLIENTS
 from redkeep.model.finding import listed
 from redkeep.model.spec import Spec
@@ -53,7 +52,6 @@ class Fleet:
     the last observation.
     """
 
-    spec: Spec
     layout: Layout
     systemd: bool
     hosts: dict[str, Host] = field(default_factory=dict)
@@ -84,11 +82,6 @@ class Fleet:
             next="check this computer's network (Wi-Fi, VPN) and your SSH keys, and test the login with ssh",
         )
 
-    def join(self, sessions: Sessions) -> None:
-        """Adds more hosts, including those that failed to connect."""
-        self.hosts |= sessions.hosts
-        self.failed |= sessions.failed
-
     async def facts(self, wanted: Mapping[str, facts.FactsQuery]) -> dict[str, HostFacts | Unreachable]:
         """Reads the facts of all hosts concurrently."""
 
@@ -102,8 +95,7 @@ class Fleet:
                 return Unreachable(error.what)
 
         self.fact_errors = dict(self.failed)
-        names = list(wanted)
-        return dict(zip(names, await asyncio.gather(*map(read, names)), strict=True))
+        return dict(zip(wanted, await asyncio.gather(*map(read, wanted)), strict=True))
 
     async def views(self, nodes: Iterable[DesiredNode]) -> dict[str, NodeView | Unreachable]:
         """Reads the views of these nodes concurrently."""
@@ -142,17 +134,17 @@ class Fleet:
     def close_unused(self) -> None:
         """Closes the unused connections that ``preconnect`` opened."""
         while self._preconnected:
-            self._preconnected.popitem()[1][1].close()
+            _, (_, writer) = self._preconnected.popitem()
+            writer.close()
 
-    async def client(self, node: DesiredNode, *, timeout: float = NODE_TIMEOUT) -> Client:
+    async def client(self, node: DesiredNode) -> Client:
         """Returns the shared admin connection to a node, made from the node's own host.
 
         Raises ``NodeUnreachable`` or ``ReplyError``.
         """
-        known = self._clients.get(node.name)
-        if known is not None and not known.closed:
-            return known
-        self._clients[node.name] = client = await self.new_client(node, timeout=timeout)
+        client = self._clients.get(node.name)
+        if client is None or client.closed:
+            self._clients[node.name] = client = await self.new_client(node)
         return client
 
     async def new_client(
@@ -161,8 +153,10 @@ class Fleet:
         """Opens a separate connection, which the caller must close. ``login`` overrides the admin user."""
 
         async def opener() -> Connection:
-            dialed = self._preconnected.pop(node.name, None)
-            return dialed or await self.hosts[node.host].connect("127.0.0.1", node.port, timeout=timeout)
+            preconnected = self._preconnected.pop(node.name, None)
+            return preconnected or await self.hosts[node.host].connect(
+                "127.0.0.1", node.port, timeout=timeout
+            )
 
         return await self._open(node, opener, timeout, login)
 

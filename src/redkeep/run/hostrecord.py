@@ -32,7 +32,7 @@ class HostRecord(Value):
 
     @classmethod
     def of(cls, vault: Vault, contents: SecretsFile) -> HostRecord:
-        """``contents`` with the generation and the CA that the vault has now."""
+        """Returns ``contents`` with the generation and the CA that the vault has now."""
         cached = vault.contents()
         files = {name: (vault.read(name) or b"").decode() for name in AUTHORITY}
         return cls(
@@ -60,28 +60,28 @@ async def newer_record(vault: Vault, hosts: Mapping[str, Host], layout: Layout) 
     for name, text in (await read_from_members(hosts, layout, layout.secrets)).items():
         with suppress(RefusedError):  # ignore a damaged record; the next apply replaces it
             records[name] = HostRecord.from_json(text or b"")
-    known = vault.contents()
-    return newest(records, HostRecord.of(vault, known) if known else None)
+    local = vault.contents()
+    return newest(records, HostRecord.of(vault, local) if local else None)
 
 
-def newest(records: Mapping[str, HostRecord], known: HostRecord | None) -> HostRecord | None:
-    """Returns the record that supersedes this computer's (``known``), or ``None``.
+def newest(records: Mapping[str, HostRecord], local: HostRecord | None) -> HostRecord | None:
+    """Returns the record that supersedes this computer's (``local``), or ``None``.
 
     The highest generation that at least half of the hosts have reached wins. A change interrupted before that point
     has not affected any server, and a host that was down is outvoted. A change that only this computer has is
     continued. Raises ``RefusedError`` if two computers made different changes at the same time.
     """
-    ours = {
+    matching = {
         host: record
         for host, record in records.items()
-        if known is None or record.contents.deployment_id == known.contents.deployment_id
+        if local is None or record.contents.deployment_id == local.contents.deployment_id
     }
-    if not ours:
+    if not matching:
         return None
-    generation = common_generation([record.contents.generation for record in ours.values()])
-    if known is not None and known.contents.generation > generation:
+    generation = common_generation([record.contents.generation for record in matching.values()])
+    if local is not None and local.contents.generation > generation:
         return None
-    reached = {host: record for host, record in ours.items() if record.contents.generation == generation}
+    reached = {host: record for host, record in matching.items() if record.contents.generation == generation}
     (text, count), *others = Counter(record.to_json() for record in reached.values()).most_common()
     if others and others[0][1] == count:
         raise RefusedError(
@@ -89,7 +89,7 @@ def newest(records: Mapping[str, HostRecord], known: HostRecord | None) -> HostR
             where=f"{', '.join(reached)}: secrets.json differs, and both are generation {generation}",
             next="run the interrupted command again on the computer where it began",
         )
-    return None if known is not None and known.to_json() == text else HostRecord.from_json(text)
+    return None if local is not None and local.to_json() == text else HostRecord.from_json(text)
 
 
 def common_generation(generations: Sequence[int]) -> int:
@@ -107,17 +107,16 @@ async def refresh(vault: Vault, hosts: Mapping[str, Host], layout: Layout) -> No
     for name, certificate, key in zip(hosts, certificates, keys, strict=True):
         if certificate and key:
             files |= {f"pki/hosts/{name}.crt": certificate, f"pki/hosts/{name}.key": key}
-    vault.take(files | {"secrets.json": record.contents.to_json()})
+    vault.use_host_files(files | {"secrets.json": record.contents.to_json()})
 
 
 async def read_from_members(hosts: Mapping[str, Host], layout: Layout, path: str) -> dict[str, bytes | None]:
     """Reads a file from every host, except hosts that were removed while they were unreachable."""
     texts, identities = await asyncio.gather(_read(hosts, path), _read(hosts, layout.identity))
-    parsed = {
-        n: Identity.parse((text or b"").decode(errors="replace"))
-        for n, text in zip(hosts, identities, strict=True)
-    }
-    former = former_members({name: identity for name, identity in parsed.items() if identity})
+    parsed = (Identity.parse((text or b"").decode(errors="replace")) for text in identities)
+    former = former_members(
+        {name: identity for name, identity in zip(hosts, parsed, strict=True) if identity}
+    )
     return {name: text for name, text in zip(hosts, texts, strict=True) if name not in former}
 
 

@@ -15,7 +15,7 @@ from redkeep.model.values import Value
 
 
 class Journal(Value):
-    """One JSON document per line in ``.redkeep/NAME/journal.jsonl``. Each line is one write, so it survives a kill."""
+    """One JSON document per line in ``.redkeep/NAME/journal.jsonl``. Each line is written at once, unbuffered."""
 
     path: Path | None
     command: str = ""
@@ -44,8 +44,8 @@ class Journal(Value):
         descriptor = os.open(self.path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o600)
         try:
             size = os.fstat(descriptor).st_size
-            cut = size > 0 and os.pread(descriptor, 1, size - 1) != b"\n"
-            os.write(descriptor, b"\n" + line if cut else line)
+            truncated = size > 0 and os.pread(descriptor, 1, size - 1) != b"\n"
+            os.write(descriptor, b"\n" + line if truncated else line)
         except OSError as error:
             error.filename = str(self.path)  # the error of a full disk names no file
             raise

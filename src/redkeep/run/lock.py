@@ -19,6 +19,7 @@ from redkeep.errors import HostError, LockedError
 from redkeep.hosts.base import Host, Session
 from redkeep.hosts.facts import OPERATOR_LOCK
 from redkeep.model.topology import Observed
+from redkeep.run.tasks import raise_first_error
 
 _HEARTBEAT_SECONDS = 10.0
 
@@ -27,7 +28,7 @@ _HEARTBEAT_SECONDS = 10.0
 _HOLD = r"""
 umask 022; mkdir -p {folder} && umask 077 && exec 9>>{lock} || exit 3
 flock -n 9 || {{ echo "held $(cat {lock})"; exit 4; }}
-printf '%s' {who} >{lock}; echo locked
+printf '%s' {holder} >{lock}; echo locked
 while IFS= read -r -t 30 beat; do :; done
 touch {lock}
 """
@@ -41,20 +42,18 @@ async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIte
     """
     holder = f"{_user()}@{socket.gethostname()} since {datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC ({purpose})"
     sessions: list[Session] = []
-    beat: asyncio.Task[None] | None = None
+    heartbeat: asyncio.Task[None] | None = None
     try:
         for group in (hosts[:1], hosts[1:]):
             results = await asyncio.gather(
                 *(_acquire(host, base, holder) for host, base in group), return_exceptions=True
             )
             sessions += [s for s in results if not isinstance(s, BaseException)]
-            for failure in results:
-                if isinstance(failure, BaseException):
-                    raise failure
-        beat = asyncio.create_task(_heartbeat(sessions, asyncio.current_task()))
+            raise_first_error(results)
+        heartbeat = asyncio.create_task(_heartbeat(sessions, asyncio.current_task()))
         yield
     except asyncio.CancelledError:
-        if beat is None or not beat.done() or beat.cancelled():
+        if heartbeat is None or not heartbeat.done() or heartbeat.cancelled():
             raise
         raise LockedError(
             "the lock was lost: no connection to a host for 30 seconds",
@@ -62,8 +61,8 @@ async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIte
             next="run the same command again; another operator may have started a command",
         ) from None
     finally:
-        if beat is not None:
-            beat.cancel()
+        if heartbeat is not None:
+            heartbeat.cancel()
         await asyncio.gather(*(s.close() for s in sessions), return_exceptions=True)
 
 
@@ -80,10 +79,10 @@ def require_free(observed: Observed) -> None:
         raise _locked_error(host, holder)
 
 
-def _locked_error(host: str, who: str) -> LockedError:
+def _locked_error(host: str, holder: str) -> LockedError:
     return LockedError(
         "another operator is working on this deployment",
-        where=f"{host}: {who or 'holder unknown'}",
+        where=f"{host}: {holder or 'holder unknown'}",
         next="wait for that command to end. The lock is released even if the command is killed",
     )
 
@@ -95,9 +94,9 @@ def _user() -> str:
         return f"uid {os.getuid()}"
 
 
-async def _acquire(host: Host, base: str, who: str) -> Session:
+async def _acquire(host: Host, base: str, holder: str) -> Session:
     script = _HOLD.format(
-        folder=shlex.quote(base), lock=shlex.quote(f"{base}/{OPERATOR_LOCK}"), who=shlex.quote(who)
+        folder=shlex.quote(base), lock=shlex.quote(f"{base}/{OPERATOR_LOCK}"), holder=shlex.quote(holder)
     )
     session = await host.session(f"bash -c {shlex.quote(script)}")
     line = (await session.line(timeout=20.0)).strip()

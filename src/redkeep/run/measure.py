@@ -16,10 +16,10 @@ from redkeep.meter.load import AppAccess, Audit, Connect, Load, WriteStream, aud
 from redkeep.model.slots import hash_tag
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.hostfiles.acl import APP
 from redkeep.planning.switchover import is_primary
 from redkeep.run.deployment import Deployment, State
-from redkeep.wire.client import Client, Login
+from redkeep.run.tasks import becomes_true
+from redkeep.wire.client import Client
 
 #: Seconds that a deployment may take to become healthy again.
 RECOVERY_LIMIT = 90.0
@@ -32,7 +32,7 @@ _BATCH = 1000
 
 
 async def primaries(deployment: Deployment, state: State) -> dict[str, tuple[DesiredNode, int | None]]:
-    """``shard 1`` -> its primary now and its first slot (``None`` outside a Cluster), in the order of shards."""
+    """Returns ``shard 1`` -> its current primary and its first slot (``None`` outside a Cluster), in the order of shards."""
     servers = state.desired.servers
     now = replace(state.observed, nodes=await deployment.fleet.views(servers))
     by_shard = {}
@@ -53,17 +53,13 @@ def tags(slots: Mapping[str, int | None]) -> dict[str, str]:
 
 
 def access(deployment: Deployment, state: State) -> AppAccess:
-    """How an application reaches the deployment."""
+    """Returns how an application reaches the deployment."""
     spec = deployment.spec
-
-    def address(node: DesiredNode) -> tuple[str, int]:
-        return node.network.for_clients, node.port
-
     encrypted = any(n.network.tls for n in state.desired.servers)
     return AppAccess(
         mode=spec.mode,
-        servers=tuple(address(n) for n in state.desired.servers),
-        sentinels=tuple(address(n) for n in state.desired.sentinels),
+        servers=tuple((n.network.for_clients, n.port) for n in state.desired.servers),
+        sentinels=tuple((n.network.for_clients, n.port) for n in state.desired.sentinels),
         primary_name=spec.name,
         password=deployment.secrets.app,
         ca=str(deployment.vault.ca_file) if encrypted else "",
@@ -79,22 +75,24 @@ def connector(deployment: Deployment, state: State, *, avoid: Collection[str] = 
     app = access(deployment, state)
     if deployment.spec.is_local or deployment.spec.clients == "public":
         return (lambda stream: connect(app)), "here, with redis-py"
-    names = [
-        h.name for h in deployment.spec.hosts if h.name not in avoid and h.name in deployment.fleet.hosts
-    ]
-    name = names[-1] if names else deployment.spec.hosts[0].name
+    hosts = [h.name for h in deployment.spec.hosts]
+    usable = [name for name in hosts if name not in avoid and name in deployment.fleet.hosts]
+    name = usable[-1] if usable else hosts[0]
+    return _connect_from(deployment, app, name), name
+
+
+def _connect_from(deployment: Deployment, app: AppAccess, host: str) -> Connect:
     tls = deployment.fleet.tls if app.ca else None
-    vantage = deployment.fleet.hosts[name]
-    return partial(connect_from_host, access=app, vantage=vantage, tls=tls), name
+    return partial(connect_from_host, access=app, vantage=deployment.fleet.hosts[host], tls=tls)
 
 
 async def is_healthy(deployment: Deployment, state: State) -> bool:
     """Whether every node answers, every replica has its link, and there is one primary per shard."""
     views = await deployment.fleet.views(state.desired.nodes)
-    known = {n: v for n, v in views.items() if isinstance(v, NodeView)}
-    if len(known) < len(views):
+    reachable = {n: v for n, v in views.items() if isinstance(v, NodeView)}
+    if len(reachable) < len(views):
         return False
-    servers = [known[n.name] for n in state.desired.servers]
+    servers = [reachable[n.name] for n in state.desired.servers]
     primary_count = sum(v.role == "primary" for v in servers)
     healthy = all(v.link_up and (v.cluster is None or v.cluster.state_ok) for v in servers)
     return healthy and primary_count == deployment.spec.shards
@@ -103,14 +101,9 @@ async def is_healthy(deployment: Deployment, state: State) -> bool:
 async def until(
     condition: Callable[[], Awaitable[bool]], failure: str, *, seconds: float = RECOVERY_LIMIT
 ) -> None:
-    deadline = time.monotonic() + seconds
-    while not await condition():
-        if time.monotonic() > deadline:
-            raise RedkeepError(
-                f"{failure} within {seconds:.0f} s",
-                next="redkeep status and redkeep check show what is missing",
-            )
-        await asyncio.sleep(0.05)
+    if not await becomes_true(condition, within=seconds, poll=0.05):
+        hint = "redkeep status and redkeep check show what is missing"
+        raise RedkeepError(f"{failure} within {seconds:.0f} s", next=hint)
 
 
 @contextlib.asynccontextmanager
@@ -119,10 +112,9 @@ async def primary_clients(deployment: Deployment, state: State) -> AsyncIterator
     independent of the writer's, and are used to count and remove its keys.
     """
     clients: dict[str, Client] = {}
-    login = Login(APP, deployment.secrets.app or "")
     try:
         for shard, (node, _) in (await primaries(deployment, state)).items():
-            clients[shard] = await deployment.fleet.new_client(node, timeout=30.0, login=login)
+            clients[shard] = await deployment.fleet.new_client(node, timeout=30.0, login=deployment.app_login)
         yield clients
     finally:
         for client in clients.values():
@@ -130,11 +122,11 @@ async def primary_clients(deployment: Deployment, state: State) -> AsyncIterator
 
 
 async def read(clients: dict[str, Client], stream: WriteStream, keys: list[str]) -> list[Any]:
-    """The values, from whichever primary has them now."""
+    """Reads the keys from the primary that has them now."""
     answers: list[Any] = []
     for client in [c for s, c in clients.items() if s == stream.shard] + list(clients.values()):
         answers = await client.pipeline([("GET", k) for k in keys])
-        if not any(isinstance(a, ReplyError) for a in answers):  # MOVED: another shard's
+        if not any(isinstance(a, ReplyError) for a in answers):  # else MOVED: another shard has them
             return answers
     return answers
 
@@ -176,16 +168,12 @@ class ProbeResult:
 async def probing(
     deployment: Deployment, state: State, slots: Mapping[str, int | None]
 ) -> AsyncIterator[ProbeResult]:
-    """Writes to keys of these hash slots (``None``: without a Cluster) until the block ends, and then reads all again.
+    """Writes to keys of these hash slots (``None`` without a Cluster) while the block runs, and then reads them back.
 
     The client is on one of the hosts, so it works wherever ``status`` does.
     """
-    result, app = ProbeResult(), access(deployment, state)
-    vantage = next(iter(deployment.fleet.answering.values()))
-    connect = partial(
-        connect_from_host, access=app, vantage=vantage, tls=deployment.fleet.tls if app.ca else None
-    )
-    load = Load(connect, tags(slots))
+    result, host = ProbeResult(), next(iter(deployment.fleet.answering))
+    load = Load(_connect_from(deployment, access(deployment, state), host), tags(slots))
     await load.start()
     try:
         await load.wait_for_writes()

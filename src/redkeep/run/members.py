@@ -34,7 +34,7 @@ def read(vault: Vault) -> Members:
 
 def save(vault: Vault, identity: Identity, *, done: bool, unreachable: Collection[str] = ()) -> None:
     """Saves the current members. Former members are kept until the change is ``done``. Former hosts that are
-    unreachable (``unreachable``) are kept longer, since their servers may still run (``removed.py``).
+    ``unreachable`` are kept longer, since their servers may still run (``removed.py``).
     """
     before = read(vault)
     nodes = frozenset(identity.nodes) | (frozenset() if done else before.nodes)
@@ -51,6 +51,6 @@ def save(vault: Vault, identity: Identity, *, done: bool, unreachable: Collectio
 
 
 def removed_here(vault: Vault) -> frozenset[str]:
-    """Hosts that this computer knows, and whose servers it has removed from the deployment."""
-    known = read(vault)
-    return frozenset(known.hosts) - {host_of(node) for node in known.nodes}
+    """Returns the recorded hosts whose servers this computer has removed from the deployment."""
+    members = read(vault)
+    return frozenset(members.hosts) - {host_of(node) for node in members.nodes}

@@ -19,7 +19,7 @@ from redkeep.planning.placing.membership import plan_membership
 from redkeep.run.deployment import Deployment
 from redkeep.run.fleet import Fleet, layout_for
 from redkeep.run.hostrecord import refresh
-from redkeep.run.passwords import resolve, secrets_of, with_backup_key, with_external
+from redkeep.run.passwords import resolve, with_backup_key, with_external
 from redkeep.run.secretsfile import SecretsFile
 from redkeep.run.unfinished import Unfinished
 from redkeep.run.vault import Vault
@@ -40,6 +40,7 @@ async def open_deployment(
 
     ``keep``: update ``.redkeep/`` and save new certificates; otherwise they exist only for this run. A first run
     saves nothing before ``save_secrets``.
+    ``base``: a temporary folder for the servers, for the demo.
     ``adopt``: the application password of a deployment that was set up by hand and is being taken over.
     """
     refuse_adopted(spec, file)
@@ -47,8 +48,7 @@ async def open_deployment(
     async with contextlib.AsyncExitStack() as stack:
         if sessions is not None:
             stack.push_async_callback(sessions.close)
-        sources = {k: v.model_dump(exclude_none=True) for k, v in spec.passwords if v is not None}
-        external = resolve(sources, file=str(file))
+        external = resolve(spec.passwords, str(file))
         # remote hosts need systemd; on this machine it is optional
         systemd = not spec.is_local or (
             base is None and os.geteuid() == 0 and Path("/run/systemd/system").is_dir()  # noqa: ASYNC240  in memory
@@ -64,34 +64,32 @@ async def open_deployment(
         for host in connected.hosts.values():
             if isinstance(host, LocalHost):
                 host.server_user = layout.user
-        fleet = Fleet(spec, layout, systemd, connected.hosts, connected.failed)
+        fleet = Fleet(layout, systemd, connected.hosts, connected.failed)
         stack.push_async_callback(fleet.close)
         if refused := [error for error in connected.failed.values() if isinstance(error, RefusedError)]:
             raise _unknown_keys(refused)
         unfinished = Unfinished(fleet.answering, layout)
         await asyncio.gather(refresh(vault, fleet.answering, layout), unfinished.read())
-        known = vault.contents()
-        keep = keep and known is not None
-        contents = vault.ensure() if keep else known or SecretsFile.fresh(spec.name)
-        contents = with_external(contents, external, fresh=known is None, file=str(file))
-        if known is None and adopt:
+        stored = vault.contents()
+        keep = keep and stored is not None
+        contents = vault.ensure() if keep else stored or SecretsFile.fresh(spec.name)
+        contents = with_external(contents, external, fresh=stored is None, file=str(file))
+        if stored is None and adopt:
             check_secret(adopt, where="REDKEEP_PASSWORD")
             contents = replace(contents, passwords={**contents.passwords, "app": adopt})
         if spec.backup:
             contents = with_backup_key(contents)
-        secrets = secrets_of(contents, auth=spec.auth == "password")
+        membership = plan_membership(spec, None)
         yield Deployment(
             spec,
             file,
             vault,
             contents,
-            secrets,
-            plan_membership(spec, None),
+            membership,
             fleet,
-            systemd,
             keep,
             unfinished,
-            base is not None,
+            temporary=base is not None,
             takes_over=adopt is not None,
         )
 

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from redkeep.errors import UsageError
+from redkeep.model.specparts import Passwords
 from redkeep.planning.hostfiles.acl import ROLES, Secrets
 from redkeep.planning.hostfiles.quoting import check_secret
 from redkeep.run.rotation import begin
@@ -18,25 +19,15 @@ _COMMAND_SECONDS = 60
 BACKUP, BACKUP_KEY_VARIABLE = "backup", "REDKEEP_BACKUP_KEY"
 
 
-def resolve(
-    sources: Mapping[str, Mapping[str, str]] | None = None,
-    *,
-    file: str = "redkeep.yaml",
-    environment: Mapping[str, str] | None = None,
-) -> dict[str, str]:
-    """The passwords that the deployment file names, by role.
-
-    ``sources`` are its ``passwords``: ``{"app": {"env": "NAME"}, "admin": {"command": "pass show redis"}}``.
-    """
-    passwords, variables = {}, os.environ if environment is None else environment
-    for role, source in (sources or {}).items():
+def resolve(sources: Passwords, file: str) -> dict[str, str]:
+    """Reads the passwords for which the deployment file names a source. Returns them by role."""
+    passwords = {}
+    for role, source in sources:
         where = f"{file}: passwords.{role}"
-        if role not in ROLES:
-            raise UsageError(f"no such password: {role}", where=where, next=f"known: {', '.join(ROLES)}")
-        if "env" in source:
-            passwords[role] = from_environment(source["env"], variables, where)
-        else:
-            passwords[role] = _from_command(source["command"], where)
+        if source and source.env:
+            passwords[role] = from_environment(source.env, where)
+        elif source:
+            passwords[role] = _from_command(source.command, where)
     return passwords
 
 
@@ -47,9 +38,10 @@ def with_external(
 
     ``fresh``: nothing is deployed yet, so no rotation is needed.
     """
-    passwords = {**contents.passwords, **external} if fresh else contents.passwords
-    updated = replace(contents, passwords=passwords, external_roles=frozenset(external))
-    return updated if fresh else begin(updated, external, where=f"{file}: passwords")
+    contents = replace(contents, external_roles=frozenset(external))
+    if fresh:
+        return replace(contents, passwords={**contents.passwords, **external})
+    return begin(contents, external, where=f"{file}: passwords")
 
 
 def with_backup_key(contents: SecretsFile) -> SecretsFile:
@@ -63,10 +55,8 @@ def with_backup_key(contents: SecretsFile) -> SecretsFile:
             where=BACKUP_KEY_VARIABLE,
             next=f"unset {BACKUP_KEY_VARIABLE}. Or, if these hosts are new and empty: redkeep destroy, then redkeep apply",
         )
-    key = stored or external or make_password()
-    return replace(
-        contents, passwords={**contents.passwords, BACKUP: check_secret(key, where=BACKUP_KEY_VARIABLE)}
-    )
+    key = check_secret(stored or external or make_password(), where=BACKUP_KEY_VARIABLE)
+    return replace(contents, passwords={**contents.passwords, BACKUP: key})
 
 
 def secrets_of(contents: SecretsFile, *, auth: bool = True) -> Secrets:
@@ -77,14 +67,14 @@ def secrets_of(contents: SecretsFile, *, auth: bool = True) -> Secrets:
     return Secrets(app, **others, previous=contents.previous)
 
 
-def from_environment(name: str, environment: Mapping[str, str], where: str) -> str:
-    if name not in environment:
+def from_environment(name: str, where: str) -> str:
+    if name not in os.environ:
         raise UsageError(
             f"the environment variable {name} is not set",
             where=f"{where}.env",
             next=f"set it: read -rs {name} && export {name}",
         )
-    return check_secret(environment[name], where=f"{where}.env ({name})")
+    return check_secret(os.environ[name], where=f"{where}.env ({name})")
 
 
 def _from_command(command: str, where: str) -> str:

@@ -54,14 +54,14 @@ LOOPBACK_NAMES = ("127.0.0.1", "::1", "localhost")
 
 
 def certificate_names(*names: str) -> tuple[str, ...]:
-    """The names of a host's certificate: its addresses and host names (empty ones left out), and loopback."""
+    """Returns the names for a host's certificate: these (except empty ones), and the loopback names."""
     return tuple(dict.fromkeys(name for name in (*names, *LOOPBACK_NAMES) if name))
 
 
 def certificate_needs_renewal(
-    certificate: bytes, wanted_names: Iterable[str], authority: bytes, *, both: bool = False
+    certificate: bytes, wanted_names: Iterable[str], authority: bytes, *, two_cas: bool = False
 ) -> str | None:
-    """Returns why ``authority`` must reissue a host's certificate, or ``None``. ``both``: two CAs are trusted now."""
+    """Returns why ``authority`` must reissue a host's certificate, or ``None``. ``two_cas``: during a CA rotation."""
     issuer = x509.load_pem_x509_certificate(authority)
     try:
         current = x509.load_pem_x509_certificate(certificate)
@@ -70,7 +70,7 @@ def certificate_needs_renewal(
     # A renewed CA needs new host certificates: only these show that a server has reloaded the CA file.
     if current.not_valid_after_utc != issuer.not_valid_after_utc:
         return f"it expires on {current.not_valid_after_utc:%Y-%m-%d}, its CA on {issuer.not_valid_after_utc:%Y-%m-%d}"
-    if bool(current.subject.get_attributes_for_oid(NameOID.ORGANIZATIONAL_UNIT_NAME)) != both:
+    if bool(current.subject.get_attributes_for_oid(NameOID.ORGANIZATIONAL_UNIT_NAME)) != two_cas:
         return "the servers must reload the CA file"
     wanted = {_canonical_name(name) for name in wanted_names}
     if difference := wanted ^ _names_of(current):
@@ -99,7 +99,7 @@ class Pki:
             trusted, keys = self._authorities(), self._authority_keys()
             if not trusted:
                 key = _new_key()
-                self._write("pki/ca.key", _private(key))  # first, so that no certificate lacks its key
+                self._write("pki/ca.key", _key_pem(key))  # first, so that no certificate lacks its key
                 self._write("pki/ca.crt", created := self._authority_certificate(key, now))
                 return created
             issuer = next((c for c in trusted if keys and _key_matches(c, keys[0])), trusted[0])
@@ -113,14 +113,14 @@ class Pki:
         """Updates the CA files for the rotation phase that the vault already holds. Idempotent; does nothing without
         a CA.
 
-        Each phase replaces one file, except ``accept``, whose first file has no effect without the second.
+        Safe to interrupt: only ``accept`` writes two files, and its new key is not used without the certificate.
         """
         with self._vault.locked():
             trusted, keys = self._authorities(), self._authority_keys()
             files = {}
             if phase == ACCEPT and len(trusted) == 1 and keys:
                 key = _new_key()
-                files["pki/ca.key"] = keys[0] + _private(key)
+                files["pki/ca.key"] = keys[0] + _key_pem(key)
                 files["pki/ca.crt"] = trusted[0] + self._authority_certificate(key, now)
             elif phase == USE and len(keys) > 1:
                 files["pki/ca.key"] = keys[1]
@@ -132,18 +132,15 @@ class Pki:
     def certificate(self, host: str, names: Iterable[str], now: datetime) -> HostCertificate:
         """Returns the host's existing certificate if it is still valid, or issues a new one."""
         authority, wanted = self.authority(now), tuple(names)
-        both = len(self._authorities()) > 1
-        certificate, key = (
-            self._read(f"pki/hosts/{host}.crt"),
-            self._read(f"pki/hosts/{host}.key"),
-        )
+        two_cas = len(self._authorities()) > 1
+        certificate, key = self._read(f"pki/hosts/{host}.crt"), self._read(f"pki/hosts/{host}.key")
         if (
             certificate is None
             or key is None
             or not _key_matches(certificate, key)
-            or certificate_needs_renewal(certificate, wanted, authority, both=both)
+            or certificate_needs_renewal(certificate, wanted, authority, two_cas=two_cas)
         ):
-            certificate, key = self._issue(host, wanted, now, both=both)
+            certificate, key = self._issue(host, wanted, now, two_cas=two_cas)
         digest = x509.load_pem_x509_certificate(certificate).fingerprint(hashes.SHA256()).hex()
         return HostCertificate(self._read("pki/ca.crt") or b"", certificate, key, digest)
 
@@ -164,35 +161,34 @@ class Pki:
 
     def _authority_certificate(self, key: ec.EllipticCurvePrivateKey, now: datetime) -> bytes:
         name = _name(f"Redkeep CA of {self._vault.name}")
-        usage = _key_usage(key_cert_sign=True, crl_sign=True)
         certificate = (
             _builder(name, name, key, now + VALID)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-            .add_extension(usage, critical=True)
+            .add_extension(_key_usage(ca=True), critical=True)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
             .sign(key, hashes.SHA256())
         )
-        return _public(certificate)
+        return certificate.public_bytes(Encoding.PEM)
 
-    def _issue(self, host: str, names: tuple[str, ...], now: datetime, *, both: bool) -> tuple[bytes, bytes]:
+    def _issue(
+        self, host: str, names: tuple[str, ...], now: datetime, *, two_cas: bool
+    ) -> tuple[bytes, bytes]:
         authority = self.authority(now)
         ca, ca_key = x509.load_pem_x509_certificate(authority), self._authority_key(authority)
         key = _new_key()
+        alternative_names = x509.SubjectAlternativeName([_general_name(name) for name in names])
+        issuer_key = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key())
         certificate = (
-            _builder(_name(host, both=both), ca.subject, key, ca.not_valid_after_utc)
+            _builder(_name(host, two_cas=two_cas), ca.subject, key, ca.not_valid_after_utc)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-            .add_extension(_key_usage(digital_signature=True), critical=True)
+            .add_extension(_key_usage(ca=False), critical=True)
             .add_extension(x509.ExtendedKeyUsage([Usage.SERVER_AUTH, Usage.CLIENT_AUTH]), critical=False)
-            .add_extension(
-                x509.SubjectAlternativeName([_general_name(name) for name in names]), critical=False
-            )
+            .add_extension(alternative_names, critical=False)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
-            .add_extension(
-                x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key()), critical=False
-            )
+            .add_extension(issuer_key, critical=False)
             .sign(ca_key, hashes.SHA256())
         )
-        certificate_pem, key_pem = _public(certificate), _private(key)
+        certificate_pem, key_pem = certificate.public_bytes(Encoding.PEM), _key_pem(key)
         self._write(f"pki/hosts/{host}.key", key_pem)
         self._write(f"pki/hosts/{host}.crt", certificate_pem)
         return certificate_pem, key_pem
@@ -230,10 +226,10 @@ def _builder(
     )
 
 
-def _name(common_name: str, *, both: bool = False) -> x509.Name:
+def _name(common_name: str, *, two_cas: bool = False) -> x509.Name:
     # X.520 limits a common name to 64 characters. Clients verify only the alternative names.
     attributes = [x509.NameAttribute(NameOID.COMMON_NAME, common_name[:64])]
-    if both:
+    if two_cas:
         attributes.append(x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, TWO_CAS_MARKER))
     return x509.Name(attributes)
 
@@ -247,13 +243,11 @@ def _pem_blocks(pem: bytes | None) -> list[bytes]:
     return re.findall(rb"-----BEGIN .+?-----END [^\n]+\n", pem or b"", re.DOTALL)
 
 
-def _key_usage(
-    *, digital_signature: bool = False, key_cert_sign: bool = False, crl_sign: bool = False
-) -> x509.KeyUsage:
+def _key_usage(*, ca: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
-        digital_signature=digital_signature,
-        key_cert_sign=key_cert_sign,
-        crl_sign=crl_sign,
+        digital_signature=not ca,
+        key_cert_sign=ca,
+        crl_sign=ca,
         content_commitment=False,
         key_encipherment=False,
         data_encipherment=False,
@@ -288,17 +282,11 @@ def _names_of(certificate: x509.Certificate) -> set[str]:
 def _key_matches(certificate: bytes, key: bytes) -> bool:
     """Whether the key belongs to the certificate. A run may have been interrupted between writing the two files."""
     try:
-        return (
-            x509.load_pem_x509_certificate(certificate).public_key()
-            == load_pem_private_key(key, None).public_key()
-        )
+        public_key = x509.load_pem_x509_certificate(certificate).public_key()
+        return public_key == load_pem_private_key(key, None).public_key()
     except ValueError:
         return False
 
 
-def _private(key: ec.EllipticCurvePrivateKey) -> bytes:
+def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-
-
-def _public(certificate: x509.Certificate) -> bytes:
-    return certificate.public_bytes(Encoding.PEM)

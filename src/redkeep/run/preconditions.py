@@ -48,21 +48,8 @@ def require_majority(deployment: Deployment, state: State, *, migrating: bool = 
     An unreachable host may have newer passwords and members. Hosts declared lost and hosts without a record (a new
     host or a new disk) do not count.
     """
-    migration = None if migrating else deployment.unfinished.requests.get(MIGRATE)
-    moved = migration is not None and migration["phase"] == "moved"
-    alone = deployment.spec.mode == "cluster" or not deployment.spec.replicas
-    if migration and moved and alone and not migration.get("copied"):
-        raise RefusedError(
-            f"the migration from {migration['source']} is not finished, and other changes have to wait",
-            where=str(deployment.file),
-            next="redkeep migrate --finish ends the migration; redkeep migrate --back returns to the old server",
-        )
-    if migration and not moved:
-        raise RefusedError(
-            f"a migration from {migration['source']} is under way, and other changes have to wait",
-            where=str(deployment.file),
-            next="redkeep migrate --cut-over completes the migration; redkeep migrate --cancel cancels it",
-        )
+    if not migrating:
+        _refuse_during_migration(deployment)
     hosts = state.observed.hosts
     records = identities(hosts)
     newest = max(records.values(), key=attrgetter("serial"), default=None)
@@ -78,12 +65,12 @@ def require_majority(deployment: Deployment, state: State, *, migrating: bool = 
         )
     members = newest.hosts.keys() - deployment.lost_hosts - deployment.unconfirmed_hosts
     down = {name: facts for name in sorted(members) if isinstance(facts := hosts.get(name), Unreachable)}
-    known = [name for name in members if name in records]
-    if down and len(known) <= len(down):
+    recorded = [name for name in members if name in records]
+    if down and len(recorded) <= len(down):
         named = [h.name for h in deployment.spec.hosts if h.name in down]
         first = f"take {' and '.join(named)} out of the deployment file, then " if named else ""
         raise RefusedError(
-            f"{len(down)} of {len(known) + len(down)} hosts cannot be reached, and a change needs more than half of "
+            f"{len(down)} of {len(recorded) + len(down)} hosts cannot be reached, and a change needs more than half of "
             "them. The unreachable hosts may have newer passwords",
             where="; ".join(f"{name}: {facts.reason}" for name, facts in down.items()),
             next=f"bring them back; if they are lost for good, {first}redkeep apply "
@@ -94,6 +81,24 @@ def require_majority(deployment: Deployment, state: State, *, migrating: bool = 
             "two computers applied different deployment files, each to some of the hosts",
             where="; ".join(" ".join(names) for names in deployment.unfinished.conflict),
             next="keep the hosts with the data you need in the deployment file, and remove the others",
+        )
+
+
+def _refuse_during_migration(deployment: Deployment) -> None:
+    migration = deployment.unfinished.requests.get(MIGRATE)
+    if not migration:
+        return
+    if migration["phase"] != "moved":
+        raise RefusedError(
+            f"a migration from {migration['source']} is under way, and other changes have to wait",
+            where=str(deployment.file),
+            next="redkeep migrate --cut-over completes the migration; redkeep migrate --cancel cancels it",
+        )
+    if not migration.get("copied") and (deployment.spec.mode == "cluster" or not deployment.spec.replicas):
+        raise RefusedError(
+            f"the migration from {migration['source']} is not finished, and other changes have to wait",
+            where=str(deployment.file),
+            next="redkeep migrate --finish ends the migration; redkeep migrate --back returns to the old server",
         )
 
 

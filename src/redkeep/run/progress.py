@@ -11,7 +11,7 @@ _MIB = 1 << 20
 
 
 class ProgressMeter:
-    """``total`` in bytes, or in keys."""
+    """``total``: the size of the job in bytes or, with ``keys``, in keys."""
 
     def __init__(self, what: str, total: int, emit: Emit, *, keys: bool = False) -> None:
         self._what, self._total, self._emit, self._keys = what, total, emit, keys
@@ -35,9 +35,9 @@ class ProgressMeter:
         self._total = self.done
         self._report("")
 
-    def _report(self, more: str) -> None:
+    def _report(self, suffix: str) -> None:
         done, total = self.done, max(self.done, self._total)
         if self._keys:
-            self._emit(Progress(self._what, done, total, f"keys{more}"))
+            self._emit(Progress(self._what, done, total, f"keys{suffix}"))
         else:
-            self._emit(Progress(self._what, round(done / _MIB, 1), round(total / _MIB, 1), f"MiB{more}"))
+            self._emit(Progress(self._what, round(done / _MIB, 1), round(total / _MIB, 1), f"MiB{suffix}"))

@@ -10,8 +10,8 @@ from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, field
 
 from redkeep.errors import RedkeepError
-from redkeep.hosts import facts
 from redkeep.hosts.base import Host
+from redkeep.hosts.facts import FactsQuery, gather_facts
 from redkeep.hosts.sessions import Sessions, connect_removed
 from redkeep.model.topology import HostFacts
 from redkeep.planning.identity import still_serving
@@ -21,7 +21,7 @@ from redkeep.run.deployment import Deployment, State
 #: Seconds to wait for such a host. Short, because most never answer and every command waits.
 ANSWER_LIMIT = 5.0
 
-ReachedHosts = Mapping[str, tuple["Host", HostFacts]]
+ReachedHosts = Mapping[str, tuple[Host, HostFacts]]
 
 
 @dataclass
@@ -37,12 +37,11 @@ class RemovedHosts:
 
     async def returned(self, state: State) -> ReachedHosts:
         """Returns the hosts that still have their old servers."""
-        reachable = {
-            n: entry for n, entry in (await self.answering()).items() if n not in state.desired.hosts
-        }
-        facts = {name: entry[1] for name, entry in reachable.items()}
-        old = still_serving(facts, state.observed.hosts, self._confirmed)
-        return {name: entry for name, entry in reachable.items() if name in old}
+        hosts = {n: entry for n, entry in (await self.answering()).items() if n not in state.desired.hosts}
+        old = still_serving(
+            {n: facts for n, (_, facts) in hosts.items()}, state.observed.hosts, self._confirmed
+        )
+        return {name: entry for name, entry in hosts.items() if name in old}
 
 
 @contextlib.asynccontextmanager
@@ -50,6 +49,7 @@ async def contact_removed(deployment: Deployment) -> AsyncIterator[RemovedHosts]
     """Starts connecting to removed hosts, but only to those that a deployment file on this computer has named."""
     named = {h.name for h in deployment.spec.hosts}
     entries = {n: e for n, e in members.read(deployment.vault).hosts.items() if n not in named}
+    query = FactsQuery(deployment.layout.base, systemd=deployment.systemd, user=deployment.layout.user)
     opened: list[Sessions] = []
 
     async def contact(name: str) -> tuple[str, Host, HostFacts] | None:
@@ -58,10 +58,7 @@ async def contact_removed(deployment: Deployment) -> AsyncIterator[RemovedHosts]
                 sessions = await connect_removed({name: {"entry": entries[name]}}, deployment.vault.root)
                 opened.append(sessions)
                 if name not in sessions.failed:
-                    wanted = facts.FactsQuery(
-                        deployment.layout.base, systemd=deployment.systemd, user=deployment.layout.user
-                    )
-                    return name, sessions.hosts[name], await facts.gather_facts(sessions.hosts[name], wanted)
+                    return name, sessions.hosts[name], await gather_facts(sessions.hosts[name], query)
         return None
 
     calls = asyncio.gather(*map(contact, entries))

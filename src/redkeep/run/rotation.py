@@ -36,12 +36,8 @@ def begin(contents: SecretsFile, new: Mapping[str, str], where: str = "") -> Sec
     """
     wanted = {role: password for role, password in new.items() if contents.passwords[role] != password}
     for role in wanted:
-        if (
-            role in contents.phases
-            and contents.phases[role] == ACCEPT
-            and contents.previous[role] == new[role]
-        ):
-            continue
+        if contents.phases.get(role) == ACCEPT and contents.previous[role] == new[role]:
+            continue  # this rotation has already started
         if role in contents.previous:
             command = "redkeep rotate" if role in contents.phases else "redkeep rotate --finish"
             raise RefusedError(
@@ -85,21 +81,19 @@ def advance(contents: SecretsFile) -> SecretsFile | None:
     if not rotating_roles(contents):
         return None
     phases = dict(contents.phases)
-    authority = {ACCEPT: WAIT, WAIT: WAIT, USE: END, END: DONE}.get(phases.pop(CA, ""))
+    ca_phase = {ACCEPT: WAIT, WAIT: WAIT, USE: END, END: DONE}.get(phases.pop(CA, ""))
     advanced = _advance_passwords(replace(contents, phases=phases))
-    return replace(advanced, phases={**advanced.phases, CA: authority}) if authority else advanced
+    return replace(advanced, phases={**advanced.phases, CA: ca_phase}) if ca_phase else advanced
 
 
 def _advance_passwords(contents: SecretsFile) -> SecretsFile:
-    accepted = [role for role, phase in contents.phases.items() if phase == ACCEPT]
-    if accepted:
+    if accepted := [role for role, phase in contents.phases.items() if phase == ACCEPT]:
         passwords, previous = dict(contents.passwords), dict(contents.previous)
         for role in accepted:
             passwords[role], previous[role] = previous[role], passwords[role]
         phases = {role: USE for role in contents.phases if role != "app"}
         return replace(contents, passwords=passwords, previous=previous, phases=phases)
-    used = {role for role, phase in contents.phases.items() if phase == USE}
-    if used:
+    if used := {role for role, phase in contents.phases.items() if phase == USE}:
         return _retire(contents, used)
     return replace(contents, phases={role: DONE for role, phase in contents.phases.items() if phase == END})
 
@@ -135,17 +129,15 @@ def rotation_lines(contents: SecretsFile) -> list[str]:
     """Returns messages about unfinished rotations."""
     notes = []
     roles = rotating_roles(contents)
-    lasting = [r for r in roles if r in ("app", CA) and contents.phases[r] == ACCEPT]
-    if lasting:
+    if for_apps := [r for r in roles if r in ("app", CA) and contents.phases[r] == ACCEPT]:
+        names = describe_roles(for_apps, "new ")
+        notes.append(f"{names}: the current credentials work until redkeep rotate --finish")
+    if others := sorted(set(roles) - set(for_apps)):
+        names = describe_roles(others)
         notes.append(
-            f"{describe_roles(lasting, 'new ')}: the current credentials work until redkeep rotate --finish"
+            f"a change is under way ({names}): old and new both work until redkeep apply has finished it"
         )
-    if others := sorted(set(roles) - set(lasting)):
-        notes.append(
-            f"a change is under way ({describe_roles(others)}): old and new both work until redkeep apply has finished it"
-        )
-    if kept := waiting_roles(contents):
-        notes.append(
-            f"{describe_roles(kept, 'old ')} still {'work' if len(kept) > 1 else 'works'}: redkeep rotate --finish"
-        )
+    if waiting := waiting_roles(contents):
+        verb = "work" if len(waiting) > 1 else "works"
+        notes.append(f"{describe_roles(waiting, 'old ')} still {verb}: redkeep rotate --finish")
     return notes

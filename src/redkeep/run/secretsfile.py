@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-import secrets as random
+import secrets
 import string
 import uuid
 from collections.abc import Mapping
@@ -43,15 +43,17 @@ class SecretsFile(Value):
         return cls(name, str(uuid.uuid4()), {role: make_password() for role in ROLES})
 
     def to_json(self) -> bytes:
-        document = {"version": _FORMAT, "name": self.name, "deployment_id": self.deployment_id}
-        document |= {"generation": self.generation}
-        secret_fields: dict[str, object] = {
+        document = {
+            "version": _FORMAT,
+            "name": self.name,
+            "deployment_id": self.deployment_id,
+            "generation": self.generation,
             "passwords": dict(self.passwords),
             "previous": dict(self.previous),
+            **({"rotation": dict(self.phases)} if self.phases else {}),
+            "given": sorted(self.external_roles),
         }
-        secret_fields |= {"rotation": dict(self.phases)} if self.phases else {}
-        secret_fields |= {"given": sorted(self.external_roles)}
-        return (json.dumps(document | secret_fields, indent=2) + "\n").encode()
+        return (json.dumps(document, indent=2) + "\n").encode()
 
     @classmethod
     def from_json(cls, text: bytes, where: str) -> SecretsFile:
@@ -64,11 +66,18 @@ class SecretsFile(Value):
                     where=where,
                     next="use the Redkeep that wrote it, or a newer one",
                 )
+            name, deployment_id = document["name"], document["deployment_id"]
             passwords, previous = document["passwords"], document["previous"]
             phases, external = document.get("rotation", {}), document["given"]
             generation = int(document.get("generation", 0))
-            values = [document["name"], document["deployment_id"], *passwords.values(), *previous.values()]
-            values += [*external, *phases.values()]
+            values = [
+                name,
+                deployment_id,
+                *passwords.values(),
+                *previous.values(),
+                *external,
+                *phases.values(),
+            ]
             if not all(isinstance(value, str) and value for value in values):
                 raise ValueError
             if any(phase in (ACCEPT, USE) and role not in (*previous, CA) for role, phase in phases.items()):
@@ -79,17 +88,9 @@ class SecretsFile(Value):
                 where=where,
                 next="rename this file; the next command restores it from the hosts",
             ) from None
-        return cls(
-            document["name"],
-            document["deployment_id"],
-            passwords,
-            previous,
-            phases,
-            frozenset(external),
-            generation,
-        )
+        return cls(name, deployment_id, passwords, previous, phases, frozenset(external), generation)
 
 
 def make_password() -> str:
     """Returns 190 random bits as letters and digits, which need no quoting in shells, URLs or configuration files."""
-    return "".join(random.choice(string.ascii_letters + string.digits) for _ in range(32))
+    return "".join(secrets.choice(string.ascii_letters + string.digits) for _ in range(32))

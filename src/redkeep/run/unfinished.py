@@ -58,9 +58,8 @@ class Unfinished:
     async def read(self) -> None:
         """Loads the most common record of the newest generation that at least half of the hosts have."""
         records: dict[str, dict[str, Any]] = {}
-        for name, text in (
-            await read_from_members(self._hosts, self._layout, self._layout.unfinished)
-        ).items():
+        texts = await read_from_members(self._hosts, self._layout, self._layout.unfinished)
+        for name, text in texts.items():
             records[name] = {"generation": 0, "file": "", "requests": {}}  # if missing or damaged
             with suppress(ValueError, KeyError, TypeError):
                 document = json.loads(text or b"")
@@ -91,12 +90,12 @@ class Unfinished:
     async def applying(self, spec: Spec) -> None:
         """Records this deployment file as the applied one."""
         if not self.applied(spec):
-            self._applied_digest = hashlib.sha256(spec.model_dump_json().encode()).hexdigest()
+            self._applied_digest = _digest(spec)
             await self._write()
 
     def applied(self, spec: Spec) -> bool:
         """Whether the last ``apply`` started with this deployment file."""
-        return self._applied_digest == hashlib.sha256(spec.model_dump_json().encode()).hexdigest()
+        return self._applied_digest == _digest(spec)
 
     @property
     def switchover(self) -> tuple[PrimaryChange, ...]:
@@ -154,13 +153,17 @@ class Unfinished:
                 raise error
 
 
+def _digest(spec: Spec) -> str:
+    return hashlib.sha256(spec.model_dump_json().encode()).hexdigest()
+
+
 def restarts_left(unfinished: Unfinished, observed: Observed) -> dict[str, str]:
     """Returns node -> run ID for the processes that an interrupted restart has not yet restarted."""
-    noted = unfinished.requests.get("restart")
+    run_ids = unfinished.requests.get("restart")
     return {
         name: view.run_id
         for name, view in observed.views.items()
-        if isinstance(noted, dict) and noted.get(name) == view.run_id
+        if isinstance(run_ids, dict) and run_ids.get(name) == view.run_id
     }
 
 

@@ -1,7 +1,7 @@
 """The folder ``.redkeep/`` beside the deployment file: a cache of what the hosts store, and local records.
 
     .redkeep/                 0700, ignored by git through its own .gitignore
-        <name>/               one deployment (several files may lie side by side)
+        <name>/               one deployment (several deployment files may share a folder)
             secrets.json      identity and passwords, 0600
             pki/...           see pki.py
 
@@ -48,7 +48,7 @@ class Vault:
         self.name = name
         self.notes: list[str] = []
         self._holding = False
-        #: Files from the hosts by name (empty: absent). They override local files, and are saved with the next change.
+        #: Files from the hosts by name (empty: absent).
         self._from_hosts: dict[str, bytes] = {}
 
     @property
@@ -60,8 +60,8 @@ class Vault:
         """The CA certificate that applications need."""
         return self.folder / "pki/ca.crt"
 
-    def take(self, files: Mapping[str, bytes]) -> None:
-        """Overrides local files with these, in memory until the next change."""
+    def use_host_files(self, files: Mapping[str, bytes]) -> None:
+        """Overrides local files with the hosts' files. They are written to disk with the next change."""
         self._from_hosts = dict(files)
 
     def contents(self) -> SecretsFile | None:
@@ -73,15 +73,13 @@ class Vault:
         """Returns the secrets, after generating and saving any that are missing."""
         with self.locked():
             old = self.contents()
-            missing = [role for role in ROLES if old is None or role not in old.passwords]
-            if old is not None and old.generation and not missing:
+            if old is not None and old.generation and all(role in old.passwords for role in ROLES):
                 return old
             new = old or SecretsFile.fresh(self.name)
             passwords = {role: new.passwords.get(role) or make_password() for role in ROLES}
-            new = replace(new, passwords={**new.passwords, **passwords})
-            return self._save(new)
+            return self._save_next_generation(replace(new, passwords={**new.passwords, **passwords}))
 
-    def adopt(self, contents: SecretsFile) -> None:
+    def save(self, contents: SecretsFile) -> None:
         """Saves changed contents. Refuses to replace another deployment's secrets."""
         with self.locked():
             old = self.contents()
@@ -94,10 +92,9 @@ class Vault:
             if old is not None and for_hosts(old) == for_hosts(contents):
                 self._write("secrets.json", replace(contents, generation=old.generation).to_json())
             else:
-                self._save(self._checked(contents))
+                self._save_next_generation(self._checked(contents))
 
-    def _save(self, contents: SecretsFile) -> SecretsFile:
-        """Writes the next generation."""
+    def _save_next_generation(self, contents: SecretsFile) -> SecretsFile:
         old = self.contents()
         new = replace(contents, generation=max(contents.generation, old.generation if old else 0) + 1)
         self._write("secrets.json", new.to_json())
@@ -119,18 +116,13 @@ class Vault:
     def write(self, name: str, content: bytes, *, new_generation: bool = True) -> None:
         """Atomically replaces a file in this deployment's folder, with mode 0600.
 
-        Writing a CA file starts a new generation. Pass ``new_generation=False`` if ``adopt`` has already started one:
+        Writing a CA file starts a new generation. Pass ``new_generation=False`` if ``save`` has already started one:
         a change that never reached a host must not look newer than another computer's later change.
         """
         with self.locked():
             self._write(name, content)
             if new_generation and name in AUTHORITY and (contents := self.contents()):
-                self._save(contents)
-
-    def remove(self, name: str) -> None:
-        """Removes a file from this deployment's folder, if it exists."""
-        with self.locked():
-            self._inside(name).unlink(missing_ok=True)
+                self._save_next_generation(contents)
 
     def _checked(self, contents: SecretsFile) -> SecretsFile:
         if contents.name != self.name:
@@ -194,7 +186,8 @@ class Vault:
             raise RefusedError(
                 what, where=str(path), next="run Redkeep as the folder's owner, or move the folder away"
             )
-        if not stat.S_IMODE(status.st_mode) & 0o077:
+        old_mode = stat.S_IMODE(status.st_mode)
+        if not old_mode & 0o077:
             return
         path.chmod(mode)
         if stat.S_IMODE(path.stat().st_mode) & 0o077:
@@ -203,7 +196,6 @@ class Vault:
                 where=str(path),
                 next="move the deployment file to a file system with permissions (on WSL: below your home folder)",
             )
-        old_mode = stat.S_IMODE(status.st_mode)
         self.notes.append(f"{path} could be read by others (mode {old_mode:o}); now {mode:o}")
 
 

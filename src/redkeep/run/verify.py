@@ -6,9 +6,10 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import secrets as random
-import ssl
-from collections.abc import Awaitable, Iterator, Mapping, Sequence
+import secrets
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from redkeep.errors import RedkeepError, ReplyError
@@ -18,13 +19,12 @@ from redkeep.model.slots import SLOTS, SlotRange, key_slot
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.hostfiles.acl import APP
 from redkeep.planning.quorum import vote_faults
 from redkeep.planning.switchover import is_primary
 from redkeep.run.deployment import Deployment, State
-from redkeep.wire.client import Client, Login
+from redkeep.wire.client import Client
 
-#: Prefix of the test keys, which expire.
+#: Prefix of the test keys, and the seconds after which they expire.
 PREFIX = "redkeep:verify"
 EXPIRY = 60
 
@@ -55,14 +55,14 @@ class Verified:
 
 async def verify(deployment: Deployment, state: State, *, seconds: float) -> list[Check]:
     """Repeats the checks until all pass or ``seconds`` have passed. Returns the last results."""
-    deadline = asyncio.get_running_loop().time() + seconds
+    deadline = time.monotonic() + seconds
     desired = state.desired
     views: Mapping[str, NodeView | Unreachable] = state.observed.nodes
     while True:
         checks = list(_check_nodes(desired, views))
         if all(c.ok for c in checks):
             checks += await _check_writes(deployment, desired, views)
-        if all(c.ok for c in checks) or asyncio.get_running_loop().time() > deadline:
+        if all(c.ok for c in checks) or time.monotonic() > deadline:
             return checks
         await asyncio.sleep(0.05)
         views = await deployment.fleet.views(desired.nodes)
@@ -71,28 +71,28 @@ async def verify(deployment: Deployment, state: State, *, seconds: float) -> lis
 def _check_nodes(desired: Desired, views: Mapping[str, NodeView | Unreachable]) -> Iterator[Check]:
     unreachable = [f"{n}: {v.reason}" for n, v in views.items() if isinstance(v, Unreachable)]
     yield Check("every node answers", not unreachable, "; ".join(unreachable[:5]))
-    known = {n: v for n, v in views.items() if isinstance(v, NodeView)}
-    broken = [n for n, v in known.items() if v.role == "replica" and not v.link_up]
+    reachable = {n: v for n, v in views.items() if isinstance(v, NodeView)}
+    broken = [n for n, v in reachable.items() if v.role == "replica" and not v.link_up]
     yield Check("every replica is linked", not broken, ", ".join(broken[:5]))
     if desired.spec.mode == "cluster":
-        yield from _check_cluster(known)
+        yield from _check_cluster(reachable)
     else:
-        primaries = [n for n, v in known.items() if v.role == "primary"]
+        primaries = [n for n, v in reachable.items() if v.role == "primary"]
         yield Check("there is one primary", len(primaries) == 1, ", ".join(primaries))
     if desired.sentinels:
-        yield from _check_sentinels(desired, known)
+        yield from _check_sentinels(desired, reachable)
 
 
-def _check_cluster(known: dict[str, NodeView]) -> Iterator[Check]:
-    views = {n: v.cluster for n, v in known.items() if v.cluster}
+def _check_cluster(reachable: dict[str, NodeView]) -> Iterator[Check]:
+    views = {n: v.cluster for n, v in reachable.items() if v.cluster}
     down = [n for n, v in views.items() if not v.state_ok]
     yield Check("every node reports a healthy cluster", not down, ", ".join(down[:5]))
-    maps = {
+    slot_maps = {
         n: tuple(sorted((r.first, r.last, m.id) for m in v.nodes for r in m.slots)) for n, v in views.items()
     }
-    covered = all(sum(last - first + 1 for first, last, _ in m) == SLOTS for m in maps.values())
+    covered = all(sum(last - first + 1 for first, last, _ in m) == SLOTS for m in slot_maps.values())
     yield Check("all 16384 hash slots are served", covered)
-    yield Check("all nodes agree on the owners of the slots", len(set(maps.values())) == 1)
+    yield Check("all nodes agree on the owners of the slots", len(set(slot_maps.values())) == 1)
     disconnected = {
         n
         for n, v in views.items()
@@ -104,8 +104,8 @@ def _check_cluster(known: dict[str, NodeView]) -> Iterator[Check]:
     )
 
 
-def _check_sentinels(desired: Desired, known: dict[str, NodeView]) -> Iterator[Check]:
-    entries = desired.sentinel_entries(known)
+def _check_sentinels(desired: Desired, reachable: dict[str, NodeView]) -> Iterator[Check]:
+    entries = desired.sentinel_entries(reachable)
     yield Check("every Sentinel watches the primary", len(entries) == len(desired.sentinels))
     yield Check("the Sentinels agree on the primary", len({e.address for e in entries.values()}) == 1)
     others, replicas = len(desired.sentinels) - 1, len(desired.servers) - 1
@@ -113,7 +113,7 @@ def _check_sentinels(desired: Desired, known: dict[str, NodeView]) -> Iterator[C
     yield Check(
         "every Sentinel knows all replicas", all(len(e.replicas) >= replicas for e in entries.values())
     )
-    for title, fault in vote_faults(desired, known):
+    for title, fault in vote_faults(desired, reachable):
         yield Check(title, not fault, fault)
 
 
@@ -121,27 +121,17 @@ async def _check_writes(
     deployment: Deployment, desired: Desired, views: Mapping[str, NodeView | Unreachable]
 ) -> list[Check]:
     """Writes a key on every shard, at its primary's announced address, as the application's user."""
-    host, place = vantage(deployment)
-    login = Login(APP, deployment.secrets.app or "")
-    tasks = []
-    now = Observed({}, views)
-    for node in desired.servers:
-        if not is_primary(now, node):
-            continue
-        cluster = now.views[node.name].cluster
-        # trusts the deployment's CA, as a client with its CA file would; the names were checked when they were issued
-        tls = deployment.fleet.tls if node.network.tls else None
-        tasks.append(_check_write(host, place, node, cluster.me.slots if cluster else (), login, tls))
-    semaphore = asyncio.Semaphore(32)
+    observed, semaphore = Observed({}, views), asyncio.Semaphore(32)
 
-    async def limited(task: Awaitable[Check]) -> Check:
+    async def check(node: DesiredNode) -> Check:
+        cluster = observed.views[node.name].cluster
         async with semaphore:
-            return await task
+            return await _check_write(deployment, node, cluster.me.slots if cluster else ())
 
-    return list(await asyncio.gather(*map(limited, tasks)))
+    return await asyncio.gather(*(check(node) for node in desired.servers if is_primary(observed, node)))
 
 
-def vantage(deployment: Deployment) -> tuple[Host, str]:
+def _vantage(deployment: Deployment) -> tuple[Host, str]:
     """Returns the host to connect from, and its name: this computer for public clients, else one of the hosts."""
     name = deployment.placement.servers[-1].host
     if deployment.spec.is_local:
@@ -151,25 +141,18 @@ def vantage(deployment: Deployment) -> tuple[Host, str]:
     return deployment.fleet.hosts[name], name
 
 
-async def _check_write(
-    vantage: Host,
-    place: str,
-    node: DesiredNode,
-    slots: Sequence[SlotRange],
-    login: Login,
-    tls: ssl.SSLContext | None,
-) -> Check:
-    address = node.network.for_clients
-    title = f"written and read at {address}:{node.port} from {place}"
-    keys = (f"{PREFIX}:{random.token_hex(4)}" for _ in itertools.count())
+async def _check_write(deployment: Deployment, node: DesiredNode, slots: Sequence[SlotRange]) -> Check:
+    host, host_name = _vantage(deployment)
+    address = f"{node.network.for_clients}:{node.port}"
+    title = f"written and read at {address} from {host_name}"
+    keys = (f"{PREFIX}:{secrets.token_hex(4)}" for _ in itertools.count())
     key = next(k for k in keys if not slots or any(key_slot(k.encode()) in span for span in slots))
-    value = random.token_hex(8)
-
-    def opener() -> Awaitable[tuple[Any, Any]]:
-        return vantage.connect(address, node.port, timeout=5.0)
-
+    value = secrets.token_hex(8)
+    opener = partial(host.connect, node.network.for_clients, node.port, timeout=5.0)
+    # trusts the deployment's CA, as a client with its CA file would; the names were checked when they were issued
+    tls = deployment.fleet.tls if node.network.tls else None
     try:
-        async with await Client.open(opener, where=f"{address}:{node.port}", login=login, tls=tls) as client:
+        async with await Client.open(opener, where=address, login=deployment.app_login, tls=tls) as client:
             set_reply, get_reply, _ = await client.pipeline(
                 [("SET", key, value, "EX", EXPIRY), ("GET", key), ("DEL", key)]
             )

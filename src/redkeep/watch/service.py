@@ -65,7 +65,7 @@ def _files(name: str, spec: Spec, deployment: WatchedDeployment, page: Sequence[
         variables[heartbeat] = os.environ.get(heartbeat, "")
     for role, source in spec.passwords:
         if source and source.env:
-            variables[source.env] = from_environment(source.env, os.environ, f"{file}: passwords.{role}")
+            variables[source.env] = from_environment(source.env, f"{file}: passwords.{role}")
     variables |= deployment.environment
     command = [sys.executable, "-P", "-m", "redkeep", "watch", *arguments, *page]
     unit = f"""\

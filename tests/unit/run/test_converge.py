@@ -66,7 +66,7 @@ def _context() -> Context:
         return True
 
     return Context(
-        Fleet(spec, Layout("/b", "main"), False, {}, {}),
+        Fleet(Layout("/b", "main"), False, {}, {}),
         Desired(spec, {}, ()),
         Observed({}, {}),
         approve,

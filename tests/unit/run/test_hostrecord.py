@@ -75,7 +75,7 @@ def test_what_the_hosts_have_is_written_with_the_next_change(tmp_path: Path) -> 
     vault.ensure()
     vault.write("pki/ca.crt", b"old")
     theirs = replace(FIRST, generation=9)
-    vault.take({"pki/ca.crt": b"", "secrets.json": theirs.to_json()})
+    vault.use_host_files({"pki/ca.crt": b"", "secrets.json": theirs.to_json()})
     assert vault.contents() == theirs
     assert vault.read("pki/ca.crt") is None
     assert Vault(tmp_path / "redkeep.yaml", "shop").contents() != theirs, "nothing was written yet"

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import RefusedError, UsageError
+from redkeep.model.specparts import Passwords
 from redkeep.planning.hostfiles.acl import ROLES
 from redkeep.run.passwords import resolve, secrets_of, with_external
 from redkeep.run.secretsfile import SecretsFile
@@ -160,9 +161,10 @@ def test_generated_passwords(vault: Vault) -> None:
     assert secrets_of(contents, auth=False).admin == contents.passwords["admin"]
 
 
-def test_passwords_from_environment_and_command(vault: Vault) -> None:
+def test_passwords_from_environment_and_command(vault: Vault, monkeypatch: pytest.MonkeyPatch) -> None:
     sources = {"app": {"env": "APP_PW"}, "admin": {"command": "printf 'a b#c\\n'"}}
-    given = resolve(sources, environment={"APP_PW": 's3cret "x"'})
+    monkeypatch.setenv("APP_PW", 's3cret "x"')
+    given = resolve(Passwords.model_validate(sources), "redkeep.yaml")
     assert given == {"app": 's3cret "x"', "admin": "a b#c"}
     found = with_external(vault.ensure(), given, fresh=True, file="redkeep.yaml")
     assert (secrets_of(found).app, secrets_of(found).admin) == ('s3cret "x"', "a b#c")
@@ -184,7 +186,7 @@ def test_failed_password_source_gives_a_three_line_error(
     vault: Vault, source: dict[str, str], says: str
 ) -> None:
     with pytest.raises(UsageError) as refused:
-        resolve({"app": source}, file="redkeep.yaml", environment={})
+        resolve(Passwords.model_validate({"app": source}), "redkeep.yaml")
     lines = str(refused.value).splitlines()
     assert says in lines[0]
     assert lines[1].startswith("redkeep.yaml: passwords.app.")
@@ -201,8 +203,8 @@ def test_nothing_shows_its_passwords(vault: Vault) -> None:
 def test_secrets_of_another_deployment_are_refused(vault: Vault) -> None:
     vault.ensure()
     with pytest.raises(RefusedError, match="different deployments"):
-        vault.adopt(SecretsFile.fresh("shop"))
+        vault.save(SecretsFile.fresh("shop"))
     elsewhere = Vault(vault.root.parent / "elsewhere" / "redkeep.yaml", "shop")
     elsewhere.root.parent.mkdir()
     with pytest.raises(RefusedError, match="'other'"):
-        elsewhere.adopt(SecretsFile.fresh("other"))
+        elsewhere.save(SecretsFile.fresh("other"))
