@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 from itertools import groupby
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from redkeep.cli.output import clean, wrapped
@@ -20,83 +21,85 @@ if TYPE_CHECKING:
     from redkeep.doctor.rules import CheckResult
 
 _TITLES = {"error": "ERRORS", "warning": "WARNINGS", "info": "GOOD TO KNOW"}
-_LABEL = 6
-_INDENT = " " * (4 + _LABEL)
+#: Titles for findings that are listed without details during an outage.
+_SHORT_TITLES = {
+    "error": "To fix next (details: --json)",
+    "warning": "Not urgent (details: --json)",
+    "info": "Good to know",
+}
+#: Indentation of the text after a label such as ``why``.
+_INDENT = " " * 10
 #: Above this number of findings with the same rule and reason, only the evidence of the first is shown.
 _MAX_SIMILAR = 3
 
 
 def checked_text(checked: CheckResult) -> str:
-    report = checked.report
-    accepted = [f for f in report.findings if f.severity == "info" and f.why.startswith("Accepted: ")]
-    has_outage = any(f.rule in URGENT and f.severity == "error" for f in report.findings)
-    other_hosts = [name for name in checked.vantages if name != "here"]
-    places = f"; reachability as seen from {clean(', '.join(checked.vantages))}" if other_hosts else ""
-    nodes = f"{checked.servers} server{'s' * (checked.servers != 1)}"
+    findings = checked.report.findings
+    accepted = [f for f in findings if f.severity == "info" and f.why.startswith("Accepted: ")]
+    unchecked = [f for f in findings if f.rule == NOT_CHECKED and not f.cause]
+    has_outage = any(map(_is_outage, findings))
+    heading = f"{checked.report.target}: {_count(checked.servers, 'server')}"
     if checked.sentinels:
-        nodes += f", {checked.sentinels} Sentinel{'s' * (checked.sentinels != 1)}"
-    parts = [wrapped(f"{report.target}: {nodes}{places}", "", "    ")]
-    for severity, group in groupby(report.findings, key=lambda f: f.severity):
-        causes = [f for f in group if not f.cause and f.rule != NOT_CHECKED and f not in accepted]
+        heading += f", {_count(checked.sentinels, 'Sentinel')}"
+    if any(name != "here" for name in checked.vantages):
+        heading += f"; reachability as seen from {', '.join(checked.vantages)}"
+    parts = [wrapped(heading, "", "    ")]
+    for severity, group in groupby(findings, key=lambda f: f.severity):
+        causes = [f for f in group if not f.cause and f not in unchecked and f not in accepted]
         # while applications get errors, less urgent findings are only named
-        less_urgent = [f for f in causes if has_outage and (f.rule not in URGENT or severity != "error")]
-        shown = [f for f in causes if f not in less_urgent]
-        parts += [f"\n{_TITLES[severity]}"] if shown else []
-        last_why = ""
-        for f in merge_findings(shown):
-            parts.append("\n".join(_finding(f if f.why != last_why else replace(f, why=""))))
-            last_why = f.why
-            # Consequences are only listed: fixing the cause also fixes them.
-            rules = Counter(o.rule for o in report.findings if o.cause == f"{f.rule} {f.subject}")
-            if rules:
-                effects = ", ".join(
-                    rule if count == 1 else f"{rule} ({count})" for rule, count in rules.items()
-                )
-                parts.append(wrapped(f"this causes: {effects}", f"    {'also'.ljust(_LABEL)}", _INDENT))
-        if less_urgent:
-            names = ", ".join(dict.fromkeys(f.rule for f in less_urgent))
-            parts.append(wrapped(f"{_LESS_URGENT[severity]}: {names}", "\n", "    "))
-    unchecked = [
-        f"{f.subject}: {f.evidence}" for f in report.findings if f.rule == NOT_CHECKED and not f.cause
-    ]
+        if in_detail := [f for f in causes if _is_outage(f) or not has_outage]:
+            parts += [f"\n{_TITLES[severity]}", *_with_consequences(in_detail, findings)]
+        if only_named := [f.rule for f in causes if f not in in_detail]:
+            parts.append(_short_list(_SHORT_TITLES[severity], only_named))
     if unchecked and not has_outage:
-        parts.append(wrapped(f"Not checked (details: --json): {'; '.join(unchecked)}", "\n", "    "))
+        reasons = "; ".join(f"{f.subject}: {f.evidence}" for f in unchecked)
+        parts.append(_short_list("Not checked (details: --json)", [reasons]))
     if accepted and not has_outage:
-        names = ", ".join(dict.fromkeys(f.rule for f in accepted))
-        parts.append(wrapped(f"Allowed by the deployment file (reasons: --json): {names}", "\n", "    "))
+        parts.append(
+            _short_list("Allowed by the deployment file (reasons: --json)", [f.rule for f in accepted])
+        )
     if checked.suppressed:
         parts.append("\nSUPPRESSED by the deployment file")
-        parts += [
-            wrapped(f"{f.rule}  {f.subject}: {because}", "  ", "    ") for f, because in checked.suppressed
-        ]
+        parts += [wrapped(f"{f.rule}  {f.subject}: {why}", "  ", "    ") for f, why in checked.suppressed]
     if checked.needs_password and any("redis-cli " in part for part in parts):
         parts.append("\nBefore you run these commands: export REDISCLI_AUTH='your password'")
     parts.append(f"\n{_verdict(checked)}")
     return "\n".join(parts)
 
 
-#: Titles for findings that are listed without details during an outage.
-_LESS_URGENT = {
-    "error": "To fix next (details: --json)",
-    "warning": "Not urgent (details: --json)",
-    "info": "Good to know",
-}
+def _is_outage(finding: Finding) -> bool:
+    return finding.rule in URGENT and finding.severity == "error"
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
+
+
+def _short_list(title: str, names: Sequence[str]) -> str:
+    return wrapped(f"{title}: {', '.join(dict.fromkeys(names))}", "\n", "    ")
+
+
+def _with_consequences(causes: list[Finding], all_findings: Sequence[Finding]) -> Iterator[str]:
+    """Formats the causes in full. Their consequences are only named, because fixing the cause also fixes them."""
+    last_why = ""
+    for cause in merge_findings(causes):
+        yield _finding(replace(cause, why="") if cause.why == last_why else cause)
+        last_why = cause.why
+        if rules := Counter(f.rule for f in all_findings if f.cause == f"{cause.rule} {cause.subject}"):
+            names = ", ".join(rule if count == 1 else f"{rule} ({count})" for rule, count in rules.items())
+            yield wrapped(f"This problem causes other findings: {names}", "    ", _INDENT)
 
 
 def changes_text(before: CheckResult, now: CheckResult) -> str:
     """Lists new and resolved findings since the last check. Changed numbers in a finding do not count."""
+    key = attrgetter("rule", "severity", "subject")
     earlier, current = ([f for f in checked.report.findings if not f.cause] for checked in (before, now))
-    new = [f for f in current if _key(f) not in set(map(_key, earlier))]
-    resolved = [f for f in earlier if _key(f) not in set(map(_key, current))]
-    news = f"{len(new)} new, {len(resolved)} gone. " if new or resolved else "no change. "
-    lines = [with_time(news + _verdict(now))]
-    lines += ["\n".join(_finding(f)) for f in merge_findings(new)]
+    new = [f for f in current if key(f) not in map(key, earlier)]
+    resolved = [f for f in earlier if key(f) not in map(key, current)]
+    summary = f"{len(new)} new, {len(resolved)} gone" if new or resolved else "no change"
+    lines = [with_time(f"{summary}. {_verdict(now)}"), *map(_finding, merge_findings(new))]
     lines += [wrapped(f"gone: {f.rule}  {f.subject}", "  ", "    ") for f in resolved]
     return "\n".join(lines)
-
-
-def _key(finding: Finding) -> tuple[str, str, str]:
-    return finding.rule, finding.severity, finding.subject
 
 
 def with_time(text: str) -> str:
@@ -112,10 +115,11 @@ def merge_findings(findings: list[Finding]) -> list[Finding]:
     groups: dict[tuple[str, str, str], list[Finding]] = {}
     similar = Counter((f.rule, f.why) for f in findings)
     for f in findings:
-        addresses = f.rule.startswith("announce-")
-        separate = f.rule in URGENT and f.severity == "error" and not addresses
-        many = similar[f.rule, f.why] > (1 if addresses else _MAX_SIMILAR) and not separate
-        groups.setdefault((f.rule, "" if many else f.evidence, f.why), []).append(f)
+        if f.rule.startswith("announce-"):
+            ignore_evidence = similar[f.rule, f.why] > 1
+        else:
+            ignore_evidence = similar[f.rule, f.why] > _MAX_SIMILAR and not _is_outage(f)
+        groups.setdefault((f.rule, "" if ignore_evidence else f.evidence, f.why), []).append(f)
     return [_merge_group(group) for group in groups.values()]
 
 
@@ -123,27 +127,31 @@ def _merge_group(group: list[Finding]) -> Finding:
     first = group[0]
     if len(group) == 1:
         return first
-    names = listed(f.subject for f in group)
-    same = all(f.fix == first.fix for f in group)
-    others = "" if all(f.evidence == first.evidence for f in group) else "; the others are similar (--json)"
+    same_fix = all(f.fix == first.fix for f in group)
+    same_evidence = all(f.evidence == first.evidence for f in group)
     return replace(
         first,
-        subject=names,
-        evidence=f"{first.evidence}{others}",
-        fix=first.fix if same else f"{first.fix}\n(repeat for the others)",
+        subject=listed(f.subject for f in group),
+        evidence=first.evidence if same_evidence else f"{first.evidence}; the others are similar (--json)",
+        fix=first.fix if same_fix else f"{first.fix}\n(repeat for the others)",
     )
 
 
-def _finding(finding: Finding) -> Iterator[str]:
-    yield wrapped(f"{finding.rule}  {finding.subject}", "  ", "    ")
+def _finding(finding: Finding) -> str:
+    lines = [wrapped(f"{finding.rule}  {finding.subject}", "  ", "    ")]
     for label, text in (("seen", finding.evidence), ("why", finding.why)):
         if text:  # a repeated reason is left empty
-            yield wrapped(text, f"    {label.ljust(_LABEL)}", _INDENT)
-    first = f"    {'fix'.ljust(_LABEL)}"
+            lines.append(wrapped(text, _label(label), _INDENT))
+    prefix = _label("fix")
     for line in finding.fix.split("\n"):
-        # a command stays one line, however long, so that it can be copied
-        yield f"{first}{clean(line.strip())}" if line.startswith("  ") else wrapped(line, first, _INDENT)
-        first = _INDENT
+        is_command = line.startswith("  ")  # stays one line, however long, so that it can be copied
+        lines.append(prefix + clean(line.strip()) if is_command else wrapped(line, prefix, _INDENT))
+        prefix = _INDENT
+    return "\n".join(lines)
+
+
+def _label(text: str) -> str:
+    return f"    {text}".ljust(len(_INDENT))
 
 
 def _verdict(checked: CheckResult) -> str:
@@ -151,7 +159,7 @@ def _verdict(checked: CheckResult) -> str:
     counts = {s: len(merge_findings([f for f in causes if f.severity == s])) for s in ("error", "warning")}
     if not any(counts.values()):
         return "No errors, no warnings."
-    words = [f"{n} {s}{'s' if n != 1 else ''}" for s, n in counts.items() if n]
+    words = [_count(count, severity) for severity, count in counts.items() if count]
     return f"{', '.join(words)}. For more about a finding: redkeep explain RULE"
 
 
@@ -161,7 +169,7 @@ def proposed_text(repairs: Sequence[Repair | MachineRepair]) -> str:
     for repair in repairs:
         lines.append(wrapped(f"{repair.rule}  {repair.node}", "  ", "    "))
         for label, text in (("why", repair.why), ("run", repair.shown), ("saved", repair.keeps)):
-            lines.append(wrapped(text, f"    {label.ljust(_LABEL)}", _INDENT))
+            lines.append(wrapped(text, _label(label), _INDENT))
     return "\n".join(lines)
 
 
@@ -171,13 +179,11 @@ def fixed_text(fixed: FixResult) -> str:
     if fixed.by_apply:
         lines.append("Redkeep manages this deployment: run redkeep apply to make it match the file.")
     elif fixed.steps:
-        lines.append(f"{len(fixed.steps)} repair{'s' if len(fixed.steps) != 1 else ''} carried out.")
+        lines.append(f"{_count(len(fixed.steps), 'repair')} carried out.")
     else:
         lines.append("Nothing here can be fixed automatically.")
-    if fixed.left:
-        many = fixed.left != 1
-        lines.append(
-            f"{fixed.left} finding{'s are' if many else ' is'} left to fix by hand: "
-            f"see the fix under {'each' if many else 'the'} finding."
-        )
+    if fixed.left == 1:
+        lines.append("1 finding is left to fix by hand: see the fix under the finding.")
+    elif fixed.left:
+        lines.append(f"{fixed.left} findings are left to fix by hand: see the fix under each finding.")
     return "\n".join(lines)

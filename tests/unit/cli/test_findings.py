@@ -32,7 +32,7 @@ def test_consequences_are_listed_below_their_cause() -> None:
     cause = Finding("host-down", "error", "a", "a does not answer", "why", "fix")
     follower = Finding("replication-broken", "error", "b", "link down", "why", "fix", "host-down a")
     text = checked_text(_checked(cause, follower, _found("keepalive-off", "0")))
-    assert "also  this causes: replication-broken" in text
+    assert "This problem causes other findings: replication-broken" in text
     assert "link down" not in text
     assert "Not urgent (details: --json): keepalive-off" in text
     assert "1 error, 1 warning." in text
