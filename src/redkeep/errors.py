@@ -3,7 +3,7 @@
     RedkeepError
     ├── UsageError            exit 2   the command line or the deployment file
     │   └── SpecError                  the deployment file, with path and line
-    ├── RefusedError          exit 4   possible, but refused: a risk that was not accepted
+    ├── RefusedError          exit 4   a risk or a question was not accepted
     ├── HostError             exit 1   one host
     │   ├── HostUnreachable            no SSH: network, timeout, key, sudo
     │   └── CommandFailed              a command on a host failed
@@ -13,7 +13,7 @@
     │   └── ReplyError                 the server answered with an error
     ├── UnreadableData        exit 1   a dead server's disk is damaged or unreadable
     ├── LockedError           exit 1   another operator holds the lock
-    └── StuckError            exit 1   the same plan twice without progress
+    └── StuckError            exit 1   the steps of a plan had no effect
 
 The user sees an error as three lines: what happened, where, and what to do next.
 """
@@ -72,10 +72,7 @@ class ForeignListener(OSError):
 
 
 class CommandFailed(HostError):
-    """A command on a host exited with a non-zero status.
-
-    ``output`` is the end of its standard error, for the journal.
-    """
+    """A command on a host exited with a non-zero status. ``output``: the end of its standard error, for the journal."""
 
     def __init__(
         self, what: str, *, where: str = "", next: str = "", status: int = 1, output: str = ""

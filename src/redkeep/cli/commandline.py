@@ -24,8 +24,6 @@ COMMANDS = {
     "Other": ("schema",),
 }
 NAMES = [name for names in COMMANDS.values() for name in names]
-
-
 #: Parameter type -> placeholder in the help. Default: the name of the option.
 _METAVARS = {"path": "PATH", "int range": "N", "float range": "N", "int": "N", "float": "N", "choice": None}
 
@@ -58,6 +56,7 @@ class LazyGroup(TyperGroup):
     """Imports only the command that is called: importing all of them takes 20 ms."""
 
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
+        # For an unknown name, load all commands, so that the error can suggest a similar one.
         for name in [cmd_name] if cmd_name in NAMES else NAMES:
             if name not in self.commands:
                 self.commands[name] = _load_command(name)
@@ -72,13 +71,13 @@ class LazyGroup(TyperGroup):
 
 def _load_command(name: str) -> Any:
     command = getattr(import_module(f"redkeep.cli.commands.{name}"), name)
-    parent = group = typer.Typer(rich_markup_mode=None)
+    parent = typer.Typer(rich_markup_mode=None)
     if isinstance(command, typer.Typer):
-        parent.add_typer(group := command, name=name)
+        parent.add_typer(command, name=name)
+        for subcommand in command.registered_commands:
+            subcommand.cls = Command
     else:
-        group.command(name)(command)
-    for info in group.registered_commands:
-        info.cls = Command
+        parent.command(name, cls=Command)(command)
     return typer.main.get_group(parent).commands[name]
 
 

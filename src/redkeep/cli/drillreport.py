@@ -11,7 +11,8 @@ from redkeep.cli.htmlreport import Html, page
 #: Mode -> (outage in seconds after kill -9 of a primary, default cluster-node-timeout or down-after-milliseconds).
 #: Measured with the defaults of Redis 7.0.15 on one machine, with a client writing every millisecond.
 ENGINE_DEFAULTS = {"cluster": (17.9, 15_000), "sentinel": (30.6, 30_000)}
-_HEIGHT, _BAND = 120, 70
+#: Height of a chart, and position of its middle line from the top.
+_HEIGHT, _MIDDLE = 120, 70
 
 
 def report(record: dict[str, Any], earlier_drills: Sequence[dict[str, Any]]) -> str:
@@ -93,10 +94,10 @@ def _library(number: int, run: dict[str, Any]) -> dict[str, Any]:
 
 
 def _run(number: int, run: dict[str, Any], slice_ms: float) -> dict[str, Any]:
-    voted = "" if run["voted_ms"] is None else f"; a replica was primary after {_time(run['voted_ms'])}"
+    promotion = "" if run["voted_ms"] is None else f"; a replica was primary after {_time(run['voted_ms'])}"
     summary = (
-        f"No writes for {_time(run['window_ms'])}{voted}; {run['lost']:,} of {run['acknowledged']:,} acknowledged writes "
-        f"lost; {run['errors']:,} errors; {run['stale_reads']:,} of {run['reads']:,} reads stale."
+        f"No writes for {_time(run['window_ms'])}{promotion}; {run['lost']:,} of {run['acknowledged']:,} "
+        f"acknowledged writes lost; {run['errors']:,} errors; {run['stale_reads']:,} of {run['reads']:,} reads stale."
     )
     samples = [s for shard in run["shards"] for s in shard["series"]] or [[0.0, 0, 0.0, 0]]
     first, last = min(s[0] for s in samples), max(s[0] for s in samples) + slice_ms
@@ -141,15 +142,18 @@ def _chart(
     width = max(slice_ms * scale, 0.6)
     shapes = []
 
-    def bar(x: float, y: float, bar_width: float, bar_height: float, color: str, more: str = "") -> None:
+    def bar(
+        x: float, y: float, bar_width: float, bar_height: float, color: str, attributes: str = ""
+    ) -> None:
         shapes.append(
-            f"<rect x='{x:.1f}' y='{y:.1f}' width='{bar_width:.1f}' height='{bar_height:.1f}' fill='var({color})'{more}/>"
+            f"<rect x='{x:.1f}' y='{y:.1f}' width='{bar_width:.1f}' height='{bar_height:.1f}' "
+            f"fill='var({color})'{attributes}/>"
         )
 
-    def line(at_ms: float, color: str, thick: int, note: str) -> None:
+    def line(at_ms: float, color: str, thickness: int, note: str) -> None:
         x = (at_ms - first) * scale
         shapes.append(
-            f"<line x1='{x:.1f}' x2='{x:.1f}' y1='0' y2='{_HEIGHT}' stroke='var({color})' stroke-width='{thick}' "
+            f"<line x1='{x:.1f}' x2='{x:.1f}' y1='0' y2='{_HEIGHT}' stroke='var({color})' stroke-width='{thickness}' "
             f"vector-effect='non-scaling-stroke'><title>{escape(note)}</title></line>"
         )
 
@@ -159,11 +163,11 @@ def _chart(
     for at, acknowledged, latency, errors in shard["series"]:
         x = (at - first) * scale
         if acknowledged:
-            bar_height = acknowledged / max_writes * (_BAND - 4)
-            bar(x, _BAND - bar_height, width, bar_height, "--ack")
-            bar(x, _BAND, width, latency / max_latency * (_HEIGHT - _BAND - 4), "--late")
+            bar_height = acknowledged / max_writes * (_MIDDLE - 4)
+            bar(x, _MIDDLE - bar_height, width, bar_height, "--ack")
+            bar(x, _MIDDLE, width, latency / max_latency * (_HEIGHT - _MIDDLE - 4), "--late")
         if errors:
-            bar(x, _BAND - 3, max(width, 1.5), 6, "--bad")
+            bar(x, _MIDDLE - 3, max(width, 1.5), 6, "--bad")
     for event in events:
         line(event["at_ms"], "--mark", 1, f"{event['at_ms']:,.0f} ms: {event['node']} {event['what']}")
     return Html(

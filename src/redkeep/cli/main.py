@@ -11,26 +11,25 @@ import warnings
 from redkeep.cli.output import CommandLineError, OutputClosed, OutputError, err, show_error
 from redkeep.errors import RedkeepError
 
-INTERRUPTED = 130
-#: The shell's exit status for SIGPIPE.
-OUTPUT_CLOSED = 141
+#: The shell's exit statuses for SIGINT and SIGPIPE.
+INTERRUPTED, OUTPUT_CLOSED = 130, 141
+#: Errors for lack of space, files or memory on this machine.
+_RESOURCE_ERRORS = {errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EMFILE, errno.ENFILE, errno.ENOMEM}
 
 
 def main(argv: list[str] | None = None) -> None:
     """Runs the command line and ends the process with its exit status."""
     arguments = sys.argv[1:] if argv is None else argv
-    for stream in ("stdout", "stderr"):
+    for stream, mode in (("stdout", "w"), ("stderr", "w"), ("stdin", "r")):
         if getattr(sys, stream) is None:  # closed by the calling program (>&-)
-            setattr(sys, stream, open(os.devnull, "w", encoding="utf-8"))  # noqa: PTH123, SIM115  until the end
-    if sys.stdin is None:
-        sys.stdin = open(os.devnull, encoding="utf-8")  # noqa: PTH123, SIM115
+            setattr(sys, stream, open(os.devnull, mode, encoding="utf-8"))  # noqa: PTH123, SIM115  stays open
     if sys.stdout.encoding.lower() != "utf-8" and hasattr(sys.stdout, "reconfigure"):
         sys.stdout.reconfigure(errors="backslashreplace")  # as standard error always does
     if not sys.warnoptions:  # warnings of libraries do not help users; python -W shows them
         warnings.simplefilter("ignore")
     # Garbage collection takes a twelfth of the startup time, and frees almost nothing.
     gc.set_threshold(100_000, 20, 20)
-    # no plugins: the search for them takes 10 ms
+    # Pydantic's search for plugins takes 10 ms.
     os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "__all__")
     try:
         status = _run_command(arguments or ["--help"])
@@ -59,7 +58,7 @@ def _run_command(arguments: list[str]) -> int:
         if status == INTERRUPTED:  # Typer turns KeyboardInterrupt into this status
             raise KeyboardInterrupt
         return status
-    except OutputError:
+    except (OutputClosed, OutputError):
         raise
     except CommandLineError as error:
         return _fail(error, as_json, verbose=False)
@@ -68,21 +67,13 @@ def _run_command(arguments: list[str]) -> int:
     except KeyboardInterrupt:
         err("interrupted; run the same command again to finish")
         return INTERRUPTED
-    except OutputClosed:
-        raise
     except Exception as error:
-        fault = RedkeepError(
+        bug = RedkeepError(
             f"{type(error).__name__}: {error}",
             where="redkeep " + (sys.argv[1] if len(sys.argv) > 1 else ""),
             next="this is a bug in Redkeep" + ("" if verbose else "; -v shows the traceback"),
         )
-        return _fail(_local_error(error) or fault, as_json, verbose)
-
-
-#: Errors for lack of space, files or memory on this machine.
-_RESOURCE_ERRORS = frozenset(
-    {errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EMFILE, errno.ENFILE, errno.ENOMEM}
-)
+        return _fail(_local_error(error) or bug, as_json, verbose)
 
 
 def _local_error(error: Exception) -> RedkeepError | None:

@@ -30,9 +30,12 @@ ReadyOption = Annotated[
         "--applications-ready", help="With --yes: confirm that the applications are ready for the change."
     ),
 ]
+ProbeOption = Annotated[
+    bool, typer.Option("--probe", help="Write test keys during the change, and measure the longest pause.")
+]
 
 
-def _access(
+def _access_from_options(
     user: str = typer.Option(
         "", "--user", help="User name for the password. Without it, the user 'default' logs in."
     ),
@@ -72,14 +75,14 @@ FROM_OPTIONS: Any = None
 def with_access(*left_out: str) -> Callable[[Callable[..., T]], Callable[..., T]]:
     """Replaces a command's ``access`` parameter with credential options, for servers that Redkeep did not create.
 
-    ``left_out``: options to omit.
+    Typer reads the options from a function's signature, so this builds a new one. ``left_out``: options to omit.
     """
-    options = inspect.signature(_access, eval_str=True).parameters
+    options = inspect.signature(_access_from_options, eval_str=True).parameters
 
     def decorate(command: Callable[..., T]) -> Callable[..., T]:
         def run(**values: Any) -> T:
             given = {name: values.pop(name, param.default.default) for name, param in options.items()}
-            return command(access=_access(**given), **values)
+            return command(access=_access_from_options(**given), **values)
 
         shown = [param for name, param in options.items() if name not in left_out]
         signature = inspect.signature(command, locals={"Access": Any}, eval_str=True)

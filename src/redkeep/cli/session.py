@@ -6,6 +6,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Coroutine
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -14,14 +15,13 @@ from redkeep.errors import RedkeepError, UsageError
 if TYPE_CHECKING:
     from redkeep.model.events import Approve, Emit
     from redkeep.model.spec import Spec
+    from redkeep.model.targets import Access
 
 T = TypeVar("T")
 
 DEFAULT_FILE = Path("redkeep.yaml")
 #: Exit statuses: the work was only partly done; a check found errors.
 INCOMPLETE, ERRORS_FOUND = 1, 3
-
-
 #: The line that ``apply`` removes from the file after taking over a deployment.
 ADOPTED = re.compile(r"^adopted: *true\b.*\n?", re.MULTILINE)
 
@@ -33,9 +33,8 @@ def load_to_change(file: Path) -> tuple[Spec, str | None]:
         return spec, None
     from redkeep.model.deploymentfile import load
 
-    return load(ADOPTED.sub("", file.read_text(encoding="utf-8-sig")), str(file)), adopted_password(
-        spec, file
-    )
+    text = ADOPTED.sub("", file.read_text(encoding="utf-8-sig"))
+    return load(text, str(file)), _adopted_password(spec, file)
 
 
 def load_spec(file: Path) -> Spec:
@@ -51,9 +50,8 @@ def load_spec(file: Path) -> Spec:
         raise UsageError(f"no {file.name} here", where=where, next=hint) from None
     except UnicodeDecodeError as error:
         line = error.object.count(b"\n", 0, error.start) + 1
-        raise UsageError(
-            "not a text file in UTF-8", where=f"{file}:{line}", next="save it as UTF-8"
-        ) from None
+        where = f"{file}:{line}"
+        raise UsageError("not a text file in UTF-8", where=where, next="save it as UTF-8") from None
     except OSError as error:
         hint = "check the path and its permissions, or choose a different file with -f FILE"
         raise UsageError(f"cannot read {file}: {error.strerror}", where=str(file), next=hint) from None
@@ -84,12 +82,11 @@ def run(
     try:
         return asyncio.run(main())
     except BrokenPipeError as error:
-        raise RedkeepError(
-            f"a connection broke: {error}", next="run the same command again to finish"
-        ) from error
+        hint = "run the same command again to finish"
+        raise RedkeepError(f"a connection broke: {error}", next=hint) from error
 
 
-#: The second one is also used by redis-cli.
+#: redis-cli also reads REDISCLI_AUTH.
 _PASSWORD_VARIABLES = ("REDKEEP_PASSWORD", "REDISCLI_AUTH")
 
 
@@ -106,16 +103,20 @@ def read_password(file: Path | None) -> str:
     try:
         lines = file.read_text(encoding="utf-8").splitlines()
     except (OSError, UnicodeDecodeError) as error:
-        raise UsageError(
-            f"cannot read the password: {error}", where=str(file), next="check the path"
-        ) from None
+        what = f"cannot read the password: {error}"
+        raise UsageError(what, where=str(file), next="check the path") from None
     return lines[0] if lines else ""
 
 
-def adopted_password(spec: Spec, file: Path) -> str:
-    """Returns the password of an adopted deployment: from the environment, else from ``.redkeep``, else from a
-    prompt.
-    """
+def with_adopted_password(access: Access, spec: Spec, file: Path) -> Access:
+    """Adds the password of an adopted deployment, unless one was given."""
+    if access.password or not spec.adopted:
+        return access
+    return replace(access, password=_adopted_password(spec, file))
+
+
+def _adopted_password(spec: Spec, file: Path) -> str:
+    """Takes the password from the environment, else from ``.redkeep``, else from a prompt."""
     from redkeep.usecases.url import stored_password
 
     password = read_password(None) or stored_password(spec, file)

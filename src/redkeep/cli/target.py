@@ -1,4 +1,4 @@
-"""Lets commands accept a URL instead of a deployment file."""
+"""Lets ``watch`` and ``history`` accept a URL instead of a deployment file."""
 
 from __future__ import annotations
 
@@ -42,15 +42,8 @@ def load_deployment(target: str, file: Path) -> Spec:
         alerts["heartbeat"] = {"env": HEARTBEAT}
     # A deployment name is a letter, then letters, digits and hyphens, at most 31 characters.
     slug = re.sub(r"[^a-z0-9]+", "-", (parsed.name or str(parsed.address)).lower()).strip("-")
-    return load(
-        dumps(
-            {
-                "name": (slug if slug[:1].isalpha() else f"redis-{slug}")[:31].rstrip("-"),
-                "mode": "standalone",
-                "hosts": ["local"],
-                "adopted": True,
-                **({"alerts": alerts} if alerts else {}),
-            }
-        ),
-        target,
-    )
+    name = slug if slug[:1].isalpha() else f"redis-{slug}"
+    document = {"name": name[:31].rstrip("-"), "mode": "standalone", "hosts": ["local"], "adopted": True}
+    if alerts:
+        document["alerts"] = alerts
+    return load(dumps(document), target)

@@ -6,7 +6,7 @@ import asyncio
 import sys
 from typing import TYPE_CHECKING
 
-from redkeep.cli.output import clean, err, wrapped, wrapped_lines
+from redkeep.cli.output import bullets, clean, err, wrapped, wrapped_lines
 from redkeep.errors import RefusedError
 from redkeep.model.events import Approval, Event, Note, Progress, StageStarted, StepDone, StepStarted
 from redkeep.model.finding import listed
@@ -15,7 +15,7 @@ from redkeep.model.plan import STAGES, Step
 if TYPE_CHECKING:
     from rich.status import Status
 
-#: Number of running steps that are named on the terminal's last line.
+#: Maximum number of nodes that one line names.
 _MAX_NAMES = 4
 
 
@@ -25,12 +25,11 @@ def event_line(event: Event, *, verbose: bool) -> str | None:
         step = event.step
         if not verbose and event.status == "done":
             return None
-        return "  ".join(
-            filter(None, (event.status, step.host, step.action, step.node, f"{event.seconds:.2f} s"))
-        )
+        columns = (event.status, step.host, step.action, step.node, f"{event.seconds:.2f} s")
+        return "  ".join(filter(None, columns))
     if isinstance(event, StageStarted):
-        names = listed((step.node or step.host for step in event.steps), 4)
-        # A primary's switchover is part of the restart stage, just before its own restart.
+        names = listed((step.node or step.host for step in event.steps), _MAX_NAMES)
+        # The switchover before a primary's restart belongs to the restart stage. Give it its own title.
         name = "switchover" if {s.action for s in event.steps} == {"switchover"} else event.name
         return wrapped(": ".join(filter(None, (STAGES.get(name, name), names))), "", "  ")
     if isinstance(event, Progress):
@@ -119,7 +118,7 @@ def view() -> PlainView:
 class Terminal:
     """Answers approvals: by ``--yes`` if that is enough, else by asking. Refuses if there is no terminal.
 
-    ``ready`` (``--applications-ready``) makes questions about applications ordinary ones.
+    With ``ready`` (``--applications-ready``), ``--yes`` also answers questions about applications.
     """
 
     def __init__(self, view: PlainView, *, yes: bool = False, ready: bool = False) -> None:
@@ -139,16 +138,14 @@ class Terminal:
             if approval.detail:
                 err(wrapped_lines(approval.detail))
             if approval.applications:
-                err("Applications must be changed:")
-            for line in approval.applications:
-                err(wrapped(line, "  - ", "    "))
+                err(f"Applications must be changed:\n{bullets(approval.applications)}")
             sys.stderr.write(wrapped_lines(f"{approval.text} [yes/no]") + " ")
             sys.stderr.flush()
             return (await _read_line()).strip().lower() in ("y", "yes")
 
 
 def _no_terminal(approval: Approval, *, ordinary: bool) -> RefusedError:
-    """Builds the error for a question that cannot be asked. The three lines of a risk become what, where and next."""
+    """Builds the error for a question that cannot be asked. The detail of a risk is already an error of three lines."""
     if approval.applications and not ordinary:
         return RefusedError(
             "applications must be changed for this, and --yes does not approve that",

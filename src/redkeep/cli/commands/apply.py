@@ -20,10 +20,13 @@ def apply(
     yes: YesOption = False,
     ready: ReadyOption = False,
     remove: list[str] | None = typer.Option(
-        None, "--remove", metavar="HOST", help="Allow apply to remove the servers of this host."
+        None, "--remove", metavar="HOST", help="Confirm the removal of this host's servers. Repeatable."
     ),
     lost: list[str] | None = typer.Option(
-        None, "--lost", metavar="HOST", help="Continue without this host. Data stored only there is lost."
+        None,
+        "--lost",
+        metavar="HOST",
+        help="Continue without this host, which will not come back. Data stored only there is lost. Repeatable.",
     ),
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,

@@ -13,15 +13,9 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.options import (
-    DEFAULT_FILE,
-    FROM_OPTIONS,
-    JsonOption,
-    YesOption,
-    with_access,
-)
-from redkeep.cli.output import err, out, out_json, show, show_error
-from redkeep.cli.session import ERRORS_FOUND, adopted_password, load_spec, run
+from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, JsonOption, YesOption, with_access
+from redkeep.cli.output import err, out, show, show_error
+from redkeep.cli.session import ERRORS_FOUND, load_spec, run, with_adopted_password
 from redkeep.errors import RedkeepError, UsageError
 
 if TYPE_CHECKING:
@@ -73,7 +67,6 @@ def check(
 
     Example: redkeep check redis://10.0.0.5:6379
     """
-
     conflict = ""
     if targets and file is not None:
         conflict = "a target and a deployment file cannot be combined"
@@ -83,8 +76,8 @@ def check(
         raise UsageError(conflict, where="redkeep check", next="remove one of them")
     file = file or DEFAULT_FILE
     access = replace(access, vantages=tuple(from_ or ()), machines=tuple(ssh or ()))
-    if not (targets or access.password) and (spec := load_spec(file)).adopted:
-        access = replace(access, password=adopted_password(spec, file))
+    if not targets:
+        access = with_adopted_password(access, load_spec(file), file)
     source = partial(_source, targets or [], file, access)
     if fix:
         return _fix(source, yes=yes, json=json)
@@ -92,12 +85,9 @@ def check(
         return _watch(source, watch)
     gc.disable()  # the process exits after one check, so collecting garbage is not worth its time
     checked = _check_once(source)
-    if json:
-        out_json(checked.as_json())
-    else:
-        from redkeep.cli.findings import checked_text
+    from redkeep.cli.findings import checked_text
 
-        out(checked_text(checked))
+    show(checked, json, checked_text)
     return _finish(checked, json=json)
 
 

@@ -14,7 +14,7 @@ def destroy(
     yes: YesOption = False,
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
-) -> None:
+) -> int:
     """Stop the servers and remove them from their hosts.
 
     Their data is kept in a folder on each host, unless you add --delete-data.
@@ -37,5 +37,4 @@ def destroy(
             out(f"{host}: data of servers that were removed earlier is still in {', '.join(folders)}")
         for host, reason in sorted(result.unreached.items()):
             out(f"{host}: not reached ({reason}); run redkeep destroy again when it is back")
-    if result.unreached:
-        raise typer.Exit(1)
+    return 1 if result.unreached else 0

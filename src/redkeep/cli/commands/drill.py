@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 from json import loads
 from pathlib import Path
@@ -33,7 +34,8 @@ def drill(
     hold: float | None = typer.Option(
         None,
         "--hold",
-        help="Duration of the fault in seconds. Not used for kills.",
+        metavar="SECONDS",
+        help="Duration of the fault. Ignored for faults that kill a process.",
         min=1,
         max=600,
     ),
@@ -43,7 +45,6 @@ def drill(
         metavar="HOSTS[/HOSTS]",
         help="Hosts to separate in a partition, with / between two groups: sz-1,sz-2/gz-1. A single "
         "group is cut off from all other hosts.",
-        show_default=False,
     ),
     client: str | None = typer.Option(
         None,
@@ -51,7 +52,6 @@ def drill(
         metavar="LIBRARY",
         help="Also measure the outage with this client library: lettuce, spring-boot, spring-boot-2.1, jedis, go-redis, "
         "ioredis or redis-py. Uses the settings that redkeep client prints. Java, Go or Node.js must be installed.",
-        show_default=False,
     ),
     rate: int = typer.Option(500, "--rate", help="Writes per second to each shard.", min=1, max=5000),
     keep: bool = typer.Option(
@@ -72,7 +72,9 @@ def drill(
     if faults == ["alert"]:
         _alert(file, yes=yes, json=json)
         return
-    faults = [fault for fault in faults or () if fault != "sequence"]  # that word is optional
+    faults = [
+        fault for fault in faults or () if fault != "sequence"
+    ]  # "drill sequence A B" means "drill A B"
     for unknown in set(faults) - {*FAULTS}:
         hint = f"one of {', '.join(FAULTS)}"
         raise UsageError(f"no such fault: {unknown}", where="redkeep drill", next=hint)
@@ -88,12 +90,9 @@ def drill(
 
     if history:
         records = use_case.history(spec, file)
-        if json:
-            for shard in (s for r in records for entry in r["runs"] for s in entry.get("shards", [])):
-                shard.pop("series", None)
-            out_json({"drills": records})
-        else:
-            out(_history_text(records))
+        for shard in (s for r in records for entry in r["runs"] for s in entry.get("shards", [])):
+            shard.pop("series", None)  # too long for a list
+        show({"drills": records}, json, lambda _: _history_text(records))
         return
     if groups is not None and "partition" not in kinds:
         raise UsageError(
@@ -114,7 +113,14 @@ def drill(
 
     record = Path(str(result.report))
     path = html or record.with_suffix(".html")
-    _write(path, report(loads(record.read_text(encoding="utf-8")), earlier_drills))
+    page = report(loads(record.read_text(encoding="utf-8")), earlier_drills)
+    try:
+        path.write_text(page, encoding="utf-8")
+    except OSError as error:
+        hint = "the drill is done and recorded: redkeep drill --history"
+        raise UsageError(
+            f"the report cannot be written: {error.strerror}", where=str(path), next=hint
+        ) from None
     show(result.as_json() | {"report": str(path)}, json, lambda _: _text(result, str(path)))
 
 
@@ -131,17 +137,6 @@ def _alert(file: Path, *, yes: bool, json: bool) -> None:
         return
     for name, count in result.delivered.items():
         out(f"{count} messages were delivered to {name}. Check that they appear there.")
-
-
-def _write(path: Path, text: str) -> None:
-    try:
-        path.write_text(text, encoding="utf-8")
-    except OSError as error:
-        raise UsageError(
-            f"the report cannot be written: {error.strerror}",
-            where=str(path),
-            next="the drill is done and recorded: redkeep drill --history",
-        ) from None
 
 
 def _text(result: Drill, report: str) -> str:
@@ -170,7 +165,7 @@ def _run_lines(run: DrillRun) -> list[str]:
     if run.client:
         lines += _client_lines(run.client)
     lines += [
-        f"  {h.at_ms:>9,.0f} ms  {clean(h.node)}  {clean(h.what)}"[:100] for h in run.events[:_MAX_EVENTS]
+        f"  {e.at_ms:>9,.0f} ms  {clean(e.node)}  {clean(e.what)}"[:100] for e in run.events[:_MAX_EVENTS]
     ]
     if len(run.events) > _MAX_EVENTS:
         lines.append(f"  and {len(run.events) - _MAX_EVENTS} more events, in the report")
@@ -195,14 +190,14 @@ def write_chart(run: DrillRun) -> list[str]:
     if not times:
         return []
     first, slices = min(times), int((max(times) - min(times)) / SLICE_MS) + 1
-    step = -(-slices // _WIDTH) * SLICE_MS
+    column_ms = math.ceil(slices / _WIDTH) * SLICE_MS
     lines = []
     for shard in run.impacts:
         counts = [0] * _WIDTH
         for at, acknowledged, _, _ in shard.series:
-            counts[int((at - first) / step)] += acknowledged
+            counts[int((at - first) / column_ms)] += acknowledged
         lines.append(f"  {shard.shard:<9} {bars(counts).rstrip()}")
-    return [*lines, f"  {'':<9} {' ' * int(-first / step)}!"]
+    return [*lines, f"  {'':<9} {' ' * int(-first / column_ms)}!"]
 
 
 def _history_text(records: list[dict[str, Any]]) -> str:

@@ -11,22 +11,15 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.options import (
-    DEFAULT_FILE,
-    FROM_OPTIONS,
-    JsonOption,
-    with_access,
-)
-from redkeep.cli.output import clean, out, out_json, show
-from redkeep.cli.session import adopted_password, load_spec, run
+from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, JsonOption, with_access
+from redkeep.cli.output import WIDTH, clean, out, out_json, show
+from redkeep.cli.session import load_spec, run, with_adopted_password
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:
     from redkeep.doctor.explain import Page
     from redkeep.doctor.figures import Figures
     from redkeep.model.targets import Access
-
-WIDTH = 80
 
 _FOOTERS = {
     "en": "redkeep explain NAME shows a page. Before you use its commands, set REDISCLI_AUTH\n"
@@ -73,16 +66,16 @@ def explain(
         show(document, json, lambda _: _list(all_pages) + "\n\n" + _FOOTERS[page_language])
         return
     topic_page = page(rule, page_language)
-    computed = None
+    figures = None
     if about is not None or file is not None or topic_page.topic in TOPICS:
-        computed = _figures(topic_page.topic, about, file, access, page_language)
+        figures = _figures(topic_page.topic, about, file, access, page_language)
     if json:
-        out_json(topic_page.as_json() | ({"computed": computed.as_json()} if computed else {}))
+        out_json(topic_page.as_json() | ({"computed": figures.as_json()} if figures else {}))
     elif sys.stdout.isatty():
-        _render(topic_page, _figures_text(computed))
+        _render(topic_page, _figures_text(figures))
     else:
         page_text = f"{topic_page.note}\n\n{topic_page.text}" if topic_page.note else topic_page.text
-        out(page_text + (f"\n{_figures_text(computed)}" if computed else ""))
+        out(page_text + (f"\n{_figures_text(figures)}" if figures else ""))
 
 
 def _figures(topic: str, target: str | None, file: Path | None, access: Access, lang: str) -> Figures:
@@ -92,16 +85,9 @@ def _figures(topic: str, target: str | None, file: Path | None, access: Access, 
 
     figures.check_topic(topic)
     if target is not None and file is not None:
-        raise UsageError(
-            "two deployments were given", where=f"{target}, -f {file}", next="remove one of them"
-        )
-    # a path, whether or not it exists; not HOST:PORT
-    is_file = (
-        target
-        and "://" not in target
-        and (target.endswith((".yaml", ".yml")) or "/" in target or Path(target).exists())
-    )
-    if target is not None and not is_file:
+        where = f"{target}, -f {file}"
+        raise UsageError("two deployments were given", where=where, next="remove one of them")
+    if target is not None and not _is_path(target):
         targets = targets_of([target])
         return run(lambda approve, emit: figures.of_targets(topic, targets, access, lang))
     given_file = file or (Path(target) if target else None)
@@ -109,44 +95,42 @@ def _figures(topic: str, target: str | None, file: Path | None, access: Access, 
         return figures.of_example(topic, lang)
     path = given_file or DEFAULT_FILE
     spec = load_spec(path)
-    if spec.adopted and not access.password:
-        from dataclasses import replace
-
-        access = replace(access, password=adopted_password(spec, path))
+    access = with_adopted_password(access, spec, path)
     return run(lambda approve, emit: figures.of_file(topic, spec, path, access, approve, lang))
+
+
+def _is_path(target: str) -> bool:
+    """Whether the argument is meant as a file, which may not exist, and not as a URL or HOST:PORT."""
+    if not target or "://" in target:
+        return False
+    return target.endswith((".yaml", ".yml")) or "/" in target or Path(target).exists()
 
 
 def _figures_text(figures: Figures | None) -> str:
     """Formats the figures as a Markdown section of 80 columns."""
     if figures is None:
         return ""
-    lines = [f"## {figures.heading}", *_wrap(clean(figures.about), WIDTH), ""]
+    lines = [f"## {figures.heading}", _wrap(clean(figures.about)), ""]
     for _, text in figures.lines:
-        mark = "  - " if text.startswith("- ") else "- "
-        first, *more = _wrap(clean(text.removeprefix("- ")), WIDTH - len(mark))
-        lines += [mark + first, *(" " * len(mark) + part for part in more)]
+        lines.append(_wrap(clean(text.removeprefix("- ")), "  - " if text.startswith("- ") else "- "))
     return "\n".join(lines)
 
 
 def _list(pages: list[Page]) -> str:
     """Formats page names and wrapped summaries in two columns."""
-    left = max(len(p.topic) for p in pages) + 2
-    lines: list[str] = []
-    for p in pages:
-        first, *more = _wrap(p.summary, WIDTH - left)
-        lines += [p.topic.ljust(left) + first, *(" " * left + part for part in more)]
-    return "\n".join(lines)
+    width = max(len(p.topic) for p in pages) + 2
+    return "\n".join(_wrap(p.summary, p.topic.ljust(width)) for p in pages)
 
 
-def _wrap(text: str, width: int) -> list[str]:
-    """Wraps text at ``width`` columns. A Chinese character takes two columns, and a line may end after it."""
-    lines, line = [], ""
+def _wrap(text: str, prefix: str = "") -> str:
+    """Wraps text to the right of ``prefix``. A Chinese character takes two columns, and a line may end after it."""
+    lines = [""]
     for word in _words(text):
-        if line and sum(2 if _is_wide(character) else 1 for character in line + word.rstrip()) > width:
-            lines.append(line.rstrip())
-            line = ""
-        line += word
-    return [*lines, line.rstrip()]
+        columns = sum(2 if _is_wide(character) else 1 for character in lines[-1] + word.rstrip())
+        if lines[-1] and len(prefix) + columns > WIDTH:
+            lines.append("")
+        lines[-1] += word
+    return prefix + ("\n" + " " * len(prefix)).join(line.rstrip() for line in lines)
 
 
 def _words(text: str) -> Iterator[str]:
@@ -168,7 +152,7 @@ def _is_wide(character: str) -> bool:
     return unicodedata.east_asian_width(character) in ("W", "F")
 
 
-def _render(page: Page, more: str = "") -> None:
+def _render(page: Page, figures: str) -> None:
     """Prints a page with bold headings and indented code. Pages are already wrapped at 80 columns."""
     from rich.console import Console
     from rich.text import Text
@@ -176,11 +160,11 @@ def _render(page: Page, more: str = "") -> None:
     console = Console(highlight=False)
     if page.note:
         console.print(Text(page.note, "italic"))
-    code = False
-    for line in [*page.text.splitlines(), "", *more.splitlines()]:
+    in_code = False
+    for line in [*page.text.splitlines(), "", *figures.splitlines()]:
         if line.startswith("```"):
-            code = not code
-        elif code:
+            in_code = not in_code
+        elif in_code:
             console.print(Text(f"    {line}", "cyan"), soft_wrap=True)
         elif line.startswith("#"):
             console.print(Text(line.lstrip("# "), "bold"), soft_wrap=True)

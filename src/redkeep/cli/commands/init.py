@@ -8,13 +8,7 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.options import (
-    DEFAULT_FILE,
-    FROM_OPTIONS,
-    FileOption,
-    JsonOption,
-    with_access,
-)
+from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, FileOption, JsonOption, with_access
 from redkeep.cli.output import err, out, out_json, wrapped
 from redkeep.cli.session import run
 from redkeep.errors import UsageError
@@ -29,6 +23,10 @@ _MODES = {
     "cluster": "for data too large for one server; at least 3 hosts, and\n"
     "              client libraries that support Redis Cluster",
 }
+_OPEN_TO_ALL = (
+    "Any computer that can reach the servers and has the password may connect. To allow only your "
+    "applications, add their addresses to the file, as in allow_from: [203.0.113.7]"
+)
 
 
 @with_access()
@@ -54,7 +52,9 @@ def init(
         None, help="Path of the tarball or program, for --source tarball or binary."
     ),
     clients: str = typer.Option("private", help="Addresses that applications connect to: private or public."),
-    maxmemory: str | None = typer.Option(None, help="Memory limit of each server, such as 2GiB."),
+    maxmemory: str | None = typer.Option(
+        None, metavar="SIZE", help="Memory limit of each server, such as 2GiB."
+    ),
     access: Access = FROM_OPTIONS,
     force: bool = typer.Option(False, "--force", help="Overwrite an existing file."),
     file: FileOption = DEFAULT_FILE,
@@ -70,10 +70,8 @@ def init(
 
     if from_:
         if host or mode:
-            hint = "remove --host and --mode"
-            raise UsageError(
-                "--from cannot be combined with --host or --mode", where="redkeep init", next=hint
-            )
+            what = "--from cannot be combined with --host or --mode"
+            raise UsageError(what, where="redkeep init", next="remove --host and --mode")
         from redkeep.doctor.check import targets_of
         from redkeep.doctor.describe import describe
 
@@ -90,18 +88,12 @@ def init(
 
 def _show_result(spec: Spec, file: Path, *, json: bool, next: str) -> None:
     if json:
-        out_json(
-            {"file": str(file), "name": spec.name, "mode": spec.mode, "hosts": [h.name for h in spec.hosts]}
-        )
-    else:
-        out(f"wrote {file}; review it, then run: {next}")
-        if not (spec.adopted or spec.is_local or spec.allow_from):
-            out(
-                wrapped(
-                    "Any computer that can reach the servers and has the password may connect. To allow only your "
-                    "applications, add their addresses to the file, as in allow_from: [203.0.113.7]"
-                )
-            )
+        hosts = [host.name for host in spec.hosts]
+        out_json({"file": str(file), "name": spec.name, "mode": spec.mode, "hosts": hosts})
+        return
+    out(f"wrote {file}; review it, then run: {next}")
+    if not (spec.adopted or spec.is_local or spec.allow_from):
+        out(wrapped(_OPEN_TO_ALL))
 
 
 def _ask_missing(mode: str | None, host: list[str] | None, clients: str) -> tuple[str, list[str], str]:
@@ -155,8 +147,5 @@ def _ask(question: str, *, default: str | None = None, choices: tuple[str, ...] 
         matches = [c for c in choices if c.startswith(answer)] if choices else [answer]
         if answer and len(matches) == 1:
             return matches[0]
-        err(
-            f"Please type {', '.join(choices[:-1])} or {choices[-1]}."
-            if choices
-            else "Please type an answer."
-        )
+        expected = f"{', '.join(choices[:-1])} or {choices[-1]}" if choices else "an answer"
+        err(f"Please type {expected}.")

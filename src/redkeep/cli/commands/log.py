@@ -55,7 +55,7 @@ _MERGE_SECONDS = 5
 
 def _text(result: Timeline, hours: float, last: int) -> str:
     """Formats the ``last`` lines (0: all), in local time."""
-    rows: list[tuple[LogEvent, list[str]]] = []
+    rows: list[tuple[LogEvent, list[str]]] = []  # an event, and all nodes that had it
     for event in result.events:
         for first, subjects in reversed(rows):
             if (event.time - first.time).total_seconds() > _MERGE_SECONDS:
@@ -66,11 +66,9 @@ def _text(result: Timeline, hours: float, last: int) -> str:
                 break
         else:
             rows.append((event, [event.subject]))
-    parts = (
-        [f"The last {last} of {len(rows)} lines. To see all: redkeep log --last 0"]
-        if 0 < last < len(rows)
-        else []
-    )
+    parts = []
+    if 0 < last < len(rows):
+        parts.append(f"The last {last} of {len(rows)} lines. To see all: redkeep log --last 0")
     for day, group in itertools.groupby(rows[-last:], lambda row: row[0].time.astimezone().date()):
         lines = [
             [f"{e.time.astimezone():%H:%M:%S}", f"{listed(sorted(s), 3)}: {clean(e.text)}"] for e, s in group
@@ -87,17 +85,10 @@ def _steps_text(entries: Sequence[dict[str, Any]]) -> str:
     if not entries:
         return "No command has changed this deployment from this computer yet."
     rows = []
-    for e in entries:
-        detail = (
-            e.get("why") or e.get("error") or e.get("text") or (f"{e['seconds']} s" if "seconds" in e else "")
-        )
-        rows.append(
-            [
-                e.get("at", "")[:19].replace("T", " "),
-                e.get("command", ""),
-                e.get("event", ""),
-                clean(e.get("step", "")),
-                clean(str(detail)),
-            ]
-        )
+    for entry in entries:
+        seconds = f"{entry['seconds']} s" if "seconds" in entry else ""
+        detail = entry.get("why") or entry.get("error") or entry.get("text") or seconds
+        when = entry.get("at", "")[:19].replace("T", " ")
+        columns = [clean(entry.get(key, "")) for key in ("command", "event", "step")]
+        rows.append([when, *columns, clean(str(detail))])
     return table(rows)

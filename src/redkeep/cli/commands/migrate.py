@@ -7,14 +7,7 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.options import (
-    DEFAULT_FILE,
-    FROM_OPTIONS,
-    JsonOption,
-    ReadyOption,
-    YesOption,
-    with_access,
-)
+from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, JsonOption, ReadyOption, YesOption, with_access
 from redkeep.cli.output import clean, show
 from redkeep.cli.session import load_spec, run
 from redkeep.errors import UsageError
@@ -50,7 +43,7 @@ def migrate(
         "--sample",
         min=0,
         metavar="SECONDS",
-        help="Before copying into a Cluster, watch live commands (MONITOR) to find those that it refuses.",
+        help="Watch the old server's commands for this time (MONITOR), and list those that a Cluster would refuse.",
     ),
     access: Access = FROM_OPTIONS,
     yes: YesOption = False,
@@ -59,7 +52,7 @@ def migrate(
 ) -> int:
     """Move a running Redis or Valkey into a new deployment.
 
-    It copies all keys while applications use the old server, keeps the copy up to date, and compares every key.
+    Copies all keys while applications use the old server, keeps the copy up to date, and compares every key.
     --cut-over then makes the new deployment the primary, without losing a write. After an interruption, run the same
     command again.
 
@@ -83,13 +76,10 @@ def migrate(
             yes=yes,
         )
     else:
-        actions = {
-            cutover.cut_over: cut_over,
-            cutover.back: back,
-            cleanup.finish: finish,
-            cleanup.cancel: cancel,
-        }
-        action = next(action for action, wanted in actions.items() if wanted)
+        if cut_over or back:
+            action = cutover.cut_over if cut_over else cutover.back
+        else:
+            action = cleanup.finish if finish else cleanup.cancel
         result = run(
             lambda approve, emit: action(spec, into, approve=approve, emit=emit), yes=yes, ready=ready
         )
@@ -101,22 +91,23 @@ def migrate(
 def _text(result: MigrationResult, option: str, *, cluster: bool) -> str:
     pause = "" if result.writes_held_ms is None else f" Writes stopped for {result.writes_held_ms:,} ms."
     file_option = option.replace("--into", "--file")
+    needs_apply = cluster and not result.copied  # only one server of the Cluster took part
     match result.phase:
         case "cancelled":
-            text = f"The migration was cancelled. Applications go on with {result.source}."
-            if not cluster or result.copied:
+            text = f"The migration was cancelled. Applications keep using {result.source}."
+            if not needs_apply:
                 return text
             return f"{text}\nTo use the new deployment for something else, run redkeep apply{file_option}"
         case "finished":
             ended = f"The migration from {result.source} has ended."
-            if not cluster or result.copied:
+            if not needs_apply:
                 return ended
             return (
                 f"{ended}\nThe other servers join now:  redkeep apply{file_option}\n"
                 f"Spread the keys over them:   redkeep reshard --rebalance{file_option}"
             )
         case "back":
-            return f"{result.source} is the primary.{pause}\nTo change over again: redkeep migrate --cut-over{option}"
+            return f"{result.source} is the primary.{pause}\nTo cut over again: redkeep migrate --cut-over{option}"
         case "following":
             return _copy_text(result, option)
     lines = [
@@ -128,7 +119,7 @@ def _text(result: MigrationResult, option: str, *, cluster: bool) -> str:
         lines += [f"  {client}" for client in result.clients[:_MAX_LINES]]
         if len(result.clients) > _MAX_LINES:
             lines.append("  (--json lists all)")
-    lines.append(f"See who still uses the old server:  redkeep migrate --cut-over{option}")
+    lines.append(f"List the old server's clients:      redkeep migrate --cut-over{option}")
     if result.way_back:
         lines.append(f"Return to the old server:           redkeep migrate --back{option}")
     else:
@@ -148,13 +139,12 @@ def _copy_text(result: MigrationResult, option: str) -> str:
         lines += [
             f"  {clean(d.key.decode(errors='replace'))}: {d.what}" for d in result.differences[:_MAX_LINES]
         ]
-        return "\n".join(
-            [*lines, "The old server is still the primary. To list every difference, add --json."]
-        )
+        lines.append("The old server is still the primary. To list every difference, add --json.")
+        return "\n".join(lines)
     else:
         behind = max(1, round(result.behind_ms))
         first = f"All {result.keys:,} keys are here and equal. New writes follow within {behind} ms."
     return (
         f"{first}\nPrepare your applications:  redkeep url --reveal\n"
-        f"Then change over:           redkeep migrate --cut-over{option}"
+        f"Then cut over:              redkeep migrate --cut-over{option}"
     )

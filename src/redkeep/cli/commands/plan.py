@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 import typer
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 def plan(
     everything: bool = typer.Option(
-        False, "--all", help="Show every step, address and rule, even where nothing changes."
+        False, "--all", help="Show every step, address and firewall rule, even where nothing changes."
     ),
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
@@ -47,24 +47,28 @@ _MAX_RESTART_LINES = 12
 def plan_text(planned: PlanReport, *, before_question: bool = True, everything: bool = False) -> str:
     """Formats a plan. ``before_question``: a confirmation follows. ``everything``: include all details (--all)."""
     steps = list(planned.plan)
+    is_new = bool(planned.shards)
+    has_work = bool(steps or planned.old_servers)
     taken_over = any(s.action == "take-over" for s in steps)
-    state = "a new deployment" if planned.shards else "" if steps or planned.old_servers else "nothing to do"
-    state = "Redkeep takes over the running servers" if taken_over else state
-    parts = [f"{planned.spec.name}: {planned.spec.mode}" + (f", {state}" if state else "")]
-    if any(f.rule == "plan-silent" for f in planned.problems) and not steps:
-        parts = [f"{planned.spec.name}: nothing to do on the nodes that answer"]
+    heading = f"{planned.spec.name}: {planned.spec.mode}"
+    if not steps and any(f.rule == "plan-silent" for f in planned.problems):
+        heading = f"{planned.spec.name}: nothing to do on the nodes that answer"
+    elif taken_over:
+        heading += ", Redkeep takes over the running servers"
+    elif is_new:
+        heading += ", a new deployment"
+    elif not has_work:
+        heading += ", nothing to do"
+    parts = [heading]
     if planned.applications:
         title = "What applications notice" if taken_over else "Applications must be changed"
         parts.append(f"\n{title}:\n" + bullets(planned.applications))
-    if planned.shards:
-        rows = [
-            ["primary", "replicas"],
-            *([first, ", ".join(more) or "none"] for first, *more in planned.shards),
-        ]
-        parts.append("\n" + table(rows, indent="  "))
+    if is_new:
+        rows = [[primary, ", ".join(replicas) or "none"] for primary, *replicas in planned.shards]
+        parts.append("\n" + table([["primary", "replicas"], *rows], indent="  "))
         if planned.sentinels:
             parts.append(f"  Sentinels: {', '.join(planned.sentinels)}")
-    if steps and (everything or not planned.shards):
+    if steps and (everything or not is_new):
         parts.append(f"\nSteps ({len(steps)}):\n" + table(_step_rows(steps), indent="  "))
     if planned.moves.slots:
         parts.append(f"\nMoves between shards: {planned.moves.slots} slots, {planned.moves}")
@@ -77,35 +81,35 @@ def plan_text(planned: PlanReport, *, before_question: bool = True, everything: 
             for f in planned.problems
         ]
         parts.append(f"\n{title}:\n" + bullets(lines))
-    if planned.shards or everything or planned.applications:
-        addresses, tls = planned.address_reason, planned.tls
-        if not everything:
-            addresses, tls = addresses.partition(";")[0], ": ".join(tls.split(": ")[:2])
-        parts.append("\n" + table([["Addresses:", addresses], ["Encryption:", tls]]))
-    if planned.clear_text:
-        parts.append("In clear text:\n" + bullets(planned.clear_text))
-    if planned.rules and (planned.shards or everything or planned.blocked):
-        parts.append("\nSecurity group of the cloud, inbound TCP:\n" + _rules(planned))
-        if planned.open_to_all:
-            parts.append(wrapped(planned.open_to_all))
-    if planned.shards or everything:
+    parts += _network(planned, everything=everything)
+    fatal = [s for s in planned.survives if s.loss.startswith("host ") and not (s.writes and s.data)]
+    if is_new or everything:
         parts.append("\nWhat it survives:\n" + _survival(planned.survives, everything=everything))
-    elif steps and (
-        not_survived := [
-            s for s in planned.survives if s.loss.startswith("host ") and not (s.writes and s.data)
-        ]
-    ):
-        parts.append("\nWhat it does not survive:\n" + _survival(not_survived, everything=False))
+    elif steps and fatal:
+        parts.append("\nWhat it does not survive:\n" + _survival(fatal, everything=False))
     if planned.suggestions:
         parts.append("\nSuggestions:\n" + bullets(planned.suggestions))
     if notes := [*(planned.detected_addresses if everything else ()), *planned.notes]:
         parts.append("\nNotes:\n" + bullets(notes))
     if not everything and not before_question and not planned.blocked:
-        parts.append(
-            "\nEvery detail: redkeep plan --all"
-            + (". To do it: redkeep apply" if steps or planned.old_servers else "")
-        )
+        parts.append("\nEvery detail: redkeep plan --all" + (". To do it: redkeep apply" if has_work else ""))
     return "\n".join(parts)
+
+
+def _network(planned: PlanReport, *, everything: bool) -> Iterator[str]:
+    """Yields the sections on addresses, encryption and firewall rules."""
+    in_full = bool(planned.shards) or everything
+    if in_full or planned.applications:
+        addresses, tls = planned.address_reason, planned.tls
+        if not everything:  # only the first part of each reason
+            addresses, tls = addresses.partition(";")[0], ": ".join(tls.split(": ")[:2])
+        yield "\n" + table([["Addresses:", addresses], ["Encryption:", tls]])
+    if planned.clear_text:
+        yield "In clear text:\n" + bullets(planned.clear_text)
+    if planned.rules and (in_full or planned.blocked):
+        yield "\nSecurity group of the cloud, inbound TCP:\n" + _rules(planned)
+        if planned.open_to_all:
+            yield wrapped(planned.open_to_all)
 
 
 def _step_rows(steps: Sequence[Step]) -> list[list[str]]:
@@ -118,16 +122,19 @@ def _step_rows(steps: Sequence[Step]) -> list[list[str]]:
     rows = []
     for (action, why), names in groups.items():
         rows.append([action, ": ".join(filter(None, (why, listed(sorted(filter(None, names))))))])
-    first = len(rows) + _MAX_RESTART_LINES
+    limit = len(rows) + _MAX_RESTART_LINES
     for (action, why), group in itertools.groupby(restarts, lambda s: (s.action, s.why)):
         rows.append([action, f"{why}: {', '.join(s.node for s in group)}"])
-    if len(rows) > first + 1:
-        rows = [*rows[:first], ["...", f"{len(restarts)} such steps in all, one after the other"]]
+    if len(rows) > limit + 1:
+        rows = [*rows[:limit], ["...", f"{len(restarts)} such steps in all, one after the other"]]
     return rows
 
 
 def _survival(losses: Sequence[Any], *, everything: bool) -> str:
-    """Groups failures of the same kind and outcome. With ``everything``, hosts, zones and clouds are listed singly."""
+    """Groups failures of the same kind and outcome. With ``everything``, each host, zone and cloud gets its own row.
+
+    The kind is the first word of a loss: ``host a``, ``zone z``, ``hosts a + b``, ``any two hosts``, ``two hosts, ...``.
+    """
     kinds: dict[str, dict[tuple[bool, bool], list[Any]]] = {}
     for s in losses:
         kind = s.loss.partition(" ")[0]
@@ -137,11 +144,11 @@ def _survival(losses: Sequence[Any], *, everything: bool) -> str:
     for kind, outcomes in kinds.items():
         for (writes, data), group in sorted(outcomes.items(), reverse=True):
             names = [s.loss.partition(" ")[2] for s in group]
-            what = {"hosts": "two hosts", "any": "any two hosts", "two": "two hosts"}.get(kind, kind)
+            what = "two hosts" if kind in ("hosts", "any", "two") else kind
             if len(group) == 1:
-                what, why = (group[0].loss if kind != "any" else what), group[0].why
+                what, why = group[0].loss, group[0].why
             elif len(outcomes) == 1:
-                what = f"any {what}".replace("any any", "any")
+                what = f"any {what}"
                 why = "" if writes and data else f"for example {group[0].loss}: {group[0].why}"
             else:
                 why = listed(sorted(names), 4)
@@ -159,10 +166,8 @@ def _rules(planned: PlanReport) -> str:
         sources[rule.source.removesuffix("/32")] = None
     rows = [["port", "purpose", "from"]]
     for why, (ports, sources) in merged.items():
-        ordered = sorted(ports)
-        contiguous = ordered[-1] - ordered[0] == len(ordered) - 1
-        numbers = (
-            f"{ordered[0]}-{ordered[-1]}" if contiguous and len(ordered) > 1 else ",".join(map(str, ordered))
-        )
+        low, high = min(ports), max(ports)
+        is_range = high > low and len(ports) == high - low + 1
+        numbers = f"{low}-{high}" if is_range else ",".join(map(str, sorted(ports)))
         rows.append([numbers, why, ", ".join(sources)])
     return table(rows, indent="  ")

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Literal
 
 import typer
 
-from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
+from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, ProbeOption, YesOption
 from redkeep.cli.output import clean, err, show, table
 from redkeep.cli.session import load_spec, run
 from redkeep.errors import UsageError
@@ -17,33 +17,39 @@ if TYPE_CHECKING:
     from redkeep.usecases.reshard import ReshardPreview, ReshardResult
 
 _UNITS = {"": 0.001, "ms": 0.001, "s": 1.0}
+_METHODS = {"atomic": "whole slots at once", "migrate": "key by key"}
 
 
 def reshard(
     from_: list[str] | None = typer.Option(
-        None, "--from", metavar="NAME,...", help="Take slots from the shards of these nodes."
+        None, "--from", metavar="NODE,...", help="Take slots from the shards of these nodes."
     ),
-    to: str = typer.Option("", "--to", metavar="NAME", help="Move the slots to the shard of this node."),
+    to: str = typer.Option("", "--to", metavar="NODE", help="Move the slots to the shard of this node."),
     slots: int | None = typer.Option(None, "--slots", min=1, max=16384, help="Number of hash slots to move."),
     rebalance: bool = typer.Option(False, "--rebalance", help="Distribute the slots evenly over all shards."),
     by: Literal["slots", "keys", "memory"] | None = typer.Option(
         None, help="With --rebalance: what to distribute evenly. Default: slots."
     ),
     weight: list[str] | None = typer.Option(
-        None, metavar="NAME=W", help="With --rebalance: weight of this shard (default: 1). Repeatable."
+        None,
+        metavar="NODE=N",
+        help="With --rebalance: relative size of this node's shard (default: 1). Repeatable.",
     ),
-    empty: str = typer.Option("", metavar="NAME", help="Move all slots of this node's shard to the others."),
+    empty: str = typer.Option("", metavar="NODE", help="Move all slots of this node's shard to the others."),
     abandon: bool = typer.Option(
-        False, "--abandon", help="Give up an unfinished reshard. Slots in the middle of a move are repaired."
+        False,
+        "--abandon",
+        help="Cancel an unfinished reshard, and repair slots that are in the middle of a move.",
     ),
-    max_latency: str = typer.Option("5ms", help="Target p99 latency of clients while keys move."),
+    max_latency: str = typer.Option(
+        "5ms", metavar="TIME", help="Target p99 latency of clients while keys move."
+    ),
     max_pause: str = typer.Option(
         "",
-        help="Maximum time that a shard may pause during a move. Below 200ms, keys move in slower, small batches.",
+        metavar="TIME",
+        help="Longest pause allowed for a shard during a move. Below 200ms, keys move in small batches, which is slower.",
     ),
-    probe: bool = typer.Option(
-        False, "--probe", help="Write during the change, and measure the longest pause of writes."
-    ),
+    probe: ProbeOption = False,
     yes: YesOption = False,
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
@@ -59,19 +65,16 @@ def reshard(
         raise _usage_error("--by and --weight are for --rebalance", "add --rebalance")
     explicit = bool(names or to or slots)
     if sum((explicit, rebalance, bool(empty), abandon)) > 1:
-        raise _usage_error(
-            "these options cannot be combined",
-            "use one of: --from with --to and --slots, --rebalance, --empty, --abandon",
-        )
+        hint = "use one of: --from with --to and --slots, --rebalance, --empty, --abandon"
+        raise _usage_error("these options cannot be combined", hint)
     if explicit and not (names and to and slots):
-        raise _usage_error(
-            "--from, --to and --slots must be used together", "--from NAME,... --to NAME --slots N"
-        )
+        hint = "--from NODE,... --to NODE --slots N"
+        raise _usage_error("--from, --to and --slots must be used together", hint)
     weights = {}
     for text in weight or []:
         name, _, number = text.rpartition("=")
         if not name or not re.fullmatch(r"\d{1,6}(\.\d{1,6})?", number):
-            raise _usage_error(f"invalid weight: {text}", "--weight NAME=2, or 0.5, or 0 to empty the shard")
+            raise _usage_error(f"invalid weight: {text}", "--weight NODE=2, or 0.5, or 0 to empty the shard")
         weights[name] = float(number)
     spec = load_spec(file)
     from redkeep.usecases.reshard import ReshardRequest
@@ -82,14 +85,7 @@ def reshard(
     by = (by or "slots") if rebalance else None
     request = ReshardRequest(names, to, slots, by, weights, empty, abandon, latency, pause, probe)
     result = run(
-        lambda approve, emit: use_case(
-            spec,
-            file,
-            request,
-            approve=approve,
-            emit=emit,
-            show=lambda proposed: err(_proposed_text(proposed)),
-        ),
+        lambda approve, emit: use_case(spec, file, request, approve=approve, emit=emit, show=_show_preview),
         yes=yes,
     )
     show(result, json, _text)
@@ -108,35 +104,22 @@ def _usage_error(what: str, hint: str) -> UsageError:
     return UsageError(what, where="redkeep reshard", next=hint)
 
 
-_METHODS = {"atomic": "whole slots at once", "migrate": "key by key"}
-
-
-def _proposed_text(proposal: ReshardPreview) -> str:
-    parts = []
-    if proposal.resumed:
-        parts.append(f"{proposal.name}: resuming redkeep reshard {clean(proposal.request)}")
-    if proposal.open_slots:
-        parts.append(
-            f"{proposal.name}: {proposal.open_slots} hash slots are in the middle of a move; they are repaired first"
-        )
-    if proposal.estimates:
-        slots, keys = (
-            sum(leg.move.count for leg in proposal.estimates),
-            sum(leg.keys for leg in proposal.estimates),
-        )
-        seconds = max(1.0, sum(leg.seconds for leg in proposal.estimates))
-        parts.append(
-            f"{proposal.name}: {slots} hash slots with {keys} keys "
-            f"({human(int(sum(leg.size for leg in proposal.estimates)))}) move, in about {seconds:.0f} s"
-        )
-        rows = [["from", "to", "slots", "keys", "how"]]
-        for leg in proposal.estimates:
-            move = leg.move
-            rows.append(
-                [clean(move.source), clean(move.target), str(move.count), str(leg.keys), _METHODS[leg.method]]
-            )
-        parts.append(table(rows, indent="  "))
-    return "\n".join(parts)
+def _show_preview(preview: ReshardPreview) -> None:
+    name, estimates = preview.name, preview.estimates
+    if preview.resumed:
+        err(f"{name}: resuming redkeep reshard {clean(preview.request)}")
+    if preview.open_slots:
+        err(f"{name}: {preview.open_slots} hash slots are in the middle of a move; they are repaired first")
+    if estimates:
+        slots, keys = sum(e.move.count for e in estimates), sum(e.keys for e in estimates)
+        size = human(int(sum(e.size for e in estimates)))
+        seconds = max(1.0, sum(e.seconds for e in estimates))
+        err(f"{name}: {slots} hash slots with {keys} keys ({size}) move, in about {seconds:.0f} s")
+        rows = [
+            [clean(e.move.source), clean(e.move.target), str(e.move.count), str(e.keys), _METHODS[e.method]]
+            for e in estimates
+        ]
+        err(table([["from", "to", "slots", "keys", "how"], *rows], indent="  "))
 
 
 def _text(result: ReshardResult) -> str:

@@ -51,12 +51,10 @@ def _text(result: RotateResult) -> str:
             f"The rotation is not complete on these nodes:\n{bullets(failed)}\n"
             "Old and new passwords both work. Run the command again."
         )
+    if not result.roles and result.finished:
+        return "The old passwords and the old CA do not work any more."
     if not result.roles:
-        return (
-            "The old passwords and the old CA do not work any more."
-            if result.finished
-            else "There is nothing to finish."
-        )
+        return "There is nothing to finish."
     if result.finished:
         return f"no longer accepted: {result.names}"
     lines = [f"replaced in {result.seconds:.1f} s: {result.names}"]
@@ -64,8 +62,6 @@ def _text(result: RotateResult) -> str:
         lines.append("Now give all applications:")
         lines += ["  - the new password: redkeep url --reveal"] if "app" in result.waiting else []
         lines += [f"  - the new CA file: {result.ca}"] if result.ca else []
-        lines += [
-            "Until then the old ones work. When all applications are updated:",
-            "  redkeep rotate --finish",
-        ]
+        lines.append("Until then the old ones work. When all applications are updated:")
+        lines.append("  redkeep rotate --finish")
     return "\n".join(lines)

@@ -3,18 +3,11 @@
 from __future__ import annotations
 
 import time
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from redkeep.cli.options import (
-    DEFAULT_FILE,
-    FROM_OPTIONS,
-    FileOption,
-    JsonOption,
-    with_access,
-)
+from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, FileOption, JsonOption, with_access
 from redkeep.cli.output import bullets, clean, show, table
-from redkeep.cli.session import ERRORS_FOUND, load_spec, run
+from redkeep.cli.session import ERRORS_FOUND, load_spec, run, with_adopted_password
 from redkeep.model.sizes import duration, human
 
 if TYPE_CHECKING:
@@ -23,11 +16,7 @@ if TYPE_CHECKING:
 
 
 @with_access("trust_discovered")
-def status(
-    access: Access = FROM_OPTIONS,
-    file: FileOption = DEFAULT_FILE,
-    json: JsonOption = False,
-) -> int:
+def status(access: Access = FROM_OPTIONS, file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> int:
     """Show servers, roles, memory and replication lag.
 
     Exit status 3: data cannot be written. The options for passwords and
@@ -37,11 +26,10 @@ def status(
     """
     spec = load_spec(file)
     if spec.adopted:
-        from redkeep.cli.session import adopted_password
         from redkeep.doctor.adopted import status_of
 
-        credentials = access if access.password else replace(access, password=adopted_password(spec, file))
-        result = run(lambda approve, emit: status_of(spec, file, credentials, approve))
+        access = with_adopted_password(access, spec, file)
+        result = run(lambda approve, emit: status_of(spec, file, access, approve))
     else:
         from redkeep.usecases.status import status as use_case
 
@@ -52,8 +40,6 @@ def status(
 
 #: Replication lag, in bytes, that is normal while clients write.
 _NORMAL_LAG = 2**20
-
-
 #: Prefix of ``NodeStatus.link`` when the node's host is unreachable.
 _HOST_PREFIX = "host: "
 
@@ -62,40 +48,28 @@ def _text(result: Status) -> str:
     if all(n.link == "not started" for n in result.nodes) and not result.problems:
         text = f"{result.name} is not running. To create or start it: redkeep apply"
         return f"{text}\n{bullets(result.suggestions)}" if result.suggestions else text
-    unreachable = list(
-        dict.fromkeys(
-            n.link.removeprefix(_HOST_PREFIX) for n in result.nodes if n.link.startswith(_HOST_PREFIX)
-        )
-    )
     versions = {n.version for n in result.nodes} - {None}
     engine = result.engine if len(versions) < 2 else result.engine.partition(" ")[0]
     parts = [f"{result.name}: {result.state} ({result.mode}, {engine})"]
-    if unreachable:
-        parts.append("Hosts that cannot be reached:\n" + bullets(unreachable))
-    primaries = sum(n.role == "primary" for n in result.nodes)
-    too_many_primaries = (
-        f"PROBLEM: one of {primaries} primaries" if primaries > 1 and result.mode != "cluster" else ""
-    )
-    silent = {n.name for n in result.nodes if n.role == "unreachable"}
-    rows = [["node", "role", "slots", "memory", "state", "version"]]
-    rows += [
-        [
-            n.name,
-            clean(f"replica of {n.primary}" if n.role == "replica" and n.primary else n.role),
-            "" if n.slots is None or n.role == "replica" else str(n.slots),
-            ""
-            if n.memory_bytes is None or n.role == "sentinel"
-            else human(n.memory_bytes) + (f" of {human(n.limit_bytes)}" if n.limit_bytes else ""),
-            (n.role == "primary" and too_many_primaries) or _link(n, silent),
-            n.version or "",
-        ]
-        for n in result.nodes
-    ]
+    reasons = [n.link.removeprefix(_HOST_PREFIX) for n in result.nodes if n.link.startswith(_HOST_PREFIX)]
+    if reasons:
+        parts.append("Hosts that cannot be reached:\n" + bullets(dict.fromkeys(reasons)))
+    columns = {
+        "node": [n.name for n in result.nodes],
+        "role": [
+            clean(f"replica of {n.primary}" if n.role == "replica" and n.primary else n.role)
+            for n in result.nodes
+        ],
+        "slots": ["" if n.slots is None or n.role == "replica" else str(n.slots) for n in result.nodes],
+        "memory": [_memory(n) for n in result.nodes],
+        "state": [_state(n, result) for n in result.nodes],
+        "version": [n.version or "" for n in result.nodes],
+    }
     if len(versions) < 2:  # the version is in the first line
-        rows = [row[:-1] for row in rows]
-    if not any(row[2] for row in rows[1:]):
-        rows = [row[:2] + row[3:] for row in rows]
-    parts.append(table(rows))
+        del columns["version"]
+    if not any(columns["slots"]):
+        del columns["slots"]
+    parts.append(table([list(columns), *zip(*columns.values(), strict=True)]))
     if (backup := result.backup) and backup.snapshot:
         stored = f"; new writes stored {duration(time.time() - backup.writes)} ago" if backup.writes else ""
         parts.append(f"Backup: verified, {duration(time.time() - backup.snapshot)} old{stored}")
@@ -110,15 +84,23 @@ def _text(result: Status) -> str:
     return "\n\n".join(parts)
 
 
-def _link(node: NodeStatus, silent: set[str]) -> str:
-    """Returns the text of the state column. ``silent``: the nodes that do not answer."""
+def _memory(node: NodeStatus) -> str:
+    if node.memory_bytes is None or node.role == "sentinel":
+        return ""
+    return human(node.memory_bytes) + (f" of {human(node.limit_bytes)}" if node.limit_bytes else "")
+
+
+def _state(node: NodeStatus, result: Status) -> str:
+    primaries = sum(n.role == "primary" for n in result.nodes)
+    if node.role == "primary" and primaries > 1 and result.mode != "cluster":
+        return f"PROBLEM: one of {primaries} primaries"
     if node.link.startswith(_HOST_PREFIX):
         return "host cannot be reached"
     if node.role != "replica" or node.link != "up":
-        return {"up": "ok", "syncing": "syncing", "down": "no connection to its primary"}.get(
-            node.link, clean(node.link.removesuffix(" (connection refused)"))
-        )
-    if node.primary in silent:  # a replica notices a power cut only after a minute
+        texts = {"up": "ok", "down": "no connection to its primary"}
+        return texts.get(node.link, clean(node.link.removesuffix(" (connection refused)")))
+    # a replica notices a power cut of its primary only after a minute
+    if any(n.name == node.primary and n.role == "unreachable" for n in result.nodes):
         return "its primary does not answer"
     behind = node.lag_bytes or 0
     return f"{human(behind)} behind" if behind > _NORMAL_LAG else "in sync"

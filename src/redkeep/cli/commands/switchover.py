@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, ReadyOption, YesOption
+from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, ProbeOption, ReadyOption, YesOption
 from redkeep.cli.output import show
 from redkeep.cli.session import load_spec, run
 from redkeep.errors import UsageError
@@ -27,9 +27,7 @@ def switchover(
         "--restore",
         help="Move the primaries back to their planned hosts, for example after a failover.",
     ),
-    probe: bool = typer.Option(
-        False, "--probe", help="Write during the change, and measure the longest pause of writes."
-    ),
+    probe: ProbeOption = False,
     yes: YesOption = False,
     ready: ReadyOption = False,
     file: FileOption = DEFAULT_FILE,
