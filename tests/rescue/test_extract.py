@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from redkeep.rescue.disk.files import Files
-from redkeep.rescue.disk.mounted import call_local
+from redkeep.rescue.disk.journal import call_local
 from redkeep.rescue.disk.tree import Tree, digest_of
 from tests.cli import Redkeep
 from tests.rescue import disks, victim

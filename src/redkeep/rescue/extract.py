@@ -17,7 +17,7 @@ from redkeep.errors import RedkeepError, UsageError
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.bundle import Bundle, ManifestEntry
 from redkeep.rescue.disk.helperhost import absolute
-from redkeep.rescue.disk.mounted import directory_tree
+from redkeep.rescue.disk.journal import directory_tree
 from redkeep.rescue.disk.source import OldDisk, open_disk, refuse_inside, require_space
 from redkeep.rescue.disk.tree import (
     MAX_HOLE_BYTES,

@@ -20,7 +20,7 @@ from typing import Any, TextIO
 
 from redkeep.errors import RefusedError, UnreadableData
 from redkeep.rescue.disk.files import Files
-from redkeep.rescue.disk.mounted import call_local, journal_warning
+from redkeep.rescue.disk.journal import call_local, journal_warning
 from redkeep.rescue.disk.tree import Tree, text_of
 from redkeep.rescue.output import write_atomic
 

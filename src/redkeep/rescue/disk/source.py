@@ -18,7 +18,7 @@ from redkeep.errors import EngineError, RefusedError, UnreadableData, UsageError
 from redkeep.rescue.disk.bundle import bundle_tree, is_bundle, journal_of
 from redkeep.rescue.disk.files import Files
 from redkeep.rescue.disk.helperhost import parse_remote
-from redkeep.rescue.disk.mounted import CONNECTION, HelperConnection, directory_journal, directory_tree
+from redkeep.rescue.disk.journal import CONNECTION, HelperConnection, directory_journal, directory_tree
 from redkeep.rescue.disk.tree import Tree, raw_of, read_text, text_of
 
 #: Disks and partitions under the names that hypervisors give them.

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import IO, Any, Literal, NamedTuple
 
 from redkeep.model.events import Emit
-from redkeep.rescue.disk.mounted import directory_tree
+from redkeep.rescue.disk.journal import directory_tree
 from redkeep.rescue.disk.tree import Content, chunks, text_of
 from redkeep.rescue.output import open_private
 from redkeep.rescue.redis.payloads import Suspect, collect

@@ -70,7 +70,7 @@ def command(kind: str, name: str) -> Callable[..., int]:
 
 def _text(document: dict[str, Any]) -> str:
     """Formats the result. Names come from an untrusted disk and are escaped."""
-    from redkeep.cli.rescuereport import binary_logs_text, missing_data_text, paragraphs
+    from redkeep.cli.commands.rescue.report import binary_logs_text, missing_data_text, paragraphs
 
     parts = [missing_data_text(document), _heading(document), *map(_schema, document["schemas"])]
     parts.append(_list("LEFT OUT", document["left_out"]))

@@ -26,7 +26,7 @@ def inspect(
 
     Example: redkeep rescue inspect root@203.0.113.9:/dev/vdb
     """
-    from redkeep.cli.rescuereport import inspected_text
+    from redkeep.cli.commands.rescue.report import inspected_text
     from redkeep.rescue.isolation import run_isolated
     from redkeep.rescue.skipped import missing
 
@@ -57,7 +57,7 @@ def extract(
 
     Example: redkeep rescue extract /mnt/old bundle
     """
-    from redkeep.cli.rescuereport import extracted_text
+    from redkeep.cli.commands.rescue.report import extracted_text
     from redkeep.rescue.isolation import run_isolated
     from redkeep.rescue.skipped import missing
 

@@ -91,7 +91,7 @@ def runbook(
 
 def _planned_text(document: dict[str, Any]) -> str:
     """Formats a summary; details are in REBUILD.md."""
-    from redkeep.cli.rescuereport import missing_data_text, paragraphs
+    from redkeep.cli.commands.rescue.report import missing_data_text, paragraphs
 
     d = document
     written = f"{len(d['written'])} written" if d["written"] else "all of them were there already"

@@ -141,7 +141,7 @@ def _target(
 
 
 def _text(document: dict[str, Any]) -> str:
-    from redkeep.cli.rescuereport import missing_data_text, paragraphs
+    from redkeep.cli.commands.rescue.report import missing_data_text, paragraphs
 
     file = document["result"]
     result = f"{clean(file['rdb'])}: {size(file['bytes'])}, sha256 {file['sha256']}"
