@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from redkeep.rescue.disk import helper
-from redkeep.rescue.disk.journal import CONNECTION
+from redkeep.rescue.disk.helperhost import CONNECTION
 from redkeep.rescue.disk.source import OldDisk, open_disk
 
 MIB = 1 << 20

@@ -14,8 +14,7 @@ from typing import Any
 
 import pytest
 
-from redkeep.rescue.disk.files import Files
-from redkeep.rescue.disk.journal import call_local
+from redkeep.rescue.disk.files import Files, call_local
 from redkeep.rescue.disk.tree import Tree, digest_of
 from tests.cli import Redkeep
 from tests.rescue import disks, victim
@@ -122,6 +121,24 @@ def test_only_the_bad_block_is_lost(tmp_path: Path, size: int) -> None:
     assert lost == len(bad)
     assert copy == content[: bad.start] + bytes(len(bad)) + content[bad.stop :]
     assert digest == f"sha256:{hashlib.sha256(copy).hexdigest()}"
+
+
+def test_a_read_that_fails_halfway_does_not_shift_the_next_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """At a bad block, the kernel first returns the bytes before it. Only the next read fails."""
+    (tmp_path / "damaged").write_bytes(b"d" * 8192)
+    (tmp_path / "intact").write_bytes(b"i" * 100)
+    pread = os.pread
+
+    def stop_at_bad_block(file: int, length: int, offset: int) -> bytes:
+        if offset >= 4096:
+            raise OSError(5, "Input/output error")
+        return pread(file, min(length, 4096 - offset), offset)
+
+    monkeypatch.setattr(os, "pread", stop_at_bad_block)
+    ranges = [(str(tmp_path / "damaged"), 0, 8192), (str(tmp_path / "intact"), 0, 100)]
+    assert call_local("read", ranges) == ([[5, "Input/output error"], 100], b"i" * 100)
 
 
 def test_a_damaged_copy_is_noticed_and_made_again(run: Redkeep, root: Path, tmp_path: Path) -> None:

@@ -10,8 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.rescue.disk.journal import directory_tree
-from redkeep.rescue.disk.tree import Skipped, Tree, read_all, walk
+from redkeep.rescue.disk.tree import Skipped, Tree, directory_tree, read_all, walk
 from tests.rescue import disks
 
 CANARY = b"this is the rescuer's own"

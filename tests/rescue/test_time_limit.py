@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.rescue.disk.journal import directory_tree
+from redkeep.rescue.disk.tree import directory_tree
 from redkeep.rescue.inspection import diskscan
 from redkeep.rescue.inspection.diskscan import DiskScan, Index
 from redkeep.rescue.survey import try_section

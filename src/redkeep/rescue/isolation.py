@@ -24,8 +24,7 @@ from redkeep import errors
 from redkeep.errors import RedkeepError, UnreadableData
 from redkeep.hosts.hostkeys import refuse
 from redkeep.model.events import Approve, Emit, Note, Progress
-from redkeep.rescue.disk.helperhost import connect_helper, parse_remote
-from redkeep.rescue.disk.journal import CONNECTION
+from redkeep.rescue.disk.helperhost import CONNECTION, connect_helper, parse_remote
 
 #: Address space limit in bytes. The interpreter and libraries use a tenth of it.
 MEMORY = 3 << 30

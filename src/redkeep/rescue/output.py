@@ -1,4 +1,4 @@
-"""Output directories. Each belongs to one rescue and one command at a time. Only the owner can read their files."""
+"""Writes files that only their owner can read, and locks an output directory for one rescue command."""
 
 from __future__ import annotations
 
@@ -35,6 +35,10 @@ def write_atomic(file: Path, text: str) -> None:
     new.replace(file)
 
 
+def write_json(file: Path, document: Mapping[str, Any]) -> None:
+    write_atomic(file, json.dumps(document, indent=1) + "\n")
+
+
 @contextmanager
 def lock_output(folder: Path, identity: Mapping[str, Any], option: str) -> Iterator[None]:
     """Creates or reuses the directory, and locks it. A directory with another ``identity`` is never overwritten.
@@ -57,18 +61,18 @@ def lock_output(folder: Path, identity: Mapping[str, Any], option: str) -> Itera
             what = "another rescue is using this directory"
             raise LockedError(what, where=str(folder), next=f"wait for it, or {hint}") from None
         if names and _STATE not in names:
-            raise RefusedError(
-                "the directory is not empty, and was not created by a rescue", where=str(folder), next=hint
-            )
+            what = "the directory is not empty, and was not created by a rescue"
+            raise RefusedError(what, where=str(folder), next=hint)
         if names:
             require_same(folder / _STATE, identity, hint)
-        write_atomic(folder / _STATE, json.dumps(identity) + "\n")
+        write_json(folder / _STATE, identity)
         yield
     finally:
         os.close(descriptor)
 
 
 def require_same(file: Path, identity: Mapping[str, Any], hint: str) -> None:
+    """Raises ``RefusedError`` unless the JSON file has the values of ``identity``."""
     try:
         stored = json.loads(file.read_bytes())
         differ = sorted(key for key in identity if stored.get(key) != identity[key])

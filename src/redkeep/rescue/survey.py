@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.model.events import Emit, Note
-from redkeep.rescue.disk.bundle import read_not_taken
+from redkeep.rescue.disk.bundle import NOT_TAKEN, read_json
 from redkeep.rescue.disk.helperhost import absolute
 from redkeep.rescue.disk.source import OldDisk, open_disk
 from redkeep.rescue.disk.tree import text_of
@@ -34,7 +34,7 @@ def survey(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
     document: dict[str, Any] = {
         "source": str(disk.where),
         "form": disk.form,
-        "notes": list(disk.notes),
+        "notes": disk.notes,
         "unreplayed_journal": disk.journal,
         "partitions": [p.as_json() for p in disk.partitions],
     }
@@ -55,7 +55,7 @@ def survey(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
     document["not_looked_at"] = list(dict.fromkeys(not_looked_at))
     document["not_finished"] = scan.not_finished
     if disk.form == "bundle":  # use the bundle's own record, or ``None`` if it has none
-        document["not_taken"] = read_not_taken(disk.where)
+        document["not_taken"] = read_json(disk.where / NOT_TAKEN)
     else:
         command = ["redkeep", "rescue", "extract", absolute(disk.where), "bundle"]
         document["not_taken"] = not_taken(disk, None) | {"command": command}

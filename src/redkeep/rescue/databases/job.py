@@ -71,9 +71,8 @@ def job(
             "journal": disk.journal["partitions"] if disk.journal else [],
         }
         argv = ["redkeep", "rescue", kind, source, "--out", out]
-        for option, value in {"--datadir": datadir, "--partition": partition}.items():
-            argv += [option, value] if value else []
-        argv += ["--mount"] if disk.mounted_here else []
+        argv += ["--datadir", datadir] if datadir else []
+        argv += disk.options
         with lock_output(into, identity, "--out"):
             programs = str(Path(server).resolve()) if server else ""
             if (into / RESULT).exists() and not again:

@@ -13,25 +13,26 @@ import base64
 import json
 import os
 import stat
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TextIO
 
 from redkeep.errors import RefusedError, UnreadableData
-from redkeep.rescue.disk.files import Files
-from redkeep.rescue.disk.journal import call_local, journal_warning
+from redkeep.rescue.disk.files import Files, call_local
+from redkeep.rescue.disk.journal import journal_warning
 from redkeep.rescue.disk.tree import Tree, text_of
-from redkeep.rescue.output import write_atomic
+from redkeep.rescue.output import write_atomic, write_json
 
 FORMAT = "redkeep rescue bundle"
 VERSION = 1
-NOT_TAKEN = "not-taken.json"
+MARKER, MANIFEST, NOT_TAKEN, PROGRESS = "bundle.json", "manifest.jsonl", "not-taken.json", "progress.jsonl"
 
 
 @dataclass(frozen=True, slots=True)
 class ManifestEntry:
-    """A manifest entry. ``hash``: from ``digest_of``. ``target``: for links. ``problem``: why the copy is incomplete."""
+    """``hash``: from ``digest_of``. ``target``: for links. ``problem``: why the copy is incomplete."""
 
     path: bytes
     kind: str
@@ -54,114 +55,100 @@ class ManifestEntry:
         return document | {key: value for key, value in more.items() if value}
 
 
-def parse_entry(document: dict[str, Any]) -> ManifestEntry:
-    """Parses a manifest entry. Raises ``KeyError``, ``TypeError`` or ``ValueError`` if it is invalid."""
-    path, raw = document.pop("path"), document.pop("path_base64", None)
+def _parse_entry(line: str) -> ManifestEntry:
+    """Raises ``KeyError``, ``TypeError`` or ``ValueError`` if the line is invalid."""
+    document = json.loads(line)
+    path, encoded_path = document.pop("path"), document.pop("path_base64", None)
     mode = int(document.pop("mode"), 8)
-    return ManifestEntry(base64.b64decode(raw) if raw else path.encode(), mode=mode, **document)
+    return ManifestEntry(
+        base64.b64decode(encoded_path) if encoded_path else path.encode(), mode=mode, **document
+    )
 
 
 class Bundle:
-    """``identity`` identifies the source. A bundle from another source is never extended."""
+    """Writes a bundle."""
 
-    def __init__(self, directory: Path, identity: Mapping[str, Any]) -> None:
+    def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.files = directory / "files"
-        self._identity = {"format": FORMAT, "version": VERSION, **identity}
 
-    def begin(self) -> dict[bytes, ManifestEntry]:
-        """Creates the bundle if needed, and returns the items already in it. Raises ``RefusedError``."""
+    def begin(self, identity: Mapping[str, Any]) -> dict[bytes, ManifestEntry]:
+        """Creates the bundle if needed, and returns the entries that are already in it.
+
+        ``identity`` identifies the source. Raises ``RefusedError`` for a bundle from another source.
+        """
+        identity = {"format": FORMAT, "version": VERSION, **identity}
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        marker = self.directory / "bundle.json"
+        marker, where = self.directory / MARKER, str(self.directory)
         if not marker.exists():
-            if any(p.name != "bundle.json.new" for p in self.directory.iterdir()):
-                raise RefusedError(
-                    "the bundle's directory is not empty, and is not a bundle",
-                    where=str(self.directory),
-                    next="choose a new or empty directory",
-                )
-            write_atomic(marker, json.dumps(self._identity, indent=1) + "\n")
-        if _read_json(marker) != self._identity:
-            raise RefusedError(
-                "this bundle was made from another disk, or from another state of this disk",
-                where=str(self.directory),
-                next="choose a new directory",
-            )
+            if any(path.name != f"{MARKER}.new" for path in self.directory.iterdir()):
+                what = "the bundle's directory is not empty, and is not a bundle"
+                raise RefusedError(what, where=where, next="choose a new or empty directory")
+            write_json(marker, identity)
+        if read_json(marker) != identity:
+            what = "this bundle was made from another disk, or from another state of this disk"
+            raise RefusedError(what, where=where, next="choose a new directory")
         self.files.mkdir(mode=0o700, exist_ok=True)
-        done = {item.path: item for item in _items(self.directory / "manifest.jsonl")}
-        return done | {item.path: item for item in _items(self.directory / "progress.jsonl")}
+        return _read_entries(self.directory / MANIFEST) | _read_entries(self.directory / PROGRESS)
 
-    def progress(self) -> TextIO:
-        """Opens the progress log. A kill loses its last few lines, and those files are then copied again."""
-        file = (self.directory / "progress.jsonl").open("a", encoding="ascii", buffering=1 << 16)
+    def open_progress_log(self) -> TextIO:
+        """If the process is killed, the last few lines are lost, and those files are copied again."""
+        file = (self.directory / PROGRESS).open("a", encoding="ascii", buffering=1 << 16)
         file.write("\n")  # ends a partial line from a killed run
         return file
 
-    def finish(self, items: Mapping[bytes, ManifestEntry]) -> Path:
+    def finish(self, entries: Mapping[bytes, ManifestEntry]) -> None:
         """Writes the manifest and removes the progress log."""
-        manifest = self.directory / "manifest.jsonl"
-        lines = [json.dumps(items[path].as_json()) for path in sorted(items)]
-        write_atomic(manifest, "".join(line + "\n" for line in lines))
-        (self.directory / "progress.jsonl").unlink(missing_ok=True)
-        return manifest
-
-    def write_not_taken(self, document: Mapping[str, Any]) -> None:
-        """Records what was not extracted."""
-        write_atomic(self.directory / NOT_TAKEN, json.dumps(document, indent=1) + "\n")
+        lines = [json.dumps(entries[path].as_json()) + "\n" for path in sorted(entries)]
+        write_atomic(self.directory / MANIFEST, "".join(lines))
+        (self.directory / PROGRESS).unlink(missing_ok=True)
 
 
-def read_not_taken(bundle: Path) -> Any:
-    """Returns what was not extracted, or ``None`` if an older version made the bundle."""
-    return _read_json(bundle / NOT_TAKEN)
+def _read_entries(path: Path) -> dict[bytes, ManifestEntry]:
+    """Skips incomplete lines. A missing file has no entries."""
+    entries = {}
+    with suppress(FileNotFoundError), path.open(encoding="ascii", errors="replace") as lines:
+        for line in lines:
+            with suppress(ValueError, KeyError, TypeError):
+                entry = _parse_entry(line)
+                entries[entry.path] = entry
+    return entries
 
 
-def _items(path: Path) -> Iterator[ManifestEntry]:
-    """Yields the items of a file, skipping incomplete lines."""
+def read_json(path: Path) -> Any:
+    """Returns ``None`` if the file is missing or invalid."""
     try:
-        file = path.open(encoding="ascii", errors="replace")
-    except FileNotFoundError:
-        return
-    with file:
-        for line in file:
-            try:
-                yield parse_entry(json.loads(line))
-            except (ValueError, KeyError, TypeError):
-                continue
-
-
-def _read_json(path: Path) -> Any:
-    try:
-        return json.loads(path.read_text(encoding="utf-8"))
-    except (OSError, ValueError):
+        return json.loads(path.read_bytes())
+    except (OSError, ValueError, RecursionError):
         return None
 
 
-#: Names allowed in a bundle's directory. The old server's root that poses as a bundle has other entries too.
-_NAMES = {"progress.jsonl", "files"}
-_NAMES |= {name + new for name in ("bundle.json", "manifest.jsonl", NOT_TAKEN) for new in ("", ".new")}
+#: Names allowed in a bundle's directory. A server's root that an intruder made look like a bundle has others too.
+_NAMES = {PROGRESS, "files", *(name + new for name in (MARKER, MANIFEST, NOT_TAKEN) for new in ("", ".new"))}
 _MAX_MARKER_BYTES = 1 << 20
 
 
 def is_bundle(where: Path) -> bool:
     """Whether the directory was made by ``extract``, and holds nothing else. Links are not followed."""
     try:
-        names = {entry.name for entry in os.scandir(where)}
-        if not {"bundle.json", "files"} <= names <= _NAMES:
+        if not {MARKER, "files"} <= {path.name for path in where.iterdir()} <= _NAMES:
             return False
-        if not stat.S_ISDIR((where / "files").lstat().st_mode):
-            return False
-        marker = (where / "bundle.json").lstat()
-        if not stat.S_ISREG(marker.st_mode) or marker.st_size > _MAX_MARKER_BYTES:
-            return False
-        document = json.loads((where / "bundle.json").read_bytes())
-    except (OSError, ValueError, RecursionError):
+        files, marker = (where / "files").lstat(), (where / MARKER).lstat()
+    except OSError:
         return False
+    if (
+        not stat.S_ISDIR(files.st_mode)
+        or not stat.S_ISREG(marker.st_mode)
+        or marker.st_size > _MAX_MARKER_BYTES
+    ):
+        return False
+    document = read_json(where / MARKER)
     return isinstance(document, dict) and document.get("format") == FORMAT
 
 
 def journal_of(where: Path) -> dict[str, Any] | None:
     """Returns the warning about an unreplayed journal, if ``extract`` recorded one."""
-    names = json.loads((where / "bundle.json").read_bytes()).get("unreplayed_journal")
+    names = read_json(where / MARKER).get("unreplayed_journal")
     if not isinstance(names, list):
         return None
     return journal_warning([str(name)[:200] for name in names[:100]])
@@ -174,17 +161,13 @@ def bundle_tree(where: Path) -> Tree:
     """
     hint = "run redkeep rescue extract again"
     try:
-        with (where / "manifest.jsonl").open(encoding="ascii") as lines:
-            items = {
-                item.path: item
-                for item in map(parse_entry, map(json.loads, lines))
-                if item.hash or item.kind != "file"
-            }
+        with (where / MANIFEST).open(encoding="ascii") as lines:
+            items = {item.path: item for item in map(_parse_entry, lines) if item.hash or item.kind != "file"}
     except FileNotFoundError:
         raise UnreadableData("the bundle was never finished", where=str(where), next=hint) from None
     except (OSError, ValueError, KeyError, TypeError) as error:
         what = f"its manifest cannot be read: {type(error).__name__}"
-        raise UnreadableData(what, where=str(where / "manifest.jsonl"), next=hint) from None
+        raise UnreadableData(what, where=str(where / MANIFEST), next=hint) from None
     links: dict[bytes, list[ManifestEntry]] = {}
     for item in items.values():
         if item.kind == "symlink":
@@ -194,11 +177,10 @@ def bundle_tree(where: Path) -> Tree:
     def call_helper(name: str, *arguments: Any) -> tuple[Any, bytes]:
         """Reads the bundle, and applies the manifest to directory listings."""
         reply, data = call_local(name, *arguments)
-        if name == "listed":
-            for number, (text, entries) in enumerate(reply):
-                directory = text.encode("latin-1")[len(root) :]
-                if not entries or isinstance(entries[0], list):
-                    reply[number][1] = _apply_manifest(directory, entries, items, links.get(directory, []))
+        if name == "list_directories":
+            for listing in reply:
+                directory = listing[0].encode("latin-1")[len(root) :]
+                listing[1] = _apply_manifest(directory, listing[1], items, links.get(directory, []))
         return reply, data
 
     return Tree(str(where), Files(call_helper, root), root)
@@ -218,5 +200,5 @@ def _apply_manifest(
     for item in links:
         name = item.path.rpartition(b"/")[2].decode("latin-1")
         target = os.fsencode(item.target).decode("latin-1")
-        merged.append([name, stat.S_IFLNK | 0o777, item.uid, item.gid, 0, item.mtime, 1, 0, 0, target])
+        merged.append([name, stat.S_IFLNK | 0o777, item.uid, item.gid, 0, item.mtime, 0, 0, target])
     return merged

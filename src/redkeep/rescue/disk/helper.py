@@ -4,13 +4,14 @@ It needs root, Python 3.7 and standard tools. It mounts in a private mount names
 their mounts, so it leaves nothing behind even if killed. It chroots into the directory of the mounts, so links on a
 disk cannot reach the host's files. It never executes a file from a disk.
 
-It prints the partitions as a JSON line, then serves requests, each a JSON line ``[function, arguments]``. A reply is
-a line with its length, then a compressed JSON line and raw bytes. Paths are sent as Latin-1, which preserves every
-byte.
+It prints the partitions as a JSON line, then serves the requests of ``HelperConnection``. A request is a JSON line
+``[function, arguments]``. A reply is a line with its length, then a compressed JSON line and raw bytes. Paths are
+sent as Latin-1, which preserves every byte.
 """
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import json
 import os
@@ -21,7 +22,8 @@ import subprocess
 import sys
 import tempfile
 import zlib
-from typing import Any, Callable
+from contextlib import contextmanager, suppress
+from typing import Any, Callable, Iterator
 
 #: Exit after this many seconds without a request, because a lost connection may go unnoticed.
 IDLE_TIMEOUT = 3600
@@ -29,83 +31,81 @@ IDLE_TIMEOUT = 3600
 MAX_ENTRIES = 20_000
 #: Magic bytes -> qemu-img format.
 FORMATS = {b"QFI\xfb": "qcow2", b"KDMV": "vmdk", b"vhdxfile": "vhdx", b"conectix": "vpc"}
-#: For files outside of these folders, the list includes the first bytes, which show the kind of file.
-PROGRAM_DIRS = (
-    b"/usr/lib",
-    b"/usr/share",
-    b"/usr/src",
-    b"/snap/",
-    b"/var/lib/docker/overlay2/",
-    b"/proc/",
-    b"/sys/",
-)
+#: A listing includes the first bytes of each file, which show its type, except for files in these directories.
+PROGRAM_DIRS = tuple(b"/usr/lib /usr/share /usr/src /snap/ /var/lib/docker/overlay2/ /proc/ /sys/".split())
 HEADER_BYTES = 32
 #: Flags for traversing a directory. O_PATH and O_NOATIME are missing on macOS, where Redkeep reads bundles.
 DIRECTORY = os.O_DIRECTORY | os.O_NOFOLLOW | getattr(os, "O_PATH", os.O_RDONLY)
 NOATIME = getattr(os, "O_NOATIME", 0)
+FS_IOC_GETFLAGS = 0x80086601
+#: blkid type -> our name, for partitions that the kernel cannot mount directly.
+KINDS = {"crypto_LUKS": "luks", "LVM2_member": "lvm", "linux_raid_member": "raid"}
+#: Program -> the package that installs it.
+PACKAGES = {"qemu-img": "qemu-utils (or qemu-img)", "pvs": "lvm2", "dmsetup": "lvm2"}
 
 
 class HelperError(Exception):
     pass
 
 
-def run(*command: str, text: str = "") -> str:
+def run(*command: str, stdin: str = "") -> str:
+    program = command[0]
     try:
-        done = subprocess.run(
-            command, input=text.encode(), stdout=subprocess.PIPE, stderr=subprocess.PIPE, check=False
-        )
+        process = subprocess.run(command, input=stdin.encode(), capture_output=True, check=False)
     except FileNotFoundError:
         raise HelperError(
-            command[0] + " is missing on that host: install " + PACKAGES.get(command[0], "it")
+            f"{program} is missing on that host: install {PACKAGES.get(program, 'it')}"
         ) from None
-    if done.returncode:
-        lines = done.stderr.decode(errors="replace").strip().splitlines() or ["it failed"]
-        raise HelperError(command[0] + ": " + lines[0])
-    return done.stdout.decode(errors="replace")
-
-
-PACKAGES = {"qemu-img": "qemu-utils (or qemu-img)", "pvs": "lvm2", "dmsetup": "lvm2"}
+    if process.returncode:
+        lines = process.stderr.decode(errors="replace").strip().splitlines() or ["it failed"]
+        raise HelperError(f"{program}: {lines[0]}")
+    return process.stdout.decode(errors="replace")
 
 
 class Disks:
-    """The partitions of the disks. A partition with a ``system`` number is mounted in the directory of that name."""
+    """Finds and mounts partitions. The keys of a partition are the fields of ``Partition`` in ``source.py``."""
 
     def __init__(self, mount_dir: str) -> None:
         self.mount_dir = mount_dir
-        self.loops: list[str] = []
-        self.maps: list[str] = []
         self.partitions: list[dict[str, Any]] = []
+        self.loop_devices: list[str] = []
+        self.mapper_devices: list[str] = []
+        self.physical_volumes: list[str] = []
 
-    def add(self, number: int, path: str) -> None:
+    def add(self, disk: int, path: str) -> None:
+        """Adds a directory, device or image. ``disk``: its index in the source."""
         if os.path.isdir(path):
-            self._mount({"name": str(number), "kind": "directory"}, "--rbind", path)
+            self._mount({"name": str(disk), "kind": "directory"}, "--rbind", path)
             return
-        device = path
-        if not stat.S_ISBLK(os.stat(path).st_mode):
-            device = self._image(path)
-        elif mount_points := run("lsblk", "--noheadings", "--output", "MOUNTPOINT", path).split():
-            raise HelperError(
-                path + " is in use on that host: use its mount point instead, " + mount_points[0]
-            )
-        prefix = "" if number == 0 else os.path.basename(path) + "-"
-        try:
-            table = run("partx", "--raw", "--noheadings", "--output", "NR,START,SECTORS", device)
-        except HelperError:
-            table = ""
-        for line in table.splitlines():
-            name, begin, size = map(int, line.split())
-            if size > 2:  # smaller: an extended partition, which has no file system
-                part = self._loop(device, begin * 512, size * 512)
-                self._probe(
-                    {"name": prefix + str(name), "begin": begin * 512, "disk": number, "number": str(name)},
-                    part,
+        if stat.S_ISBLK(os.stat(path).st_mode):
+            device = path
+            in_use_at = run("lsblk", "--noheadings", "--output", "MOUNTPOINT", path).split()
+            if in_use_at:
+                raise HelperError(
+                    f"{path} is in use on that host: use its mount point instead, {in_use_at[0]}"
                 )
+        else:
+            device = self._image(path)
+        prefix = "" if disk == 0 else os.path.basename(path) + "-"
+        table = ""
+        with suppress(HelperError):
+            table = run("partx", "--raw", "--noheadings", "--output", "NR,START,SECTORS", device)
+        for line in table.splitlines():
+            number, first_sector, sectors = map(int, line.split())
+            if sectors > 2:  # a smaller one is an extended partition, which has no file system
+                begin = first_sector * 512
+                part = {
+                    "name": f"{prefix}{number}",
+                    "begin_bytes": begin,
+                    "disk": disk,
+                    "number": str(number),
+                }
+                self._probe(part, self._loop(device, begin, sectors * 512))
         if not table:
-            self._probe(
-                {"name": prefix.rstrip("-") or "disk", "begin": 0, "disk": number, "number": ""}, device
-            )
+            self._probe({"name": prefix.rstrip("-") or "disk", "disk": disk}, device)
 
     def _image(self, path: str) -> str:
+        """Returns a loop device for an image. Formats other than raw are converted first."""
         with open(path, "rb") as file:
             header = file.read(8)
         for magic, form in FORMATS.items():
@@ -113,14 +113,12 @@ class Disks:
                 continue
             info = json.loads(run("qemu-img", "info", "-f", form, "--output=json", path))
             data = info.get("format-specific", {}).get("data", {})
-            others = [
-                extent.get("filename") for extent in data.get("extents", ()) if extent.get("filename") != path
-            ]
+            other_files = any(extent.get("filename") != path for extent in data.get("extents", ()))
             # A guest can write such a header to its raw disk to gain access to a file of the host.
-            if info.get("backing-filename") or data.get("data-file") or others:
-                raise HelperError(path + " has a backing file: merge both first, with qemu-img convert")
+            if info.get("backing-filename") or data.get("data-file") or other_files:
+                raise HelperError(f"{path} has a backing file: merge both first, with qemu-img convert")
             return self._copy("qemu-img", "convert", "-f", form, "-O", "raw", path)
-        return self._loop(path, 0, 0, "--read-only")
+        return self._loop(path, read_only=True)
 
     def _copy(self, *command: str) -> str:
         """Returns a loop device for the file that ``command`` writes. The unlinked file disappears with the device."""
@@ -128,245 +126,229 @@ class Disks:
         os.close(descriptor)
         try:
             run(*command, copy)
-            return self._loop(copy, 0, 0)
+            return self._loop(copy)
         finally:
             os.unlink(copy)
 
-    def _loop(self, path: str, begin: int, size: int, *options: str) -> str:
+    def _loop(self, path: str, begin: int = 0, size: int = 0, read_only: bool = False) -> str:
+        """Returns a new loop device for a byte range. Size 0 means up to the end."""
         if stat.S_ISBLK(os.stat(path).st_mode) and run("blockdev", "--getro", path).strip() == "1":
-            options = ("--read-only",)
-        where = ("--offset", str(begin), "--sizelimit", str(size))
-        self.loops.append(run("losetup", "--find", "--show", *options, *where, path).strip())
-        return self.loops[-1]
+            read_only = True
+        options = ["--read-only"] if read_only else []
+        options += ["--offset", str(begin), "--sizelimit", str(size)]
+        self.loop_devices.append(run("losetup", "--find", "--show", *options, path).strip())
+        return self.loop_devices[-1]
 
     def _probe(self, part: dict[str, Any], device: str) -> None:
-        part["size"] = int(run("blockdev", "--getsize64", device))
-        try:
+        """Adds a partition, and mounts it if it has a file system."""
+        part["size_bytes"] = int(run("blockdev", "--getsize64", device))
+        lines = []
+        with suppress(HelperError):
             lines = run("blkid", "--probe", "--output", "export", device).splitlines()
-        except HelperError:
-            lines = []
         info = dict(line.replace("\\", "").split("=", 1) for line in lines if "=" in line)
-        part.update(
-            kind=info.get("TYPE", ""),
-            uuid=info.get("UUID", ""),
-            label=info.get("LABEL", ""),
-            device=device,
-        )
-        if part["kind"] in ("", "swap", "crypto_LUKS", "LVM2_member", "linux_raid_member"):
+        kind = info.get("TYPE", "")
+        part.update(kind=KINDS.get(kind, kind), uuid=info.get("UUID", ""), label=info.get("LABEL", ""))
+        if part["kind"] == "lvm":
+            self.physical_volumes.append(device)
+        if kind in ("", "swap", *KINDS):
             self.partitions.append(part)
         else:
-            self._mount(part, "--types", part["kind"], device)
+            self._mount(part, "--types", kind, device)
 
-    def _mount(self, part: dict[str, Any], *what: str) -> None:
+    def _mount(self, part: dict[str, Any], *source: str) -> None:
         """Mounts a partition read-only. The kernel replays the journal, on a copy if the disk is an image."""
         self.partitions.append(part)
-        where = os.path.join(self.mount_dir, str(len(self.partitions)))
-        os.mkdir(where)
+        root = f"/{len(self.partitions)}"  # its path after the chroot
+        mount_point = self.mount_dir + root
+        os.mkdir(mount_point)
         options = "ro,noexec,nodev,nosuid" + (",nouuid" if part["kind"] == "xfs" else "")
         try:
             try:
-                run("mount", "--options", options, *what, where)
+                run("mount", "--options", options, *source, mount_point)
             except HelperError as error:
                 if "read-only" not in str(error):
                     raise
-                copy = self._copy("cp", "--sparse=always", what[-1])
-                run("mount", "--options", options, *what[:-1], copy, where)
-            part["system"] = len(self.partitions)
+                copy = self._copy("cp", "--sparse=always", source[-1])
+                run("mount", "--options", options, *source[:-1], copy, mount_point)
+            part["root"] = root
         except HelperError as error:
             part["note"] = str(error)
 
-    def volumes(self) -> None:
+    def add_logical_volumes(self) -> None:
         """Maps logical volumes by physical extents, since the helper host may have a volume group of the same name."""
-        devices = [part["device"] for part in self.partitions if part["kind"] == "LVM2_member"]
-        if not devices:
+        if not self.physical_volumes:
             return
-        only = ", ".join(json.dumps("a|^" + device + "$|") for device in devices)
-        config = "devices { use_devicesfile=0 filter=[" + only + ', "r|.*|"] }'
+        filters = [f"a|^{device}$|" for device in self.physical_volumes] + ["r|.*|"]
+        config = "devices { use_devicesfile=0 filter=" + json.dumps(filters) + " }"
         fields = "pv_name,pe_start,pvseg_start,pvseg_size,seg_start,segtype"
         fields += ",vg_name,vg_uuid,vg_extent_size,lv_name,lv_uuid,lv_size"
-        shape = ("--segments", "--reportformat", "json", "--units", "b", "--nosuffix", "--options", fields)
+        report = ("--segments", "--reportformat", "json", "--units", "b", "--nosuffix", "--options", fields)
         volumes: dict[tuple[str, str], list[dict[str, str]]] = {}
-        for segment in json.loads(run("pvs", "--config", config, *shape))["report"][0]["pvseg"]:
+        for segment in json.loads(run("pvs", "--config", config, *report))["report"][0]["pvseg"]:
             if segment["lv_name"]:
                 volumes.setdefault((segment["vg_name"], segment["lv_name"]), []).append(segment)
-        for (group, name), lv_segments in volumes.items():
-            volume = lv_segments[0]["vg_uuid"] + lv_segments[0]["lv_uuid"]
-            part = {"name": group + "/" + name, "begin": 0, "volume": volume.replace("-", "")}
+        for (group, name), segments in volumes.items():
+            volume_id = segments[0]["vg_uuid"] + segments[0]["lv_uuid"]
+            part = {"name": f"{group}/{name}", "volume": volume_id.replace("-", "")}
             try:
-                self._probe(part, self._volume(lv_segments))
+                self._probe(part, self._map_volume(segments))
             except HelperError as error:
-                self.partitions.append(
-                    dict(part, kind="", size=int(lv_segments[0]["lv_size"]), note=str(error))
-                )
+                size = int(segments[0]["lv_size"])
+                self.partitions.append(dict(part, kind="", size_bytes=size, note=str(error)))
 
-    def _volume(self, lv_segments: list[dict[str, str]]) -> str:
-        if any(segment["pv_name"] == "[unknown]" for segment in lv_segments):
+    def _map_volume(self, segments: list[dict[str, str]]) -> str:
+        """Returns a new device for a logical volume."""
+        if any(segment["pv_name"] == "[unknown]" for segment in segments):
             raise HelperError("disks of the volume group are missing: list all of them, separated by commas")
-        if any(segment["segtype"] != "linear" for segment in lv_segments):
-            hint = (
-                ": on that host, vgchange --activate y "
-                + lv_segments[0]["vg_name"]
-                + ", then use the volume's device"
-            )
-            raise HelperError(lv_segments[0]["segtype"] + " volume" + hint)
-        table = []
-        for segment in lv_segments:
+        if any(segment["segtype"] != "linear" for segment in segments):
+            kind, command = segments[0]["segtype"], f"vgchange --activate y {segments[0]['vg_name']}"
+            raise HelperError(f"{kind} volume: on that host, {command}, then use the volume's device")
+        table = ""
+        for segment in sorted(segments, key=lambda segment: int(segment["seg_start"])):
             extent = int(segment["vg_extent_size"])
             begin = int(segment["pe_start"]) + int(segment["pvseg_start"]) * extent
-            table.append(
-                (int(segment["seg_start"]), int(segment["pvseg_size"]) * extent, segment["pv_name"], begin)
-            )
-        if len(table) == 1:
-            return self._loop(table[0][2], table[0][3], table[0][1])
-        lines = [
-            "%d %d linear %s %d" % (at // 512, n // 512, pv, begin // 512)
-            for at, n, pv, begin in sorted(table)
-        ]
-        self.maps.append("redkeep-rescue-%d-%d" % (os.getpid(), len(self.maps)))
-        run("dmsetup", "create", self.maps[-1], text="\n".join(lines) + "\n")
-        return "/dev/mapper/" + self.maps[-1]
+            size, device = int(segment["pvseg_size"]) * extent, segment["pv_name"]
+            if len(segments) == 1:
+                return self._loop(device, begin, size)
+            table += f"{int(segment['seg_start']) // 512} {size // 512} linear {device} {begin // 512}\n"
+        name = f"redkeep-rescue-{os.getpid()}-{len(self.mapper_devices)}"
+        self.mapper_devices.append(name)
+        run("dmsetup", "create", name, stdin=table)
+        return f"/dev/mapper/{name}"
 
     def release(self) -> None:
         """Marks the devices for removal. The kernel removes each one when it is no longer in use."""
-        for name in self.maps:
+        for name in self.mapper_devices:
             subprocess.call(["dmsetup", "remove", "--deferred", name], stderr=subprocess.DEVNULL)
-        for loop in self.loops:
+        for loop in self.loop_devices:
             subprocess.call(["losetup", "--detach", loop], stderr=subprocess.DEVNULL)
 
 
-def open_nofollow(path: bytes) -> int:
+@contextmanager
+def open_nofollow(path: bytes) -> Iterator[int]:
     """Opens a path without following any link. A forged directory can list one name as both folder and link."""
     *parents, last = path.strip(b"/").split(b"/")
     flags = os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW | os.O_NOCTTY
-    at = os.open("/", DIRECTORY)
+    directory = os.open("/", DIRECTORY)
     try:
         for name in parents:
-            below = os.open(name, DIRECTORY, dir_fd=at)
-            os.close(at)
-            at = below
+            below = os.open(name, DIRECTORY, dir_fd=directory)
+            os.close(directory)
+            directory = below
         try:
-            return os.open(last or b".", flags | NOATIME, dir_fd=at)
+            file = os.open(last or b".", flags | NOATIME, dir_fd=directory)
         except PermissionError:  # only the owner may use O_NOATIME
-            return os.open(last or b".", flags, dir_fd=at)
+            file = os.open(last or b".", flags, dir_fd=directory)
     finally:
-        os.close(at)
+        os.close(directory)
+    try:
+        yield file
+    finally:
+        os.close(file)
 
 
-def open_regular(path: str) -> int:
-    descriptor = open_nofollow(path.encode("latin-1"))
-    if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-        os.close(descriptor)
-        raise OSError(22, "not a regular file")
-    return descriptor
+@contextmanager
+def open_regular(path: str) -> Iterator[int]:
+    with open_nofollow(path.encode("latin-1")) as file:
+        if not stat.S_ISREG(os.fstat(file).st_mode):
+            raise OSError(errno.EINVAL, "not a regular file")
+        yield file
 
 
-def list_directories(path: str, prefix_length: int) -> tuple[Any, bytes]:
-    """Lists this directory and the next ones in walk order.
+def list_directories(path: str, root_length: int) -> tuple[Any, bytes]:
+    """Lists this directory and the next ones in walk order. Returns path, entries and error (or None) of each.
 
-    ``prefix_length``: length of the mount point's path.
+    ``root_length``: length of the mount point's path.
     """
     listings: list[Any] = []
     count, pending = 0, [path.encode("latin-1")]
     while pending and count < MAX_ENTRIES:
         directory = pending.pop()
-        entries, below = [], []
+        entries, below, failure = [], [], None
         try:
-            descriptor = open_nofollow(directory)
-            try:
-                for text in os.listdir(descriptor):
-                    name = os.fsencode(text)
-                    inner = directory + b"/" + name
-                    mode, *numbers, link_or_header = entry(
-                        descriptor, name, not inner[prefix_length:].startswith(PROGRAM_DIRS)
-                    )
-                    entries.append([name.decode("latin-1"), mode, *numbers, link_or_header.decode("latin-1")])
-                    if stat.S_ISDIR(mode) and inner[prefix_length:] not in (b"/proc", b"/sys"):
-                        below.append(inner)
-            finally:
-                os.close(descriptor)
-            listings.append([directory.decode("latin-1"), entries])
+            with open_nofollow(directory) as descriptor:
+                for name in map(os.fsencode, os.listdir(descriptor)):
+                    old_path = directory[root_length:] + b"/" + name
+                    mode, *details = describe(descriptor, name, not old_path.startswith(PROGRAM_DIRS))
+                    entries.append([name.decode("latin-1"), mode, *details])
+                    if stat.S_ISDIR(mode) and old_path not in (b"/proc", b"/sys"):
+                        below.append(directory + b"/" + name)
         except OSError as error:
-            listings.append([directory.decode("latin-1"), [error.errno, error.strerror]])
+            failure = [error.errno, error.strerror]
+        listings.append([directory.decode("latin-1"), entries, failure])
         count += len(entries) + 1
         pending += sorted(below, reverse=True)
     return listings, b""
 
 
-def entry(directory: int, name: bytes, with_header: bool) -> tuple[Any, ...]:
+def describe(directory: int, name: bytes, with_header: bool) -> tuple[Any, ...]:
     """Returns stat fields, then the link target or the file's first bytes. The mode is 0 if the inode is unreadable."""
-    link_or_header = b""
     try:
         info = os.stat(name, dir_fd=directory, follow_symlinks=False)
     except OSError:
-        return 0, 0, 0, 0, 0, 1, 0, 0, link_or_header
-    try:
+        return 0, 0, 0, 0, 0, 0, 0, ""
+    link_or_header = b""
+    with suppress(OSError):  # reading the file later reports the error
         if stat.S_ISLNK(info.st_mode):
             link_or_header = os.readlink(name, dir_fd=directory)
         elif with_header and stat.S_ISREG(info.st_mode) and info.st_size:
-            flags = os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW
-            file = os.open(
-                name, flags | (NOATIME if os.geteuid() in (0, info.st_uid) else 0), dir_fd=directory
-            )
-            link_or_header = os.pread(file, HEADER_BYTES, 0)
-            os.close(file)
-    except OSError:  # reading the file later reports the error
-        pass
-    numbers = (info.st_mode, info.st_uid, info.st_gid, info.st_size, int(info.st_mtime), info.st_nlink)
-    return (*numbers, info.st_dev, info.st_ino, link_or_header)
+            noatime = NOATIME if os.geteuid() in (0, info.st_uid) else 0
+            file = os.open(name, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW | noatime, dir_fd=directory)
+            try:
+                link_or_header = os.pread(file, HEADER_BYTES, 0)
+            finally:
+                os.close(file)
+    numbers = (info.st_mode, info.st_uid, info.st_gid, info.st_size, int(info.st_mtime))
+    return (*numbers, info.st_dev, info.st_ino, link_or_header.decode("latin-1"))
 
 
 def read(ranges: list[tuple[str, int, int]]) -> tuple[Any, bytes]:
-    """``ranges``: path, offset and length of each piece."""
+    """Reads ranges given as (path, offset, length). Returns the length or the error of each, and all their data."""
     lengths: list[Any] = []
-    data = []
+    pieces = []
     for path, offset, length in ranges:
+        data = b""
         try:
-            file = open_regular(path)
-            try:
-                data.append(os.pread(file, length, offset))
-                while data[-1] and len(data[-1]) < length:
-                    more = os.pread(file, length - len(data[-1]), offset + len(data[-1]))
+            with open_regular(path) as file:
+                while len(data) < length:
+                    more = os.pread(file, length - len(data), offset + len(data))
                     if not more:
                         break
-                    data[-1] += more
-            finally:
-                os.close(file)
-            lengths.append(len(data[-1]))
+                    data += more
         except OSError as error:
             lengths.append([error.errno, error.strerror])
-    return lengths, b"".join(data)
+        else:
+            lengths.append(len(data))
+            pieces.append(data)
+    return lengths, b"".join(pieces)
 
 
-def segments(path: str) -> tuple[Any, bytes]:
+def data_segments(path: str) -> tuple[Any, bytes]:
     """Returns the offset and length of each data segment of a file."""
-    file, ranges, at = open_regular(path), [], 0
-    try:
+    ranges, end = [], 0
+    with open_regular(path) as file:
         size = os.fstat(file).st_size
-        while at < size:
+        while end < size:
             try:
-                begin = os.lseek(file, at, os.SEEK_DATA)
-            except OSError:  # ENXIO: nothing but a hole
+                begin = os.lseek(file, end, os.SEEK_DATA)
+            except OSError:  # ENXIO: the rest is a hole
                 break
-            at = min(size, os.lseek(file, begin, os.SEEK_HOLE))
-            if at <= begin:
+            end = min(size, os.lseek(file, begin, os.SEEK_HOLE))
+            if end <= begin:
                 break
-            ranges.append([begin, at - begin])
-    finally:
-        os.close(file)
+            ranges.append([begin, end - begin])
     return ranges, b""
 
 
-def flags(path: str) -> tuple[Any, bytes]:
-    """Returns the inode flags, see ioctl_iflags(2)."""
-    file = open_nofollow(path.encode("latin-1"))
-    try:
-        return struct.unpack("I", fcntl.ioctl(file, 0x80086601, b"\0" * 8)[:4])[0], b""
-    finally:
-        os.close(file)
+def inode_flags(path: str) -> tuple[Any, bytes]:
+    """See ioctl_iflags(2)."""
+    with open_nofollow(path.encode("latin-1")) as file:
+        return struct.unpack("I", fcntl.ioctl(file, FS_IOC_GETFLAGS, bytes(8))[:4])[0], b""
 
 
-FUNCTIONS: dict[str, Callable[..., tuple[Any, bytes]]]
-FUNCTIONS = {"listed": list_directories, "read": read, "segments": segments, "flags": flags}
+FUNCTIONS: dict[str, Callable[..., tuple[Any, bytes]]] = {
+    function.__name__: function for function in (list_directories, read, data_segments, inode_flags)
+}
 
 
 def serve() -> None:
@@ -391,7 +373,7 @@ def main(mount_dir: str, *paths: str) -> None:
     try:
         for number, path in enumerate(paths):
             disks.add(number, os.path.realpath(path))
-        disks.volumes()
+        disks.add_logical_volumes()
         reply: dict[str, Any] = {"partitions": disks.partitions}
     except (HelperError, OSError) as error:
         reply = {"error": str(error)}

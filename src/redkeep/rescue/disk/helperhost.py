@@ -1,19 +1,24 @@
-"""Starts the program that mounts and reads disks, ``helper.py``: on a helper host over SSH, or here as root."""
+"""Starts ``helper.py``, the program that mounts and reads disks: on a helper host over SSH, or here as root.
+
+The main process opens the connection (``connect_helper``). The isolated process uses it (``HelperConnection``).
+"""
 
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import re
 import socket
+import zlib
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing, suppress
 from importlib.resources import files
 from pathlib import Path
 from shlex import quote
 from typing import TYPE_CHECKING, Any
 
-from redkeep.errors import RefusedError
+from redkeep.errors import RefusedError, UnreadableData
 from redkeep.hosts.hostkeys import Accept, HostKeys
 from redkeep.hosts.local import LocalHost
 
@@ -27,6 +32,10 @@ _START = """python=$(command -v python3 || command -v /usr/libexec/platform-pyth
   echo '{"error": "no Python on that host", "next": "apt-get install python3"}'; exit; }
 top=$(mktemp -d) && unshare --mount --propagation private "$python" -I -c %s "$top" %s; rmdir "$top"
 """
+#: Environment variable with the connection's file descriptor, which the isolated process inherits.
+CONNECTION = "REDKEEP_HELPER"
+#: Timeouts in seconds for a reply and for mounting, which may copy a disk.
+_TIMEOUT, _MOUNT_TIMEOUT = 600.0, 4 * 3600.0
 
 
 def parse_remote(source: str) -> tuple[str, list[str]] | None:
@@ -52,9 +61,8 @@ def _host(source: str, accept: Accept) -> tuple[Host, list[str]]:
 
     login, paths = remote
     state = Path(os.environ.get("XDG_STATE_HOME") or "~/.local/state").expanduser()
-    return SshHost(
-        login.rpartition("@")[2], login, HostKeys(state / "redkeep" / "known_hosts", accept)
-    ), paths
+    host_keys = HostKeys(state / "redkeep" / "known_hosts", accept)
+    return SshHost(login.rpartition("@")[2], login, host_keys), paths
 
 
 @asynccontextmanager
@@ -79,11 +87,58 @@ async def connect_helper(source: str, accept: Accept) -> AsyncIterator[socket.so
 
 
 async def _pump(source: Any, sink: Any) -> None:
-    try:
+    with closing(sink), suppress(Exception):  # if the connection is lost, the other side gets EOF
         while data := await source.read(1 << 18):
             sink.write(data)
             await sink.drain()
-    except Exception:  # connection lost: the other side gets EOF  # noqa: S110
-        pass
-    finally:
-        sink.close()
+
+
+class HelperConnection:
+    """A connection to ``helper.py``, with the ``partitions`` it reports. Raises ``UnreadableData``."""
+
+    def __init__(self, where: str) -> None:
+        self._where = where
+        self._socket = socket.socket(fileno=os.dup(int(os.environ[CONNECTION])))
+        self._socket.settimeout(_MOUNT_TIMEOUT)
+        self._replies = self._socket.makefile("rb")
+        greeting = json.loads(self._line())
+        if "error" in greeting:
+            self.close()
+            hint = greeting.get("next", "fix this on the helper host, then run the command again")
+            raise UnreadableData(greeting["error"], where=where, next=hint)
+        self.partitions: list[dict[str, Any]] = greeting["partitions"]
+        self._socket.settimeout(_TIMEOUT)
+
+    def close(self) -> None:
+        """Closes the connection, which ends the helper and its mounts."""
+        self._replies.close()
+        self._socket.close()
+
+    def call_helper(self, name: str, *arguments: object) -> tuple[Any, bytes]:
+        """Calls a helper function. Raises ``OSError`` if the helper cannot read the path."""
+        try:
+            self._socket.sendall(json.dumps([name, arguments]).encode() + b"\n")
+        except OSError:
+            raise self._connection_lost() from None
+        length = int(self._line())
+        reply = self._replies.read(length)
+        if len(reply) < length:
+            raise self._connection_lost()
+        line, _, data = zlib.decompress(reply).partition(b"\n")
+        document = json.loads(line)
+        if isinstance(document, dict):
+            raise OSError(document["errno"], document["reason"])
+        return document, data
+
+    def _line(self) -> bytes:
+        with suppress(OSError):
+            if line := self._replies.readline():
+                return line
+        raise self._connection_lost()
+
+    def _connection_lost(self) -> UnreadableData:
+        return UnreadableData(
+            "the program that reads the disk ended, or its host does not answer",
+            where=self._where,
+            next="check that the login is root or has sudo without a password. Then run the command again: extract resumes",
+        )

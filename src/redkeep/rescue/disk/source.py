@@ -1,5 +1,6 @@
-"""Opens the old server's root: a directory, a bundle, or disks that ``helper.py`` has mounted. Partitions
-are combined according to the root's fstab(5).
+"""Opens the source of a rescue as an ``OldDisk``: a directory, a bundle, or disks that ``helper.py`` has mounted.
+
+Partitions are combined into one tree according to the fstab(5) of the root partition.
 """
 
 from __future__ import annotations
@@ -8,33 +9,40 @@ import os
 import re
 import shutil
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
-from dataclasses import dataclass, fields, replace
+from contextlib import closing, contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from shlex import quote
 from typing import Any
 
 from redkeep.errors import EngineError, RefusedError, UnreadableData, UsageError
+from redkeep.model.values import Value
 from redkeep.rescue.disk.bundle import bundle_tree, is_bundle, journal_of
 from redkeep.rescue.disk.files import Files
-from redkeep.rescue.disk.helperhost import parse_remote
-from redkeep.rescue.disk.journal import CONNECTION, HelperConnection, directory_journal, directory_tree
-from redkeep.rescue.disk.tree import Tree, raw_of, read_text, text_of
+from redkeep.rescue.disk.helperhost import CONNECTION, HelperConnection, parse_remote
+from redkeep.rescue.disk.journal import directory_journal
+from redkeep.rescue.disk.tree import Tree, directory_tree, raw_of, read_text, text_of
 
 #: Disks and partitions under the names that hypervisors give them.
 _DEVICE = re.compile(r"/dev/(?:[vsxh]+d([a-z])|nvme(\d)n1p?|mmcblk(\d)p?)(\d*)$")
 #: Prefix that Ubuntu's installer uses for LVM volumes.
 _BY_VOLUME = "/dev/disk/by-id/dm-uuid-LVM-"
+#: Hints for partitions that the kernel cannot mount directly.
+_UNMOUNTABLE = {
+    "luks": "it is encrypted: on that host, cryptsetup open DEVICE old, then use /dev/mapper/old",
+    "raid": "it is part of a RAID: on that host, mdadm --assemble /dev/md9 DEVICES, then use /dev/md9",
+}
+#: The inode of every Btrfs subvolume's root (BTRFS_FIRST_FREE_OBJECTID).
+_SUBVOLUME_INODE = 256
 
 
-@dataclass(frozen=True)
-class Partition:
+class Partition(Value):
     """``name``: the partition number, ``group/volume``, or ``disk`` if there is no partition table."""
 
     name: str
-    begin_bytes: int
-    size_bytes: int
     kind: str
+    begin_bytes: int = 0
+    size_bytes: int = 0
     label: str = ""
     uuid: str = ""
     mounted_at: str = ""
@@ -48,7 +56,9 @@ class Partition:
     subvolume: str = ""
 
     def as_json(self) -> dict[str, Any]:
-        return {field.name: getattr(self, field.name) for field in fields(self)[:8]}
+        return self.as_dict(
+            "name", "begin_bytes", "size_bytes", "kind", "label", "uuid", "mounted_at", "note"
+        )
 
 
 def fstab_entries(tree: Tree) -> Iterator[tuple[str, bytes, str, str]]:
@@ -63,7 +73,7 @@ def fstab_entries(tree: Tree) -> Iterator[tuple[str, bytes, str, str]]:
             yield device, raw_of(mount_point.replace("\\040", " ").rstrip("/")), kind, options
 
 
-def mounts(root: Tree, others: Sequence[Partition]) -> dict[bytes, Partition]:
+def _mounts(root: Tree, others: Sequence[Partition]) -> dict[bytes, Partition]:
     """Returns mount point -> partition, for the fstab entries whose partition is present."""
     mounted: dict[bytes, Partition] = {}
     for device, mount_point, _, options in fstab_entries(root):
@@ -98,32 +108,27 @@ def _matches(spec: str, partition: Partition) -> bool:
     return (disk, device[4]) == (partition.disk, partition.number)
 
 
-#: blkid type -> our name.
-_KINDS = {"crypto_LUKS": "luks", "LVM2_member": "lvm", "linux_raid_member": "raid"}
-#: Hints for partitions that the kernel cannot mount directly.
-_UNMOUNTABLE = {
-    "luks": "it is encrypted: on that host, cryptsetup open DEVICE old, then use /dev/mapper/old",
-    "raid": "it is part of a RAID: on that host, mdadm --assemble /dev/md9 DEVICES, then use /dev/md9",
-}
-#: The inode of every subvolume's root (BTRFS_FIRST_FREE_OBJECTID).
-_SUBVOLUME = 256
-
-
-@dataclass(frozen=True)
-class OldDisk:
-    """``form``: ``directory``, ``bundle`` or ``mounted``. ``journal``: a warning if a journal was not replayed."""
+class OldDisk(Value):
+    """The files of the lost server. ``where``: the source, as the user gave it."""
 
     where: Path
+    #: ``directory``, ``bundle`` or ``mounted``
     form: str
     tree: Tree
+    #: the command-line options that open this source again
+    options: list[str]
     partitions: tuple[Partition, ...] = ()
-    notes: tuple[str, ...] = ()
+    #: a warning, if a journal was not replayed
     journal: dict[str, Any] | None = None
 
     @property
-    def mounted_here(self) -> bool:
-        """Whether ``--mount`` mounted the disk on this machine."""
-        return self.form == "mounted" and not parse_remote(str(self.where))
+    def notes(self) -> list[str]:
+        notes = [f"partition {part.name}: {part.note}" for part in self.partitions if part.note]
+        return notes + [
+            f"partition {part.name} is not mounted by the root's fstab; --partition {part.name} reads it"
+            for part in self.partitions
+            if part.root and not part.mounted_at
+        ]
 
 
 @contextmanager
@@ -132,9 +137,12 @@ def open_disk(where: Path, *, partition: str = "") -> Iterator[OldDisk]:
 
     Raises ``UsageError``, ``RefusedError`` and ``UnreadableData``.
     """
+    options = ["--partition", partition] if partition else []
     if CONNECTION in os.environ:
+        options += [] if parse_remote(str(where)) else ["--mount"]
         with closing(HelperConnection(str(where))) as connection:
-            yield _open_mounted(where, connection, partition)
+            tree, partitions = _combine_partitions(where, connection, partition)
+            yield OldDisk(where, "mounted", tree, options, partitions)
     elif where.is_dir():
         try:
             if is_bundle(where):
@@ -145,7 +153,7 @@ def open_disk(where: Path, *, partition: str = "") -> Iterator[OldDisk]:
             hint = "run the same command with sudo"
             raise UsageError(f"cannot be read: {error.strerror}", where=str(where), next=hint) from None
         with _journal_in_errors(where, journal):
-            yield OldDisk(where, form, tree, journal=journal)
+            yield OldDisk(where, form, tree, options, journal=journal)
     elif not where.exists():
         raise UsageError("no such file or directory", where=str(where), next="check the path")
     else:
@@ -170,77 +178,50 @@ def _journal_in_errors(where: Path, journal: dict[str, Any] | None) -> Iterator[
         raise
 
 
-def _open_mounted(where: Path, connection: HelperConnection, requested: str) -> OldDisk:
-    files = Files(
-        connection.call_helper, *(b"/%d" % p["system"] for p in connection.partitions if "system" in p)
-    )
+def _combine_partitions(
+    where: Path, connection: HelperConnection, root_name: str
+) -> tuple[Tree, tuple[Partition, ...]]:
+    """Returns the old server's tree, and all partitions with their mount points."""
+    reported = [Partition(**part | {"root": raw_of(part.get("root", ""))}) for part in connection.partitions]
+    files = Files(connection.call_helper, *(part.root for part in reported if part.root))
     partitions: list[Partition] = []
-    for part in connection.partitions:
-        kind = part.get("kind", "")
-        partition = Partition(
-            part["name"],
-            part.get("begin", 0),
-            part.get("size", 0),
-            _KINDS.get(kind, kind),
-            root=b"/%d" % part["system"] if "system" in part else b"",
-            **{
-                key: part[key] for key in ("label", "uuid", "note", "volume", "disk", "number") if key in part
-            },
-        )
-        inner = _subvolumes(files, partition) if partition.root and kind == "btrfs" else []
-        partitions += inner if inner and not _root_score(files, partition) else [partition, *inner]
-    root_partition = _root(where, partitions, files, requested)
-    others = [partition for partition in partitions if partition.root and partition is not root_partition]
-    mounted = mounts(Tree(str(where), files, root_partition.root), others)
-    tree = Tree(
-        str(where), files, root_partition.root, {path: partition.root for path, partition in mounted.items()}
-    )
-    mount_points = {partition.name: text_of(path) for path, partition in mounted.items()} | {
-        root_partition.name: "/"
-    }
-    placed = tuple(
-        replace(partition, mounted_at=mount_points.get(partition.name, "")) for partition in partitions
-    )
-    notes = [f"partition {partition.name}: {partition.note}" for partition in placed if partition.note]
-    notes += [
-        f"partition {partition.name} is not mounted by the root's fstab; --partition {partition.name} reads it"
-        for partition in placed
-        if partition.root and not partition.mounted_at
-    ]
-    return OldDisk(where, "mounted", tree, placed, tuple(notes))
+    for part in reported:
+        subvolumes = list(_subvolumes(files, part)) if part.root and part.kind == "btrfs" else []
+        if not subvolumes or _root_score(files, part):
+            partitions.append(part)
+        partitions += subvolumes
+    system = _root_partition(where, partitions, files, root_name)
+    others = [part for part in partitions if part.root and part is not system]
+    mounts = _mounts(Tree(str(where), files, system.root), others)
+    tree = Tree(str(where), files, system.root, {path: part.root for path, part in mounts.items()})
+    mount_points = {part.name: text_of(path) for path, part in mounts.items()} | {system.name: "/"}
+    return tree, tuple(replace(part, mounted_at=mount_points.get(part.name, "")) for part in partitions)
 
 
-def _subvolumes(files: Files, partition: Partition) -> list[Partition]:
-    return [
-        replace(
-            partition,
-            name=f"{partition.name}/{text_of(n)}",
-            root=partition.root + b"/" + n,
-            subvolume=text_of(n),
-        )
-        for n, entry in files.children(partition.root).items()
-        if entry.identity[1] == _SUBVOLUME
-    ]
+def _subvolumes(files: Files, partition: Partition) -> Iterator[Partition]:
+    for name, entry in files.children(partition.root).items():
+        if entry.identity[1] == _SUBVOLUME_INODE:
+            root, subvolume = partition.root + b"/" + name, text_of(name)
+            yield replace(partition, name=f"{partition.name}/{subvolume}", root=root, subvolume=subvolume)
 
 
-def _root(where: Path, partitions: Sequence[Partition], files: Files, requested: str) -> Partition:
-    readable = {p.name: p for p in partitions if p.root}
+def _root_partition(where: Path, partitions: Sequence[Partition], files: Files, requested: str) -> Partition:
+    readable = {part.name: part for part in partitions if part.root}
     names = ", ".join(readable)
     if requested:
         if requested not in readable:
             hint = f"available: {names or 'none'}"
             raise UsageError(f"no readable partition {requested}", where=str(where), next=hint)
         return readable[requested]
-    best = max(readable.values(), key=lambda p: _root_score(files, p), default=None)
+    best = max(readable.values(), key=lambda part: _root_score(files, part), default=None)
     if best and _root_score(files, best):
         return best
     for part in partitions:  # an unreadable partition may be the root
         if part.kind in _UNMOUNTABLE or part.note:
             what = part.note or f"{part.kind.upper()} cannot be mounted as it is"
             hint = "check that the copy is complete. On that host, try mount -o ro, or fsck on the copy"
-            hint = _UNMOUNTABLE.get(part.kind, hint) + (
-                f". What can be read: --partition {names}" if names else ""
-            )
+            hint = _UNMOUNTABLE.get(part.kind, hint)
+            hint += f". What can be read: --partition {names}" if names else ""
             raise UnreadableData(what, where=f"{where}, {part.name}", next=hint)
     if not best:
         kinds = ", ".join(f"{part.name}: {part.kind or 'unknown'}" for part in partitions[:8])
@@ -282,17 +263,8 @@ def require_space(where: Path, needed: int, hint: str) -> None:
 def is_inside(inner: Path, outer: Path) -> bool:
     """Whether a path, which need not exist yet, is inside a directory after resolving links."""
     inner, outer = inner.resolve(), outer.resolve()
-    if inner == outer or outer in inner.parents:
-        return True
-    try:
-        outer_stat = outer.stat()
-    except OSError:
-        return False
-    for parent in (inner, *inner.parents):  # the same directory may be mounted twice
-        try:
-            info = parent.stat()
-        except OSError:
-            continue
-        if (info.st_dev, info.st_ino) == (outer_stat.st_dev, outer_stat.st_ino):
-            return True
+    for parent in (inner, *inner.parents):
+        with suppress(OSError):
+            if parent == outer or parent.samefile(outer):  # the same directory may be mounted twice
+                return True
     return False

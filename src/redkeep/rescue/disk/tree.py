@@ -13,12 +13,13 @@ import os
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from redkeep.errors import UnreadableData
 from redkeep.rescue.disk.files import CHUNK as CHUNK
 from redkeep.rescue.disk.files import Content as Content
-from redkeep.rescue.disk.files import Files, Kind
+from redkeep.rescue.disk.files import Files, Kind, call_local
 from redkeep.rescue.disk.files import Stat as Stat
 
 #: As in Linux, more links in one path count as a loop (path_resolution(7)).
@@ -37,16 +38,16 @@ class Tree:
     def __init__(
         self, where: str, files: Files, root: bytes, mounts: Mapping[bytes, bytes] | None = None
     ) -> None:
-        """``mounts``: mount point in this tree -> root of that file system."""
+        """``mounts``: mount point in this tree -> root of that file system in ``files``."""
         self.where = where
         #: called with the path before a file is opened, and with b"" before a directory is read; see ``TimeLimit``
         self.on_access: Callable[[bytes], object] = lambda path: None
         self._files, self._root = files, root
         self._directory_cache: dict[bytes, bytes] = {}
         self._mounts: dict[bytes, bytes] = {}
-        for path, other in sorted((mounts or {}).items()):
-            with suppress(OSError):  # no mount point: the partition is still listed
-                self._mounts[self._resolve(path, follow=True)[0]] = other
+        for mount_point, mounted_root in sorted((mounts or {}).items()):
+            with suppress(OSError):  # the mount point does not exist
+                self._mounts[self._resolve(mount_point)[0]] = mounted_root
 
     def entries(self, path: bytes) -> Iterator[tuple[bytes, Stat]]:
         """Yields a directory's entries, without ``.`` and ``..``. Unreadable entries have the kind ``unknown``."""
@@ -76,7 +77,7 @@ class Tree:
 
     def real(self, path: bytes) -> bytes:
         """The path without symbolic links."""
-        return b"/" + b"/".join(self._resolve(path, follow=True)[1])
+        return b"/" + b"/".join(self._resolve(path)[1])
 
     def flags(self, path: bytes) -> frozenset[str]:
         """Returns which of ``immutable`` and ``append-only`` are set; empty if the flags are unreadable."""
@@ -86,7 +87,7 @@ class Tree:
             return frozenset()
 
     def _mounted_path(self, path: bytes, *, follow: bool = True) -> bytes:
-        """Resolves a path. Directories are cached, since the old disk does not change."""
+        """Returns the path in ``Files``. Directories are cached, since the old disk does not change."""
         parent, _, name = path.rpartition(b"/")
         if not name or name in (b".", b".."):
             return self._resolve(path, follow=follow)[0]
@@ -94,17 +95,17 @@ class Tree:
         if directory is None:
             if len(self._directory_cache) > 10_000:
                 self._directory_cache.clear()
-            directory = self._directory_cache[parent] = self._resolve(parent, follow=True)[0]
+            directory = self._directory_cache[parent] = self._resolve(parent)[0]
         mounted_path = self._child(directory, name, path)
         if follow and self._files.stat(mounted_path).kind == "symlink":
-            return self._resolve(path, follow=True)[0]
+            return self._resolve(path)[0]
         return mounted_path
 
-    def _resolve(self, path: bytes, *, follow: bool) -> tuple[bytes, list[bytes]]:
-        """Returns the place, and the components of the real path."""
+    def _resolve(self, path: bytes, *, follow: bool = True) -> tuple[bytes, list[bytes]]:
+        """Returns the mounted path, and the components of the real path."""
         stack = [self._root]
         names: list[bytes] = []
-        pending = parts_of(path)[::-1]
+        pending = _components(path)[::-1]
         links = 0
         while pending:
             name = pending.pop()
@@ -121,7 +122,7 @@ class Tree:
                     raise OSError(errno.ELOOP, "too many links", os.fsdecode(path))
                 if target.startswith(b"/"):
                     del stack[1:], names[:]
-                pending += parts_of(target)[::-1]
+                pending += _components(target)[::-1]
                 continue
             stack.append(mounted_path)
             names.append(name)
@@ -136,6 +137,14 @@ class Tree:
         return self._mounts.get(inner, inner)
 
 
+def directory_tree(directory: Path) -> Tree:
+    """Returns a local directory as the old server's root. Raises ``OSError`` if it is unreadable."""
+    root = os.fsencode(directory.resolve()).rstrip(b"/")
+    files = Files(call_local, root)
+    files.children(root)
+    return Tree(str(directory), files, root)
+
+
 @dataclass(frozen=True, slots=True)
 class Skipped:
     """A path that was skipped or unreadable, and the reason."""
@@ -148,7 +157,7 @@ def walk(
     tree: Tree,
     top: bytes,
     *,
-    skipped: Callable[[Skipped], None],
+    skipped: Callable[[Skipped], None] = lambda skipped: None,
     enter: Callable[[bytes, Stat], bool] = lambda path, entry: True,
 ) -> Iterator[tuple[bytes, Stat]]:
     """Yields everything below ``top`` without following links. Each directory is entered once, even in a loop."""
@@ -200,7 +209,7 @@ def shorten(line: str, limit: int = 76) -> str:
 
 
 def raw_of(text: str) -> bytes:
-    """Encodes a path that was read from a text file on the disk."""
+    """Encodes a path or other text. Bytes that were decoded with ``surrogateescape`` are restored."""
     return text.encode("utf-8", "surrogateescape")
 
 
@@ -242,7 +251,7 @@ def reason(error: OSError) -> str:
     return error.strerror or str(error) or type(error).__name__
 
 
-def parts_of(path: bytes) -> list[bytes]:
+def _components(path: bytes) -> list[bytes]:
     """Splits a path into names. An embedded NUL raises ``OSError``, never ``ValueError``."""
     if b"\0" in path:
         raise OSError(errno.EINVAL, "a NUL in a path")
@@ -254,9 +263,8 @@ def chunks(content: Content, begin: int, end: int) -> Iterator[bytes]:
     while begin < end:
         data = content.read(begin, min(CHUNK, end - begin))
         if not data:
-            raise UnreadableData(
-                "a file became shorter while it was read", next="rescue from a copy of the disk"
-            )
+            hint = "rescue from a copy of the disk"
+            raise UnreadableData("a file became shorter while it was read", next=hint)
         yield data
         begin += len(data)
 
@@ -277,7 +285,7 @@ def digest_of(
     ``on_chunk`` is called in order with the offset and data of every piece.
     """
     sparse = content.size - sum(length for _, length in content.segments()) > MAX_HOLE_BYTES
-    digest, at, unreadable_total = hashlib.sha256(), 0, 0
+    digest, end, unreadable_total = hashlib.sha256(), 0, 0
     # Aligned non-zero blocks are the same on every file system, however it reports holes.
     for offset, data, unreadable in data_of(content, _BLOCK if sparse else 1):
         on_chunk(offset, data)
@@ -287,12 +295,13 @@ def digest_of(
                 if block != _ZEROS[: len(block)]:
                     digest.update((offset + begin).to_bytes(8, "big") + block)
         else:
-            _hash_zeros(digest, offset - at)
+            _hash_zeros(digest, offset - end)
             digest.update(data)
-        at, unreadable_total = offset + len(data), unreadable_total + unreadable
+        end = offset + len(data)
+        unreadable_total += unreadable
     if sparse:
         return "sha256-blocks:" + digest.hexdigest(), unreadable_total
-    _hash_zeros(digest, content.size - at)
+    _hash_zeros(digest, content.size - end)
     return "sha256:" + digest.hexdigest(), unreadable_total
 
 
@@ -303,19 +312,16 @@ def data_of(content: Content, block: int = 1) -> Iterator[tuple[int, bytes, int]
         at = max(at, offset // block * block)
         end = min(content.size, -(-(offset + length) // block) * block)
         while at < end:
-            data, unreadable = _read(content, at, min(CHUNK, end - at))
+            data, unreadable = _read_past_errors(content, at, min(CHUNK, end - at))
             yield at, data, unreadable
             at += len(data)
 
 
-def _read(content: Content, at: int, length: int) -> tuple[bytes, int]:
+def _read_past_errors(content: Content, at: int, length: int) -> tuple[bytes, int]:
     """Returns the data, with zeros for unreadable blocks, and the number of unreadable bytes."""
-    try:
-        data = content.read(at, length)
-        if len(data) == length:
+    with suppress(OSError):
+        if len(data := content.read(at, length)) == length:
             return data, 0
-    except OSError:
-        pass
     buffer, unreadable = bytearray(length), 0
     for begin in range(0, length, _BLOCK):
         size = min(_BLOCK, length - begin)

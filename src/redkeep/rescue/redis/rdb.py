@@ -16,8 +16,7 @@ from pathlib import Path
 from typing import IO, Any, Literal, NamedTuple
 
 from redkeep.model.events import Emit
-from redkeep.rescue.disk.journal import directory_tree
-from redkeep.rescue.disk.tree import Content, chunks, text_of
+from redkeep.rescue.disk.tree import Content, chunks, directory_tree, text_of
 from redkeep.rescue.output import open_private
 from redkeep.rescue.redis.payloads import Suspect, collect
 from redkeep.rescue.redis.reader import DamagedRdb, Reader
