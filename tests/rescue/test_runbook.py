@@ -12,8 +12,7 @@ from typing import Any
 
 import pytest
 
-from redkeep.rescue.plan import SECURITY_GROUPS, security_group
-from redkeep.rescue.runbook import CLOUDS, runbook
+from redkeep.rescue.runbook import CLOUDS, SECURITY_GROUPS, runbook, security_group
 from tests.cli import Redkeep
 from tests.rescue import victim
 

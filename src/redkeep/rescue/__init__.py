@@ -1,4 +1,4 @@
-"""Reads the disk of a dead or compromised server. Nothing on the disk is executed or modified.
+"""Recovers data from the disk of a lost or compromised server. Nothing on that old disk is executed or modified.
 
 ``open_disk`` in ``disk/source.py`` provides a ``Tree`` for a directory, device or image. All reads go through it.
 """

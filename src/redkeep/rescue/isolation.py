@@ -1,7 +1,6 @@
 """Runs a job that reads a hostile disk in a child process, which has limited memory and exits with its parent.
 
-The child returns only JSON, never objects, so a forged disk that takes over the child cannot attack the parent that
-way.
+The child returns only JSON, never pickled objects, which a compromised child could use to attack the parent.
 
     result = await run_isolated("redkeep.rescue.survey:job", {"source": "disk.raw"}, emit)
 """
@@ -10,9 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
-import importlib
 import json
 import os
+import pkgutil
 import resource
 import signal
 import sys
@@ -52,9 +51,8 @@ async def run_isolated(
         return await _run_child(job, arguments, emit, connection.fileno())
 
 
-async def _run_child(
-    job: str, arguments: Mapping[str, Any], emit: Emit, connection: int | None = None
-) -> Any:
+async def _run_child(job: str, arguments: dict[str, Any], emit: Emit, connection: int | None = None) -> Any:
+    """``connection``: the file descriptor of the connection to the helper program."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-m", "redkeep.rescue.isolation", job, str(os.getpid())),
         stdin=asyncio.subprocess.PIPE,
@@ -69,7 +67,7 @@ async def _run_child(
     assert process.stderr is not None
     stderr = asyncio.create_task(process.stderr.read())
     try:
-        process.stdin.write(json.dumps(dict(arguments)).encode())
+        process.stdin.write(json.dumps(arguments).encode())
         process.stdin.close()
         async for line in process.stdout:
             message = json.loads(line)
@@ -80,8 +78,9 @@ async def _run_child(
                 kind = getattr(errors, error["kind"], RedkeepError)
                 raise kind(error["what"], where=error["where"], next=error["next"])
             emit(Note(**message) if "text" in message else Progress(**message))
-        status = await process.wait()
-        raise _exit_error(status, (await stderr).decode(errors="replace"), arguments)
+        what = _exit_reason(await process.wait(), (await stderr).decode(errors="replace"))
+        hint = "repair a copy of the disk (e2fsck, xfs_repair), or mount it on a temporary host and use that directory"
+        raise UnreadableData(what, where=arguments.get("source", ""), next=hint)
     finally:
         if process.returncode is None:
             process.kill()
@@ -89,19 +88,15 @@ async def _run_child(
         stderr.cancel()
 
 
-def _exit_error(status: int, stderr: str, arguments: Mapping[str, Any]) -> UnreadableData:
-    where = str(arguments.get("source", ""))
-    lines = stderr.strip().splitlines()
+def _exit_reason(status: int, stderr: str) -> str:
     if "MemoryError" in stderr:
-        what = f"the reader needed more than {MEMORY >> 30} GiB of memory: a damaged or hostile file system"
-    elif status == -signal.SIGPROF:
-        what = "the reader timed out on a file that was crafted to stall it"
-    elif status < 0:
-        what = f"the reader died of {signal.Signals(-status).name}: a damaged or hostile file system"
-    else:
-        what = "the reader failed: " + (lines[-1] if lines else f"exit status {status}")
-    hint = "repair a copy of the disk (e2fsck, xfs_repair), or mount it on a temporary host and use that directory"
-    return UnreadableData(what, where=where, next=hint)
+        return f"the reader needed more than {MEMORY >> 30} GiB of memory: a damaged or hostile file system"
+    if status == -signal.SIGPROF:
+        return "the reader timed out on a file that was crafted to stall it"
+    if status < 0:
+        return f"the reader died of {signal.Signals(-status).name}: a damaged or hostile file system"
+    lines = stderr.strip().splitlines() or [f"exit status {status}"]
+    return f"the reader failed: {lines[-1]}"
 
 
 def main(job: str, parent: int) -> None:
@@ -119,13 +114,9 @@ def main(job: str, parent: int) -> None:
         pipe.write(json.dumps(document) + "\n")
         pipe.flush()
 
-    def emit(event: Any) -> None:
-        send(vars(event))
-
     arguments = json.loads(sys.stdin.buffer.read())
-    module, _, function = job.partition(":")
     try:
-        send({"result": getattr(importlib.import_module(module), function)(**arguments, emit=emit)})
+        send({"result": pkgutil.resolve_name(job)(**arguments, emit=lambda event: send(vars(event)))})
     except BrokenPipeError:  # the parent stopped reading
         os._exit(1)
     except MemoryError:
@@ -135,7 +126,7 @@ def main(job: str, parent: int) -> None:
         if not isinstance(error, RedkeepError):
             what = f"{type(error).__name__}: {' '.join(str(error).split())[:300]}"
             hint = "this is a Redkeep bug, or an unknown kind of disk damage"
-            error = UnreadableData(what, where=str(arguments.get("source", "")), next=hint)
+            error = UnreadableData(what, where=arguments.get("source", ""), next=hint)
         kind = type(error).__name__
         send({"error": {"kind": kind, "what": error.what, "where": error.where, "next": error.next}})
 

@@ -1,9 +1,8 @@
-"""Writes a rebuild plan and its files, based on a dead server's disk."""
+"""``rescue plan``: writes REBUILD.md and the files that it refers to. ``rebuild/`` creates their text."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from importlib.resources import files
 from ipaddress import IPv4Network
 from pathlib import Path
 from typing import Any
@@ -12,14 +11,13 @@ from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.model.events import Emit
 from redkeep.rescue.disk.helperhost import absolute
 from redkeep.rescue.disk.source import refuse_inside
+from redkeep.rescue.disk.tree import raw_of
 from redkeep.rescue.isolation import run_isolated
 from redkeep.rescue.output import write_atomic
 from redkeep.rescue.rebuild.deployments import deployments
 from redkeep.rescue.rebuild.document import RebuildPaths, rebuild, redis_settings
+from redkeep.rescue.runbook import SECURITY_GROUPS, security_group
 from redkeep.usecases.init import parse_host
-
-#: Scripts for the clouds' command-line tools, stored in ``runbooks/``.
-SECURITY_GROUPS = ("security-group-tencent.sh", "security-group-alibaba.sh")
 
 
 async def plan(
@@ -35,9 +33,7 @@ async def plan(
 ) -> dict[str, Any]:
     """Returns the ``--json`` document, whose ``written`` lists the new or changed files.
 
-    ``hosts``: as for ``redkeep init``. A rerun produces the same files, and overwrites edited ones only with
-    ``force``.
-
+    ``hosts``: as for ``redkeep init``. A rerun overwrites edited files only with ``force``.
     Raises ``UsageError``, ``RefusedError`` (output inside the old disk, or an edited file) and ``UnreadableData``.
     """
     new_hosts = [parse_host(text, index) for index, text in enumerate(hosts, start=1)]
@@ -73,12 +69,6 @@ async def plan(
     }
 
 
-def security_group(name: str, address: str) -> str:
-    """Returns the script that creates the security group. Without ``address`` it asks for the SSH source."""
-    text = files("redkeep").joinpath("runbooks", name).read_text(encoding="utf-8")
-    return text.replace("set -eu\n", f"set -eu\nSSH_FROM={address}\n", 1) if address else text
-
-
 def _ssh_source(text: str) -> str:
     """Returns the address or range in canonical form. Raises ``UsageError`` if it is invalid or wider than /8."""
     hint = "write the public IPv4 address of your computer, such as 203.0.113.7"
@@ -93,22 +83,17 @@ def _ssh_source(text: str) -> str:
 
 def _write(out: Path, texts: dict[str, str], *, force: bool) -> list[str]:
     """Writes the missing or different files. Without ``force``, writes nothing if an existing file differs."""
+    hint = "choose another directory with --out"
     try:
-        raw = {name: text.encode("utf-8", "surrogateescape") for name, text in texts.items()}
-        to_write = [n for n in texts if not (out / n).exists() or (out / n).read_bytes() != raw[n]]
+        to_write = [n for n in texts if not (out / n).exists() or (out / n).read_bytes() != raw_of(texts[n])]
         changed = [name for name in to_write if (out / name).exists()]
         if changed and not force:
-            raise RefusedError(
-                f"{len(changed)} existing files differ from this plan: {', '.join(changed[:5])}",
-                where=str(out),
-                next="choose another directory with --out, or replace them with --force",
-            )
+            what = f"{len(changed)} existing files differ from this plan: {', '.join(changed[:5])}"
+            raise RefusedError(what, where=str(out), next=f"{hint}, or replace them with --force")
         for name in to_write:
             for folder in reversed([above for above in (out / name).parents if not above.exists()]):
                 folder.mkdir(mode=0o700)  # a plan reveals a lot about the system
             write_atomic(out / name, texts[name])
     except OSError as error:
-        raise RedkeepError(
-            f"cannot write: {error.strerror}", where=str(out), next="choose another directory with --out"
-        ) from None
+        raise RedkeepError(f"cannot write: {error.strerror}", where=str(out), next=hint) from None
     return to_write

@@ -9,21 +9,22 @@ from __future__ import annotations
 
 import re
 import tomllib
-from dataclasses import asdict, dataclass, field
+from dataclasses import field
 from importlib.resources import files
-from typing import Any, Final
+from typing import Final
 
 from redkeep.errors import UsageError
+from redkeep.model.values import Value
 
 CLOUDS: Final = {
     "tencent": {"en": "Tencent Cloud", "zh": "腾讯云"},
     "alibaba": {"en": "Alibaba Cloud", "zh": "阿里云"},
 }
+SECURITY_GROUPS = [f"security-group-{cloud}.sh" for cloud in CLOUDS]
 _ID = re.compile(r"[a-z][a-z0-9-]{1,60}", re.ASCII)
 
 
-@dataclass
-class RunbookPart:
+class RunbookPart(Value):
     """A paragraph, or commands with their expected output."""
 
     text: str = ""
@@ -32,16 +33,14 @@ class RunbookPart:
     shows: str = ""
 
 
-@dataclass
-class RunbookStep:
+class RunbookStep(Value):
     id: str
     title: str
     parts: list[RunbookPart] = field(default_factory=list)
 
 
-@dataclass
-class Runbook:
-    """The first step has no title: it is the introduction."""
+class Runbook(Value):
+    """The first step has no title: it is the introduction. ``shows``: the label for expected output."""
 
     cloud: str
     lang: str
@@ -49,16 +48,12 @@ class Runbook:
     shows: str
     steps: list[RunbookStep]
 
-    def as_json(self) -> dict[str, Any]:
-        return asdict(self)
-
 
 def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
     """``ids``: the cloud's IDs for region, zone, instance and disk. The commands look up any that are empty."""
     if cloud not in CLOUDS:
-        raise UsageError(
-            f"no runbook for {cloud[:60]!r}", where="--cloud", next=f"one of {', '.join(CLOUDS)}"
-        )
+        hint = f"one of {', '.join(CLOUDS)}"
+        raise UsageError(f"no runbook for {cloud[:60]!r}", where="--cloud", next=hint)
     for name, value in ids.items():
         if value and not _ID.fullmatch(value):
             hint = "lower-case letters, digits and hyphens, as the console shows it"
@@ -69,10 +64,10 @@ def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
     title, _, shows = header.removeprefix("# ").partition("\nshows: ")
     steps = [RunbookStep("", "")]
     for paragraph in paragraphs:
-        only = re.match(r"\[(\w+)\]\s", paragraph)
-        if only and only[1] != cloud:
+        cloud_tag = re.match(r"\[(\w+)\]\s", paragraph)
+        if cloud_tag and cloud_tag[1] != cloud:
             continue
-        text = paragraph[only.end() :] if only else paragraph
+        text = paragraph[cloud_tag.end() :] if cloud_tag else paragraph
         if text.startswith("## "):
             name, _, heading = text.removeprefix("## ").partition(": ")
             steps.append(RunbookStep(name, heading))
@@ -84,6 +79,12 @@ def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
         else:
             steps[-1].parts.append(RunbookPart(text))
     return Runbook(cloud, lang, title.replace("{cloud}", CLOUDS[cloud][lang]), shows, steps)
+
+
+def security_group(name: str, address: str) -> str:
+    """Returns the script that creates the security group. Without ``address``, the script asks for the SSH source."""
+    text = _page(name)
+    return text.replace("set -eu\n", f"set -eu\nSSH_FROM={address}\n", 1) if address else text
 
 
 def _page(name: str) -> str:

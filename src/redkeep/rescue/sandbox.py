@@ -27,9 +27,9 @@ def user() -> int:
 
 
 def chown_to_user(paths: Iterable[Path]) -> None:
-    """Makes the sandbox's user the owner of the paths."""
-    for path in paths if os.geteuid() == 0 else ():
-        os.chown(path, user(), user(), follow_symlinks=False)
+    if os.geteuid() == 0:
+        for path in paths:
+            os.chown(path, user(), user(), follow_symlinks=False)
 
 
 def start(
@@ -71,12 +71,6 @@ def _command(
         words += ["--cap-drop", "ALL"]
         for capability in ("SETUID", "SETGID", "DAC_READ_SEARCH"):  # gone once setpriv has changed the user
             words += ["--cap-add", f"CAP_{capability}"]
-        words += [
-            "--",
-            "setpriv",
-            f"--reuid={user()}",
-            f"--regid={user()}",
-            "--clear-groups",
-            "--no-new-privs",
-        ]
+        words += ["--", "setpriv", f"--reuid={user()}", f"--regid={user()}"]
+        words += ["--clear-groups", "--no-new-privs"]
     return [*words, "--", *argv]

@@ -7,7 +7,8 @@ container images by path only. The skipped paths are reported with their sizes.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cache
 from shlex import join, quote
@@ -27,7 +28,7 @@ _SHARED = frozenset(
 _NOT_SPLIT = (b"/etc", b"/var/backups")
 #: Runtime-only directories.
 NOT_ENTERED = frozenset((b"/proc", b"/sys", b"/dev", b"/run"))
-#: Programs with their package lists, caches, logs, temporary and swap files, images of containers.
+#: Programs, package lists, caches, logs, temporary files, swap files and container images.
 LEFT_OUT = frozenset(
     b"/bin /sbin /lib /lib32 /lib64 /libx32 /boot /snap /usr/bin /usr/sbin /usr/lib /usr/lib32 /usr/lib64 /usr/libx32 "
     b"/usr/libexec /usr/share /usr/include /usr/src /usr/games /var/lib/dpkg /var/lib/apt /var/lib/rpm /var/lib/yum "
@@ -35,10 +36,18 @@ LEFT_OUT = frozenset(
     b"/tmp /var/tmp /var/lib/docker/overlay2 /var/lib/docker/image /var/lib/docker/containers /var/lib/containerd "
     b"/var/lib/rancher/k3s/agent/containerd /lost+found".split()
 )
-#: The default web root of nginx on CentOS.
-_WEB_ROOT = b"/usr/share/nginx/html"
+#: The default web root of nginx on CentOS. It is extracted, although it is inside a ``LEFT_OUT`` directory.
+WEB_ROOT = b"/usr/share/nginx/html"
 #: Entries listed in JSON. The rest are only counted.
 _MAX_ENTRIES = 1_000
+#: File systems without data to rescue (fstab(5)). vfat is the boot loader's.
+_NO_DISKS = ("swap", "tmpfs", "proc", "sysfs", "devpts", "devtmpfs", "cgroup", "hugetlbfs", "debugfs", "vfat")
+#: File systems whose data, if any, is not lost with the server.
+_EXTERNAL_FS = ("nfs", "nfs4", "cifs", "iso9660", "udf", "udf,iso9660", "auto")
+_DATA_DIRECTORY = re.compile(
+    r"^[ \t]*+(?:datadir|data_directory|dbPath)[ \t]*+[=:][ \t]*+[\"']?(/[^\"'\s#]++)", re.MULTILINE
+)
+NAME_ALL_DISKS = "Attach that disk, too, and list all disks of the server: root@HOST:/dev/vdb,/dev/vdc"
 
 
 def not_taken(disk: OldDisk, taken: Iterable[bytes] | None) -> dict[str, Any]:
@@ -47,66 +56,95 @@ def not_taken(disk: OldDisk, taken: Iterable[bytes] | None) -> dict[str, Any]:
     Returns ``entries`` (``path``, ``bytes``, ``files``, ``what``, and ``missing`` for an absent disk or database),
     ``more`` (totals of unlisted entries) and ``installed`` (sizes of the ``LEFT_OUT`` paths).
     """
-    groups, left_out, special = _groups(disk.tree, frozenset(taken or ()))
-    rows: list[dict[str, Any]] = [
-        {"path": text_of(path), "bytes": size, "files": files, "what": ""}
-        for path, (size, files) in (groups.items() if taken is not None else ())
-    ]
-    for (line, kind), paths in special.items():
-        path, what = (line, f"{len(paths)} of kind {kind}") if len(paths) > 1 else (paths[0], f"a {kind}")
-        rows.append({"path": text_of(path), "bytes": 0, "files": 0, "what": f"{what}, not a file"})
-    rows += [
-        {
-            "path": f"partition {p.name}",
-            "bytes": p.size_bytes,
-            "files": 0,
-            "what": f"{p.kind or 'unknown'}, not looked into",
-        }
-        for p in disk.partitions
-        if not p.mounted_at
-        and p.kind not in ("swap", "lvm")
-        and (p.kind not in ("", "fat") or p.size_bytes >> 30)
-    ]
-    rows.sort(key=lambda row: (-row["bytes"], row["path"]))
-    rows = [*_missing_disks(disk), *_missing_databases(disk.tree), *rows]
-    rest = rows[_MAX_ENTRIES:]
+    extracted = frozenset(taken or ())
+    listed_under = _grouping(extracted)
+    sizes, counts, left_out = Counter[bytes](), Counter[bytes](), Counter[bytes]()
+    special_files: dict[tuple[bytes, str], list[bytes]] = {}
+    for path, entry in walk(disk.tree, b"/", enter=lambda p, _: p not in NOT_ENTERED and p not in extracted):
+        directory = path.rpartition(b"/")[0]
+        if entry.kind in ("fifo", "device", "socket") and not _left_out_parent(directory):
+            special_files.setdefault((listed_under(directory) or b"/", entry.kind), []).append(path)
+        if entry.kind != "file" or path in extracted:
+            continue
+        if left_out_path := path if path in LEFT_OUT else _left_out_parent(directory):
+            left_out[left_out_path] += entry.size
+        elif taken is not None:
+            group = listed_under(directory) or b"/"
+            sizes[group] += entry.size
+            counts[group] += 1
+
+    entries = [_entry(text_of(group), "", size, counts[group]) for group, size in sizes.items()]
+    for (group, kind), paths in special_files.items():
+        path, what = (group, f"{len(paths)} of kind {kind}") if len(paths) > 1 else (paths[0], f"a {kind}")
+        entries.append(_entry(text_of(path), f"{what}, not a file"))
+    for part in disk.partitions:
+        is_boot = part.kind in ("", "fat") and part.size_bytes < 1 << 30
+        if not part.mounted_at and part.kind not in ("swap", "lvm") and not is_boot:
+            what = f"{part.kind or 'unknown'}, not looked into"
+            entries.append(_entry(f"partition {part.name}", what, part.size_bytes))
+    entries.sort(key=lambda entry: (-entry["bytes"], entry["path"]))
+    entries = [*_missing_disks(disk), *_missing_databases(disk.tree), *entries]
+    rest = entries[_MAX_ENTRIES:]
     return {
-        "bytes": sum(row["bytes"] for row in rows),
-        "entries": rows[:_MAX_ENTRIES],
-        "more": {"count": len(rest), "bytes": sum(row["bytes"] for row in rest)},
-        "installed": [
-            {"path": text_of(path), "bytes": size}
-            for path, size in sorted(left_out.items(), key=lambda row: -row[1])
-        ],
+        "bytes": sum(entry["bytes"] for entry in entries),
+        "entries": entries[:_MAX_ENTRIES],
+        "more": {"count": len(rest), "bytes": sum(entry["bytes"] for entry in rest)},
+        "installed": [{"path": text_of(path), "bytes": size} for path, size in left_out.most_common()],
     }
 
 
+def _entry(path: str, what: str, size: int = 0, files: int = 0) -> dict[str, Any]:
+    return {"path": path, "bytes": size, "files": files, "what": what}
+
+
+def _grouping(extracted: frozenset[bytes]) -> Callable[[bytes], bytes]:
+    """Returns a function that maps a directory to the directory whose entry includes it."""
+    split = {b"", *_SHARED}  # the entries of these directories cover their own files, but no subdirectories
+    for path in extracted:
+        while (path := path.rpartition(b"/")[0]) not in split:
+            split.add(path)
+    split -= set(_NOT_SPLIT)
+
+    @cache
+    def listed_under(directory: bytes) -> bytes:
+        group = listed_under(directory.rpartition(b"/")[0]) if directory else b""
+        return directory if group in split or group.rpartition(b"/")[0] == b"/home" else group
+
+    return listed_under
+
+
+@cache
+def _left_out_parent(directory: bytes) -> bytes:
+    """Returns the ``LEFT_OUT`` directory that is or contains this directory, or b""."""
+    if directory in (b"", WEB_ROOT):
+        return b""
+    return directory if directory in LEFT_OUT else _left_out_parent(directory.rpartition(b"/")[0])
+
+
+def _is_empty(tree: Tree, path: bytes) -> bool:
+    return set(names(tree, path)) <= {b"lost+found"}
+
+
 def _missing_disks(disk: OldDisk) -> Iterator[dict[str, Any]]:
-    """Yields the disks in fstab(5) that are not mounted here; their size is unknown. A bundle is a single file
-    system, so there only an empty mount point shows a missing disk.
-    """
+    """Yields the disks in fstab(5) that are not mounted here. Their size is unknown."""
     tree = disk.tree
     for device, path, kind, options in fstab_entries(tree):
         if not kind or kind in _NO_DISKS:
             continue
-        empty = not set(names(tree, path)) - {b"lost+found"}
-        # Compare with /etc, because the root directory has a synthetic device number.
+        empty = _is_empty(tree, path)
+        # A bundle is a single file system, so there only an empty mount point shows a missing disk.
+        # Compare the device with that of /etc, because the root directory has a synthetic device number.
         if empty or (disk.form != "bundle" and tree.stat(path).identity[0] == tree.stat(b"/etc").identity[0]):
             what = "a disk that is not here" if empty else "perhaps a disk that is not here"
-            about = f"{what}: {device[:100]} in /etc/fstab"
-            other = kind in _EXTERNAL_FS or "noauto" in options.split(",") or path.startswith(b"/boot")
-            yield {
-                "path": text_of(path),
-                "bytes": 0,
-                "files": 0,
-                "what": about,
-                "missing": empty and not other,
-            }
+            optional = kind in _EXTERNAL_FS or "noauto" in options.split(",") or path.startswith(b"/boot")
+            entry = _entry(text_of(path), f"{what}: {device[:100]} in /etc/fstab")
+            yield entry | {"missing": empty and not optional}
 
 
 def _missing_databases(tree: Tree) -> Iterator[dict[str, Any]]:
-    """Yields configured database directories that are missing. Ignores package defaults below /var/lib, which may
-    belong to a server that was uninstalled.
+    """Yields configured database directories that are missing.
+
+    Ignores package defaults below /var/lib, which may belong to a server that was uninstalled.
     """
     files = [b"/etc/mongod.conf", *configurations(tree)]
     for version in names(tree, b"/etc/postgresql"):
@@ -117,77 +155,16 @@ def _missing_databases(tree: Tree) -> Iterator[dict[str, Any]]:
         with suppress(OSError):
             for match in _DATA_DIRECTORY.finditer(read_text(tree, file)):
                 path = raw_of(match[1].rstrip("/"))
-                if (
-                    path in reported
-                    or path.startswith(b"/var/lib/")
-                    or set(names(tree, path)) - {b"lost+found"}
-                ):
-                    continue
-                reported.add(path)
-                what = f"the databases of {text_of(file)}, which are not here"
-                yield {"path": text_of(path), "bytes": 0, "files": 0, "what": what, "missing": True}
+                if path not in reported and not path.startswith(b"/var/lib/") and _is_empty(tree, path):
+                    reported.add(path)
+                    what = f"the databases of {text_of(file)}, which are not here"
+                    yield _entry(text_of(path), what) | {"missing": True}
 
 
 def missing(document: Mapping[str, Any] | None) -> list[str]:
     """Returns the server's disks and databases that are missing from the source."""
-    return [
-        f"{entry['path']}: {entry['what']}"
-        for entry in (document or {}).get("entries", [])
-        if entry.get("missing")
-    ]
-
-
-NAME_ALL_DISKS = "Attach that disk, too, and list all disks of the server: root@HOST:/dev/vdb,/dev/vdc"
-
-_DATA_DIRECTORY = re.compile(
-    r"^[ \t]*+(?:datadir|data_directory|dbPath)[ \t]*+[=:][ \t]*+[\"']?(/[^\"'\s#]++)", re.MULTILINE
-)
-#: File systems whose data, if any, is not lost with the server.
-_EXTERNAL_FS = ("nfs", "nfs4", "cifs", "iso9660", "udf", "udf,iso9660", "auto")
-
-#: File systems without data to rescue (fstab(5)). vfat is the boot loader's.
-_NO_DISKS = ("swap", "tmpfs", "proc", "sysfs", "devpts", "devtmpfs", "cgroup", "hugetlbfs", "debugfs", "vfat")
-
-
-def _groups(
-    tree: Tree, taken: frozenset[bytes]
-) -> tuple[dict[bytes, tuple[int, int]], dict[bytes, int], dict[tuple[bytes, str], list[bytes]]]:
-    """Returns size and file count per directory, size per ``LEFT_OUT`` path, and special files by directory and kind."""
-    split = {b"", *_SHARED}
-    for path in taken:
-        while (path := path.rpartition(b"/")[0]) not in split:
-            split.add(path)
-    split -= set(_NOT_SPLIT)
-
-    @cache
-    def listed_under(directory: bytes) -> bytes:
-        """Returns the directory whose entry includes this one. Entries for ``split`` cover only their own files."""
-        above = directory.rpartition(b"/")[0]
-        line = listed_under(above) if directory else b""
-        return directory if line in split or line.rpartition(b"/")[0] == b"/home" else line
-
-    @cache
-    def left_out_parent(directory: bytes) -> bytes:
-        if directory in LEFT_OUT or directory in (b"", _WEB_ROOT):
-            return directory if directory != _WEB_ROOT else b""
-        return left_out_parent(directory.rpartition(b"/")[0])
-
-    groups: dict[bytes, tuple[int, int]] = {}
-    left_out: dict[bytes, int] = {}
-    special: dict[tuple[bytes, str], list[bytes]] = {}
-    enter = lambda path, entry: path not in NOT_ENTERED and path not in taken  # noqa: E731
-    for path, entry in walk(tree, b"/", skipped=lambda s: None, enter=enter):
-        directory = path.rpartition(b"/")[0]
-        if entry.kind in ("fifo", "device", "socket") and not left_out_parent(directory):
-            special.setdefault((listed_under(directory) or b"/", entry.kind), []).append(path)
-        if entry.kind != "file" or path in taken:
-            continue
-        if place := path if path in LEFT_OUT else left_out_parent(directory):
-            left_out[place] = left_out.get(place, 0) + entry.size
-        else:
-            size, files = groups.get(line := listed_under(directory) or b"/", (0, 0))
-            groups[line] = size + entry.size, files + 1
-    return groups, left_out, special
+    entries = (document or {}).get("entries", [])
+    return [f"{entry['path']}: {entry['what']}" for entry in entries if entry.get("missing")]
 
 
 def largest_entries(document: Mapping[str, Any], limit: int) -> tuple[list[dict[str, Any]], int, int]:

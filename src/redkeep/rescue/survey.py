@@ -20,10 +20,19 @@ from redkeep.rescue.inspection.redis import redis
 from redkeep.rescue.inspection.sites import apache_sites, sites
 from redkeep.rescue.inspection.system import services, system
 from redkeep.rescue.intrusion.signs import signs
-from redkeep.rescue.skipped import not_taken
+from redkeep.rescue.skipped import WEB_ROOT, not_taken
 
 #: A section is abandoned after this many files time out.
 _MAX_TIMEOUTS = 5
+#: Errors that a damaged file can cause in a parser.
+_PARSE_ERRORS = (OSError, ValueError, KeyError, IndexError, TypeError, ArithmeticError, RecursionError)
+#: The contents of sections that failed.
+_NO_REDIS: dict[str, Any] = {"configurations": [], "files": [], "data": [], "sentinels": []}
+_NO_SYSTEM = {
+    "name": "",
+    "users": [],
+    "packages": {"manager": "", "count": 0, "installed": [], "note": "", "own": []},
+}
 
 
 def survey(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
@@ -38,7 +47,7 @@ def survey(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
         "unreplayed_journal": disk.journal,
         "partitions": [p.as_json() for p in disk.partitions],
     }
-    scan.mark_to_extract(b"/", *filter(scan.is_directory, [b"/usr/share/nginx/html"]))
+    scan.mark_to_extract(b"/", *filter(scan.is_directory, [WEB_ROOT]))
     for section, find, fallback in (
         ("system", system, _NO_SYSTEM),
         ("services", services, []),
@@ -66,23 +75,11 @@ def survey(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
 def dumps(scan: DiskScan) -> list[dict[str, Any]]:
     """Returns database dumps, largest first. Marks them for extraction even in directories that are usually skipped."""
     scan.mark_to_extract(*(path for path, _ in scan.index.dumps))
-    ranked = sorted(scan.index.dumps, key=lambda dump: (-dump[1].size, dump[0]))
-    return [
-        {
-            "path": text_of(path),
-            "bytes": e.size,
-            "date": time.strftime("%Y-%m-%d", time.gmtime(e.mtime)) if 0 < e.mtime < 1 << 33 else "no date",
-        }
-        for path, e in ranked
-    ]
-
-
-_NO_REDIS: dict[str, Any] = {"configurations": [], "files": [], "data": [], "sentinels": []}
-_NO_SYSTEM = {
-    "name": "",
-    "users": [],
-    "packages": {"manager": "", "count": 0, "installed": [], "note": "", "own": []},
-}
+    rows = []
+    for path, entry in sorted(scan.index.dumps, key=lambda dump: (-dump[1].size, dump[0])):
+        date = time.strftime("%Y-%m-%d", time.gmtime(entry.mtime)) if 0 < entry.mtime < 1 << 33 else "no date"
+        rows.append({"path": text_of(path), "bytes": entry.size, "date": date})
+    return rows
 
 
 def try_section(scan: DiskScan, section: str, find: Callable[[DiskScan], Any], fallback: Any) -> Any:
@@ -97,15 +94,7 @@ def try_section(scan: DiskScan, section: str, find: Callable[[DiskScan], Any], f
         except TimeLimitExceeded:
             scan.not_finished.append(text_of(scan.time_limit.last))
             scan.time_limit.skip.add(scan.time_limit.last)
-        except (
-            OSError,
-            ValueError,
-            KeyError,
-            IndexError,
-            TypeError,
-            ArithmeticError,
-            RecursionError,
-        ) as error:
+        except _PARSE_ERRORS as error:
             scan.not_looked_at.append(f"{section}: given up, {type(error).__name__}: {error}")
             return fallback
     scan.not_finished.append(f"{section}: given up, too many files that take too long")

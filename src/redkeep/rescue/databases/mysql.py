@@ -1,7 +1,8 @@
-"""Runs a clean MySQL or MariaDB server on a copy of the old server's data: no network, accounts, plugins or settings."""
+"""Runs a clean MySQL or MariaDB server on a copy of the old data, without network, accounts, plugins or settings."""
 
 from __future__ import annotations
 
+import math
 import os
 import re
 import struct
@@ -14,14 +15,13 @@ from typing import Any
 import pymysql
 
 from redkeep.errors import EngineError
-from redkeep.rescue.databases.result import text
+from redkeep.rescue.databases.datadir import DataDirectory
 from redkeep.rescue.databases.server import (
     DatabaseServer,
-    DataDirectory,
     ReadError,
     StartError,
-    folders,
-    program,
+    find_program,
+    program_folders,
 )
 from redkeep.rescue.disk.tree import Tree, is_file, raw_of, text_of
 from redkeep.rescue.inspection.databases import BINARY_LOG, data_directory, holds_data, mysql_directories
@@ -95,6 +95,9 @@ _OPTIONS_FROM_LOG = {
     "--lower-case-table-names=": r"data dictionary \('([12])'\)",
     "--innodb-page-size=": r"uses page size (\d+), but",
 }
+#: MySQL versions of the data (from, below) -> the series on conda-forge that reads them. 8.4 and 9 also recover
+#: crashed data of earlier versions, except redo logs from before 8.0.30.
+_CONDA_SERIES = (((5, 7), (5, 8), "5.7"), ((8, 0, 30), (8, 4), "8.4"), ((8, 4), (math.inf,), "9"))
 _PAGE = 16384  # default page size in bytes
 _BIN_DIRS = [Path(p) for p in ("/usr/sbin", "/usr/bin", "/usr/libexec", "/usr/local/sbin", "/usr/local/bin")]
 
@@ -105,17 +108,12 @@ class MySQL(DatabaseServer):
     VERIFY = "mariadb --batch --skip-column-names < verify.sql | diff verify.expected - && echo the same"
     _connection: Any = None
     _extra_options: Mapping[str, str] = MappingProxyType({"--lower-case-table-names=": "0"})
-
-    @staticmethod
-    def find_datadirs(scan: DiskScan) -> list[bytes]:
-        return mysql_directories(scan)
+    find_datadirs = staticmethod(mysql_directories)
 
     @staticmethod
     def describe(scan: DiskScan, path: bytes) -> dict[str, Any] | None:
-        is_datadir = holds_data(scan.tree, path) and any(
-            is_file(scan.tree, path + name) for name in _MARKER_FILES
-        )
-        return data_directory(scan, path) if is_datadir else None
+        has_marker = any(is_file(scan.tree, path + name) for name in _MARKER_FILES)
+        return data_directory(scan, path) if has_marker and holds_data(scan.tree, path) else None
 
     @staticmethod
     def select_files(tree: Tree, datadir: DataDirectory) -> None:
@@ -123,58 +121,42 @@ class MySQL(DatabaseServer):
         # A transaction is committed once it is in the binary log. The redo log records that later (XA recovery).
         logs = [path for path in map(raw_of, datadir.description["binary_logs"]) if is_file(tree, path)]
         for path in logs[-2:]:
-            place, _, name = path.rpartition(b"/")
-            if place == logs[-1].rpartition(b"/")[0]:
+            directory, _, name = path.rpartition(b"/")
+            if directory == logs[-1].rpartition(b"/")[0]:
                 datadir.add(tree, path, name, tree.stat(path))
 
     @staticmethod
     def programs(description: Mapping[str, Any], server: str) -> list[Path]:
-        paths = folders(server, _BIN_DIRS)
-        mysqld = program(paths, "mariadbd", "mysqld")
-        if mysqld is None or program(paths, "mariadb-dump", "mysqldump") is None:
+        paths = program_folders(server, _BIN_DIRS)
+        mysqld = find_program(paths, "mariadbd", "mysqld")
+        if mysqld is None or find_program(paths, "mariadb-dump", "mysqldump") is None:
             return []
         major = int(description["version"].partition(".")[0] or 0)
-        mysql8 = description["flavor"] == "MySQL" and major >= 8  # MariaDB does not read it
-        if (
-            mysql8
-            and b"MariaDB" in subprocess.run([mysqld, "--version"], capture_output=True, timeout=60).stdout
-        ):
-            return []
+        if description["flavor"] == "MySQL" and major >= 8:  # MariaDB cannot read this data
+            version = subprocess.run([mysqld, "--version"], capture_output=True, timeout=60).stdout
+            return [] if b"MariaDB" in version else paths
         return paths
 
     @staticmethod
     def install_hint(description: Mapping[str, Any]) -> tuple[str, str]:
         flavor, version = description["flavor"].lower(), description["version"] or "VERSION"
         number = tuple(map(int, re.findall(r"\d+", version)))
-        # 8.4 and 9 also recover crashed data of earlier versions, except redo logs from before 8.0.30.
-        series = (
-            "5.7"
-            if number[:2] == (5, 7)
-            else "9"
-            if number >= (8, 4)
-            else "8.4"
-            if number >= (8, 0, 30)
-            else ""
-        )
-        if flavor == "mysql" and series:
-            return (
-                f"mysql-{series}",
-                f"micromamba create -y -p mysql-{series} -c conda-forge mysql={series} && ",
-            )
         site = f"https://archive.mariadb.org/mariadb-{version}/"
         if flavor == "mysql":
             site = "https://downloads.mysql.com/archives/community/"
-        return (
-            f"{flavor}-{version}-*",
-            f"unpack {flavor}-{version}-linux*-x86_64.tar.* from {site} here, then run: ",
-        )
+            for first, end, series in _CONDA_SERIES:
+                if first <= number < end:
+                    name = f"mysql-{series}"
+                    return name, f"micromamba create -y -p {name} -c conda-forge mysql={series} && "
+        name = f"{flavor}-{version}"
+        return f"{name}-*", f"unpack {name}-linux*-x86_64.tar.* from {site} here, then run: "
 
     @staticmethod
-    def max_page_lsn(name: bytes, data: bytes, at: int) -> int:
+    def max_page_lsn(name: bytes, data: bytes, offset: int) -> int:
         """A page stores its LSN at offset 16, and repeats the lower half at its end (``fil0types.h``)."""
         if not (name.endswith(b".ibd") or name.startswith((b"ibdata", b"undo"))):
             return 0
-        pages = [data[page : page + _PAGE] for page in range(-at % _PAGE, len(data) - _PAGE + 1, _PAGE)]
+        pages = [data[page : page + _PAGE] for page in range(-offset % _PAGE, len(data) - _PAGE + 1, _PAGE)]
         return max((int.from_bytes(p[16:24], "big") for p in pages if p[20:24] == p[-4:]), default=0)
 
     @property
@@ -190,23 +172,22 @@ class MySQL(DatabaseServer):
     def prepare_sandbox(self) -> None:
         for name in ("tmp", "none"):
             (self.sandbox_dir / name).mkdir(mode=0o700)
-        (self.sandbox_dir / "binlog.index").write_text(
-            "".join(f"/work/data/{name}\n" for name in self.binlogs)
-        )
+        index = "".join(f"/work/data/{name}\n" for name in self.binlogs)
+        (self.sandbox_dir / "binlog.index").write_text(index)
 
     @property
     def binlogs(self) -> list[str]:
-        return [os.fsdecode(p.name) for p in self.datadir.files if BINARY_LOG.fullmatch(p.name)]
+        return [os.fsdecode(file.name) for file in self.datadir.files if BINARY_LOG.fullmatch(file.name)]
 
     @property
-    def level(self) -> int:
-        """``innodb_force_recovery``"""
+    def recovery_level(self) -> int:
+        """The value of ``innodb_force_recovery``."""
         return int(self.mode[-1:] or 0)
 
     @property
     def lacks_ibdata(self) -> bool:
         """Whether the system tablespace is missing. Without it, InnoDB cannot find its tables."""
-        return not any(p.name.startswith(b"ibdata") for p in self.datadir.files)
+        return not any(file.name.startswith(b"ibdata") for file in self.datadir.files)
 
     def recover(self, tree: Tree) -> list[dict[str, str]]:
         try:
@@ -222,12 +203,8 @@ class MySQL(DatabaseServer):
         if self.lacks_ibdata:  # reinitialize InnoDB, so that tables of other engines can be read
             self.client(["/bin/sh", "-c", "rm -f /work/data/ib*"], len)
         base = self.folders[0].parent
-        argv = [
-            self.tool("mariadbd", "mysqld"),
-            *_SAFE_OPTIONS,
-            *filter(None, [self.mode]),
-            *_innodb_options(self.datadir),
-        ]
+        argv = [self.tool("mariadbd", "mysqld"), *_SAFE_OPTIONS, *filter(None, [self.mode])]
+        argv += _innodb_options(self.datadir)
         argv += [option + value for option, value in self._extra_options.items()]
         argv += [] if base.is_relative_to("/usr") else [f"--basedir={base}"]
         recovers = self.datadir.description["state"] != "clean" and not self.mode and not self.recovery_log
@@ -247,8 +224,7 @@ class MySQL(DatabaseServer):
             if required.items() <= self._extra_options.items():
                 raise
             self._extra_options = {**self._extra_options, **required}
-            self.new_sandbox()
-            self.start()
+            self.restart()
         self.recovery_log = self.recovery_log or self.log
 
     def _is_ready(self) -> bool:
@@ -278,19 +254,19 @@ class MySQL(DatabaseServer):
     def rows(self, query: str, *arguments: str) -> list[tuple[str, ...]]:
         """Returns the rows of a query as text. ``%s`` marks an argument. Raises ``ReadError``."""
         for argument in arguments:
-            value = argument.encode("utf-8", "surrogateescape").hex()
+            value = raw_of(argument).hex()
             query = query.replace("%s", f"X'{value}'" if value else "''", 1)
         with self.reading(), self.watchdog():
             try:
                 if self._connection is None or not self._connection.open:
                     self._connection = self._connect()
                 with self._connection.cursor() as cursor:
-                    cursor.execute(query.encode("utf-8", "surrogateescape"))
-                    return [tuple(map(text, row)) for row in cursor.fetchall()]
+                    cursor.execute(raw_of(query))
+                    return [tuple(map(_text, row)) for row in cursor.fetchall()]
             except (pymysql.MySQLError, *_PROTOCOL_ERRORS) as error:
                 message = f"the answer was not understood ({type(error).__name__})"
                 if isinstance(error, pymysql.MySQLError) and len(error.args) > 1:
-                    message = " ".join(text(error.args[1]).split())[:300]
+                    message = " ".join(_text(error.args[1]).split())[:300]
                 raise ReadError(self.failure_reason(message)) from None
 
     def dump(self, write: Callable[[bytes], Any], *words: str, size: int | None = None) -> None:
@@ -312,14 +288,20 @@ class MySQL(DatabaseServer):
             self.rows(f"CREATE OR REPLACE USER {_USER}@localhost")
             self.rows(f"GRANT ALL ON *.* TO {_USER}@localhost")
             self._extra_options = {**self._extra_options, "--skip-grant-tables=": "0"}
-            self.new_sandbox()
-            self.start()
+            self.restart()
 
     def stop(self) -> None:
         if self._connection is not None:
             self._connection._force_close()
             self._connection = None
         super().stop()
+
+
+def _text(value: Any) -> str:
+    """Converts a value from the server to text without losing bytes."""
+    if isinstance(value, bytes):
+        return value.decode("utf-8", "surrogateescape")
+    return "" if value is None else str(value)
 
 
 def _should_copy(name: bytes) -> bool | str:
@@ -330,21 +312,24 @@ def _should_copy(name: bytes) -> bool | str:
 
 def _innodb_options(datadir: DataDirectory) -> list[str]:
     """Returns the server options that describe the system tablespace, old redo log and undo files."""
-    files = {os.fsdecode(p.name): p.size for p in datadir.files if b"/" not in p.name}
-    settings = [
-        s for s in datadir.description["settings"] if re.search("innodb[-_]data[-_]file[-_]path$", s["key"])
-    ]
-    named = [part.split(":")[0].strip() for part in (settings[-1]["value"] if settings else "").split(";")]
-    system = [n for n in named if n in files] or sorted(
-        (n for n in files if n.startswith("ibdata") and n[6:].isdigit()), key=lambda n: int(n[6:])
-    )
+    sizes = {os.fsdecode(file.name): file.size for file in datadir.files if b"/" not in file.name}
+
+    def numbered(prefix: str) -> list[str]:
+        return [name for name in sizes if re.fullmatch(rf"{prefix}\d+", name)]
+
+    configured = ""
+    for setting in datadir.description["settings"]:
+        if re.search("innodb[-_]data[-_]file[-_]path$", setting["key"]):
+            configured = setting["value"]
+    system = [name for part in configured.split(";") if (name := part.split(":")[0].strip()) in sizes]
+    system = system or sorted(numbered("ibdata"), key=lambda name: int(name.removeprefix("ibdata")))
     options = []
     if system:
-        parts = [f"{name}:{files[name] >> 20}M" for name in system]
+        parts = [f"{name}:{sizes[name] >> 20}M" for name in system]
         options.append("--innodb-data-file-path=" + ";".join(parts) + ":autoextend")
-    if logs := [n for n in files if n.startswith("ib_logfile") and n[10:].isdigit()]:
-        options.append(f"--loose-innodb-log-file-size={files[logs[0]]}")
+    if logs := numbered("ib_logfile"):
+        options.append(f"--loose-innodb-log-file-size={sizes[logs[0]]}")
         options.append(f"--loose-innodb-log-files-in-group={len(logs)}")
-    if undo := [n for n in files if n.startswith("undo") and n[4:].isdigit()]:
+    if undo := numbered("undo"):
         options.append(f"--loose-innodb-undo-tablespaces={len(undo)}")
     return options

@@ -8,26 +8,25 @@ back doors.
 from __future__ import annotations
 
 import re
-from pathlib import Path
+from collections import Counter
 
 from redkeep.model.events import Emit, Progress
 from redkeep.rescue.databases.mysql import IMPORT_HINT, MySQL
 from redkeep.rescue.databases.result import (
+    INCONSISTENT_COPY,
     DumpResult,
     Schema,
     Table,
-    batch_escape,
-    contents_query,
     decode_name,
     display_name,
     file_name,
-    quoted,
 )
-from redkeep.rescue.databases.server import INCONSISTENT_COPY, ReadError, StartError
-from redkeep.rescue.disk.tree import text_of
+from redkeep.rescue.databases.server import ReadError, StartError
+from redkeep.rescue.disk.tree import raw_of, text_of
 from redkeep.rescue.output import open_private
 
 _SYSTEM = ("mysql", "information_schema", "performance_schema", "sys")
+#: InnoDB's crash recovery does not cover the tables of these engines, so they are always checked.
 _CHECKED_ENGINES = {"MyISAM", "Aria", "CSV", "ARCHIVE"}
 _NOT_CLOSED = "client is using or hasn't closed the table properly"
 _SESSION = (
@@ -43,25 +42,25 @@ _ACCOUNTS_HEADER = (
     "-- Then for each: ALTER USER `name`@`host` IDENTIFIED BY 'new password' ACCOUNT UNLOCK;\n"
 )
 _BUILTIN_USERS = ("root", "mysql.sys", "mysql.session", "mysql.infoschema", "mariadb.sys", "debian-sys-maint")
+#: Tables of ``information_schema`` that list code, and the prefix of their column names.
+_CODE_TABLES = {"views": "table", "triggers": "trigger", "routines": "routine", "events": "event"}
+_WHERE_TABLE = "WHERE table_schema = %s AND table_name = %s"
 
 
-def dump(server: MySQL, into: Path, result: DumpResult, emit: Emit) -> str:
+def dump(server: MySQL, result: DumpResult, emit: Emit) -> str:
     """Dumps all schemas and returns the server's version. Raises ``ReadError`` if nothing can be read."""
     ((version,),) = server.rows("SELECT VERSION()")
     _record_recovery(server, result)
     query = "SELECT schema_name, default_character_set_name, default_collation_name FROM information_schema.schemata"
     schemas = sorted(row for row in server.rows(query) if row[0].lower() not in _SYSTEM)
-    sizes: dict[tuple[str, str], int] = {}
-    for data_file in server.datadir.files:
-        if key := _table_of(data_file.name):
-            sizes[key] = sizes.get(key, 0) + data_file.size
-    partly_unreadable = {
-        _table_of(p.name)
-        for p in server.datadir.files
-        if p.path in server.datadir.unreadable_bytes and p.data_bytes
-    }
+    sizes: Counter[tuple[str, str] | None] = Counter()
+    partly_unreadable = set()
+    for file in server.datadir.files:
+        sizes[_table_of(file.name)] += file.size
+        if file.path in server.datadir.unreadable_bytes and file.data_bytes:
+            partly_unreadable.add(_table_of(file.name))
     for number, (name, charset, collation) in enumerate(schemas):
-        schema = Schema(name)
+        schema = Schema(name, result.folder)
         result.schemas.append(schema)
         header = f"{_SESSION}CREATE DATABASE IF NOT EXISTS {quoted(name)}"
         header += f" DEFAULT CHARACTER SET {charset} COLLATE {collation};\nUSE {quoted(name)};\n"
@@ -71,105 +70,114 @@ def dump(server: MySQL, into: Path, result: DumpResult, emit: Emit) -> str:
             result.left_out.append((f"schema {name}", str(error)))
             continue
         rows.sort(key=lambda row: row[1] != "SEQUENCE")  # column defaults depend on sequences
-        for table in [Table(row[0]) for row in rows if row[1] != "VIEW"]:
-            emit(
-                Progress(
-                    f"dumping {display_name(name)}.{display_name(table.name)}",
-                    number,
-                    len(schemas),
-                    "schemas",
-                )
-            )
-            schema.tables.append(table)
-            if partly_unreadable & {(name, table.name), None}:
+        schema.tables = [Table(row[0]) for row in rows if row[1] != "VIEW"]
+        for table in schema.tables:
+            emit(Progress(display_name(f"dumping {name}.{table.name}"), number, len(schemas), "schemas"))
+            if partly_unreadable & {(name, table.name), None}:  # None: a file that all tables share
                 table.add_problem("part of its files cannot be read; the rest appears intact")
             try:
-                definition, options = _check_table(server, schema, table, result)
-                _dump_table(server, schema, table, header, definition, options, sizes, into)
+                definition, options = _check_table(server, name, table, result)
+                _dump_table(server, schema, table, header, definition, options, sizes.get((name, table.name)))
             except ReadError as error:
                 table.add_problem(str(error), "lost")
         emit(Progress(f"dumping {display_name(name)}", number + 1, len(schemas), "schemas"))
     _report_unlisted(server, result)
-    _dump_accounts(server, into, result)
-    _dump_code(server, into, result)
+    try:
+        _dump_accounts(server, result)
+    except ReadError as error:
+        result.left_out.append(("accounts", str(error)))
+    _dump_code(server, result)
     return f"{'MariaDB' if 'MariaDB' in version else 'MySQL'} {version.partition('-')[0]}"
+
+
+def quoted(*names: str) -> str:
+    """Returns a quoted, dotted MySQL identifier."""
+    return ".".join("`" + name.replace("`", "``") + "`" for name in names)
 
 
 def _record_recovery(server: MySQL, result: DumpResult) -> None:
     """Records the crash state and possible losses, based on the server's startup log."""
     description = server.datadir.description
-    recovered = "crash recovery" in server.recovery_log
-    if description["state"] == "unknown" and not server.level:
-        description["state"] = "crashed" if recovered else "clean"
-        description["why"] = (
-            "the server recovered it from its redo log" if recovered else "it needed no recovery"
-        )
-    if server.lacks_ibdata and any(p.name.endswith(b".ibd") for p in server.datadir.files):
+    if description["state"] == "unknown" and not server.recovery_level:
+        if "crash recovery" in server.recovery_log:
+            description.update(state="crashed", why="the server recovered it from its redo log")
+        else:
+            description.update(state="clean", why="it needed no recovery")
+    if server.lacks_ibdata and any(file.name.endswith(b".ibd") for file in server.datadir.files):
         result.left_out.append(("tables of InnoDB", f"ibdata1 is missing; {IMPORT_HINT}"))
-    if server.level >= 3:
+    if server.recovery_level >= 3:
         result.left_out.append(("the redo log", "read without it: recent changes may be missing"))
     prepared = re.search(r"Found (\d+) prepared [Tt]ransaction", server.recovery_log)
-    if prepared and (server.level or not server.binlogs):
+    if prepared and (server.recovery_level or not server.binlogs):
         why = "only the binary log shows whether they were committed, and it is missing"
         result.left_out.append((f"the last {prepared[1]} transactions", why))
 
 
-def _check_table(server: MySQL, schema: Schema, table: Table, result: DumpResult) -> tuple[str, list[str]]:
+def _check_table(server: MySQL, schema: str, table: Table, result: DumpResult) -> tuple[str, list[str]]:
     """Checks the table and records problems in ``table``. Returns its definition and its dump options."""
-    name = quoted(schema.name, table.name)
-    query = (
-        "SELECT engine, table_type FROM information_schema.tables WHERE table_schema = %s AND table_name = %s"
-    )
-    engine, kind = [*server.rows(query, schema.name, table.name), ("", "")][0]
+    name = quoted(schema, table.name)
+    query = f"SELECT engine, table_type FROM information_schema.tables {_WHERE_TABLE}"  # noqa: S608
+    engine, kind = next(iter(server.rows(query, schema, table.name)), ("", ""))
     if server.inconsistent:
         table.add_problem(INCONSISTENT_COPY)
-    if server.level >= 3 and engine not in _CHECKED_ENGINES:
+    if server.recovery_level >= 3 and engine not in _CHECKED_ENGINES:
         table.add_problem("read without the redo log: recent changes may be missing or partial")
-    elif server.level or engine in _CHECKED_ENGINES:
+    elif server.recovery_level or engine in _CHECKED_ENGINES:
         problems = _problems(server, f"CHECK TABLE {name}")
-        if all(_NOT_CLOSED in s for s in problems):
-            if problems and server.datadir.description["state"] != "clean":
-                table.add_problem(
-                    "it was open when the server stopped; it appears intact, but the last writes may be missing"
-                )
-        else:
+        if any(_NOT_CLOSED not in problem for problem in problems):
             remaining = _problems(server, f"REPAIR TABLE {name}")
-            table.add_problem(
-                f"damaged{'' if remaining else ', and repaired on the copy'}: {'; '.join(remaining or problems)[:300]}"
-            )
+            state = "damaged" if remaining else "damaged, and repaired on the copy"
+            table.add_problem(f"{state}: {'; '.join(remaining or problems)[:300]}")
+        elif problems and server.datadir.description["state"] != "clean":
+            why = "it was open when the server stopped; it appears intact, but the last writes may be missing"
+            table.add_problem(why)
     definition, options = server.rows(f"SHOW CREATE TABLE {name}")[0][1] + ";\n", ["--no-create-info"]
     period = ""
     if kind == "SEQUENCE":
         definition, options = "", []  # the dump itself has CREATE SEQUENCE and its next value
     elif kind == "SYSTEM VERSIONED":
         ((version,),) = server.rows("SELECT VERSION()")
-        new = tuple(map(int, re.findall(r"\d+", version)[:2])) >= (10, 11)
-        if new and not re.search(r" bigint.* GENERATED ALWAYS AS ROW START", definition):
+        dumps_history = tuple(map(int, re.findall(r"\d+", version)[:2])) >= (10, 11)
+        if dumps_history and not re.search(r" bigint.* GENERATED ALWAYS AS ROW START", definition):
             options, period = [*options, "--dump-history"], " FOR SYSTEM_TIME ALL"
         else:  # mariadb-dump cannot dump the history
             table.add_problem("a table with system versioning: its history is not in the dump", "incomplete")
-    query = "SELECT column_name, data_type FROM information_schema.columns WHERE table_schema = %s AND table_name = %s"
     try:
-        columns = server.rows(f"{query} ORDER BY ordinal_position", schema.name, table.name)
-        checksum_query = contents_query(schema.name, table.name, columns) + period
+        checksum_query = _checksum_query(schema, table.name, _columns(server, schema, table.name)) + period
         ((_, count, table.contents),) = server.rows(checksum_query)
         table.rows = int(count)
     except ReadError as error:
         table.add_problem(str(error))
     if table.state == "exact":
-        answer = [display_name(f"{schema.name}.{table.name}"), count, table.contents]
-        result.verify = result.verify or _SESSION
-        result.verify += f"{checksum_query};\n"
-        result.expected += "\t".join(map(batch_escape, answer)) + "\n"
+        result.verify = (result.verify or _SESSION) + f"{checksum_query};\n"
+        # The client escapes these characters in --batch mode.
+        escapes = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n"})
+        answer = [display_name(f"{schema}.{table.name}"), count, table.contents]
+        result.expected += "\t".join(value.translate(escapes) for value in answer) + "\n"
     return definition, options
+
+
+def _columns(server: MySQL, schema: str, table: str) -> list[tuple[str, ...]]:
+    """Returns the name and type of each column."""
+    query = f"SELECT column_name, data_type FROM information_schema.columns {_WHERE_TABLE}"  # noqa: S608
+    return server.rows(f"{query} ORDER BY ordinal_position", schema, table)
+
+
+def _checksum_query(schema: str, table: str, columns: list[tuple[str, ...]]) -> str:
+    """Returns a query for the row count and a checksum that is independent of storage format and row order."""
+    values = [quoted(name) + ("+0" if kind.lower() == "bit" else "") for name, kind in columns]
+    row = "CRC32(CONCAT_WS('/'," + ",".join(f"COALESCE(CRC32({value}),'-')" for value in values) + "))"
+    label = "'" + display_name(f"{schema}.{table}").replace("\\", "\\\\").replace("'", "''") + "'"
+    sums = f"CONCAT(BIT_XOR({row}),'-',COALESCE(SUM({row}),0))"
+    return f"SELECT {label}, COUNT(*), {sums} FROM {quoted(schema, table)}"  # noqa: S608  all are quoted
 
 
 def _problems(server: MySQL, query: str) -> list[str]:
     """Returns the problems that CHECK or REPAIR TABLE reports. Ignores engines that do not support it."""
-    messages = [
-        " ".join(row[3].split()) for row in server.rows(query) if row[2].lower() not in ("note", "info")
+    texts = [" ".join(row[3].split()) for row in server.rows(query) if row[2].lower() not in ("note", "info")]
+    return [
+        text for text in texts if text not in ("OK", "Table is already up to date") and "support" not in text
     ]
-    return [s for s in messages if s not in ("OK", "Table is already up to date") and "support" not in s]
 
 
 def _dump_table(
@@ -179,15 +187,14 @@ def _dump_table(
     header: str,
     definition: str,
     options: list[str],
-    sizes: dict[tuple[str, str], int],
-    into: Path,
+    size: int | None,
 ) -> None:
     """Dumps a table. If reading fails, its complete rows go to the uncertain dump instead."""
     while True:
         exact = table.state == "exact"
-        with open_private(schema.file(into, table.state), "a+b") as out:
+        with open_private(schema.file(exact=exact), "a+b") as out:
             begin = out.tell()
-            out.write(f"{'' if begin else header}{definition}".encode("utf-8", "surrogateescape"))
+            out.write(raw_of(definition if begin else header + definition))
             last_row_end = rows_begin = out.tell()
 
             def write(data: bytes) -> None:
@@ -198,7 +205,7 @@ def _dump_table(
 
             words = [*options, "--skip-triggers", "--order-by-primary", "--", schema.name, table.name]
             try:
-                server.dump(write, *words, size=sizes.get((schema.name, table.name)))
+                server.dump(write, *words, size=size)
                 return
             except ReadError as error:
                 out.truncate(begin if exact else last_row_end)
@@ -211,24 +218,24 @@ def _dump_table(
 
 def _table_of(name: bytes) -> tuple[str, str] | None:
     """Returns the schema and table of a table or partition file, or None for a shared file."""
-    schema, slash, file = name.partition(b"/")
-    base = re.split(b"#[Pp]#", file.rpartition(b".")[0])[0]
-    return (
-        (decode_name(schema), decode_name(base)) if slash and base and not schema.startswith(b"#") else None
-    )
+    schema, _, file = name.partition(b"/")
+    table = re.split(b"#[Pp]#", file.rpartition(b".")[0])[0]
+    return (decode_name(schema), decode_name(table)) if table and not schema.startswith(b"#") else None
 
 
 def _report_unlisted(server: MySQL, result: DumpResult) -> None:
     """Reports tables that have files but that the server did not list."""
     listed = {(schema.name, table.name) for schema in result.schemas for table in schema.tables}
-    data = {_table_of(p.name) for p in server.datadir.files if p.name.endswith((b".ibd", b".MYD", b".MAD"))}
-    for schema, name in sorted(key for key in data if key and key not in listed and key[0] not in _SYSTEM):
-        if not name.lower().startswith(("#sql", "fts_")):  # full-text indexes
+    files = [file.name for file in server.datadir.files if file.name.endswith((b".ibd", b".MYD", b".MAD"))]
+    for schema, name in sorted(set(filter(None, map(_table_of, files))) - listed):
+        if schema not in _SYSTEM and not name.lower().startswith(
+            ("#sql", "fts_")
+        ):  # temporary, full-text index
             path = f"{text_of(server.datadir.path)}/{schema}/{name}"
             result.left_out.append((path, "the server does not list this table"))
 
 
-def _dump_code(server: MySQL, into: Path, result: DumpResult) -> None:
+def _dump_code(server: MySQL, result: DumpResult) -> None:
     """Dumps views, triggers, routines and events with the server's own dump tool."""
     try:
         server.make_routines_visible()
@@ -236,103 +243,77 @@ def _dump_code(server: MySQL, into: Path, result: DumpResult) -> None:
         result.left_out.append(("routines and events", str(error)))
     for schema in result.schemas:
         try:
-            counts = [
-                (
-                    kind,
-                    server.rows(
-                        f"SELECT {name} FROM information_schema.{kind} WHERE {of}_schema = %s",  # noqa: S608
-                        schema.name,
-                    ),
-                )
-                for kind, name, of in (
-                    ("views", "table_name", "table"),
-                    ("triggers", "trigger_name", "trigger"),
-                    ("routines", "routine_name", "routine"),
-                    ("events", "event_name", "event"),
-                )
-            ]
-            if not any(rows for _, rows in counts):
+            names = {}
+            for kind, prefix in _CODE_TABLES.items():
+                query = f"SELECT {prefix}_name FROM information_schema.{kind} WHERE {prefix}_schema = %s"  # noqa: S608
+                names[kind] = [name for (name,) in server.rows(query, schema.name)]
+            if not any(names.values()):
                 continue
-            file = into / "code" / f"{file_name(schema.name)}.sql"
-            with open_private(file, "a+b") as out:
-                out.write(
-                    f"{_CODE_HEADER}SET NAMES utf8mb4;\nUSE {quoted(schema.name)};\n".encode(
-                        "utf-8", "surrogateescape"
-                    )
-                )
-                if views := [name for (name,) in counts[0][1]]:
-                    server.dump(
-                        out.write, "--force", "--no-data", "--skip-triggers", "--", schema.name, *views
-                    )
+            file = f"code/{file_name(schema.name)}.sql"
+            with open_private(result.folder / file, "a+b") as out:
+                out.write(raw_of(f"{_CODE_HEADER}SET NAMES utf8mb4;\nUSE {quoted(schema.name)};\n"))
+                if names["views"]:
+                    words = ["--force", "--no-data", "--skip-triggers"]
+                    server.dump(out.write, *words, "--", schema.name, *names["views"])
                 words = ["--force", "--no-data", "--no-create-info", "--triggers", "--routines", "--events"]
                 server.dump(out.write, *words, "--", schema.name)
-            what = ", ".join(f"{len(rows)} {kind}" for kind, rows in counts if rows)
-            result.look_at.append((str(file.relative_to(into)), what))
+            result.look_at.append(
+                (file, ", ".join(f"{len(names[kind])} {kind}" for kind in names if names[kind]))
+            )
         except ReadError as error:
             result.left_out.append((f"views, triggers, routines and events of {schema.name}", str(error)))
 
 
-def _dump_accounts(server: MySQL, into: Path, result: DumpResult) -> None:
+def _dump_accounts(server: MySQL, result: DumpResult) -> None:
     """Dumps accounts with their schema and table privileges: locked, and without their exposed passwords."""
 
     def rows(table: str) -> list[dict[str, str]]:
-        query = "SELECT column_name FROM information_schema.columns WHERE table_schema = 'mysql' AND table_name = %s"
-        names = [name.lower() for (name,) in server.rows(f"{query} ORDER BY ordinal_position", table)]
+        """Returns the rows of a system table, or [] if this server does not have the table."""
+        names = [name.lower() for name, _ in _columns(server, "mysql", table)]
         values = server.rows(f"SELECT * FROM mysql.{table}") if names else []  # noqa: S608
         return [dict(zip(names, row, strict=True)) for row in values]
 
-    def grant(rights: list[str], where: str, row: dict[str, str]) -> None:
-        names = [right.replace("_tmp_", "_temporary_").replace("_", " ").upper() for right in rights]
+    def account(row: dict[str, str], prefix: str = "") -> str:
+        """``prefix``: the start of the names of the user and host columns."""
+        user, host = quoted(row[f"{prefix}user"]), row[f"{prefix}host"]
+        return user if not host and user in roles else f"{user}@{quoted(host)}"
+
+    def grant(rights: list[str], target: str, row: dict[str, str]) -> None:
         names = [
-            "CREATE TEMPORARY TABLES" if n == "CREATE TEMPORARY TABLE" else n
-            for n in names
-            if n not in ("", "GRANT")
+            right.replace("_tmp_table", "_temporary_tables").replace("_", " ").upper() for right in rights
         ]
-        if names and account(row) in users:
-            statements.append(f"GRANT {', '.join(names)} ON {where} TO {account(row)};\n")
+        names = [name for name in names if name not in ("", "GRANT")]
+        if names and account(row) in accounts:
+            statements.append(f"GRANT {', '.join(names)} ON {target} TO {account(row)};\n")
 
-    def account(row: dict[str, str]) -> str:
-        name = quoted(row["user"])
-        return name if not row["host"] and name in roles else f"{name}@{quoted(row['host'])}"
+    def grant_role(role: str, grantee: str, admin: str) -> None:
+        if grantee in accounts:
+            statements.append(f"GRANT {role} TO {grantee}{' WITH ADMIN OPTION' if admin == 'Y' else ''};\n")
 
-    try:
-        listed = [row for row in rows("user") if row["user"] not in _BUILTIN_USERS]
-        roles = {quoted(row["user"]) for row in listed if row.get("is_role") == "Y"}
-        users = [account(row) for row in listed]
-        statements = [
-            f"CREATE ROLE IF NOT EXISTS {user};\n"
-            if user in roles
-            else f"CREATE USER IF NOT EXISTS {user} ACCOUNT LOCK;\n"
-            for user in users
-            if user != "`PUBLIC`"  # MariaDB's built-in role for all users
-        ]
-        for row in rows("db"):
-            rights = [name.removesuffix("_priv") for name, value in row.items() if value == "Y"]
-            grant(rights, f"{quoted(row['db'])}.*", row)
-        for row in rows("tables_priv"):
-            grant(row["table_priv"].lower().split(","), quoted(row["db"], row["table_name"]), row)
-        role_grants = [
-            (quoted(r["role"]), account(r), r["admin_option"]) for r in rows("roles_mapping")
-        ]  # MariaDB
-        for row in rows("role_edges"):  # MySQL 8
-            role, to = (
-                f"{quoted(row[f'{end}_user'])}@{quoted(row[f'{end}_host'])}" for end in ("from", "to")
-            )
-            role_grants.append((role, to, row["with_admin_option"]))
-        for role, to, admin in role_grants:
-            if to in users:
-                option = " WITH ADMIN OPTION" if admin == "Y" else ""
-                statements.append(f"GRANT {role} TO {to}{option};\n")
-        for row in listed:
-            if default := row.get("default_role"):
-                statements.append(f"SET DEFAULT ROLE {quoted(default)} FOR {account(row)};\n")
-        for row in rows("default_roles"):
-            role = f"{quoted(row['default_role_user'])}@{quoted(row['default_role_host'])}"
-            statements.append(f"SET DEFAULT ROLE {role} TO {account(row)};\n")
-    except ReadError as error:
-        result.left_out.append(("accounts", str(error)))
-        return
-    if users:
-        with open_private(into / "accounts.sql", "a+b") as out:
-            out.write((_ACCOUNTS_HEADER + "".join(statements)).encode("utf-8", "surrogateescape"))
-        result.look_at.append(("accounts.sql", f"{len(users)} accounts, locked and without passwords"))
+    users = [row for row in rows("user") if row["user"] not in _BUILTIN_USERS]
+    roles = {quoted(row["user"]) for row in users if row.get("is_role") == "Y"}  # MariaDB; they have no host
+    accounts = [account(row) for row in users]
+    statements = []
+    for name in accounts:
+        if name not in roles:
+            statements.append(f"CREATE USER IF NOT EXISTS {name} ACCOUNT LOCK;\n")
+        elif name != "`PUBLIC`":  # MariaDB's built-in role for all users
+            statements.append(f"CREATE ROLE IF NOT EXISTS {name};\n")
+    for row in rows("db"):
+        rights = [name.removesuffix("_priv") for name, value in row.items() if value == "Y"]
+        grant(rights, f"{quoted(row['db'])}.*", row)
+    for row in rows("tables_priv"):
+        grant(row["table_priv"].lower().split(","), quoted(row["db"], row["table_name"]), row)
+    for row in rows("roles_mapping"):  # MariaDB
+        grant_role(quoted(row["role"]), account(row), row["admin_option"])
+    for row in rows("role_edges"):  # MySQL 8
+        grant_role(account(row, "from_"), account(row, "to_"), row["with_admin_option"])
+    for row in users:  # MariaDB
+        if default := row.get("default_role"):
+            statements.append(f"SET DEFAULT ROLE {quoted(default)} FOR {account(row)};\n")
+    for row in rows("default_roles"):  # MySQL 8
+        statements.append(f"SET DEFAULT ROLE {account(row, 'default_role_')} TO {account(row)};\n")
+    if accounts:
+        with open_private(result.folder / "accounts.sql", "a+b") as out:
+            out.write(raw_of(_ACCOUNTS_HEADER + "".join(statements)))
+        result.look_at.append(("accounts.sql", f"{len(accounts)} accounts, locked and without passwords"))

@@ -1,5 +1,6 @@
-"""Runs a clean PostgreSQL server of the same major version on a copy of the old server's data, without its settings. Writes
-one dump per database, and reports for each table whether it is complete.
+"""Runs a clean PostgreSQL server of the same major version on a copy of the old data, without the old settings.
+
+Writes one dump per database, and reports for each table whether it is complete.
 """
 
 from __future__ import annotations
@@ -11,20 +12,18 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.model.events import Emit, Progress
-from redkeep.rescue.databases.result import DumpResult, Schema, Table, display_name
+from redkeep.rescue.databases.datadir import DataDirectory
+from redkeep.rescue.databases.result import INCONSISTENT_COPY, DumpResult, Schema, Table, display_name
 from redkeep.rescue.databases.server import (
-    INCONSISTENT_COPY,
     DatabaseServer,
-    DataDirectory,
     ReadError,
     StartError,
+    find_program,
     first_error,
-    folders,
-    program,
+    program_folders,
 )
-from redkeep.rescue.disk.tree import Tree
+from redkeep.rescue.disk.tree import Tree, raw_of
 from redkeep.rescue.inspection.databases import postgres_directories, postgres_directory
-from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.output import open_private
 from redkeep.rescue.sandbox import user
 
@@ -71,14 +70,8 @@ class Postgres(DatabaseServer):
     VERIFY = "psql -X -A -t -q -f verify.sql postgres | diff verify.expected - && echo the same"
     user = ""
     _locales: frozenset[str] = frozenset()
-
-    @staticmethod
-    def find_datadirs(scan: DiskScan) -> list[bytes]:
-        return postgres_directories(scan)
-
-    @staticmethod
-    def describe(scan: DiskScan, path: bytes) -> dict[str, Any] | None:
-        return postgres_directory(scan, path)
+    find_datadirs = staticmethod(postgres_directories)
+    describe = staticmethod(postgres_directory)
 
     @staticmethod
     def select_files(tree: Tree, datadir: DataDirectory) -> None:
@@ -86,9 +79,9 @@ class Postgres(DatabaseServer):
 
     @staticmethod
     def programs(description: Mapping[str, Any], server: str) -> list[Path]:
-        paths = folders(server, [Path(place.format(description["version"])) for place in _BIN_DIRS])
-        paths = [folder for folder in paths if program([folder], "postgres")]
-        return paths if description["version"] and program(paths, "pg_dumpall") else []
+        paths = program_folders(server, [Path(place.format(description["version"])) for place in _BIN_DIRS])
+        paths = [folder for folder in paths if find_program([folder], "postgres")]
+        return paths if description["version"] and find_program(paths, "pg_dumpall") else []
 
     @staticmethod
     def install_hint(description: Mapping[str, Any]) -> tuple[str, str]:
@@ -97,11 +90,11 @@ class Postgres(DatabaseServer):
         return name, f"micromamba create -y -p {name} -c conda-forge postgresql={version} && "
 
     @staticmethod
-    def max_page_lsn(name: bytes, data: bytes, at: int) -> int:
+    def max_page_lsn(name: bytes, data: bytes, offset: int) -> int:
         """A page begins with its LSN in two halves, and has its size and version at offset 18 (``bufpage.h``)."""
         if not name.startswith((b"base/", b"global/", b"pg_tblspc/")):
             return 0
-        headers = [data[page : page + 20] for page in range(-at % _PAGE, len(data) - _PAGE + 1, _PAGE)]
+        headers = [data[page : page + 20] for page in range(-offset % _PAGE, len(data) - _PAGE + 1, _PAGE)]
         lsns = [struct.unpack("<II", header[:8]) for header in headers if header[18:] == b"\x04\x20"]
         return max((high << 32 | low for high, low in lsns), default=0)
 
@@ -117,56 +110,66 @@ class Postgres(DatabaseServer):
         for name in self._locales:
             (self.sandbox_dir / "locale" / name).symlink_to(_LOCALE)
 
-    def _program(self, name: str, *arguments: str, **variables: str) -> list[str]:
-        given = [f"{key}={value}" for key, value in variables.items()]
-        return ["env", "LOCPATH=/work/locale", *given, self.tool(name), *arguments]
+    def _command(self, name: str, *arguments: str, **variables: str) -> list[str]:
+        assignments = [f"{key}={value}" for key, value in variables.items()]
+        return ["env", "LOCPATH=/work/locale", *assignments, self.tool(name), *arguments]
 
     def start(self) -> None:
-        """Recovers the data and finds the superuser in single-user mode, then starts the server. Raises
-        ``StartError``.
-        """
         if self.mode:  # discard the WAL and use the data files as they are
-            name = "pg_resetwal" if program(self.folders, "pg_resetwal") else "pg_resetxlog"
+            name = "pg_resetwal" if find_program(self.folders, "pg_resetwal") else "pg_resetxlog"
             # A server that panicked leaves this file.
             self.client(["/bin/rm", "-f", "/work/data/postmaster.pid"], len)
-            self.client(self._program(name, "-f", "/work/data"), len)
+            self.client(self._command(name, "-f", "/work/data"), len)
         options = [word for key, value in _SAFE_SETTINGS.items() for word in ("-c", f"{key}={value}")]
         if self.major >= 17:
             options += ["-c", "event_triggers=off"]  # they run at every login
-        conflicts: set[str] = set()
+        if not self.user:
+            self._recover_single_user(options)
+        self.launch(self._command("postgres", "-D", "/work/data", *options), self._is_ready)
+
+    def _is_ready(self) -> bool:
+        return (self.sandbox_dir / ".s.PGSQL.5432").exists() and "ready to accept connections" in self.log
+
+    def _recover_single_user(self, options: list[str]) -> None:
+        """Recovers the data and finds the superuser. Tries again as long as each attempt fails for a new reason."""
+        argv = self._command("postgres", "--single", "-D", "/work/data", *options, "template1")
         query = b"SELECT 'superuser=' || rolname FROM pg_authid WHERE oid = 10\n"
+        known_conflicts: set[str] = set()
         while not self.user:
             out, error = bytearray(), ""
             try:
-                self.client(
-                    self._program("postgres", "--single", "-D", "/work/data", *options, "template1"),
-                    out.extend,
-                    query,
-                )
+                self.client(argv, out.extend, query)
             except ReadError as failed:
                 error = str(failed)
             stderr = self.errors
-            names = (
-                set(re.findall(r'LC_\w+ "([A-Za-z][\w.@-]*)", +which is not recognized', stderr))
-                - self._locales
-            )
-            files = set(re.findall(r'could not create file "([^"]+)": File exists', stderr)) - conflicts
+            locales = set(re.findall(r'LC_\w+ "([A-Za-z][\w.@-]*)", +which is not recognized', stderr))
+            # This recovery has written ``N_init`` from the WAL, so the next attempt removes the conflicting files.
+            conflicts = set(re.findall(r'could not create file "([^"]+)": File exists', stderr))
             if match := re.search(rb'= "superuser=(.*)"\t\(typeid', out):
                 self.user = match[1].decode("utf-8", "surrogateescape")
-            # This recovery has written ``N_init`` from the WAL, so the next attempt removes the conflicting files.
-            elif not files and (not names or not _LOCALE.exists()):
+            elif conflicts <= known_conflicts and (locales <= self._locales or not _LOCALE.exists()):
                 raise StartError(error or first_error(stderr, 0))
-            conflicts |= files
-            self._locales |= names
+            known_conflicts |= conflicts
+            self._locales |= locales
             self.new_sandbox()
-        self.launch(
-            self._program("postgres", "-D", "/work/data", *options),
-            lambda: (
-                (self.sandbox_dir / ".s.PGSQL.5432").exists() and "ready to accept connections" in self.log
-            ),
-        )
 
-    def query_rows(
+    def _run_client(
+        self,
+        words: Sequence[str],
+        database: str,
+        write: Callable[[bytes], Any],
+        text: str = "",
+        *,
+        ignore_damage: bool = False,
+    ) -> None:
+        """Passes the names in environment variables, because a name in an argument could be taken for an option."""
+        options = "-c zero_damaged_pages=on -c ignore_checksum_failure=on" if ignore_damage else ""
+        variables = {"PGHOST": "/work", "PGUSER": self.user, "PGDATABASE": database}
+        argv = self._command(*words, **variables, PGCLIENTENCODING="UTF8", PGOPTIONS=f"{options} {_SESSION}")
+        with self.reading():
+            self.client(argv, write, raw_of(text))
+
+    def rows(
         self,
         database: str,
         queries: str,
@@ -178,9 +181,7 @@ class Postgres(DatabaseServer):
         """Returns rows as text. ``skip_errors``: skip failing queries (see ``errors``). Raises ``ReadError``."""
         out = bytearray()
         words = ["-X", "-A", "-t", "-q", "-z", "-0", "-v", f"ON_ERROR_STOP={'off' if skip_errors else 'on'}"]
-        with self.reading():
-            argv = self._program("psql", *words, **self._client_env(database, ignore_damage))
-            self.client(argv, out.extend, queries.encode("utf-8", "surrogateescape"))
+        self._run_client(["psql", *words], database, out.extend, queries, ignore_damage=ignore_damage)
         values = out.decode("utf-8", "surrogateescape").split("\0")[:-1]
         return list(zip(*[iter(values)] * columns, strict=True))
 
@@ -190,25 +191,15 @@ class Postgres(DatabaseServer):
         """Dumps one database. Raises ``ReadError``, possibly after partial output."""
         if database != "postgres":  # every server has this one, and ``LOAD`` is connected to it
             options = ["--create", *options]
-        argv = self._program(
-            "pg_dump", "--no-tablespaces", *options, **self._client_env(database, ignore_damage)
+        self._run_client(
+            ["pg_dump", "--no-tablespaces", *options], database, write, ignore_damage=ignore_damage
         )
-        with self.reading():
-            self.client(argv, write)
 
-    def roles(self, write: Callable[[bytes], Any]) -> None:
-        """Dumps the roles, without creating ``postgres``, which a new server already has."""
-        argv = self._program("pg_dumpall", "--roles-only", **self._client_env("template1", False))
-        output = bytearray()
-        with self.reading():
-            self.client(argv, output.extend)
-        write(bytes(output).replace(b"\nCREATE ROLE postgres;\n", b"\n"))
-
-    def _client_env(self, database: str, ignore_damage: bool) -> dict[str, str]:
-        """Returns connection settings as environment variables, since a name in an argument could pass for an option."""
-        options = "-c zero_damaged_pages=on -c ignore_checksum_failure=on" if ignore_damage else ""
-        to = {"PGHOST": "/work", "PGUSER": self.user, "PGDATABASE": database, "PGCLIENTENCODING": "UTF8"}
-        return to | {"PGOPTIONS": f"{options} {_SESSION}"}
+    def dump_roles(self) -> bytes:
+        """Leaves out the creation of ``postgres``, which a new server already has."""
+        out = bytearray()
+        self._run_client(["pg_dumpall", "--roles-only"], "template1", out.extend)
+        return bytes(out).replace(b"\nCREATE ROLE postgres;\n", b"\n")
 
 
 #: Makes values print the same on any version and with any settings. GMT needs no time zone files.
@@ -256,71 +247,60 @@ UNLOCK = """\
 UPDATE pg_authid SET rolpassword = NULL;
 UPDATE pg_database SET datallowconn = true WHERE datname <> 'template0';
 """
-
-
 #: The main file of a table. User tables are numbered from 16384 (``transam.h``).
-_DATA = re.compile(rb"base/\d+/(\d+)")
+_TABLE_FILE = re.compile(rb"base/\d+/(\d+)")
 
 
-def dump(server: Postgres, into: Path, result: DumpResult, emit: Emit) -> str:
+def dump(server: Postgres, result: DumpResult, emit: Emit) -> str:
     """Dumps all databases and returns the server's version. Raises ``ReadError`` if nothing can be read."""
     lsn = "pg_current_wal_lsn()" if server.major >= 10 else "pg_current_xlog_location()"
-    ((end,),) = server.query_rows("template1", f"SELECT {lsn} - '0/0'", 1)
-    databases = [name for (name,) in server.query_rows("template1", UNLOCK + DATABASES, 1)]
+    ((wal_end,),) = server.rows("template1", f"SELECT {lsn} - '0/0'", 1)
+    databases = [name for (name,) in server.rows("template1", UNLOCK + DATABASES, 1)]
     result.look_at += [("accounts.sql", "roles without their passwords; load it first")]
-    result.look_at += server.query_rows("template1", SUPERUSERS, 2)
+    result.look_at += server.rows("template1", SUPERUSERS, 2)
     for number, name in enumerate(databases):
         emit(Progress(f"dumping {display_name(name)}", number, len(databases), "databases"))
         try:
-            schema = _dump_database(server, name, into, result, inconsistent=server.max_lsn > int(end))
-            result.look_at += [
-                (f"{name}: {what}", why) for what, why in server.query_rows(name, SUSPICIOUS_CODE, 2)
-            ]
+            schema = _dump_database(server, name, result, inconsistent=server.max_lsn > int(wal_end))
+            for what, why in server.rows(name, SUSPICIOUS_CODE, 2):
+                result.look_at.append((f"{name}: {what}", why))
         except ReadError as error:
             result.left_out.append((f"database {name}", str(error)))
             continue
         if schema.tables or name not in ("postgres", "template1"):
             result.schemas.append(schema)
         else:
-            for state in ("exact", "uncertain"):
-                schema.file(into, state).unlink(missing_ok=True)
+            schema.file(exact=True).unlink(missing_ok=True)
+            schema.file(exact=False).unlink(missing_ok=True)
     if server.mode:
-        result.left_out.append(
-            ("the write-ahead log", "it could not be replayed: recent changes are missing")
-        )
-    files = [match[1] for p in server.datadir.files if p.data_bytes and (match := _DATA.fullmatch(p.name))]
-    if not any(schema.tables for schema in result.schemas) and any(int(number) >= 16384 for number in files):
+        why = "it could not be replayed: recent changes are missing"
+        result.left_out.append(("the write-ahead log", why))
+    matches = [_TABLE_FILE.fullmatch(file.name) for file in server.datadir.files if file.data_bytes]
+    has_table_files = any(int(match[1]) >= 16384 for match in matches if match)
+    if has_table_files and not any(schema.tables for schema in result.schemas):
         result.left_out.append(("files of tables below base/", "the server lists no table for these files"))
-    with open_private(into / "accounts.sql", "a+b") as out:
-        server.roles(out.write)
+    with open_private(result.folder / "accounts.sql", "a+b") as out:
+        out.write(server.dump_roles())
     return f"PostgreSQL {server.datadir.description['version']}"
 
 
-def _dump_database(
-    server: Postgres, name: str, into: Path, result: DumpResult, *, inconsistent: bool
-) -> Schema:
-    problem = (
-        INCONSISTENT_COPY
-        if inconsistent
-        else "part of its files cannot be read"
-        if server.datadir.unreadable_bytes
-        else ""
-    )
+def _dump_database(server: Postgres, name: str, result: DumpResult, *, inconsistent: bool) -> Schema:
+    problem = ""
     if server.mode:
         problem = "read without the write-ahead log: recent changes may be missing or partial"
-    tables = server.query_rows(name, TABLES, 2)
-    intact = server.query_rows(name, STABLE_OUTPUT + CONTENTS, 3, skip_errors=True)
+    elif inconsistent:
+        problem = INCONSISTENT_COPY
+    elif server.datadir.unreadable_bytes:
+        problem = "part of its files cannot be read"
+    tables = server.rows(name, TABLES, 2)
+    intact = server.rows(name, STABLE_OUTPUT + CONTENTS, 3, skip_errors=True)
     error = first_error(server.errors, 0)
     sums = {table: (int(rows), contents) for table, rows, contents in intact}
     readable = set(sums)
     if len(sums) < len(tables):
-        readable = {
-            row[0]
-            for row in server.query_rows(
-                name, STABLE_OUTPUT + CONTENTS, 3, skip_errors=True, ignore_damage=True
-            )
-        }
-    schema = Schema(name)
+        salvaged = server.rows(name, STABLE_OUTPUT + CONTENTS, 3, skip_errors=True, ignore_damage=True)
+        readable = {table for table, _, _ in salvaged}
+    schema = Schema(name, result.folder)
     for table, logged in tables:
         rows, contents = sums.get(table, (None, ""))
         entry = Table(table, rows=rows, contents=contents)
@@ -328,16 +308,14 @@ def _dump_database(
         if problem:
             entry.add_problem(problem)
         if table not in sums:
-            entry.add_problem(
-                f"damaged: {error}; the damaged pages are left out",
-                "uncertain" if table in readable else "lost",
-            )
+            why = f"damaged: {error}; the damaged pages are left out"
+            entry.add_problem(why, "uncertain" if table in readable else "lost")
         elif logged == "f" and server.datadir.description["state"] == "crashed":
             entry.add_problem("an unlogged table: recent changes, or all of its rows, may be missing")
-    certain = not problem and len(sums) == len(tables)
+    exact = not problem and len(sums) == len(tables)
     options = [f"--exclude-table-data={table}" for table, _ in tables if table not in readable]
-    with open_private(schema.file(into, "exact" if certain else "uncertain"), "a+b") as out:
-        server.dump(out.write, name, options, ignore_damage=not certain)
+    with open_private(schema.file(exact=exact), "a+b") as out:
+        server.dump(out.write, name, options, ignore_damage=not exact)
     if all(table.state == "exact" for table in schema.tables) and re.fullmatch(r"[\w -]+", name):
         result.verify += f'\\connect "{name}"\n{STABLE_OUTPUT}{CONTENTS}'
         result.expected += "".join("|".join(row) + "\n" for row in intact)

@@ -13,133 +13,21 @@ import subprocess
 import tempfile
 import threading
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass, field
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Any, ClassVar
 
-from redkeep.errors import EngineError, UnreadableData
+from redkeep.errors import EngineError
 from redkeep.model.events import Emit, Note
-from redkeep.rescue.disk.tree import Skipped, Stat, Tree, data_of, reason, text_of, walk
+from redkeep.rescue import sandbox
+from redkeep.rescue.databases.datadir import DataDirectory
+from redkeep.rescue.disk.tree import CHUNK, Tree
 from redkeep.rescue.inspection.diskscan import DiskScan
-from redkeep.rescue.sandbox import chown_to_user, start
-from redkeep.run.progress import ProgressMeter
 
-MAX_FILES = 200_000
-#: Limit on file size divided by actual data. A large file above it was made to fill disks or stall readers.
-_MAX_SPARSE_RATIO = 1000
-
-
-@dataclass(frozen=True)
-class DataFile:
-    """A file to copy: ``path`` on the disk, ``name`` below the data directory. ``data_bytes``: its size without holes."""
-
-    path: bytes
-    name: bytes
-    size: int
-    data_bytes: int
-    mtime: int
-
-
-@dataclass
-class DataDirectory:
-    """The files of a data directory. ``description``: its ``rescue inspect`` entry. ``left_out``: the skipped files."""
-
-    path: bytes
-    description: dict[str, Any]
-    files: list[DataFile] = field(default_factory=list)
-    #: directories to create even if empty
-    directories: list[bytes] = field(default_factory=list)
-    left_out: list[Skipped] = field(default_factory=list)
-    #: path -> number of unreadable bytes, which are zeros in the copy
-    unreadable_bytes: dict[bytes, int] = field(default_factory=dict)
-
-    @property
-    def size(self) -> int:
-        return sum(p.data_bytes for p in self.files)
-
-    def select_files(self, tree: Tree, should_copy: Callable[[bytes], bool | str]) -> None:
-        """Collects files. ``should_copy`` gets a relative name and returns whether to copy it, or a reason for skipping
-        it.
-        """
-        for path, name, entry in self._walk_with_links(tree, self.path, b""):
-            if not (verdict := should_copy(name)):
-                continue
-            if isinstance(verdict, str):
-                self.left_out.append(Skipped(path, verdict))
-            elif entry.kind == "directory":
-                self.directories.append(name)
-            elif entry.kind == "file":
-                self.add(tree, path, name, entry)
-            else:
-                self.left_out.append(Skipped(path, f"not a file but a {entry.kind}"))
-
-    def _walk_with_links(self, tree: Tree, top: bytes, name: bytes) -> Iterator[tuple[bytes, bytes, Stat]]:
-        """Yields path, name in the copy, and entry. Follows links, since logs and tablespaces may be elsewhere."""
-        for path, entry in walk(tree, top, skipped=self.left_out.append):
-            here = name + path[len(top) + 1 :]
-            if entry.kind != "symlink":
-                yield path, here, entry
-                continue
-            try:
-                real = tree.real(path)
-                target = tree.stat(real)
-            except OSError as error:
-                self.left_out.append(
-                    Skipped(path, f"a link whose target is not on this disk: {reason(error)}")
-                )
-                continue
-            yield real, here, target
-            if target.kind == "directory" and not name:
-                yield from self._walk_with_links(tree, real, here + b"/")
-
-    def add(self, tree: Tree, path: bytes, name: bytes, entry: Stat) -> None:
-        try:
-            with tree.open(path) as content:
-                data = sum(length for _, length in content.segments())
-        except OSError as error:
-            self.left_out.append(Skipped(path, reason(error)))
-            return
-        if entry.size > max(1 << 30, data * _MAX_SPARSE_RATIO):
-            self.left_out.append(Skipped(path, f"{entry.size:,} bytes, of which only {data:,} are written"))
-            return
-        self.files.append(DataFile(path, name, entry.size, data, entry.mtime))
-        if len(self.files) > MAX_FILES:
-            what = f"more than {MAX_FILES:,} files"
-            raise UnreadableData(
-                what, where=text_of(self.path), next="choose another directory with --datadir PATH"
-            )
-
-    def copy(self, tree: Tree, into: Path, on_chunk: Callable[[bytes, bytes, int], None], emit: Emit) -> None:
-        """Creates ``into`` and copies the files. Calls ``on_chunk`` with the file name, data and offset of each chunk."""
-        into.mkdir(mode=0o700)
-        for name in self.directories:
-            (into / os.fsdecode(name)).mkdir(mode=0o700, parents=True, exist_ok=True)
-        progress = ProgressMeter("copying", self.size, emit)
-        for data_file in self.files:
-            file = into / os.fsdecode(data_file.name)
-            file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            with tree.open(data_file.path) as content, file.open("xb") as out:
-                out.truncate(content.size)
-                for offset, data, lost in data_of(content):
-                    if lost:
-                        self.unreadable_bytes[data_file.path] = (
-                            self.unreadable_bytes.get(data_file.path, 0) + lost
-                        )
-                    on_chunk(data_file.name, data, offset)
-                    out.seek(offset)
-                    out.write(data)
-                    progress.add(len(data))
-        progress.end()
-
-
-CHUNK = 1 << 20
 #: Dump size limit: a multiple of the file size, plus a margin. More means a page loop or an attempt to fill disks.
 _MAX_DUMP_RATIO, _DUMP_MARGIN = 60, 256 << 20
-INCONSISTENT_COPY = (
-    "copied while the server wrote, so tables are from different points in time; use a disk snapshot"
-)
 
 
 class StartError(Exception):
@@ -150,20 +38,20 @@ class ReadError(Exception):
     """A query or dump failed. The message gives the reason."""
 
 
-def program(folders: Sequence[Path], *names: str) -> Path | None:
+def find_program(folders: Sequence[Path], *names: str) -> Path | None:
     """Returns the first of these programs that exists in one of the folders."""
     candidates = (folder / name for name in names for folder in folders)
     return next((file for file in candidates if file.is_file() and os.access(file, os.X_OK)), None)
 
 
-def folders(server: str, places: Sequence[Path]) -> list[Path]:
-    """Returns the folders to search for programs: those below ``--server``, or else ``places``."""
+def program_folders(server: str, defaults: Sequence[Path]) -> list[Path]:
+    """Returns the folders to search for programs: those below ``--server``, or else ``defaults``."""
     top = Path(server).resolve()
     top = top.parent if top.name in ("bin", "sbin") else top
-    return [top / "bin", top / "sbin", top / "libexec"] if server else list(places)
+    return [top / "bin", top / "sbin", top / "libexec"] if server else list(defaults)
 
 
-class DatabaseServer:
+class DatabaseServer(ABC):
     """``folders`` contain the programs. The copy of the data is in ``sandbox_dir/data``."""
 
     #: Recovery modes to try in order: a normal start, then modes that ignore more and more damage.
@@ -171,14 +59,17 @@ class DatabaseServer:
     #: Commands for the user to load a dump and to verify it.
     LOAD: ClassVar[str]
     VERIFY: ClassVar[str]
+    #: Returns the possible data directories.
+    find_datadirs: ClassVar[staticmethod[[DiskScan], list[bytes]]]
 
     def __init__(
-        self, into: Path, datadir: DataDirectory, folders: Sequence[Path], patience: float, emit: Emit
+        self, work: Path, datadir: DataDirectory, folders: Sequence[Path], patience: float, emit: Emit
     ) -> None:
         if not shutil.which("bwrap"):
             raise EngineError("bubblewrap is not installed", where="bwrap", next="apt-get install bubblewrap")
         self.datadir, self.folders, self.mode = datadir, folders, self.MODES[0]
-        self._work, self._sandbox_number, self._patience, self._emit = into / "work", 0, patience, emit
+        self._work, self._patience, self._emit = work, patience, emit
+        self._sandbox_number = 0
         self._process: subprocess.Popen[bytes] | None = None
         self._output_bytes = 0  # total output of clients
         self._deadline = 0.0  # in monotonic time
@@ -196,46 +87,41 @@ class DatabaseServer:
         return self._work / str(self._sandbox_number)
 
     @staticmethod
-    def find_datadirs(scan: DiskScan) -> list[bytes]:
-        """Returns the possible data directories."""
-        raise NotImplementedError
-
-    @staticmethod
-    def describe(scan: DiskScan, path: bytes) -> dict[str, Any] | None:
+    @abstractmethod
+    def describe(scan: DiskScan, path: bytes, /) -> dict[str, Any] | None:
         """Returns the ``rescue inspect`` entry for the path, or None if it is not a data directory."""
-        raise NotImplementedError
 
     @staticmethod
+    @abstractmethod
     def select_files(tree: Tree, datadir: DataDirectory) -> None:
-        """Selects the files to copy."""
-        raise NotImplementedError
+        """Adds the files to copy to ``datadir``."""
 
     @staticmethod
+    @abstractmethod
     def programs(description: Mapping[str, Any], server: str) -> list[Path]:
         """Returns the folders with programs for this data, or [] if a program is missing. ``server`` is ``--server``."""
-        raise NotImplementedError
 
     @staticmethod
+    @abstractmethod
     def install_hint(description: Mapping[str, Any]) -> tuple[str, str]:
         """Returns the folder name for a matching server, and a command prefix that installs it there."""
-        raise NotImplementedError
 
     @staticmethod
-    def max_page_lsn(name: bytes, data: bytes, at: int) -> int:
-        """Returns the highest LSN in a chunk of a file that begins at offset ``at``."""
-        raise NotImplementedError
+    @abstractmethod
+    def max_page_lsn(name: bytes, data: bytes, offset: int) -> int:
+        """Returns the highest LSN (log sequence number) of the pages in a chunk of a file."""
 
+    @abstractmethod
     def prepare_sandbox(self) -> None:
         """Creates the files, other than data, that the server needs in a new sandbox."""
-        raise NotImplementedError
 
+    @abstractmethod
     def start(self) -> None:
         """Starts the server in ``self.mode``. Raises ``StartError`` or ``ReadError``."""
-        raise NotImplementedError
 
     def tool(self, *names: str) -> str:
         """Returns the path of the first of these programs that exists."""
-        path = program(self.folders, *names)
+        path = find_program(self.folders, *names)
         if path is None:
             raise ReadError(f"there is no program {names[-1]}")
         return str(path)
@@ -243,34 +129,37 @@ class DatabaseServer:
     def recover(self, tree: Tree) -> list[dict[str, str]]:
         """Starts the server on a copy. Returns the modes that failed, and why. Raises ``ReadError`` if all fail."""
         self.sandbox_dir.mkdir(mode=0o700, parents=True)
-        self.datadir.copy(tree, self.sandbox_dir / "data", self._track_lsn, self._emit)
-        chown_to_user(self.sandbox_dir.rglob("*"))
+        for name, data, offset in self.datadir.copy(tree, self.sandbox_dir / "data", self._emit):
+            self.max_lsn = max(self.max_lsn, self.max_page_lsn(name, data, offset))
+        sandbox.chown_to_user(self.sandbox_dir.rglob("*"))
         self._deadline = time.monotonic() + self._patience * (12 + self.datadir.size / 2**30)
         refused: list[dict[str, str]] = []
         for mode in self.MODES:
             self.mode = mode
             self._emit(Note(f"the server recovers the copy {self.mode}".rstrip()))
             try:
-                self.new_sandbox()
-                self.start()
+                self.restart()
                 return refused
             except (StartError, ReadError) as error:
                 refused.append({"how": self.mode or "as it is", "why": str(error)})
                 self._emit(Note(f"it does not start: {error}"))
         raise ReadError(f"the server does not start on the copy: {refused[0]['why']}")
 
-    def _track_lsn(self, name: bytes, data: bytes, at: int) -> None:
-        self.max_lsn = max(self.max_lsn, self.max_page_lsn(name, data, at))
+    def restart(self) -> None:
+        """Starts the server in a new sandbox."""
+        self.new_sandbox()
+        self.start()
 
     def new_sandbox(self) -> None:
         """Stops the server, and moves only its data into a new sandbox."""
         self.stop()
-        before, self._sandbox_number = self.sandbox_dir, self._sandbox_number + 1
+        previous = self.sandbox_dir
+        self._sandbox_number += 1
         self.sandbox_dir.mkdir(mode=0o700)
         self.prepare_sandbox()
-        (before / "data").rename(self.sandbox_dir / "data")
-        shutil.rmtree(before, ignore_errors=True)
-        chown_to_user([self.sandbox_dir, *self.sandbox_dir.iterdir()])
+        (previous / "data").rename(self.sandbox_dir / "data")
+        shutil.rmtree(previous, ignore_errors=True)
+        sandbox.chown_to_user([self.sandbox_dir, *self.sandbox_dir.iterdir()])
 
     @contextmanager
     def reading(self) -> Iterator[None]:
@@ -282,16 +171,13 @@ class DatabaseServer:
         except ReadError:
             if self.has_exited():
                 try:
-                    self.new_sandbox()
-                    self.start()
+                    self.restart()
                 except (StartError, ReadError) as error:
                     self._restart_error = f"the server crashed and did not restart: {error}"
             raise
 
     def launch(self, argv: Sequence[str], is_ready: Callable[[], bool]) -> None:
-        """Starts the server and waits for ``is_ready``. Raises ``StartError``, or ``EngineError`` if the sandbox
-        fails.
-        """
+        """Starts the server and waits until it is ready. Raises ``StartError``, or ``EngineError`` (sandbox)."""
         self._log = tempfile.TemporaryFile()  # noqa: SIM115
         self._process = process = self._run(argv, subprocess.DEVNULL, self._log, subprocess.STDOUT)
         last_note = time.monotonic()
@@ -309,24 +195,26 @@ class DatabaseServer:
     def _run(self, argv: Sequence[str], stdin: int, stdout: Any, stderr: Any) -> subprocess.Popen[bytes]:
         # An unpacked archive has its libraries beside the folder of its programs.
         top = self.folders[0].parent
-        also = [] if top.is_relative_to("/usr") else [top]
-        return start(self.sandbox_dir, argv, also, stdin=stdin, stdout=stdout, stderr=stderr)
+        program_dirs = [] if top.is_relative_to("/usr") else [top]
+        return sandbox.start(self.sandbox_dir, argv, program_dirs, stdin=stdin, stdout=stdout, stderr=stderr)
 
-    def _check_sandbox(self, text: str, program: str) -> None:
-        if text.startswith(("bwrap: ", "setpriv: ")):
+    def _check_sandbox(self, errors: str, program: str) -> None:
+        """Raises ``EngineError`` if the sandbox failed before the program started."""
+        if errors.startswith(("bwrap: ", "setpriv: ")):
             hint = "run the command with sudo, on a host that allows namespaces"
-            if "exec" in text:
+            if "exec" in errors:
                 hint = (
                     "use a program for this CPU type, in a directory that all users can read (chmod -R a+rX)"
                 )
-            raise EngineError(last_line(text), where=program, next=hint)
+            raise EngineError(last_line(errors), where=program, next=hint)
 
     def client(
         self, argv: Sequence[str], write: Callable[[bytes], Any], text: bytes = b"", size: int | None = None
     ) -> None:
         """Runs a client with ``text`` as input, and passes its output to ``write``.
 
-        ``size``: bytes of data that it reads. Raises ``ReadError``, possibly after partial output.
+        ``size``: the bytes of data that the client reads, which limits its output.
+        Raises ``ReadError``, possibly after partial output.
         """
         remaining = _DUMP_MARGIN + _MAX_DUMP_RATIO * (self.datadir.size if size is None else size)
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115
@@ -365,7 +253,6 @@ class DatabaseServer:
         return self._kill_reason or ("the server died while reading it" if self.has_exited() else default)
 
     def has_exited(self) -> bool:
-        """Whether the server is dead."""
         if self._process is None:
             return False
         try:
@@ -389,12 +276,12 @@ class DatabaseServer:
             watcher.join()
 
     def _watch(self, process: subprocess.Popen[bytes], finished: threading.Event) -> None:
-        before, since = self._activity(process.pid), time.monotonic()
+        last_activity, idle_since = self._activity(process.pid), time.monotonic()
         while not finished.wait(min(1.0, self._patience / 4)):
-            now = self._activity(process.pid)
-            if now != before:
-                before, since = now, time.monotonic()
-            if time.monotonic() - since > self._patience:
+            activity = self._activity(process.pid)
+            if activity != last_activity:
+                last_activity, idle_since = activity, time.monotonic()
+            if time.monotonic() - idle_since > self._patience:
                 self._kill_reason = f"it did nothing for {self._patience:.0f} s and was killed"
             elif time.monotonic() > self._deadline:
                 self._kill_reason = "it ran far too long for this amount of data, and was killed"
@@ -406,13 +293,11 @@ class DatabaseServer:
         """Returns activity counters: the server's I/O and the clients' output. CPU use alone does not count."""
         counters = []
         waiting = [pid]
-        try:
+        with suppress(OSError):
             while waiting:  # all descendants of bubblewrap
                 pid = waiting.pop()
                 waiting += map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())
                 counters.append(Path(f"/proc/{pid}/io").read_bytes())
-        except OSError:
-            pass
         return tuple(counters), self._output_bytes
 
     def stop(self) -> None:

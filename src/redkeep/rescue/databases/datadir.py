@@ -1,0 +1,115 @@
+"""Selects the files of a database's data directory on the old disk, and copies them."""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from redkeep.errors import UnreadableData
+from redkeep.model.events import Emit
+from redkeep.rescue.disk.tree import Skipped, Stat, Tree, data_of, reason, text_of, walk
+from redkeep.run.progress import ProgressMeter
+
+MAX_FILES = 200_000
+#: Limit on file size divided by actual data. A large file above it was made to fill disks or stall readers.
+_MAX_SPARSE_RATIO = 1000
+
+
+@dataclass(frozen=True)
+class DataFile:
+    """A file to copy: ``path`` on the disk, ``name`` below the data directory. ``data_bytes``: its size without holes."""
+
+    path: bytes
+    name: bytes
+    size: int
+    data_bytes: int
+    mtime: int
+
+
+@dataclass
+class DataDirectory:
+    """The files of a data directory. ``description``: its ``rescue inspect`` entry. ``left_out``: the skipped files."""
+
+    path: bytes
+    description: dict[str, Any]
+    files: list[DataFile] = field(default_factory=list)
+    #: directories to create even if empty
+    directories: list[bytes] = field(default_factory=list)
+    left_out: list[Skipped] = field(default_factory=list)
+    #: path -> number of unreadable bytes, which are zeros in the copy
+    unreadable_bytes: Counter[bytes] = field(default_factory=Counter)
+
+    @property
+    def size(self) -> int:
+        return sum(file.data_bytes for file in self.files)
+
+    def select_files(self, tree: Tree, should_copy: Callable[[bytes], bool | str]) -> None:
+        """``should_copy`` gets a relative name. It returns whether to copy the file, or a reason for skipping it."""
+        for path, name, entry in self._walk_with_links(tree, self.path, b""):
+            if not (verdict := should_copy(name)):
+                continue
+            if isinstance(verdict, str):
+                self.left_out.append(Skipped(path, verdict))
+            elif entry.kind == "directory":
+                self.directories.append(name)
+            elif entry.kind == "file":
+                self.add(tree, path, name, entry)
+            else:
+                self.left_out.append(Skipped(path, f"not a file but a {entry.kind}"))
+
+    def _walk_with_links(self, tree: Tree, top: bytes, prefix: bytes) -> Iterator[tuple[bytes, bytes, Stat]]:
+        """Yields path, name in the copy, and entry. Follows links, since logs and tablespaces may be elsewhere."""
+        for path, entry in walk(tree, top, skipped=self.left_out.append):
+            name = prefix + path[len(top) + 1 :]
+            if entry.kind != "symlink":
+                yield path, name, entry
+                continue
+            try:
+                real = tree.real(path)
+                target = tree.stat(real)
+            except OSError as error:
+                why = f"a link whose target is not on this disk: {reason(error)}"
+                self.left_out.append(Skipped(path, why))
+                continue
+            yield real, name, target
+            if target.kind == "directory" and not prefix:
+                yield from self._walk_with_links(tree, real, name + b"/")
+
+    def add(self, tree: Tree, path: bytes, name: bytes, entry: Stat) -> None:
+        try:
+            with tree.open(path) as content:
+                data = sum(length for _, length in content.segments())
+        except OSError as error:
+            self.left_out.append(Skipped(path, reason(error)))
+            return
+        if entry.size > max(1 << 30, data * _MAX_SPARSE_RATIO):
+            self.left_out.append(Skipped(path, f"{entry.size:,} bytes, of which only {data:,} are written"))
+            return
+        self.files.append(DataFile(path, name, entry.size, data, entry.mtime))
+        if len(self.files) > MAX_FILES:
+            hint = "choose another directory with --datadir PATH"
+            raise UnreadableData(f"more than {MAX_FILES:,} files", where=text_of(self.path), next=hint)
+
+    def copy(self, tree: Tree, into: Path, emit: Emit) -> Iterator[tuple[bytes, bytes, int]]:
+        """Creates ``into`` and copies the files. Yields the file name, data and offset of each chunk."""
+        into.mkdir(mode=0o700)
+        for name in self.directories:
+            (into / os.fsdecode(name)).mkdir(mode=0o700, parents=True, exist_ok=True)
+        progress = ProgressMeter("copying", self.size, emit)
+        for file in self.files:
+            target = into / os.fsdecode(file.name)
+            target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            with tree.open(file.path) as content, target.open("xb") as out:
+                out.truncate(content.size)
+                for offset, data, unreadable in data_of(content):
+                    if unreadable:
+                        self.unreadable_bytes[file.path] += unreadable
+                    out.seek(offset)
+                    out.write(data)
+                    progress.add(len(data))
+                    yield file.name, data, offset
+        progress.end()
