@@ -18,15 +18,13 @@ class Html(str):
 
 def page(template: str, title: str, values: Mapping[str, Any]) -> str:
     """``values`` are escaped, unless they are ``Html``."""
-    texts = {
-        name: files("redkeep.cli").joinpath("reports", name).read_text("utf-8")
-        for name in (template, "style.css")
-    }
+    folder = files("redkeep.cli") / "reports"
+    style = (folder / "style.css").read_text("utf-8")
+    body = render((folder / template).read_text("utf-8"), _escaped({**values, "title": title}))
     return (
         "<!doctype html><html lang=en><head><meta charset=utf-8>"
         "<meta name=viewport content='width=device-width, initial-scale=1'>"
-        f"<title>{escape(title)}</title><style>{texts['style.css']}</style></head><body>\n"
-        f"{render(texts[template], _escaped({**values, 'title': title}))}</body></html>\n"
+        f"<title>{escape(title)}</title><style>{style}</style></head><body>\n{body}</body></html>\n"
     )
 
 

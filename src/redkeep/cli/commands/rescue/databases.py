@@ -8,9 +8,10 @@ from typing import Annotated, Any
 
 import typer
 
+from redkeep.cli.commands.rescue.disk import run_job
 from redkeep.cli.options import JsonOption, MountOption, PartitionOption, SourceArgument
 from redkeep.cli.output import clean, show
-from redkeep.cli.session import INCOMPLETE, run
+from redkeep.cli.session import INCOMPLETE
 from redkeep.model.sizes import human as size
 
 _MAX_LINES = 40  # per list; --json has all
@@ -43,19 +44,14 @@ def command(kind: str, name: str) -> Callable[..., int]:
         mount: MountOption = False,
         json: JsonOption = False,
     ) -> int:
-        from redkeep.rescue.isolation import run_isolated
-
         options = {
-            "source": str(source),
             "out": str(out),
             "datadir": datadir,
             "server": server,
+            "patience": patience,
             "again": again,
         }
-        options |= {"kind": kind, "partition": partition, "mount": mount, "patience": patience}
-        result = run(
-            lambda approve, emit: run_isolated("redkeep.rescue.databases.job:job", options, emit, approve)
-        )
+        result = run_job("redkeep.rescue.databases.job:job", source, partition, mount, kind=kind, **options)
         show(result, json, _text)
         return 0 if result["complete"] else INCOMPLETE
 
@@ -72,36 +68,36 @@ def _text(document: dict[str, Any]) -> str:
     """Formats the result. Names come from an untrusted disk and are escaped."""
     from redkeep.cli.commands.rescue.report import binary_logs_text, missing_data_text, paragraphs
 
-    parts = [missing_data_text(document), _heading(document), *map(_schema, document["schemas"])]
-    parts.append(_list("LEFT OUT", document["left_out"]))
-    parts.append(
-        _list("READ BEFORE YOU LOAD: an intruder may have added or changed these", document["look_at"])
-    )
-    parts.append(binary_logs_text([document.get("binary_logs", "")]))
-    lines = [f"{clean(document['out'])} has the dumps, and this report in rescue.json."]
+    advice = [f"{clean(document['out'])} has the dumps, and this report in rescue.json."]
     if any(schema["dump"] for schema in document["schemas"]):
-        lines += [
+        advice += [
             "Load each file in data/ into the new server, then verify it there:",
             f"  {document['load']}",
             f"  {document['verify']}",
         ]
     if any(schema["uncertain_dump"] for schema in document["schemas"]):
-        lines.append("Tables in uncertain/ are not exact: check them before you load them.")
-    parts.append("\n".join(lines))
+        advice.append("Tables in uncertain/ are not exact: check them before you load them.")
+    parts = [
+        missing_data_text(document),
+        _heading(document),
+        *map(_schema, document["schemas"]),
+        _list("LEFT OUT", document["left_out"]),
+        _list("READ BEFORE YOU LOAD: an intruder may have added or changed these", document["look_at"]),
+        binary_logs_text([document["binary_logs"]]),
+        "\n".join(advice),
+    ]
     return paragraphs(parts)
 
 
 def _heading(document: dict[str, Any]) -> str:
     original, count = document["was"], document["tables"]
     total = sum(count.values())
+    server = f"{clean(document['server'])} {document['way']}".rstrip()
     lines = [
         f"{clean(document['datadir'])}: written by {original['flavor']} {clean(original['version'])}, "
-        f"{original['state']} ({clean(original['why'])})"
+        f"{original['state']} ({clean(original['why'])})",
+        f"read by {server}; {size(original['bytes'])}; {document['seconds']:.1f} s",
     ]
-    lines.append(
-        f"read by {clean(document['server'])} {document['way']}".rstrip()
-        + f"; {size(original['bytes'])}; {document['seconds']:.1f} s"
-    )
     reasons = dict.fromkeys(attempt["why"] for attempt in document["refused"])
     lines += [f"  the server did not start at a lower recovery level: {clean(why)}" for why in reasons]
     exact = f"all {total} tables are exact" if total else "no table was found"
@@ -110,9 +106,8 @@ def _heading(document: dict[str, Any]) -> str:
     elif count["exact"] == total:
         lines.append(f"PARTIAL: {exact}, but other data could not be read (see below)")
     else:
-        lines.append(
-            f"PARTIAL: of {total} tables " + ", ".join(f"{n} {state}" for state, n in count.items() if n)
-        )
+        states = ", ".join(f"{number} {state}" for state, number in count.items() if number)
+        lines.append(f"PARTIAL: of {total} tables {states}")
     lines += [f"hint: {clean(document['hint'])}"] if document["hint"] else []
     lines += ["this dump exists already; --again repeats it"] if document["again"] else []
     return "\n".join(lines)
@@ -125,9 +120,8 @@ def _schema(schema: dict[str, Any]) -> str:
     width = min(max((len(clean(table["name"])) for table in tables), default=0), 40)
     for table in tables[:_MAX_LINES]:
         rows = "" if table["rows"] is None else f"  {table['rows']:,} rows"
-        lines.append(
-            f"  {clean(table['name']).ljust(width)}  {table['state']}{rows}  {clean(table['why'])}".rstrip()
-        )
+        name = clean(table["name"]).ljust(width)
+        lines.append(f"  {name}  {table['state']}{rows}  {clean(table['why'])}".rstrip())
     return "\n".join(lines + _more(len(tables)))
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -12,6 +12,14 @@ from redkeep.cli.options import JsonOption, MountOption, PartitionOption, Source
 from redkeep.cli.output import clean, err, show
 from redkeep.cli.session import ERRORS_FOUND, INCOMPLETE, run
 from redkeep.errors import UsageError
+
+
+def run_job(job: str, source: Path, partition: str, mount: bool, **arguments: object) -> Any:
+    """Runs ``job`` (``module:function``) on the source, in the isolated process."""
+    from redkeep.rescue.isolation import run_isolated
+
+    arguments |= {"source": str(source), "partition": partition, "mount": mount}
+    return run(lambda approve, emit: run_isolated(job, arguments, emit, approve))
 
 
 def inspect(
@@ -27,11 +35,9 @@ def inspect(
     Example: redkeep rescue inspect root@203.0.113.9:/dev/vdb
     """
     from redkeep.cli.commands.rescue.report import inspected_text
-    from redkeep.rescue.isolation import run_isolated
     from redkeep.rescue.skipped import missing
 
-    arguments = {"source": str(source), "partition": partition, "mount": mount}
-    result = run(lambda approve, emit: run_isolated("redkeep.rescue.survey:job", arguments, emit, approve))
+    result = run_job("redkeep.rescue.survey:job", source, partition, mount)
     show(result, json, inspected_text)
     signs = any(finding["severity"] == "error" for finding in result["intrusion"])
     if signs or result["unreplayed_journal"] or missing(result["not_taken"]):
@@ -58,18 +64,10 @@ def extract(
     Example: redkeep rescue extract /mnt/old bundle
     """
     from redkeep.cli.commands.rescue.report import extracted_text
-    from redkeep.rescue.isolation import run_isolated
     from redkeep.rescue.skipped import missing
 
-    arguments = {
-        "source": str(source),
-        "bundle": str(bundle),
-        "only": only or [],
-        "also": also or [],
-        "partition": partition,
-        "mount": mount,
-    }
-    result = run(lambda approve, emit: run_isolated("redkeep.rescue.extract:job", arguments, emit, approve))
+    options = {"bundle": str(bundle), "only": only or [], "also": also or []}
+    result = run_job("redkeep.rescue.extract:job", source, partition, mount, **options)
     show(result, json, extracted_text)
     if not result["complete"]:
         return INCOMPLETE

@@ -82,31 +82,28 @@ def runbook(
     from redkeep.doctor.explain import language
     from redkeep.rescue import runbook as rescue_runbook
 
-    page_language = language(lang, os.environ)
-    result = rescue_runbook.runbook(
-        cloud, page_language, region=region, zone=zone, instance=instance, disk=disk
-    )
+    ids = {"region": region, "zone": zone, "instance": instance, "disk": disk}
+    result = rescue_runbook.runbook(cloud, language(lang, os.environ), **ids)
     show(result, json, _runbook_text)
 
 
-def _planned_text(document: dict[str, Any]) -> str:
+def _planned_text(plan: dict[str, Any]) -> str:
     """Formats a summary; details are in REBUILD.md."""
     from redkeep.cli.commands.rescue.report import missing_data_text, paragraphs
 
-    d = document
-    written = f"{len(d['written'])} written" if d["written"] else "all of them were there already"
-    lines = [f"{clean(d['out'])}: {len(d['files'])} files ({written}); begin with REBUILD.md"]
-    for instance in d["redis"]:
+    written = f"{len(plan['written'])} written" if plan["written"] else "all of them were there already"
+    lines = [f"{clean(plan['out'])}: {len(plan['files'])} files ({written}); begin with REBUILD.md"]
+    for instance in plan["redis"]:
         data = f", data of {', '.join(instance['data'])}" if instance["data"] else ""
         lines.append(f"{instance['file']}: {instance['mode']}, port {instance['port']}{clean(data)}")
         if instance["undecided"]:
             lines.append("  STOP: choose the data first (REBUILD.md, section 4):")
             lines += [f"    {clean(path)}" for path in instance["undecided"]]
-    lines.append(f"nginx lines to review: {len(d['look_at'])}. Secrets to replace: {len(d['rotate'])}.")
-    if d["not_finished"]:
+    lines.append(f"nginx lines to review: {len(plan['look_at'])}. Secrets to replace: {len(plan['rotate'])}.")
+    if plan["not_finished"]:
         lines.append("Reading these files took too long, so their settings and data are not in the plan:")
-        lines += [f"  {clean(file)}" for file in d["not_finished"]]
-    return paragraphs([missing_data_text(d), "\n".join(lines)])
+        lines += [f"  {clean(file)}" for file in plan["not_finished"]]
+    return paragraphs([missing_data_text(plan), "\n".join(lines)])
 
 
 def _runbook_text(runbook: Runbook) -> str:
@@ -121,5 +118,5 @@ def _runbook_text(runbook: Runbook) -> str:
             if part.run:
                 blocks.append(f"```sh\n{part.run}\n```")
             if part.shows:
-                blocks.append(f"> {runbook.shows}: " + " ".join(part.shows.split("\n")))
+                blocks.append(f"> {runbook.shows}: " + part.shows.replace("\n", " "))
     return "\n\n".join(blocks)

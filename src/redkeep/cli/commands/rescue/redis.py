@@ -8,13 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from redkeep.cli.options import (
-    FROM_OPTIONS,
-    JsonOption,
-    MountOption,
-    PartitionOption,
-    with_access,
-)
+from redkeep.cli.options import FROM_OPTIONS, JsonOption, MountOption, PartitionOption, with_access
 from redkeep.cli.output import clean, show
 from redkeep.cli.session import INCOMPLETE, load_spec, run
 from redkeep.errors import UsageError
@@ -27,6 +21,13 @@ if TYPE_CHECKING:
 
 #: Maximum number of lines per list.
 _MAX_LINES = 20
+#: Key in the result of ``--into`` -> the line to show if its value is not zero.
+_COPY_NOTES = {
+    "replaced": "{:,} existing keys with a different value were replaced",
+    "expired_meanwhile": "{:,} expired meanwhile",
+    "field_expiry_lost": "hash fields will not expire: the target does not support field expiry",
+    "pending_entries_lost": "{:,} pending entries for deleted stream messages could not be recreated",
+}
 
 
 @with_access("cert", "key")
@@ -101,9 +102,8 @@ def redis(
 
     where = "redkeep rescue redis"
     if before_flush and flush is not None:
-        raise UsageError(
-            "--before-flush and --flush cannot be combined", where=where, next="remove one of them"
-        )
+        what = "--before-flush and --flush cannot be combined"
+        raise UsageError(what, where=where, next="remove one of them")
     if not into and (replace or db):
         what = f"{'--replace' if replace else '--db'} needs a target"
         raise UsageError(what, where=where, next="add --into TARGET")
@@ -146,40 +146,26 @@ def _text(document: dict[str, Any]) -> str:
     file = document["result"]
     result = f"{clean(file['rdb'])}: {size(file['bytes'])}, sha256 {file['sha256']}"
     result += f"\n  loads on {file['loads_on']} (with appendonly no)"
-    parts = [
-        missing_data_text(document),
-        _heading(document),
-        _contents(document),
-        _losses(document),
-        _intruders(document),
-        result,
-        _into(document),
-    ]
-    return paragraphs(parts)
+    parts = [_heading(document), _contents(document), _losses(document), _intruders(document)]
+    return paragraphs([missing_data_text(document), *parts, result, _into(document)])
 
 
 def _heading(document: dict[str, Any]) -> str:
     files = ", ".join(f"{f['path']} ({size(f['bytes'])})" for f in document["files"][:4])
     more = f" and {len(document['files']) - 4} more" if len(document["files"]) > 4 else ""
     kind = {"rdb": "RDB file", "aof": "append-only file"}[document["kind"]]
-    lines = [f"{clean(document['source'])}: {kind} {clean(files)}{more}"]
-    rdb = document["written_by"]
-    if rdb:
-        written = f"RDB version {rdb['rdb_version']}"
-        written += f", {rdb['flavor'].capitalize()} {clean(rdb['written_by'])}" if rdb["written_by"] else ""
-        lines.append(f"written as {written}; read with {document['engine']}")
-    else:
-        lines.append(f"read with {document['engine']}")
-    return "\n".join(lines)
+    origin = ""
+    if rdb := document["written_by"]:
+        writer = f", {rdb['flavor'].capitalize()} {clean(rdb['written_by'])}" if rdb["written_by"] else ""
+        origin = f"written as RDB version {rdb['rdb_version']}{writer}; "
+    return f"{clean(document['source'])}: {kind} {clean(files)}{more}\n{origin}read with {document['engine']}"
 
 
 def _contents(document: dict[str, Any]) -> str:
     contents = document["contents"]
     lines = [f"{contents['keys']:,} keys"]
-    for number, database in contents["databases"].items():
-        lines.append(
-            f"  database {number}: {database['keys']:,} keys, {database['expiring']:,} with an expiry"
-        )
+    for number, counts in contents["databases"].items():
+        lines.append(f"  database {number}: {counts['keys']:,} keys, {counts['expiring']:,} with an expiry")
     if document["expired_at_load"]:
         lines.append(f"  {document['expired_at_load']:,} keys had already expired and were not loaded")
     if document["scripts"]:
@@ -189,24 +175,19 @@ def _contents(document: dict[str, Any]) -> str:
 
 
 def _losses(document: dict[str, Any]) -> str:
-    lines = [f"note: {clean(note)}" for note in document["notes"]]
+    lines = [] if document["complete"] else ["INCOMPLETE: data is missing or damaged"]
+    lines += [f"note: {clean(note)}" for note in document["notes"]]
     for entry in document["refused_values"][:_MAX_LINES]:
-        lines.append(
-            f"left out: {clean(entry['key'])} in database {entry['database']}: {clean(entry['why'])}"
-        )
-    if not document["complete"]:
-        lines.insert(0, "INCOMPLETE: data is missing or damaged")
+        lines.append(f"left out: {_key(entry)}: {clean(entry['why'])}")
     return "\n".join(lines)
 
 
 def _intruders(document: dict[str, Any]) -> str:
     lines = []
     if document["intruder_count"]:
-        state = (
-            "left out"
-            if document["intruders_left_out"]
-            else "STILL IN THE RESULT; --without-intruders leaves them out"
-        )
+        state = "STILL IN THE RESULT; --without-intruders leaves them out"
+        if document["intruders_left_out"]:
+            state = "left out"
         lines = [f"Keys of an intruder: {document['intruder_count']:,} ({state}; values in intruders.jsonl):"]
         lines += map(_suspect, document["intruders"][:_MAX_LINES])
     if document["look_at_count"]:
@@ -219,7 +200,11 @@ def _intruders(document: dict[str, Any]) -> str:
 
 
 def _suspect(entry: dict[str, Any]) -> str:
-    return f"  {clean(entry['key'][:60])} in database {entry['database']}: {clean(entry['line'][:100])}"
+    return f"  {_key(entry, 60)}: {clean(entry['line'][:100])}"
+
+
+def _key(entry: dict[str, Any], max_length: int | None = None) -> str:
+    return f"{clean(entry['key'][:max_length])} in database {entry['database']}"
 
 
 def _into(document: dict[str, Any]) -> str:
@@ -231,32 +216,15 @@ def _into(document: dict[str, Any]) -> str:
         f"and equal",
         f"  {into['copied_now']:,} written in this run ({into['method']})",
     ]
-    if into["replaced"]:
-        lines.append(f"  {into['replaced']:,} existing keys with a different value were replaced")
-    if into["expired_meanwhile"]:
-        lines.append(f"  {into['expired_meanwhile']:,} expired meanwhile")
-    if into["field_expiry_lost"]:
-        lines.append("  hash fields will not expire: the target does not support field expiry")
-    if into["pending_entries_lost"]:
-        lines.append(
-            f"  {into['pending_entries_lost']:,} pending entries for deleted stream messages could not be recreated"
-        )
+    lines += [f"  {note.format(into[key])}" for key, note in _COPY_NOTES.items() if into[key]]
     for function in into.get("functions", []):
         lines.append(f"  functions {clean(function['library'])}: {clean(function['refused']) or 'loaded'}")
-    if into["conflict_count"]:
+    if count := into["conflict_count"]:
         lines.append(
-            f"NOT COPIED: {into['conflict_count']:,} keys already exist with a different value (conflicts.jsonl; --replace "
-            "replaces them):"
+            f"NOT COPIED: {count:,} keys already exist with a different value (conflicts.jsonl; --replace replaces them):"
         )
-        lines += [
-            f"  {clean(c['key'][:80])} in database {c['database']}" for c in into["conflicts"][:_MAX_LINES]
-        ]
-    if into["differing_count"]:
-        lines.append(
-            f"DIFFERENT: {into['differing_count']:,} keys; is an application already writing to the target?"
-        )
-        lines += [
-            f"  {clean(c['key'][:80])} in database {c['database']}: {c['difference']}"
-            for c in into["differing"][:_MAX_LINES]
-        ]
+        lines += [f"  {_key(entry, 80)}" for entry in into["conflicts"][:_MAX_LINES]]
+    if count := into["differing_count"]:
+        lines.append(f"DIFFERENT: {count:,} keys; is an application already writing to the target?")
+        lines += [f"  {_key(entry, 80)}: {entry['difference']}" for entry in into["differing"][:_MAX_LINES]]
     return "\n".join(lines)

@@ -1,9 +1,12 @@
-"""Formats the results of the rescue commands. All text from the untrusted disk is escaped."""
+"""Formats the results of ``inspect`` and ``extract``, and parts that all rescue commands print.
+
+All text from the untrusted disk is escaped.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from redkeep.cli.output import WIDTH, clean, wrapped
@@ -12,7 +15,8 @@ from redkeep.rescue.disk.tree import shorten
 from redkeep.rescue.inspection.databases import binlog_command
 from redkeep.rescue.skipped import NAME_ALL_DISKS, extract_command, largest_entries, missing, skipped_summary
 
-_MAX_LINES = 20
+#: Limits for the length of a list, and of a section of ``inspect``. ``--json`` has everything.
+_MAX_LINES, _MAX_ROWS = 20, 40
 
 
 def paragraphs(parts: Iterable[str]) -> str:
@@ -41,51 +45,45 @@ def missing_data_text(document: dict[str, Any]) -> str:
 
 
 def extracted_text(document: dict[str, Any]) -> str:
-    d = document
-    done = f"{d['copied_files']} copied now" if d["copied_files"] else "all of them were there already"
+    copied, problems = document["copied_files"], document["problems"]
+    done = f"{copied} copied now" if copied else "all of them were there already"
     lines = [
-        f"{clean(d['bundle'])}: {d['files']:,} files, {size(d['bytes'])} ({done})",
-        f"all files were read back and verified; {d['seconds']:.1f} s",
-        f"manifest.jsonl has sha256 {d['manifest_sha256']}",
+        f"{clean(document['bundle'])}: {document['files']:,} files, {size(document['bytes'])} ({done})",
+        f"all files were read back and verified; {document['seconds']:.1f} s",
+        f"manifest.jsonl has sha256 {document['manifest_sha256']}",
     ]
-    if d["problems"]:
-        lines.append(f"\nFiles that could not be read, or whose copy differs ({len(d['problems'])}):")
-        lines += [f"  {clean(p['path'])}: {clean(p['why'])}" for p in d["problems"][:_MAX_LINES]]
-        if len(d["problems"]) > _MAX_LINES:
-            lines.append(f"  and {len(d['problems']) - _MAX_LINES} more, in --json and the manifest")
-    lines += _not_finished_lines(d["not_finished"])
-    lines += _not_taken_lines(d["not_taken"])
-    return paragraphs([missing_data_text(d), "\n".join(lines)])
+    if problems:
+        lines.append(f"\nFiles that could not be read, or whose copy differs ({len(problems)}):")
+        lines += [f"  {clean(problem['path'])}: {clean(problem['why'])}" for problem in problems[:_MAX_LINES]]
+        if len(problems) > _MAX_LINES:
+            lines.append(f"  and {len(problems) - _MAX_LINES} more, in --json and the manifest")
+    lines += _not_finished_lines(document["not_finished"])
+    lines += _not_taken_lines(document["not_taken"])
+    return paragraphs([missing_data_text(document), "\n".join(lines)])
 
 
 def _not_finished_lines(files: list[str]) -> list[str]:
-    if not files:
-        return []
-    return [
-        "\nReading these files took too long, so their settings and data are not in the result:",
-        *(f"  {clean(f)}" for f in files),
-    ]
+    title = "\nReading these files took too long, so their settings and data are not in the result:"
+    return [title, *(f"  {clean(file)}" for file in files)] if files else []
 
 
 def _not_taken_lines(skipped: dict[str, Any]) -> list[str]:
     """Lists the paths that were not copied, largest first, and the command that copies them."""
     shown, count, rest = largest_entries(skipped, _MAX_LINES)
-    lines = ["\nNOT TAKEN. These files are lost with the disk, unless you extract them or have a copy:"]
-    if not shown:
-        lines = [""]
-    lines += [
-        f"  {'?' if 'missing' in item else size(item['bytes']):>10}  {clean(item['path'])}  {clean(item['what'])}".rstrip()
-        for item in shown
-    ]
+    title = "\nNOT TAKEN. These files are lost with the disk, unless you extract them or have a copy:"
+    lines = [title if shown else ""]
+    for entry in shown:
+        amount = "?" if "missing" in entry else size(entry["bytes"])
+        lines.append(f"  {amount:>10}  {clean(entry['path'])}  {clean(entry['what'])}".rstrip())
     if count:
         lines.append(f"  {size(rest):>10}  in {count:,} more, listed by --json")
     if command := extract_command(skipped):
         lines += ["To extract the largest of these as well:", *(f"  {clean(line)}" for line in command)]
     if skipped["installed"]:
-        lines.append(
+        title = (
             "Left out because of their location: programs, logs, caches, temporary files, container images:"
         )
-        lines.append(f"  {clean(skipped_summary(skipped))}")
+        lines += [title, f"  {clean(skipped_summary(skipped))}"]
     return lines
 
 
@@ -93,8 +91,8 @@ def inspected_text(document: dict[str, Any]) -> str:
     parts = [
         missing_data_text(document),
         _heading(document),
-        *map(_section, report_sections(document)),
-        binary_logs_text([binlog_command(b["binary_logs"], "bundle/files") for b in document["databases"]]),
+        *(_section(title, rows) for title, rows in _sections(document).items() if rows),
+        binary_logs_text(binlog_command(db["binary_logs"], "bundle/files") for db in document["databases"]),
         "\n".join(_not_finished_lines(document["not_finished"])).strip(),
     ]
     return paragraphs(parts)
@@ -108,36 +106,22 @@ def binary_logs_text(commands: Iterable[str]) -> str:
 
 def _heading(document: dict[str, Any]) -> str:
     system = document["system"]
-    lines = [
-        f"{clean(document['source'])} ({document['form']}): {clean(system['name'] or 'no known system')}"
-    ]
+    name = clean(system["name"] or "no known system")
+    lines = [f"{clean(document['source'])} ({document['form']}): {name}"]
     if "files" in system:
-        lines.append(
-            f"{system['files']:,} files, {size(system['bytes'])}; scanned in {document['seconds']:.1f} s"
-        )
+        seconds = document["seconds"]
+        lines.append(f"{system['files']:,} files, {size(system['bytes'])}; scanned in {seconds:.1f} s")
     lines += [f"note: {clean(note)}" for note in document["notes"]]
     return "\n".join(lines)
 
 
-def _section(section: tuple[str, list[list[str]]]) -> str:
-    title, rows = section
-    if not rows:
-        return ""
-    shown = rows[:_MAX_ROWS]
-    more = [f"  and {len(rows) - _MAX_ROWS} more, in --json"] if len(rows) > _MAX_ROWS else []
-    count = sum(bool(row[0]) for row in rows)  # rows with an empty first cell continue the row above
-    return "\n".join([f"{title} ({count})", *_lines(shown), *more])
-
-
-_MAX_ROWS = 40
-
-
-def _lines(rows: list[list[str]]) -> list[str]:
+def _section(title: str, rows: list[list[str]]) -> str:
     """Formats two columns. A first cell that is too wide gets its own line."""
-    width = min(max(len(clean(row[0])) for row in rows), 30)
-    lines = []
-    for row in rows:
-        first, *rest = (clean(cell) for cell in row)
+    count = sum(bool(row[0]) for row in rows)  # rows with an empty first cell continue the row above
+    width = min(max(len(clean(row[0])) for row in rows[:_MAX_ROWS]), 30)
+    lines = [f"{title} ({count})"]
+    for row in rows[:_MAX_ROWS]:
+        first, *rest = map(clean, row)
         if not any(rest):
             lines.append(wrapped(first, "  ", "    "))
             continue
@@ -146,103 +130,113 @@ def _lines(rows: list[list[str]]) -> list[str]:
             lines.append(f"  {first}")
             start = indent = " " * 6
         lines.append(wrapped("  ".join(filter(None, rest)), start, indent))
-    return lines
+    if len(rows) > _MAX_ROWS:
+        lines.append(f"  and {len(rows) - _MAX_ROWS} more, in --json")
+    return "\n".join(lines)
 
 
-def report_sections(document: dict[str, Any]) -> list[tuple[str, list[list[str]]]]:
-    """Returns the report as (title, rows). The text is not escaped yet."""
-    d, packages = document, document["system"]["packages"]
-    signs = [(f["severity"], [f["subject"], f"{f['severity']}: {f['evidence']}"]) for f in d["intrusion"]]
-    users = [
-        [u["name"], f"uid {u['uid']}, password {u['password']}", f"keys: {', '.join(u['keys']) or 'none'}"]
-        for u in d["system"]["users"]
-        if u.get("logs_in")
-    ]
+def _sections(report: dict[str, Any]) -> dict[str, list[list[str]]]:
+    """Returns the rows for each title. The text is not escaped yet."""
+    packages, redis = report["system"]["packages"], report["redis"]
+    certain_signs: list[list[str]] = []
+    possible_signs: list[list[str]] = []
+    for finding in report["intrusion"]:
+        signs = certain_signs if finding["severity"] == "error" else possible_signs
+        signs.append([finding["subject"], f"{finding['severity']}: {finding['evidence']}"])
     installed = [packages["manager"], packages["note"] or f"{packages['count']} packages, listed in --json"]
-    databases = []
-    for b in d["databases"]:
-        databases.append(
-            [b["path"], f"{b['flavor']} {b['version']}, {size(b['bytes'])}, {b['state']}: {b['why']}"]
-        )
-        databases += [
-            ["", f"{s['name']}: {len(s['tables'])} tables, {size(s['bytes'])}"] for s in b["schemas"]
-        ]
-    redis = [
-        [
-            c["path"],
-            f"port {c['port']}, dir {c['dir']}, appendonly {c['appendonly']}",
-            c["open"] and f"OPEN: {c['open']}",
-        ]
-        for c in d["redis"]["configurations"]
+    services = [
+        [service["name"], service["kind"], shorten(service["runs"])] for service in report["services"]
     ]
-    return [
-        ("SIGNS OF A BREAK-IN", [row for severity, row in signs if severity == "error"]),
-        ("CHECK THESE: yours, or an intruder's", [row for severity, row in signs if severity != "error"]),
-        ("PARTITIONS", [_partition_row(p) for p in d["partitions"]]),
-        ("ACCOUNTS THAT LOG IN", users),
-        ("PACKAGES", [installed] if packages["manager"] else []),
-        ("PROGRAMS NOT FROM A PACKAGE: yours, or an intruder's", [[path] for path in packages["own"]]),
-        ("SERVICES, TIMERS AND CRON", [[s["name"], s["kind"], shorten(s["runs"])] for s in d["services"]]),
-        ("SITES", [row for site in d["sites"] for row in _site_rows(site)]),
-        ("APPLICATIONS", [row for a in d["applications"] for row in _application_rows(a)]),
-        ("DATABASES", databases),
-        ("CONTAINERS", [row for c in d["containers"] for row in _container_rows(c)]),
-        ("DATABASE DUMPS", [[entry["path"], size(entry["bytes"]), entry["date"]] for entry in d["dumps"]]),
-        ("REDIS", redis + [_data_row(f) for f in d["redis"]["files"]]),
-        ("REDIS DATA, MOST KEYS FIRST", [_data_set_row(entry) for entry in d["redis"]["data"]]),
-        ("NOT TAKEN BY EXTRACT, unless you add --also PATH", _skipped_rows(d["not_taken"])),
-        ("NOT LOOKED AT", [[line] for line in d["not_looked_at"]]),
-    ]
+    return {
+        "SIGNS OF A BREAK-IN": certain_signs,
+        "CHECK THESE: yours, or an intruder's": possible_signs,
+        "PARTITIONS": [_partition_row(partition) for partition in report["partitions"]],
+        "ACCOUNTS THAT LOG IN": [
+            _user_row(user) for user in report["system"]["users"] if user.get("logs_in")
+        ],
+        "PACKAGES": [installed] if packages["manager"] else [],
+        "PROGRAMS NOT FROM A PACKAGE: yours, or an intruder's": [[path] for path in packages["own"]],
+        "SERVICES, TIMERS AND CRON": services,
+        "SITES": [row for site in report["sites"] for row in _site_rows(site)],
+        "APPLICATIONS": [row for app in report["applications"] for row in _application_rows(app)],
+        "DATABASES": [row for database in report["databases"] for row in _database_rows(database)],
+        "CONTAINERS": [row for container in report["containers"] for row in _container_rows(container)],
+        "DATABASE DUMPS": [[dump["path"], size(dump["bytes"]), dump["date"]] for dump in report["dumps"]],
+        "REDIS": [*map(_redis_config_row, redis["configurations"]), *map(_redis_file_row, redis["files"])],
+        "REDIS DATA, MOST KEYS FIRST": [_redis_data_row(data) for data in redis["data"]],
+        "NOT TAKEN BY EXTRACT, unless you add --also PATH": _skipped_rows(report["not_taken"]),
+        "NOT LOOKED AT": [[line] for line in report["not_looked_at"]],
+    }
 
 
 def _skipped_rows(skipped: dict[str, Any] | None) -> list[list[str]]:
     if skipped is None:
-        return [
-            ["unknown: an older version made this bundle", "run redkeep rescue extract on the disk again"]
-        ]
+        return [["unknown: the bundle has no not-taken.json", "run redkeep rescue extract on the disk again"]]
     shown, count, rest = largest_entries(skipped, _MAX_LINES)
     rows = [[entry["path"], size(entry["bytes"]) if entry["bytes"] else "", entry["what"]] for entry in shown]
     return [*rows, [f"{count:,} more, listed by --json", size(rest)]] if count else rows
 
 
-def _partition_row(p: dict[str, Any]) -> list[str]:
-    at = f"at {p['mounted_at']}" if p["mounted_at"] else ""
-    return [p["name"], f"{p['kind'] or 'unknown'}, {size(p['size_bytes'])}", p["label"], at, p["note"]]
+def _partition_row(partition: dict[str, Any]) -> list[str]:
+    kind_and_size = f"{partition['kind'] or 'unknown'}, {size(partition['size_bytes'])}"
+    mount_point = f"at {partition['mounted_at']}" if partition["mounted_at"] else ""
+    return [partition["name"], kind_and_size, partition["label"], mount_point, partition["note"]]
 
 
-def _site_rows(site: dict[str, Any]) -> list[list[str]]:
-    rows = [
-        [", ".join(site["names"]) or "(no name)", f"listens on {', '.join(site['listens'])}", site["file"]]
-    ]
-    rows += [["", f"root {path}"] for path in site["roots"]]
-    rows += [["", f"{a['location']} is {a['path']}"] for a in site["aliases"]]
-    rows += [["", f"{p['location']} goes to {', '.join(p['servers'])}"] for p in site["proxies"]]
-    return rows
+def _user_row(user: dict[str, Any]) -> list[str]:
+    keys = ", ".join(user["keys"]) or "none"
+    return [user["name"], f"uid {user['uid']}, password {user['password']}", f"keys: {keys}"]
 
 
-def _application_rows(a: dict[str, Any]) -> list[list[str]]:
-    rows = [[a["path"], a["kind"], a["main"] or a["title"], a["problem"]]]
-    for part in a["settings"]:
-        for v in part["values"]:
-            value = f": present, {v['characters']} characters" if v.get("secret") else f" = {v['value']}"
-            rows.append(["", f"{part['file'].rsplit('/', 1)[-1]}: {v['key']}{value}"])
-    return rows
+def _site_rows(site: dict[str, Any]) -> Iterator[list[str]]:
+    yield [", ".join(site["names"]) or "(no name)", f"listens on {', '.join(site['listens'])}", site["file"]]
+    yield from (["", f"root {path}"] for path in site["roots"])
+    yield from (["", f"{alias['location']} is {alias['path']}"] for alias in site["aliases"])
+    yield from (
+        ["", f"{proxy['location']} goes to {', '.join(proxy['servers'])}"] for proxy in site["proxies"]
+    )
 
 
-def _container_rows(c: dict[str, Any]) -> list[list[str]]:
-    compose = [["", f"from {c['compose']}"]] if c["compose"] else []
-    mounts = [["", f"{m['at']} is {m['from']}"] for m in c["mounts"]]
-    return [[c["name"], c["image"]], *compose, *mounts, *([["", f"/ is {c['files']}"]] if c["files"] else [])]
+def _application_rows(app: dict[str, Any]) -> Iterator[list[str]]:
+    yield [app["path"], app["kind"], app["main"] or app["title"], app["problem"]]
+    for settings in app["settings"]:
+        for item in settings["values"]:
+            value = (
+                f": present, {item['characters']} characters" if item.get("secret") else f" = {item['value']}"
+            )
+            yield ["", f"{settings['file'].rpartition('/')[2]}: {item['key']}{value}"]
 
 
-def _data_set_row(data: dict[str, Any]) -> list[str]:
+def _database_rows(db: dict[str, Any]) -> Iterator[list[str]]:
+    yield [db["path"], f"{db['flavor']} {db['version']}, {size(db['bytes'])}, {db['state']}: {db['why']}"]
+    for schema in db["schemas"]:
+        yield ["", f"{schema['name']}: {len(schema['tables'])} tables, {size(schema['bytes'])}"]
+
+
+def _container_rows(container: dict[str, Any]) -> Iterator[list[str]]:
+    yield [container["name"], container["image"]]
+    if container["compose"]:
+        yield ["", f"from {container['compose']}"]
+    yield from (["", f"{mount['at']} is {mount['from']}"] for mount in container["mounts"])
+    if container["files"]:
+        yield ["", f"/ is {container['files']}"]
+
+
+def _redis_config_row(config: dict[str, Any]) -> list[str]:
+    settings = f"port {config['port']}, dir {config['dir']}, appendonly {config['appendonly']}"
+    return [config["path"], settings, config["open"] and f"OPEN: {config['open']}"]
+
+
+def _redis_file_row(file: dict[str, Any]) -> list[str]:
+    keys = (
+        "" if file["keys"] is None else f"{'' if file.get('keys_exact') else 'about '}{file['keys']:,} keys"
+    )
+    version = f"RDB version {file['rdb_version']}" if "rdb_version" in file else ""
+    return [file["path"], f"{file['kind']}, {size(file['bytes'])}", keys, version, file.get("problem", "")]
+
+
+def _redis_data_row(data: dict[str, Any]) -> list[str]:
     keys = f"{'' if data['whole'] else 'at least '}{data['keys']:,} keys"
     flushed = f"{data['before_flush']:,} before a flush" if data["before_flush"] > data["keys"] else ""
     suspects = f"{data['suspects']} more are an intruder's" if data["suspects"] else ""
     return [data["path"], ", ".join(filter(None, [keys, flushed, suspects])), data["configuration"]]
-
-
-def _data_row(f: dict[str, Any]) -> list[str]:
-    keys = "" if f["keys"] is None else f"{f['keys']:,} keys" + ("" if f.get("keys_exact") else ", about")
-    version = f"RDB version {f['rdb_version']}" if "rdb_version" in f else ""
-    return [f["path"], f"{f['kind']}, {size(f['bytes'])}", keys, version, f.get("problem", "")]
