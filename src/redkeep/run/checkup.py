@@ -1,4 +1,4 @@
-"""Examines a deployment that has a deployment file: nodes through their hosts, reachability from where clients are."""
+"""Examines a deployment for ``redkeep check``: its nodes, its hosts, and whether clients can reach the nodes."""
 
 from __future__ import annotations
 
@@ -41,8 +41,8 @@ async def survey(
     reports = await asyncio.gather(*(_examine(deployment, state, n) for n in state.desired.nodes))
     addresses = [Address(n.network.for_clients or n.host, n.port) for n in state.desired.nodes]
     nodes = tuple(
-        Node(n.name, address, n.host, s.view, s.details, desired_settings=n.settings)
-        for n, address, s in zip(state.desired.nodes, addresses, reports, strict=True)
+        Node(n.name, address, n.host, report.view, report.details, desired_settings=n.settings)
+        for n, address, report in zip(state.desired.nodes, addresses, reports, strict=True)
     )
     hosts = {h.name: HostView(state.observed.hosts[h.name], h.zone or "") for h in spec.hosts}
     vantage, route = _vantage(deployment, state)
@@ -51,7 +51,7 @@ async def survey(
     reachable = deployment.fleet.answering
     here = replace(visitor, route=direct)
     others = {HERE: here, **points.visitors(here)}
-    places, paths, with_facts, backup = await asyncio.gather(
+    by_vantage, paths, with_facts, backup = await asyncio.gather(
         visit_from_all(checkup, {**{name: others[name] for name in points.names}, vantage: visitor}),
         _bus_paths(deployment, state),
         with_processes(checkup, reachable),
@@ -67,8 +67,8 @@ async def survey(
             steps = steps_left(state.desired, state.observed)
     return replace(
         checkup,
-        visits=places[vantage].visits,
-        by_vantage={name: places[name] for name in points.names or (vantage,)},
+        visits=by_vantage[vantage].visits,
+        by_vantage={name: by_vantage[name] for name in points.names or (vantage,)},
         bus_paths=paths,
         nodes=with_facts.nodes,
         ssh_options=points.ssh_options,

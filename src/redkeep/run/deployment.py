@@ -72,12 +72,13 @@ class Deployment:
     spec: Spec
     file: Path
     vault: Vault
+    #: changes are saved by the next ``save_secrets``
     secrets_file: SecretsFile
     membership: Membership
     fleet: Fleet
     keep: bool
     unfinished: Unfinished
-    #: a demo: it must leave no files behind, so the bundled server runs from the download cache
+    #: true for the demo, which must leave no files behind: the bundled server runs from the download cache
     temporary: bool = False
     #: node -> the run ID of the process that is to be restarted
     to_restart: Mapping[str, str] = field(default_factory=dict)
@@ -145,10 +146,6 @@ class Deployment:
             from redkeep.run.pki import Pki
 
             Pki(self.vault).change_authority(phase, datetime.now(UTC))
-
-    def use_secrets(self, contents: SecretsFile) -> None:
-        """Switches to these passwords. The next ``save_secrets`` saves them."""
-        self.secrets_file = contents
 
     @property
     def rotating(self) -> bool:
@@ -318,9 +315,8 @@ class Deployment:
         )
         self._facts |= {name: without_old_servers(name, facts) for name, facts in self.returned_hosts.items()}
         if engine:
-            self._installed = (
-                installed or await engines.find_all(reachable, self.engine_request, self._facts) or {}
-            )
+            installed = installed or await engines.find_all(reachable, self.engine_request, self._facts)
+            self._installed = installed or {}
         if not self._installed:
             self._expected_engine = await engines.expected(self.engine_request)
 

@@ -153,10 +153,9 @@ class Fleet:
         """Opens a separate connection, which the caller must close. ``login`` overrides the admin user."""
 
         async def opener() -> Connection:
-            preconnected = self._preconnected.pop(node.name, None)
-            return preconnected or await self.hosts[node.host].connect(
-                "127.0.0.1", node.port, timeout=timeout
-            )
+            if node.name in self._preconnected:
+                return self._preconnected.pop(node.name)
+            return await self.hosts[node.host].connect("127.0.0.1", node.port, timeout=timeout)
 
         return await self._open(node, opener, timeout, login)
 
@@ -186,7 +185,7 @@ class Fleet:
         )
 
     def drop(self, node: DesiredNode) -> None:
-        """Forgets a connection, so that the next call makes a new one."""
+        """Closes the shared connection, so that the next call makes a new one."""
         if client := self._clients.pop(node.name, None):
             client.close()
 

@@ -21,7 +21,7 @@ _FILE = "members.json"
 
 
 class Members(Value):
-    """``nodes``: their names; ``hosts``: name -> its entry of the deployment file."""
+    """``nodes``: node names. ``hosts``: host name -> its entry in the deployment file."""
 
     nodes: frozenset[str] = frozenset()
     hosts: Mapping[str, Any] = field(default_factory=dict)

@@ -26,7 +26,7 @@ ReachedHosts = Mapping[str, tuple[Host, HostFacts]]
 
 @dataclass
 class RemovedHosts:
-    """Connection attempts to removed hosts, which run while the other hosts are observed."""
+    """The removed hosts. Redkeep tries to connect to them while it observes the other hosts."""
 
     names: frozenset[str]
     _confirmed: frozenset[str]

@@ -193,10 +193,11 @@ def migration_status(unfinished: Unfinished, observed: Observed) -> MigrationSta
     source, phase, node, copied = request["source"], request["phase"], request["node"], request.get("copied")
     view = observed.views.get(node)
     if phase == "moved":
-        # Until the end, one server of a Cluster has all keys. A server without replicas has an append-only file.
-        alone = not copied and (len(observed.nodes) == 1 or any(v.cluster for v in observed.views.values()))
+        # Until --finish, a Cluster has all keys on one server, and a single server runs with an append-only file.
+        is_cluster = any(v.cluster for v in observed.views.values())
+        reshaped = not copied and (is_cluster or len(observed.nodes) == 1)
         text = f"this deployment is the primary, but the migration from {source} is not finished"
-        return MigrationStatus(text, "redkeep migrate --finish", not alone or view is not None, alone)
+        return MigrationStatus(text, "redkeep migrate --finish", not reshaped or view is not None, reshaped)
     if phase != "following" and any(facts.lock_holder for facts in observed.facts.values()):
         text = f"redkeep migrate --{phase} is running"
         return MigrationStatus(text, "redkeep status", reshaped=not copied)

@@ -338,7 +338,7 @@ def _fence_lost_hosts(deployment: Deployment, state: State, emit: Emit) -> None:
     lost = [host for host in hosts if host not in state.observed.facts]
     contents, role = deployment.secrets_file, "replication"
     if lost and role not in contents.phases and role not in contents.external_roles:
-        deployment.use_secrets(begin(contents, {role: make_password()}))
+        deployment.secrets_file = begin(contents, {role: make_password()})
         emit(Note(f"the replication password changes, since {', '.join(lost)} may still be running"))
 
 

@@ -79,7 +79,7 @@ async def rotate(
                 passwords = {role: make_password() for role in roles if role != CA}
                 updated = begin(deployment.secrets_file, passwords)
                 updated = begin_authority(updated) if CA in roles else updated
-            deployment.use_secrets(updated)
+            deployment.secrets_file = updated
             if not roles:
                 return RotateResult((), end, (), "", time.monotonic() - started, (), ())
             approval = _finish_question(roles) if end else _start_question(roles, spec)

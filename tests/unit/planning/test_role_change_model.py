@@ -68,7 +68,9 @@ class State(NamedTuple):
     promoting: int = NO_SERVER
     told: bool = False  # REPLICAOF NO ONE was sent to the replica being promoted
     preferred: int = CANDIDATE  # by replica-priority, until it is restarted (run/steps/priority.py)
-    late: bool = False  # the command's connection to a Sentinel has ended (EXPIRY in sentinelswitchover.py)
+    late: bool = (
+        False  # the command's connection to a Sentinel has ended (COMMAND_EXPIRY in sentinelswitchover.py)
+    )
 
     def with_server(self, number: int, **changes: object) -> State:
         servers = list(self.servers)
@@ -317,7 +319,7 @@ class Model:
         return [*([to(DEAD_END), to(CANDIDATE)] if self.fence else []), ask, afterwards]
 
     def plain_steps(self) -> list[Callable[[State], tuple[str, State] | None]]:
-        """``_by_command`` in run/steps/switchover.py"""
+        """``_failover_to`` in run/steps/switchover.py"""
 
         def ask(state: State) -> tuple[str, State] | None:
             old, new = state.servers[:2]

@@ -21,8 +21,8 @@ from typing import Any
 
 #: Seconds to download one package over a slow connection.
 _LIMIT = 1800
-#: libcrypto reads a configuration file in ``PREFIX/ssl``, which can load code. Only root can create this prefix; the
-#: packages' original prefix is in the home folder of a user "conda".
+#: Replaces the prefix that is compiled into the packages, which is in the home folder of a user "conda". libcrypto
+#: reads a configuration file in ``PREFIX/ssl``, which can load code, so only root may be able to create the prefix.
 _PREFIX = b"/opt/redkeep"
 
 

@@ -45,7 +45,10 @@ _HINTS = {
 
 @dataclass
 class Drain:
-    """``owner_is_source``: keep the source's value if both nodes have a key."""
+    """Moves keys from one source to one target.
+
+    ``owner_is_source``: keep the source's value if both nodes have a key.
+    """
 
     fleet: Fleet
     transfer: Transfer
@@ -60,7 +63,7 @@ class Drain:
         for large in large_keys:
             self._large_keys.setdefault(large.slot, {})[large.key] = large
 
-    async def slots(self, counts: Mapping[int, int]) -> None:
+    async def move(self, counts: Mapping[int, int]) -> None:
         """Moves all keys of these slots. ``counts``: the approximate number of keys in each."""
         left = {slot: count for slot, count in counts.items() if count}
         before, stalled_rounds = -1, 0

@@ -76,11 +76,11 @@ async def _connect_primaries(context: Context, stack: contextlib.AsyncExitStack)
     nodes = {}
     for node in context.desired.all_servers:
         try:
-            peer = await stack.enter_async_context(open_node(context.fleet, node))
+            connection = await stack.enter_async_context(open_node(context.fleet, node))
         except WireError:
-            continue  # replicas are not needed; slots that depend on a missing primary stay undecided
-        if (await peer.view()).me.is_primary:
-            nodes[node.name] = peer
+            continue  # harmless for a replica; slots that depend on a missing primary stay undecided
+        if (await connection.view()).me.is_primary:
+            nodes[node.name] = connection
     return nodes
 
 
@@ -145,7 +145,7 @@ async def _move_keys(
         await confirm_large_keys(context, transfer.source.node, large)
         drain = Drain(context.fleet, transfer, throttle, context.move_state, owner_is_source)
         drain.move_separately(large)
-        await drain.slots(counts)
+        await drain.move(counts)
 
 
 async def _clear_marks(cluster: _Primaries, destination: str, slots: Sequence[int]) -> None:

@@ -2,10 +2,11 @@
 
 MIGRATE blocks the source, so a batch may take at most a sixth of the limit. The rest is for clients that wait for two
 batches or are redirected to the busy target, and for other load. Measured p99 on two cores with a limit of 5 ms: 8 ms
-with a half, 4.8 to 5.9 with a fifth, 4.3 to 5.1 with a sixth.
+if a batch may take half of the limit, 4.8 to 5.9 ms with a fifth, and 4.3 to 5.1 ms with a sixth.
 
-A probe on a separate connection also measures the latency. It uses p95: the p99 of 80 samples is their maximum, and
-often our own delay. Above the limit, batches get smaller and pauses longer, unless that proves to have no effect.
+A probe on a separate connection also measures the latency. It uses p95, because the p99 of 80 samples is their
+maximum, which is often a delay in Redkeep itself. Above the limit, batches get smaller and pauses longer, unless that
+has no effect.
 """
 
 from __future__ import annotations
@@ -25,11 +26,11 @@ from redkeep.wire.client import Client
 #: Seconds between two probes, and the number of probes evaluated together.
 INTERVAL = 0.005
 _SAMPLES = 80
-#: A batch may take the limit divided by this number.
+#: A batch may take at most the latency limit divided by this number.
 SHARE = 6
 #: Initial and maximum number of keys per batch.
 _FIRST_BATCH, _MAX_BATCH = 32, 2000
-#: Fixed overhead alone never reduces a batch below this number of keys.
+#: A batch gets fewer keys than this only if the keys are slow, and not because of its fixed overhead.
 _SMALL_BATCH = 8
 #: Number of recent batches used to estimate the cost per key.
 _HISTORY = 20

@@ -59,7 +59,7 @@ async def _move_windows(
             await marking
             more = index + 1 < len(windows) and not stop.is_set()
             marking = asyncio.create_task(transfer.mark(windows[index + 1])) if more else None
-            await drain.slots({slot: counts[slot] for slot in window})
+            await drain.move({slot: counts[slot] for slot in window})
             if assigning is not None:
                 await assigning
             assigning = asyncio.create_task(transfer.assign(window))

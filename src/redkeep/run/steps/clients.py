@@ -68,9 +68,9 @@ async def _node_ports(
         pids = {sock.pid for sock in facts.listeners if any(sock.port == n.port for n in nodes)}
         outgoing = await connections(context.host(host), f"dport = :{node.port}", owners=True)
         from_nodes = [c for c in outgoing if c.pids & pids]
-        # NAT may change the source ports; then only the address identifies these connections. Without NAT, both ends
-        # show the same address, and a connection that ``node`` does not list goes to another server with the same
-        # port.
+        # A connection that ``node`` lists with neither its address nor its port may have passed through NAT. Then
+        # only the address could separate it from the clients. If ``node`` lists the address but not the port, the
+        # connection goes to another server with the same port number.
         translated = any(
             c.local_address not in client_addresses and c.port not in client_ports for c in from_nodes
         )

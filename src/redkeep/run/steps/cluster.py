@@ -1,4 +1,4 @@
-"""Cluster steps: assign hash slots, introduce nodes, attach replicas, and remove stale node entries."""
+"""Cluster steps: assign hash slots, introduce nodes, and remove stale node entries."""
 
 from __future__ import annotations
 
@@ -13,13 +13,12 @@ from redkeep.model.topology import BUS_OFFSET, ClusterView
 from redkeep.planning.cluster import FULL_MESH, in_creation, introductions
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.redisconf import creation_settings
-from redkeep.run.steps.context import Context, reports_primary, role_of
+from redkeep.run.steps.context import Context, reports_primary
 from redkeep.run.tasks import becomes_true, raise_first_error
 from redkeep.wire import replies
 
-#: Seconds to wait until all nodes know each other, and until a replica has synchronized.
+#: Seconds to wait until all nodes know each other.
 MEET_LIMIT = 120.0
-SYNC_LIMIT = 3600.0
 #: Seconds until all nodes have forgotten a node. Well below the 60 s for which CLUSTER FORGET bans it.
 FORGET_LIMIT = 40.0
 
@@ -65,7 +64,7 @@ async def meet(context: Context, step: Step) -> None:
         raise_first_error(answers[1:])
 
     await asyncio.gather(*map(introduce, range(len(nodes))))
-    ids = set(await asyncio.gather(*(_id_of(context, n) for n in nodes)))
+    ids = set(await asyncio.gather(*(cluster_id(context, n) for n in nodes)))
 
     async def all_known() -> bool:
         # Check the count first: CLUSTER INFO is much shorter than CLUSTER NODES.
@@ -113,28 +112,7 @@ async def _call_all(context: Context, nodes: Sequence[DesiredNode], *command: st
     return answers
 
 
-async def replicate(context: Context, step: Step) -> None:
-    """Makes a node the replica of a primary, and waits until it has synchronized."""
-    node, primary = context.desired.node(step.node), context.desired.node(step.args["primary"])
-    if context.spec.mode == "cluster":
-        await context.fleet.call(node, "CLUSTER", "REPLICATE", await _id_of(context, primary))
-    else:
-        await context.fleet.call(node, "REPLICAOF", *primary.announced)
-        await context.fleet.call(node, "CONFIG", "REWRITE")
-
-    async def linked() -> bool:
-        role = await role_of(context, node)
-        return role[:1] == [b"slave"] and role[3:4] == [b"connected"]
-
-    if not await becomes_true(linked, within=SYNC_LIMIT):
-        raise EngineError(
-            f"{node.name} has no copy of {primary.name} yet",
-            where=f"{node.host} to {primary.announced}",
-            next="check that the replica can reach that address, then run redkeep apply again",
-        )
-
-
-async def _id_of(context: Context, node: DesiredNode) -> str:
+async def cluster_id(context: Context, node: DesiredNode) -> str:
     """Returns the node ID from the last observation, or queries it."""
     if view := _view_of(context, node):
         return view.my_id

@@ -21,8 +21,7 @@ from redkeep.run.moving.windows import group_slots, move_in_windows
 from redkeep.run.steps.context import Context
 
 #: Seconds to wait for another program's migration, and for a cancelled move to stop cleanly.
-_IDLE_LIMIT = 600.0
-_GRACE = 60.0
+_IDLE_LIMIT, _STOP_LIMIT = 600.0, 60.0
 #: Valkey's moves are split into parts of about this number of keys; parts grow if there would be too many. After each
 #: part, the source and its replicas block while they delete its keys (delKeysNotOwnedByMyself): about 10 µs per key on
 #: a busy machine. But each part costs a fork.
@@ -53,7 +52,7 @@ async def _with_graceful_stop(work: Callable[[asyncio.Event], Coroutine[Any, Any
     except asyncio.CancelledError:
         stop.set()
         with contextlib.suppress(TimeoutError, RedkeepError):
-            async with asyncio.timeout(_GRACE):
+            async with asyncio.timeout(_STOP_LIMIT):
                 await task
         raise
 
@@ -64,13 +63,13 @@ async def _move(context: Context, step: Step, stop: asyncio.Event) -> None:
     wanted = in_ranges(step.args["slots"])
     context.move_state.add_planned(len(wanted))
     async with context.move_state.source_locks[source.name]:
-        async with open_node(context.fleet, source) as peer:
-            await until_idle(peer, seconds=_IDLE_LIMIT)
-            owned = set(in_ranges((await peer.view()).me.slots))
+        async with open_node(context.fleet, source) as sender:
+            await until_idle(sender, seconds=_IDLE_LIMIT)
+            owned = set(in_ranges((await sender.view()).me.slots))
             slots = [slot for slot in wanted if slot in owned]
             context.move_state.planned_slots -= len(wanted) - len(slots)
             await _prepare_target(context, source, target, slots)
-            atomic, by_key = await _split_by_method(context, source, target, slots, peer)
+            atomic, by_key = await _split_by_method(context, source, target, slots, sender)
         if atomic and not stop.is_set():
             async with context.move_state.reserve("atomic", source.name, target.name):
                 by_key = await _try_atomic(context, source, target, atomic, stop) + by_key
@@ -103,7 +102,7 @@ async def _prepare_target(
 
 
 async def _split_by_method(
-    context: Context, source: DesiredNode, target: DesiredNode, slots: list[int], peer: MoveNode
+    context: Context, source: DesiredNode, target: DesiredNode, slots: list[int], sender: MoveNode
 ) -> tuple[list[int], list[int]]:
     """Returns the slots to move atomically, and the slots to move key by key.
 
@@ -114,7 +113,7 @@ async def _split_by_method(
         return slots, []
     if move_method(context.observed, source.name, target.name, None) == "migrate":
         return [], slots
-    large_keys = await find_large_keys(peer, await peer.counts(slots))
+    large_keys = await find_large_keys(sender, await sender.counts(slots))
     large = {key.slot for key in large_keys if key.cost > ATOMIC_PAUSE}
     return [s for s in slots if s in large], [s for s in slots if s not in large]
 
@@ -125,8 +124,8 @@ async def _try_atomic(
     """Moves the slots atomically. Returns the remaining slots if the server refuses (modules can forbid it)."""
     parts, view = [slots], context.observed.views.get(source.name)
     if view and view.engine.supports(Capability.ATOMIC_MIGRATION_SOURCE):
-        async with open_node(context.fleet, source) as peer:
-            counts = await peer.counts(slots)
+        async with open_node(context.fleet, source) as sender:
+            counts = await sender.counts(slots)
         parts = group_slots(counts, max(_KEYS_PER_PART, sum(counts.values()) // _MAX_PARTS))
     for number, part in enumerate(parts):
         if stop.is_set():

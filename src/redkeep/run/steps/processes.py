@@ -141,9 +141,9 @@ def _start_error(context: Context, node: DesiredNode, what: str) -> EngineError:
 
 
 async def _log_tail(context: Context, node: DesiredNode) -> str:
-    """The last lines of a server's log since its last start."""
+    """Returns the last lines of a server's log since its last start."""
     if context.fleet.systemd:
-        # only this start: the cause of an earlier failure may be fixed by now
+        # read only the current start: the cause of an earlier failure may be fixed by now
         start = f"_SYSTEMD_INVOCATION_ID=$(systemctl show -p InvocationID --value {node.paths.unit})"
         tail = f"{as_user(context.fleet.layout.user)}timeout 5 tail -n 20 {node.paths.data}/server.log"
         command = f"journalctl {start} -n 20 --no-pager -o cat; {tail}"

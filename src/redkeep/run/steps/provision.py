@@ -98,7 +98,7 @@ def _activate_script(host: DesiredHost) -> str:
         lines += [
             f"systemctl enable -q --no-reload {unit}",
             f'[ "$(systemctl show -p NeedDaemonReload --value {unit})" = no ] || systemctl daemon-reload',
-            # a restart would take the rules away for a moment
+            # reload if possible: a restart would remove the rules for a moment
             f"systemctl reload-or-restart {unit} || {{ systemctl daemon-reload; systemctl restart {unit}; }}",
         ]
     elif host.systemd:

@@ -78,7 +78,7 @@ async def _wait_until_removable(context: Context, node: DesiredNode) -> None:
 
 
 async def _is_empty(context: Context, node: DesiredNode) -> bool:
-    """False while a Cluster primary still has keys. It deletes migrated keys shortly after the move."""
+    """Returns false while a Cluster primary still has keys. It deletes migrated keys shortly after the move."""
     view = await context.fleet.view(node)
     return not (isinstance(view, NodeView) and view.cluster and view.role == "primary" and view.keys)
 
@@ -183,6 +183,6 @@ def remove_units_script(layout: Layout, units: Sequence[str] = (), files: Sequen
     return (
         f"{remove_timers_script(layout)}; systemctl disable -q --now {names} 2>/dev/null; "
         f"rm -f {paths}; systemctl daemon-reload; "
-        # the kernel settings serve every deployment of this host
+        # all deployments on this host share the kernel settings
         f"ls /etc/systemd/system/redkeep-*.service >/dev/null 2>&1 || rm -f {shared}"
     )

@@ -1,7 +1,7 @@
 """Restarts one server or Sentinel with its new files, only while all other nodes are healthy.
 
-A primary with a replica has a switchover first (``planning/rolling.py``). Files for another engine are written while
-the node is stopped, so that a start at any other moment finds matching files.
+Before a primary with a replica is restarted, the plan does a switchover (``planning/rolling.py``). Files for another
+engine are written while the node is stopped, so that a start at any other moment finds matching files.
 """
 
 from __future__ import annotations
@@ -72,9 +72,8 @@ async def wait_for_others(context: Context, node: DesiredNode) -> None:
 def _sentinel_problem(
     desired: Desired, views: Mapping[str, NodeView | Unreachable], restarted: DesiredNode
 ) -> str:
-    """Returns a message if a Sentinel names another primary or is in a failover. SENTINEL GET-MASTER-ADDR-BY-NAME
-    returns the new primary early, but SENTINEL MASTERS (used by redis-py) returns the old one until the failover
-    ends.
+    """Returns a message if a Sentinel names another primary or is in a failover. Until the failover ends, SENTINEL
+    MASTERS (used by redis-py) returns the old primary, although GET-MASTER-ADDR-BY-NAME already returns the new one.
     """
     primaries = (n for n, v in views.items() if isinstance(v, NodeView) and v.role == "primary")
     primary = next(primaries, restarted.name)

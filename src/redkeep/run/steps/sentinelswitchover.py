@@ -9,7 +9,7 @@ SENTINEL FAILOVER alone leaves the old primary writable for about ten seconds, a
    now, they promote a replica after 20 s plus ``down-after-milliseconds``.
 3. When the candidate has the same offset, make the old primary its replica, to receive all writes after the
    promotion. If done earlier, a full sync from a lagging candidate could lose writes.
-4. Run SENTINEL FAILOVER. It holds no vote, so the quorum is checked beforehand.
+4. Run SENTINEL FAILOVER. The Sentinels do not vote on that command, so Redkeep checks the quorum beforehand.
 
 Step 2 cannot be undone: REPLICAOF NO ONE could coincide with a promotion and give two primaries. The hosts' stop
 script uses the same protocol (``planning/hostfiles/hooks/switchover.sh``).
@@ -39,22 +39,22 @@ from redkeep.wire.client import Client
 #: Milliseconds that writes are paused while replicas catch up. The pause also ends if Redkeep is killed.
 CATCH_UP_MS = 1000
 #: Milliseconds that writers are paused after step 2, instead of failing with READONLY.
-CHANGE_MS = 3000
+PAUSE_MS = 3000
 #: Seconds after which SENTINEL FAILOVER must no longer reach the Sentinel. By then the Sentinels may have promoted a
 #: replica, and a second failover would lose its writes (measured: 1,450). They wait at least 20 s after writes stop
 #: (``sentinelCheckSubjectivelyDown``: two INFO periods).
-EXPIRY = 20
+COMMAND_EXPIRY = 20
 #: Seconds to wait for an earlier failover, which ends when all replicas replicate from the new primary.
 IDLE_LIMIT = 60.0
 #: Seconds for a Sentinel to see that a replica can be promoted. It sends INFO every 10 s.
 PROMOTABLE_LIMIT = 25.0
 #: The failover should start this many milliseconds after the Sentinel's last INFO to the replica. A failover runs in
 #: ticks of 52 to 100 ms. The third tick promotes the replica, and also sends INFO if that is due.
-AGE_MS = 790
-#: Round trips from reading that age to starting the failover, not counting the old primary's two role changes. Rounded
-#: up: starting early costs only the difference, starting late costs a second.
-TRIPS = 8
-#: Seconds to wait until the last INFO is younger than ``AGE_MS``. That happens every 10 s.
+INFO_AGE_MS = 790
+#: Round trips between reading that age and starting the failover, without the old primary's two role changes.
+#: Rounded up: an early start adds only a few milliseconds to the pause, but a late start adds a second.
+ROUND_TRIPS = 8
+#: Seconds to wait until the last INFO is younger than ``INFO_AGE_MS``. That happens every 10 s.
 ALIGN_LIMIT = 12.0
 #: Seconds to wait for a promotion.
 PROMOTION_LIMIT = 120.0
@@ -72,7 +72,7 @@ async def sentinel_switchover(context: Context, old: DesiredNode, new: DesiredNo
     rewrite_seconds = time.monotonic() - begun
     async with prefer_replica(context, new):
         await _wait_until_promotable(context, leader, new)
-        async with await context.fleet.expiring_client(leader, EXPIRY) as sentinel:
+        async with await context.fleet.expiring_client(leader, COMMAND_EXPIRY) as sentinel:
             await sentinel.call("PING")
             await _align_with_info(context, leader, new, 2 * rewrite_seconds)
             await _pause_until_synced(context, old, new)
@@ -97,7 +97,7 @@ async def _fence_and_fail_over(
 ) -> None:
     """Runs steps 2 to 4. If anything fails after step 2, the Sentinels still promote a replica."""
     await _replicate_from(
-        context, old, NOWHERE.host, NOWHERE.port, first=[("CLIENT", "PAUSE", CHANGE_MS, "WRITE")]
+        context, old, NOWHERE.host, NOWHERE.port, first=[("CLIENT", "PAUSE", PAUSE_MS, "WRITE")]
     )
 
     async def caught_up() -> bool:
@@ -105,7 +105,7 @@ async def _fence_and_fail_over(
         return old_offset == new_offset
 
     try:
-        if not await becomes_true(caught_up, within=EXPIRY / 2, poll=POLL):
+        if not await becomes_true(caught_up, within=COMMAND_EXPIRY / 2, poll=POLL):
             raise EngineError("it does not catch up with the old primary", where=new.name)
         await _replicate_from(context, old, *new.announced)
         await sentinel.call("SENTINEL", "FAILOVER", context.spec.name)
@@ -138,7 +138,12 @@ async def _align_with_info(context: Context, leader: DesiredNode, new: DesiredNo
         begun = time.monotonic()
         entry = await _replica_entry(context, leader, new)
         trip_ms = (time.monotonic() - begun) * 1000
-        wait_ms = AGE_MS - int((entry or {}).get("info-refresh", "0")) - trip_ms * TRIPS - overhead * 1000
+        wait_ms = (
+            INFO_AGE_MS
+            - int((entry or {}).get("info-refresh", "0"))
+            - trip_ms * ROUND_TRIPS
+            - overhead * 1000
+        )
         if wait_ms >= 0:
             await asyncio.sleep(wait_ms / 1000)
             return

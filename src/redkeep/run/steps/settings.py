@@ -21,7 +21,7 @@ SETTLE_LIMIT = 10.0
 
 
 async def set_settings(context: Context, step: Step) -> None:
-    """Runs one CONFIG SET per setting: versions before 7.0 accept only one."""
+    """Runs one CONFIG SET per setting: before 7.0, the command accepts only one setting."""
     node = context.desired.node(step.node)
     client = await context.fleet.client(node)
     names = step.args["settings"]

@@ -91,7 +91,7 @@ async def _wait_for_voters(context: Context, old: DesiredNode) -> None:
     """Waits until the other primaries can vote. They vote once per two node timeouts about the same primary
     (``clusterSendFailoverAuthIfNeeded`` in cluster.c), and an election without votes pauses writes for 5 s.
 
-    There was no such vote if the node has been the primary since its start, or if a replica's link is old enough.
+    No recent vote can have taken place if the node was never promoted, or if a replica has been connected long enough.
     """
     view = context.observed.views.get(
         old.name

@@ -1,0 +1,112 @@
+"""Steps that configure running Sentinels."""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+
+from redkeep.errors import EngineError
+from redkeep.model.plan import Step
+from redkeep.planning.desired import DesiredNode
+from redkeep.planning.hostfiles.acl import HELLO
+from redkeep.planning.hostfiles.redisconf import sentinel_settings
+from redkeep.planning.quorum import HIGHEST_EPOCH
+from redkeep.run.steps.context import Context
+from redkeep.run.tasks import raise_first_error
+from redkeep.wire import replies
+
+#: Epochs reserved for elections that start while the Sentinels are given the new address.
+_EPOCH_MARGIN = 100
+
+
+async def monitor(context: Context, step: Step) -> None:
+    """Configures a new Sentinel with the primary's address, the credentials and the timeouts."""
+    await _configure(context, context.desired.node(step.node), context.desired.node(step.args["primary"]))
+
+
+async def _configure(context: Context, node: DesiredNode, primary: DesiredNode) -> None:
+    name, settings = context.spec.name, sentinel_settings(context.spec)
+    commands: list[tuple[str | int, ...]] = [
+        ("SENTINEL", "MONITOR", name, *primary.announced, settings.pop("quorum")),
+        ("SENTINEL", "SET", name, "auth-user", "sentinel"),
+        ("SENTINEL", "SET", name, "auth-pass", context.passwords["sentinel"]),
+        *(("SENTINEL", "SET", name, key, value) for key, value in settings.items()),
+    ]
+    answers = await (await context.fleet.client(node)).pipeline(commands)
+    raise_first_error(answers[1:])  # MONITOR fails if the Sentinel already has this name
+
+
+async def watch_again(context: Context, step: Step) -> None:
+    """With the argument ``keep``, the Sentinels are not reset: after a reset, they list no replica for ten seconds."""
+    await point_sentinels_to(
+        context, context.desired.node(step.args["primary"]), reset=not step.args.get("keep")
+    )
+
+
+async def point_sentinels_to(context: Context, primary: DesiredNode, *, reset: bool) -> None:
+    """Makes all Sentinels monitor this primary. A Sentinel that comes back with an old address cannot undo that.
+
+    A Sentinel accepts the address in a hello message that has a higher config epoch (``sentinelProcessHelloMessage``
+    in sentinel.c, Redis 7.0). So Redkeep sends each Sentinel the hello messages of the others, with a new highest
+    epoch. SENTINEL REMOVE and MONITOR would start at epoch 0: a removed host that came back then made its old server
+    the primary again (measured).
+    """
+    name = context.spec.name
+    nodes = [n for n in context.desired.all_nodes if n.sentinel and n.name in context.observed.views]
+    if not nodes:
+        return
+    await asyncio.gather(*(_configure(context, node, primary) for node in nodes))
+    epoch = max(await asyncio.gather(*(_epoch(context, node) for node in nodes))) + _EPOCH_MARGIN
+    if epoch > HIGHEST_EPOCH:
+        raise EngineError(
+            f"the Sentinels' epoch {epoch} did not come from failovers, and keeps them from accepting a new address",
+            where=", ".join(n.name for n in nodes),
+            next="redkeep explain sentinel-epoch",
+        )
+    ids = await asyncio.gather(*(context.fleet.call(n, "SENTINEL", "MYID") for n in nodes))
+    hellos = []
+    for node, run_id in zip(nodes, ids, strict=True):
+        fields = (*node.announced, replies.text(run_id), epoch, name, *primary.announced, epoch)
+        hellos.append(("PUBLISH", HELLO, ",".join(map(str, fields))))
+    resets = [("SENTINEL", "RESET", name)] if reset else []
+
+    async def send_hellos(number: int, node: DesiredNode) -> None:
+        others = hellos[:number] + hellos[number + 1 :]
+        # The reset drops old addresses, which the Sentinel would keep connecting to. It also drops the other
+        # Sentinels, and no failover is possible until their next hello, so they are introduced again at once.
+        client = await context.fleet.client(node)
+        await client.all([(others or hellos)[0], *resets, *others])
+
+    await asyncio.gather(*(send_hellos(number, node) for number, node in enumerate(nodes)))
+
+
+async def _epoch(context: Context, node: DesiredNode) -> int:
+    """Reads the Sentinel's current epoch from its file. No command shows it."""
+    await context.fleet.call(node, "SENTINEL", "FLUSHCONFIG")
+    command = f"sed -n 's/^sentinel current-epoch //p' {shlex.quote(node.paths.own_config)}"
+    return int((await context.run_as_server_user(node, command)).stdout or 0)
+
+
+async def announce(context: Context, step: Step) -> None:
+    """Changes a Sentinel's announced address. The others recognize it by its run ID and update the address."""
+    node = context.desired.node(step.node)
+    await context.fleet.call(node, "SENTINEL", "CONFIG", "SET", "announce-ip", node.network.announce)
+
+
+async def set_sentinel(context: Context, step: Step) -> None:
+    client = await context.fleet.client(context.desired.node(step.node))
+    settings = sentinel_settings(context.spec)
+    for key in step.args["settings"]:
+        await client.call("SENTINEL", "SET", context.spec.name, key, settings[key])
+
+
+async def set_sentinel_password(context: Context, step: Step) -> None:
+    """Sets the password for servers, then the one for other Sentinels. Planning checks only the second.
+
+    Connections to servers stay open; those to other Sentinels are reopened.
+    """
+    client = await context.fleet.client(context.desired.node(step.node))
+    password = context.passwords["sentinel"]
+    await client.call("SENTINEL", "SET", context.spec.name, "auth-pass", password)
+    await client.call("SENTINEL", "CONFIG", "SET", "sentinel-pass", password)
+    await client.call("SENTINEL", "FLUSHCONFIG")
