@@ -25,10 +25,11 @@ async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
         source, copied, alive = sides.migration.source, sides.migration.copied, bool(sides.source.nodes)
         if sides.migration.phase == "moved":
             if alive and not copied and sides.old.info["role"] == "master":
-                emit(
-                    Note("warning: the old server is a primary again, and may have writes that are not here")
-                )
-            detail = "It keeps its data and refuses writes. There is no way back to it after this."
+                text = "warning: the old server is a primary again, and may have writes that are not here"
+                emit(Note(text))
+            detail = (
+                "The old server keeps its data and refuses writes. There is no way back to it after this."
+            )
             await sides.confirm(f"end the migration from {source}?", detail)
             if alive and not copied:
                 await become_replica(sides.old, NOWHERE.host, NOWHERE.port)
@@ -94,7 +95,7 @@ async def cancel(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
         else:
             await restore_old(sides)
             await enable_failover(sides)
-            if not await is_primary(sides.new):  # else applications may have written here
+            if not await is_primary(sides.new):  # a primary may have the applications' own writes: keep those
                 await promote(sides, sides.new)
                 await delete_all(sides.new.client)
                 if sides.cluster:  # apply reassigns the hash slots

@@ -11,7 +11,6 @@ import asyncio
 import shlex
 
 from redkeep.errors import EngineError, RefusedError
-from redkeep.hosts.shell import as_user
 from redkeep.migrate.migration import Sides, replication
 from redkeep.migrate.replicate import become_replica, stop_monitoring
 from redkeep.migrate.tls import local_addresses
@@ -83,9 +82,8 @@ async def recover(sides: Sides) -> None:
         back = old["role"] == "master" or not ahead
         primary = node if back else desired.node(best)
         host, port = local_addresses(sides)[0] if back else primary.announced
-        sides.emit(
-            Note(f"{node.name} was restarted. The newest writes are on {sides.old.name if back else best}.")
-        )
+        newest = sides.old.name if back else best
+        sides.emit(Note(f"{node.name} was restarted. The newest writes are on {newest}."))
         await sides.save_settings(sides.replica_settings if back else {})
         role = f"sed -i '/^replicaof /d' node.conf && echo replicaof {shlex.quote(host)} {port} >>node.conf"
         await _in_data_folder(sides, f"{role} && rm -f gate.returns")
@@ -112,6 +110,5 @@ def two_primaries(sides: Sides, name: str) -> RefusedError:
 
 async def _in_data_folder(sides: Sides, command: str) -> None:
     """Runs a shell command as the servers' user, in the new server's data folder."""
-    user = as_user(sides.state.desired.hosts[sides.node.host].layout.user)
     script = f"cd {shlex.quote(sides.node.paths.data)} && {command}"
-    await sides.host.run(f"{user}sh -c {shlex.quote(script)}")
+    await sides.context().run_as_server_user(sides.node, f"sh -c {shlex.quote(script)}")

@@ -1,7 +1,6 @@
-"""``redkeep migrate --cut-over`` and ``--back``: swap the roles of the old and the new server.
+"""``redkeep migrate --cut-over`` and ``--back``: change the roles of the old and the new server.
 
-``cutover.sh`` does the swap on a host. The phase is stored before and after it, so that an interrupted run can
-resume.
+``cutover.sh`` changes the roles on a host. The phase is stored before and after, so that an interrupted run can resume.
 """
 
 from __future__ import annotations
@@ -89,19 +88,20 @@ async def cut_over(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> M
             raise RefusedError(
                 "the old server accepts writes again: it was restarted without a configuration file",
                 where=sides.old.name,
-                next="stop it, then redkeep migrate --finish",
+                next="stop the old server, then run redkeep migrate --finish",
             )
         await restore_new(sides)
         await sides.store(phase="moved")
-        replicating, clients = await replicate_from_new(sides), await _disconnect_clients(sides)
-        return replace(
-            result, phase="cut-over", writes_held_ms=pause_ms, clients=clients, way_back=replicating
-        )
+        way_back = await replicate_from_new(sides)
+        clients = await _disconnect_clients(sides)
+        return replace(result, phase="cut-over", writes_held_ms=pause_ms, clients=clients, way_back=way_back)
 
 
 async def _cut_over_copied(sides: Sides) -> MigrationResult:
     result = MigrationResult("cut-over", sides.migration.source, way_back=False, copied=True)
-    if sides.migration.phase != "moved":  # after an interruption, applications have written again
+    if (
+        sides.migration.phase != "moved"
+    ):  # copy again after an interruption: applications may have written since
         _, seconds = await copy_all(sides)
         await write_to_disk(sides)
         text = f"make {sides.deployment.spec.name} the primary instead of {result.source}?"
@@ -135,7 +135,7 @@ async def back(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Migra
             if not await replicate_from_new(sides) and (incompatibility(sides) or not can_full_sync(sides)):
                 raise RefusedError(
                     incompatibility(sides)
-                    or "the old server has missed too much, and cannot read a full copy by a newer version",
+                    or "the old server has missed too much, and cannot read a full copy from a newer version",
                     where=sides.old.name,
                     next="there is no way back: redkeep migrate --finish",
                 )
@@ -168,7 +168,7 @@ async def _confirm(sides: Sides, text: str, *, copy_seconds: float = 0) -> None:
             changes.append(f"they cannot return to the old server: {reason}")
         elif not can_full_sync(sides):
             detail += (
-                f" {sides.old.engine.name} cannot read a full copy by {sides.new.engine.name}:"
+                f" {sides.old.engine.name} cannot read a full copy from {sides.new.engine.name}:"
                 " after a long disconnection, there is no way back."
             )
     if sides.cluster and not sides.source.cluster:
@@ -200,9 +200,8 @@ async def _undo(sides: Sides) -> None:
     forward = sides.migration.phase == "cut-over"
     primary, replica = (sides.old, sides.new) if forward else (sides.new, sides.old)
     lock = shlex.quote(_lock_path(sides))
-    await sides.host.run(
-        f"[ ! -e {lock} ] || flock {lock} true", timeout=_TIMEOUT
-    )  # wait for a running script
+    # wait for a script that still runs
+    await sides.host.run(f"[ ! -e {lock} ] || flock {lock} true", timeout=_TIMEOUT)
     promoted = await is_primary(replica)
     if not promoted:
         await promote(sides, primary)
@@ -288,7 +287,7 @@ async def restore_new(sides: Sides) -> None:
         await forget_old_server(sides)
     await sides.deployment.fleet.call(sides.node, "CONFIG", "REWRITE")
     if sides.state.desired.sentinels:
-        # A Sentinel reads the list of replicas at once, and then only every ten seconds.
+        # A Sentinel reads the list of replicas at once, and then only every ten seconds. So wait for them first.
         replicas = len(sides.state.desired.servers)  # the other new servers, and the old one
         for _ in range(100):
             if int((await replication(sides.new))["connected_slaves"]) >= replicas:

@@ -63,7 +63,7 @@ _MAX_EXTRA_ROUNDS = 3
 _HOST_STAGES = frozenset(
     {"engine", "host", "files", "start", "monitor", "restart", "remove", "clean", "tidy", ""}
 )
-
+_ROTATION_PAUSED = "old and new passwords and certificates both work; run the command again to continue"
 
 ShowPlan = Callable[[PlanReport], None]
 #: Hook that runs once the hosts match the deployment file. Backup uses it to install its timers.
@@ -210,10 +210,7 @@ async def run_plan(
                 continue
             if not all(c.ok for c in checks):
                 if deployment.rotating:
-                    text = (
-                        "old and new passwords and certificates both work; run the command again to continue"
-                    )
-                    emit(Note(text))
+                    emit(Note(_ROTATION_PAUSED))
                 break
             if not deployment.advance_rotation():
                 break

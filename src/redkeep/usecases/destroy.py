@@ -59,8 +59,8 @@ async def destroy(
             which = "its hosts that can be reached" if unreached else "its hosts"
             emit(Note(f"nothing of this deployment is on {which}"))
             return DestroyResult({}, unreached, {})
-        data_fate = "deleted permanently" if delete_data else "kept in a renamed folder on each host"
-        question = f"take down {spec.name} on {', '.join(hosts)}? its data is {data_fate}"
+        outcome = "deleted permanently" if delete_data else "kept in a renamed folder on each host"
+        question = f"destroy {spec.name} on {', '.join(hosts)}? its data is {outcome}"
         if unreached:
             question += f"; not reached, and left as it is: {', '.join(unreached)}"
         approval = Approval("ordinary", question, "applications lose their connections at once")
@@ -72,7 +72,7 @@ async def destroy(
             await _disable_switchover(deployment, state, hosts)
             sessions, facts = deployment.fleet.hosts, state.observed.facts
             await asyncio.gather(*(take_down(deployment, sessions[h], facts[h], move_to) for h in hosts))
-        deployment.journal("destroy").note(f"taken down on {', '.join(hosts)}; data {data_fate}")
+        deployment.journal("destroy").note(f"destroyed on {', '.join(hosts)}; data {outcome}")
         return DestroyResult(dict.fromkeys(hosts, move_to), unreached, earlier)
 
 

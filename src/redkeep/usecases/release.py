@@ -41,7 +41,7 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
                 )
         approval = Approval(
             "ordinary",
-            f"stop operating {spec.name} with Redkeep?",
+            f"stop managing {spec.name} with Redkeep?",
             "The servers keep running, and applications notice nothing. Without Redkeep's scripts, a server that is stopped "
             "does not switch over first, and a former primary does not check for a newer primary before it starts",
         )

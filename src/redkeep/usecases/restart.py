@@ -66,10 +66,8 @@ async def restart(
         count = len(list(report.plan))
         approval = question(f"carry out {steps_of(count)}?", applications=report.applications)
         await confirm(approve, approval, next="run the command again")
-        names, request = (
-            tuple(deployment.to_restart),
-            (stored if remaining else {}) | dict(deployment.to_restart),
-        )
+        names = tuple(deployment.to_restart)
+        request = {**(stored if remaining else {}), **deployment.to_restart}
         done, _, checks = await run_plan(deployment, approve, emit, command="restart", restarts=request)
         return RestartResult(names, time.monotonic() - started, tuple(done), tuple(checks))
 
@@ -78,8 +76,6 @@ def _select_nodes(state: State, wanted: Sequence[str]) -> list[str]:
     nodes = state.desired.nodes
     for word in wanted:
         if not any(word in (n.name, n.host) for n in nodes):
-            examples = ", ".join(n.name for n in nodes[:6])
-            raise UsageError(
-                f"no such node or host: {word}", where="redkeep restart", next=f"nodes: {examples}"
-            )
+            names = ", ".join(n.name for n in nodes[:6])
+            raise UsageError(f"no such node or host: {word}", where="redkeep restart", next=f"nodes: {names}")
     return [n.name for n in nodes if not wanted or n.name in wanted or n.host in wanted]

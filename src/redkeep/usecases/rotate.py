@@ -49,9 +49,9 @@ class RotateResult(Verified, Value):
 
 
 async def rotate(
-    spec: Spec, file: Path, wanted: Sequence[str], *, end: bool, approve: Approve, emit: Emit
+    spec: Spec, file: Path, wanted: Sequence[str], *, revoke: bool, approve: Approve, emit: Emit
 ) -> RotateResult:
-    """Rotates the ``wanted`` secrets (names or ``all``). With ``end``, revokes their old values instead.
+    """Rotates the ``wanted`` secrets (names or ``all``). With ``revoke``, revokes their old values instead.
 
     If a rotation was interrupted, only finishes that one. Raises ``RefusedError`` if the deployment differs from its
     file, or if an old value from an earlier rotation is still valid.
@@ -63,17 +63,17 @@ async def rotate(
         unfinished = rotating_roles(deployment.secrets_file)
         if unfinished:
             roles, phases = unfinished, deployment.secrets_file.phases
-            ending = phases.get("app") in (END, DONE) or phases.get(CA) in (USE, END, DONE)
+            revoked = phases.get("app") in (END, DONE) or phases.get(CA) in (USE, END, DONE)
             approval = Approval("ordinary", f"continue the interrupted change of {describe_roles(roles)}?")
         else:
-            roles, ending = _roles(deployment, wanted, emit, end=end, tls=state.tls.on), end
+            roles, revoked = _roles(deployment, wanted, emit, revoke=revoke, tls=state.tls.on), revoke
             if steps := list(whole_plan(state.desired, state.observed)):
                 raise RefusedError(
                     f"the deployment differs from its file: {len(steps)} steps are needed first",
                     where=str(file),
                     next="redkeep apply, then run the command again",
                 )
-            if end:
+            if revoke:
                 updated = finish(deployment.secrets_file, roles)
             else:
                 passwords = {role: make_password() for role in roles if role != CA}
@@ -81,24 +81,24 @@ async def rotate(
                 updated = begin_authority(updated) if CA in roles else updated
             deployment.secrets_file = updated
             if not roles:
-                return RotateResult((), end, (), "", time.monotonic() - started, (), ())
-            approval = _finish_question(roles) if end else _start_question(roles, spec)
+                return RotateResult((), revoke, (), "", time.monotonic() - started, (), ())
+            approval = _finish_question(roles) if revoke else _start_question(roles, spec)
         await confirm(approve, approval, next="run the command again")
         done, _, checks = await run_plan(deployment, approve, emit, command="rotate")
         waiting = waiting_roles(deployment.secrets_file)
-        if unfinished and not end:
-            all_roles = _roles(deployment, [ALL], emit, end=False, tls=state.tls.on)
+        if unfinished and not revoke:
+            all_roles = _roles(deployment, [ALL], emit, revoke=False, tls=state.tls.on)
             skipped = [r for r in all_roles if r not in (*roles, *waiting) and (ALL in wanted or r in wanted)]
             if skipped:
                 names = describe_roles(skipped)
                 emit(Note(f"only the interrupted change was finished. Run the command again for {names}"))
         ca = str(deployment.vault.ca_file) if CA in waiting else ""
         seconds = time.monotonic() - started
-        return RotateResult(roles, ending, waiting, ca, seconds, tuple(done), tuple(checks))
+        return RotateResult(roles, revoked, waiting, ca, seconds, tuple(done), tuple(checks))
 
 
 def _roles(
-    deployment: Deployment, wanted: Sequence[str], emit: Emit, *, end: bool, tls: bool
+    deployment: Deployment, wanted: Sequence[str], emit: Emit, *, revoke: bool, tls: bool
 ) -> tuple[str, ...]:
     """Returns the secrets to rotate. Passwords from an external source must be changed at that source."""
     choices = ", ".join(_ARGUMENTS)
@@ -106,7 +106,7 @@ def _roles(
         if word not in _ARGUMENTS:
             raise UsageError(f"no such password: {word}", where="redkeep rotate", next=f"one of {choices}")
     everything = ALL in wanted or not wanted
-    if end:
+    if revoke:
         return tuple(r for r in waiting_roles(deployment.secrets_file) if everything or r in wanted)
     if not wanted:
         hint = f"after a break-in: redkeep rotate {ALL}. Otherwise choose one of {choices}"
@@ -128,14 +128,14 @@ def _roles(
         if not everything:
             raise RefusedError(text, where="tls" if role == CA else f"passwords.{role}", next=hint)
         if role != CA:
-            emit(Note(f"{role} is left out: {text}"))
+            emit(Note(f"{role} is skipped: {text}"))
     return tuple(roles)
 
 
 def _start_question(roles: Sequence[str], spec: Spec) -> Approval:
-    lines = ["No connection is cut, and no server is restarted."]
+    lines = ["No connection is closed, and no server is restarted."]
     if CA in roles and spec.mode == "sentinel":
-        lines = ["No connection to a server is cut. Sentinels restart, one after the other."]
+        lines = ["No connection to a server is closed. Sentinels restart, one after the other."]
     if old := _app_secrets(roles, "old"):
         lines.append(f"Applications can use {old} until redkeep rotate --finish.")
     return Approval("ordinary", f"replace {describe_roles(roles)}?", "\n".join(lines))

@@ -43,7 +43,7 @@ from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_majority
 from redkeep.run.steps import ACTIONS, Context
 
-#: The place that errors about ``--to`` name.
+#: ``where`` of errors about the option ``--to``.
 _TO = "redkeep switchover --to"
 
 
@@ -245,7 +245,9 @@ def _select_shards(state: State, target: str) -> set[int]:
     if not target and len(shards) == 1:
         return shards
     raise UsageError(
-        f"no such shard, node or host: {target}" if target else "which shard?",
+        f"no such shard, node or host: {target}"
+        if target
+        else "this deployment has several shards, and none was named",
         where="redkeep switchover",
         next=f"name a shard (1 to {len(shards)}), a node or a host; redkeep status shows them",
     )

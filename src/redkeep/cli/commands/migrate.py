@@ -95,24 +95,22 @@ def _text(result: MigrationResult, option: str, *, cluster: bool) -> str:
     match result.phase:
         case "cancelled":
             text = f"The migration was cancelled. Applications keep using {result.source}."
-            if not needs_apply:
-                return text
-            return f"{text}\nTo use the new deployment for something else, run redkeep apply{file_option}"
+            if needs_apply:
+                text += f"\nTo use the new deployment for something else, run redkeep apply{file_option}"
+            return text
         case "finished":
-            ended = f"The migration from {result.source} has ended."
-            if not needs_apply:
-                return ended
-            return (
-                f"{ended}\nThe other servers join now:  redkeep apply{file_option}\n"
-                f"Spread the keys over them:   redkeep reshard --rebalance{file_option}"
-            )
+            text = f"The migration from {result.source} has ended."
+            if needs_apply:
+                text += f"\nAdd the other servers:      redkeep apply{file_option}"
+                text += f"\nSpread the keys over them:  redkeep reshard --rebalance{file_option}"
+            return text
         case "back":
             return f"{result.source} is the primary.{pause}\nTo cut over again: redkeep migrate --cut-over{option}"
         case "following":
             return _copy_text(result, option)
     lines = [
         f"The new deployment is the primary.{pause}",
-        "Restart your applications with: redkeep url --reveal",
+        "Restart your applications with the new address: redkeep url --reveal",
     ]
     if result.clients:
         lines += [f"Clients of the old server ({len(result.clients)}):"]

@@ -37,7 +37,7 @@ def rotate(
     from redkeep.usecases.rotate import rotate as use_case
 
     result = run(
-        lambda approve, emit: use_case(spec, file, roles or [], end=finish, approve=approve, emit=emit),
+        lambda approve, emit: use_case(spec, file, roles or [], revoke=finish, approve=approve, emit=emit),
         yes=yes,
         ready=ready,
     )
