@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shlex
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
@@ -15,9 +16,11 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import CommandFailed
-from redkeep.hosts.shell import FUNCTIONS, GRACE, advice, as_user, sha256, unpack
+from redkeep.hosts.shell import FUNCTIONS, GRACE, as_user, install_script, sha256
 from redkeep.model.files import RemoteFile
 from redkeep.model.values import Value
+
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 #: Default timeout of a command, and timeout of an upload, in seconds.
 DEFAULT_TIMEOUT, _UPLOAD_TIMEOUT = 30.0, 600.0
@@ -109,9 +112,7 @@ class Host(ABC):
         """Runs ``sh -c script`` with bytes or a local file on standard input, for ``timeout`` seconds at most."""
 
     @abstractmethod
-    async def connect(
-        self, address: str, port: int, *, timeout: float
-    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def connect(self, address: str, port: int, *, timeout: float) -> Streams:
         """Opens a TCP connection from this host. For a remote host, this is a channel in its SSH session.
 
         Raises ``OSError`` as a socket does: refused, no route, or ``TimeoutError`` after ``timeout`` seconds.
@@ -129,21 +130,24 @@ class Host(ABC):
         self,
         script: str,
         *,
-        stdin: bytes = b"",
+        stdin: bytes | Path = b"",
         timeout: float = DEFAULT_TIMEOUT,
         check: bool = True,
         root: bool = True,
+        title: str = "",
     ) -> Result:
         """Runs a POSIX shell script (``sh -c``), as root by default (with sudo if the login is not root).
 
         Pass secrets in ``stdin``. With ``check``, a non-zero status raises ``CommandFailed``. After ``timeout``
-        seconds, the command is terminated and ``CommandFailed`` is raised.
+        seconds, the command is terminated and ``CommandFailed`` is raised. Errors show ``title``, or else the first
+        line of the script.
         """
-        return await self._run_checked(script, script, stdin=stdin, timeout=timeout, check=check, root=root)
+        result = await self._execute(script, stdin=stdin, timeout=timeout, root=root)
+        if result.expired or (check and not result.ok):
+            raise self._failure(title or script, result, timeout)
+        return result
 
-    async def write(
-        self, files: Sequence[RemoteFile], *, user: str = "", timeout: float = DEFAULT_TIMEOUT
-    ) -> None:
+    async def write(self, files: Sequence[RemoteFile], *, user: str = "") -> None:
         """Writes all files in one round trip. Each file is replaced atomically.
 
         If the folder does not belong to root, pass its owner as ``user``. New folders have mode 0750 and belong to
@@ -152,20 +156,18 @@ class Host(ABC):
         """
         if not files:
             return
-        script, archive = unpack(files)
+        script, archive = install_script(files)
         if user:
             script = f"{as_user(user)}sh -c {shlex.quote(script)}"
         title = f"writing {files[0].path}" + (f" and {len(files) - 1} more" if len(files) > 1 else "")
-        await self._run_checked(script, title, stdin=archive, timeout=timeout, check=True, root=True)
+        await self.run(script, stdin=archive, title=title)
 
     async def read(self, path: str) -> bytes | None:
         """Returns a file's content, or ``None`` if it does not exist. Raises ``CommandFailed`` if it is unreadable."""
         quoted = shlex.quote(path)
         script = f"[ -e {quoted} ] || exit {_MISSING}; exec cat -- {quoted}"
         title = f"reading {path}"
-        result = await self._run_checked(
-            script, title, stdin=b"", timeout=DEFAULT_TIMEOUT, check=False, root=True
-        )
+        result = await self.run(script, check=False, title=title)
         if result.status not in (0, _MISSING):
             raise self._failure(title, result, DEFAULT_TIMEOUT)
         return result.output if result.ok else None
@@ -184,21 +186,11 @@ class Host(ABC):
             f"chmod {mode:o} {part}\nsync {part}\nmv -fT -- {part} {shlex.quote(path)}\n"
         )
         title = f"copying {Path(source).name} to {path}"
-        await self._run_checked(
-            script, title, stdin=Path(source), timeout=_UPLOAD_TIMEOUT, check=True, root=True
-        )
-
-    async def _run_checked(
-        self, script: str, title: str, *, stdin: bytes | Path, timeout: float, check: bool, root: bool
-    ) -> Result:
-        result = await self._execute(script, stdin=stdin, timeout=timeout, root=root)
-        if result.expired or (check and result.status != 0):
-            raise self._failure(title, result, timeout)
-        return result
+        await self.run(script, stdin=Path(source), timeout=_UPLOAD_TIMEOUT, title=title)
 
     def _failure(self, title: str, result: Result, timeout: float) -> CommandFailed:
-        first = next((line.strip() for line in title.splitlines() if line.strip()), "command")
-        subject = first if len(first) <= 100 else first[:97] + "..."
+        first_line = next((line.strip() for line in title.splitlines() if line.strip()), "command")
+        subject = first_line if len(first_line) <= 100 else first_line[:97] + "..."
         output = result.stderr.strip()[-4000:]
         if result.expired:
             what = f"took longer than {timeout:g} s and was stopped: {subject}"
@@ -206,5 +198,18 @@ class Host(ABC):
         else:
             reason = output.splitlines()[-1] if output else "it printed no error"
             what = f"failed with status {result.status}: {subject}: {reason}"
-            hint = advice(output)
+            hint = _next_step(output)
         return CommandFailed(what, where=f"host {self.name}", next=hint, status=result.status, output=output)
+
+
+def _next_step(output: str) -> str:
+    """Returns what the user should do about a command's error output."""
+    if "No space left on device" in output or "Disk quota exceeded" in output:
+        return "free space on the host's disk, then run the command again to continue"
+    if "Read-only file system" in output:
+        return "the host's disk is mounted read-only: look for disk errors with dmesg"
+    if match := re.search(r"^(/.*) does not belong to root$", output, re.MULTILINE):
+        return f"make root the owner on that host: chown root: {shlex.quote(match[1])}"
+    if "Permission denied" in output or "Operation not permitted" in output:
+        return "log in as root, or as a user that may use sudo without a password"
+    return "fix this error, then run the command again to continue"

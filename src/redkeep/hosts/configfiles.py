@@ -25,53 +25,54 @@ class ConfigFiles(Value):
     changed: Mapping[str, float]
 
     @classmethod
-    def read(cls, readable: Sequence[str], printed: Iterable[str], changed: Iterable[str]) -> ConfigFiles:
+    def parse(cls, readable: Sequence[str], printed: Iterable[str], changed: Iterable[str]) -> ConfigFiles:
         """Parses the names of readable files, their lines from ``grep -H``, and the output of ``stat -c '%Y %n'``."""
         lines: dict[str, list[str]] = {name: [] for name in readable}
         names = sorted(lines, key=len, reverse=True)
-        last = ""
+        file = ""
         for line in printed:
-            if not (last and line.startswith(f"{last}:")):
-                last = next((n for n in names if line.startswith(f"{n}:") and not lines[n]), "")
-            if last:
-                lines[last].append(line[len(last) + 1 :])
+            if not (file and line.startswith(f"{file}:")):
+                file = next((n for n in names if line.startswith(f"{n}:") and not lines[n]), "")
+            if file:
+                lines[file].append(line[len(file) + 1 :])
         times = (line.split(" ", 1) for line in changed)
         return cls(lines, {t[1]: float(t[0]) for t in times if len(t) == 2 and t[0].isdigit()})
 
 
 class FileSettings(Value):
-    """``values``: all values of each directive in order, by canonical name (``replica``, but ``masterauth``).
+    """``values``: all values of each directive in order; ``None`` if the main file is unreadable.
     ``rewritten``: directives that the server wrote itself. ``changed``: time of the last change.
     """
 
-    values: Mapping[str, tuple[str, ...]] = field(repr=False)
+    values: Mapping[str, tuple[str, ...]] | None = field(repr=False)
     rewritten: frozenset[str] = frozenset()
     changed: float | None = None
 
 
-def read_settings(files: ConfigFiles, first: str, more: Sequence[str]) -> FileSettings | None:
-    """Returns the settings in the files: empty if the server has no file, ``None`` if ``first`` is unreadable."""
-    if not first:
+def read_settings(files: ConfigFiles, main: str, more: Sequence[str]) -> FileSettings:
+    """Returns the settings in ``main`` and then in ``more``. ``main`` is empty if the server has no file."""
+    if not main:
         return FileSettings({})
-    if first not in files.lines:
-        return None
+    if main not in files.lines:
+        return FileSettings(None)
     values: dict[str, list[str]] = defaultdict(list)
-    rewritten: set[str] = set()
-    top = [first, *(m for m in more if m in files.lines)]
+    last_by_server: dict[str, bool] = {}
+    top = [main, *(m for m in more if m in files.lines)]
     used = list(top)
     for file in top:
         for name, value, by_server in _directives(files, file, _MAX_INCLUDE_DEPTH, used):
             values[name].append(value)
-            (rewritten.add if by_server else rewritten.discard)(name)
+            last_by_server[name] = by_server
     times = [files.changed[f] for f in used if f in files.changed]
     directives = {name: tuple(v) for name, v in values.items()}
-    return FileSettings(directives, frozenset(rewritten), max(times, default=None))
+    rewritten = frozenset(name for name in values if last_by_server[name])
+    return FileSettings(directives, rewritten, max(times, default=None))
 
 
 def _directives(
     files: ConfigFiles, file: str, depth: int, used: list[str]
 ) -> Iterator[tuple[str, str, bool]]:
-    """Yields (name, value, whether the server wrote it). Expands includes in place."""
+    """Yields (name, value, whether the server wrote it). Expands includes in place, and adds them to ``used``."""
     by_server = False
     for line in files.lines.get(file, ()):
         text = line.strip()

@@ -30,21 +30,17 @@ async def connections(host: Host, condition: str, *, owners: bool = False) -> li
     """``condition``: a filter of ``ss``, such as ``sport = :6379``. Raises ``HostError``."""
     options = "-Htnp" if owners else "-Htn"
     result = await host.run(f"ss {options} {shlex.quote(condition)} 2>/dev/null", check=False)
+    open_connections = []
     try:
-        return parse(result.stdout)
+        for line in result.stdout.splitlines():
+            state, _, _, local, remote, *rest = line.split()
+            if state in _OPEN:
+                (local_address, port), (address, peer_port) = _split_address(local), _split_address(remote)
+                pids = frozenset(map(int, re.findall(r"pid=(\d+)", " ".join(rest))))
+                open_connections.append(TcpConnection(port, address, peer_port, pids, local_address))
     except ValueError as error:
         raise HostError(f"unexpected output of ss: {error}", where=host.name) from error
-
-
-def parse(output: str) -> list[TcpConnection]:
-    result = []
-    for line in output.splitlines():
-        state, _, _, local, remote, *rest = line.split()
-        if state in _OPEN:
-            (local_address, port), (address, peer_port) = _split_address(local), _split_address(remote)
-            pids = frozenset(map(int, re.findall(r"pid=(\d+)", " ".join(rest))))
-            result.append(TcpConnection(port, address, peer_port, pids, local_address))
-    return result
+    return open_connections
 
 
 def _split_address(text: str) -> tuple[str, int]:

@@ -10,11 +10,8 @@ from typing import Any
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
-from redkeep.hosts.serverlogs import split_at_marks
+from redkeep.hosts.shell import fill_script, split_at_marks
 from redkeep.model.checkup import ServerLog
-
-#: Number of log lines to read.
-_LINES = 60
 
 _SCRIPT = r"""
 for tool in docker podman; do
@@ -22,8 +19,8 @@ for tool in docker podman; do
   $tool ps -a --filter status=exited --filter status=restarting --filter status=created --filter status=dead \
     --format '{{.ID}} {{.Image}} {{.Names}} {{.Command}}' 2>/dev/null | grep -iE 'redis|valkey|keydb|sentinel' |
   while read -r id rest; do
-    echo "@$tool"; $tool inspect --format '{{json .}}' "$id"
-    $tool logs --tail LINES "$id" 2>&1 | tail -c 20000; echo
+    echo "MARK$tool"; $tool inspect --format '{{json .}}' "$id"
+    $tool logs --tail 60 "$id" 2>&1 | tail -c 20000; echo
   done
 done
 """
@@ -33,8 +30,7 @@ async def stopped_containers(host: Host) -> dict[str, ServerLog]:
     """Returns the logs of stopped containers that look like servers, by host port. Paths are host paths."""
     mark = secrets.token_hex(8)  # a random separator, because clients can inject lines into the log
     try:
-        script = _SCRIPT.replace("LINES", str(_LINES)).replace('echo "@', f'echo "{mark}')
-        result = await host.run(script, check=False, root=True)
+        result = await host.run(fill_script(_SCRIPT, MARK=mark), check=False)
     except HostError:
         return {}
     logs: dict[str, ServerLog] = {}
@@ -43,7 +39,7 @@ async def stopped_containers(host: Host) -> dict[str, ServerLog]:
             info = json.loads(lines[0])
             logs |= dict.fromkeys(_ports(info), _log(tool, info, lines[1:]))
         except (ValueError, LookupError, TypeError, AttributeError):
-            continue  # another version's format
+            continue  # this version of the tool prints another format
     return logs
 
 

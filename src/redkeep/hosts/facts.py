@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
-from redkeep.hosts.shell import as_user, fill_script, sections
+from redkeep.hosts.shell import as_user, fill_script, sections, systemd_units
 from redkeep.model.topology import HostFacts, Listener
 from redkeep.model.values import Value
 
@@ -29,32 +29,18 @@ KERNEL = {
     "net.ipv4.ip_local_reserved_ports": "/proc/sys/net/ipv4/ip_local_reserved_ports",
 }
 
-#: Tools that decide what can be done on a host. ``nft`` is tested separately, because some containers have the program
-#: but may not use it.
-TOOLS = (
-    "systemctl",
-    "gcc",
-    "cc",
-    "make",
-    "pkg-config",
-    "apt-get",
-    "dnf",
-    "yum",
-    "useradd",
-    "ss",
-    "flock",
-    "bash",
-    "sudo",
-)
-
 #: File in the base folder that names the operator who is changing the deployment. It is created accessible to its
 #: owner only, because any user who can open a file can lock it forever.
 OPERATOR_LOCK = "operator.lock"
 
-#: TCP_LISTEN in ``/proc/net/tcp``, and the slice step that reverses the bytes of an address word.
-_LISTENING, _ORDER = "0A", -1
+#: TCP_LISTEN in ``/proc/net/tcp``.
+_LISTENING = "0A"
 
+#: Name prefixes of the network interfaces that other hosts cannot reach.
 _BRIDGES = ("lo", "docker", "br-", "virbr", "veth", "cni", "flannel", "cali", "podman", "lxc", "kube")
+
+#: Package manager -> the IDs in ``/etc/os-release`` of the systems that use it.
+_FAMILIES = {"apt": {"debian", "ubuntu"}, "dnf": {"rhel", "fedora", "centos"}}
 
 _SCRIPT = r"""
 export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
@@ -75,8 +61,10 @@ echo @kernel; grep -sH . KERNEL_FILES
 echo @writable; for f in KERNEL_FILES; do { true >>$f; } 2>/dev/null && echo $f; done
 echo @listen; ss -HltnOWNERS 2>/dev/null | grep '^LISTEN ' # a process may have line breaks in its name
 echo @sockets; command -v ss >/dev/null 2>&1 || cat /proc/net/tcp /proc/net/tcp6 2>/dev/null
-echo @tools; for t in TOOL_NAMES; do command -v $t >/dev/null 2>&1 && echo $t; done
-nft list tables >/dev/null 2>&1 && echo nft
+echo @tools; for t in systemctl gcc cc make pkg-config apt-get dnf yum useradd ss flock bash sudo; do
+  command -v $t >/dev/null 2>&1 && echo $t
+done
+nft list tables >/dev/null 2>&1 && echo nft # some containers have the program, but may not use it
 echo @disk; d=BASE; while [ ! -e "$d" ]; do d=${d%/*}; [ -n "$d" ] || d=/; done; df -Pk "$d"
 echo @files; for f in FILES; do [ -f "$f" ] && set -- "$@" "$f"; done; [ $# -gt 0 ] && sha256sum "$@"
 echo @present; for f in PRESENT; do [ -e "$f" ] && echo "$f"; done
@@ -128,7 +116,6 @@ class FactsQuery(Value):
         return fill_script(
             _SCRIPT,
             KERNEL_FILES=shlex.join(KERNEL.values()),
-            TOOL_NAMES=" ".join(TOOLS),
             BASE=shlex.quote(self.base),
             AS_USER=as_user(self.user),
             OPERATOR_LOCK=OPERATOR_LOCK,
@@ -168,39 +155,22 @@ def parse(output: str, name: str, *, asked: tuple[float, float]) -> HostFacts:
 
 def _facts(parts: Mapping[str, list[str]], *, asked: tuple[float, float]) -> HostFacts:
     system = {k: v.strip('"') for k, _, v in (line.partition("=") for line in parts["os"])}
-    like = f"{system.get('ID', '')} {system.get('ID_LIKE', '')}".split()
+    like = set(f"{system.get('ID', '')} {system.get('ID_LIKE', '')}".split())
     memory = {line.split(":")[0]: int(line.split()[1]) * 1024 for line in parts["memory"]}
-    tools = frozenset(parts["tools"])
     systemd = "systemd" in parts["machine"]
     services, enabled = _services(parts["services"], systemd=systemd)
-    kernel = {}
-    for line in parts["kernel"]:
-        path, _, value = line.partition(":")
-        key = next((k for k, p in KERNEL.items() if p == path), "")
-        if not key:
-            continue
-        # the kernel puts the active choice in brackets: always [madvise] never
-        match = re.search(r"\[(\w+)\]", value)
-        kernel[key] = match[1] if match else value.strip()
-        if path not in parts["writable"]:
-            kernel[f"{key}:read-only"] = "yes"
-    kernel["swap_used"] = str(memory.get("SwapTotal", 0) - memory.get("SwapFree", 0))
+    swap_used = memory.get("SwapTotal", 0) - memory.get("SwapFree", 0)
     now = re.match(r"(\d+)(\.\d+)?", parts["clock"][0])
     if now is None:
         raise ValueError(f"not a time: {parts['clock'][0][:40]!r}")
     precision = 0.0 if now[2] else 0.5  # BusyBox's date prints whole seconds
-    clock = float(now[0]) + precision
-    middle, half = (asked[0] + asked[1]) / 2, (asked[1] - asked[0]) / 2 + precision
+    before, after = asked
     route = re.search(r"\bsrc (\S+)", " ".join(parts["route"]))
     libc = "".join(parts["libc"][:1])
     return HostFacts(
         system=system.get("ID", "unknown"),
         system_version=system.get("VERSION_ID", system.get("VERSION_CODENAME", "")),
-        family="apt"
-        if "debian" in like or "ubuntu" in like
-        else "dnf"
-        if {"rhel", "fedora", "centos"} & set(like)
-        else "other",
+        family=next((family for family, systems in _FAMILIES.items() if systems & like), "other"),
         architecture=parts["machine"][0],
         libc="musl" if "musl" in libc else libc if libc.startswith("glibc") else "",
         systemd=systemd,
@@ -208,13 +178,13 @@ def _facts(parts: Mapping[str, list[str]], *, asked: tuple[float, float]) -> Hos
         root=parts["machine"][1] == "0",
         memory=memory["MemTotal"],
         disk_free=int(parts["disk"][-1].split()[3]) * 1024,
-        clock_offset=clock - middle,
-        clock_uncertainty=half,
+        clock_offset=float(now[0]) + precision - (before + after) / 2,
+        clock_uncertainty=(after - before) / 2 + precision,
         addresses=tuple(_addresses(parts["address"])),
         outgoing_address=route[1] if route else "",
-        kernel=kernel,
-        listeners=tuple(_listeners(parts["listen"]) or _sockets(parts["sockets"])),
-        tools=tools,
+        kernel=_kernel_settings(parts) | {"swap_used": str(swap_used)},
+        listeners=tuple(_listeners(parts["listen"])) or tuple(_sockets(parts["sockets"])),
+        tools=frozenset(parts["tools"]),
         digests={path: digest for digest, _, path in (line.partition("  ") for line in parts["files"])},
         existing_paths=frozenset(parts["present"]),
         services=services,
@@ -229,6 +199,21 @@ def _facts(parts: Mapping[str, list[str]], *, asked: tuple[float, float]) -> Hos
         acl_lines=tuple(parts["users"]),
         certificates="\n".join(parts["certificates"]),
     )
+
+
+def _kernel_settings(parts: Mapping[str, list[str]]) -> dict[str, str]:
+    names = {path: name for name, path in KERNEL.items()}
+    settings = {}
+    for line in parts["kernel"]:
+        path, _, value = line.partition(":")
+        if name := names.get(path):
+            choice = re.search(
+                r"\[(\w+)\]", value
+            )  # the active choice is in brackets: always [madvise] never
+            settings[name] = choice[1] if choice else value.strip()
+            if path not in parts["writable"]:
+                settings[f"{name}:read-only"] = "yes"
+    return settings
 
 
 def _configured_primaries(parts: Mapping[str, list[str]]) -> dict[str, str]:
@@ -247,37 +232,23 @@ def _versions(lines: list[str]) -> dict[str, tuple[int, int]]:
     return {match[1]: (int(match[2]), int(match[3] or 0)) for match in matches if match}
 
 
-def _addresses(lines: list[str]) -> list[str]:
-    addresses = []
+def _addresses(lines: list[str]) -> Iterator[str]:
+    """Parses ``ip -o addr``. Omits bridges and link-local addresses."""
     for line in lines:
-        words = line.split()
-        if (
-            len(words) > 3
-            and words[2] in ("inet", "inet6")
-            and not words[1].startswith(_BRIDGES)
-            and "link" not in words
-        ):
-            addresses.append(words[3].split("/")[0])
-    return addresses
+        match line.split():
+            case [_, interface, "inet" | "inet6", address, *rest]:
+                if not interface.startswith(_BRIDGES) and "link" not in (interface, *rest):
+                    yield address.split("/")[0]
 
 
-def _listeners(lines: list[str]) -> list[Listener]:
-    result = []
+def _listeners(lines: list[str]) -> Iterator[Listener]:
+    """Parses ``ss -Hltn``, with or without ``-p``."""
     for line in lines:
-        words = line.split()
-        if len(words) < 4:
-            continue
-        address, _, port = words[3].rpartition(":")
-        owner = re.search(r'\(\("([^"]+)",pid=(\d+)', line)
-        result.append(
-            Listener(
-                address.split("%")[0].strip("[]"),
-                int(port),
-                owner[1] if owner else "",
-                int(owner[2]) if owner else 0,
-            )
-        )
-    return result
+        if len(words := line.split()) >= 4:
+            address, _, port = words[3].rpartition(":")
+            owner = re.search(r'\(\("([^"]+)",pid=(\d+)', line)
+            process, pid = (owner[1], int(owner[2])) if owner else ("", 0)
+            yield Listener(address.split("%")[0].strip("[]"), int(port), process, pid)
 
 
 def _sockets(lines: list[str]) -> Iterator[Listener]:
@@ -287,8 +258,8 @@ def _sockets(lines: list[str]) -> Iterator[Listener]:
         if len(words) < 4 or words[3] != _LISTENING:
             continue
         address, _, port = words[1].partition(":")
-        raw = b"".join(bytes.fromhex(address[i : i + 8])[::_ORDER] for i in range(0, len(address), 8))
-        yield Listener(str(ipaddress.ip_address(raw)), int(port, 16), "", 0)
+        raw = b"".join(bytes.fromhex(address[i : i + 8])[::-1] for i in range(0, len(address), 8))
+        yield Listener(str(ipaddress.ip_address(raw)), int(port, 16))
 
 
 def _services(lines: list[str], *, systemd: bool) -> tuple[dict[str, str], frozenset[str]]:
@@ -296,12 +267,6 @@ def _services(lines: list[str], *, systemd: bool) -> tuple[dict[str, str], froze
     if not systemd:
         folders = [line.split(" ", 1)[1] for line in lines if line.startswith("supervised ")]
         return dict.fromkeys(folders, "active"), frozenset(folders)
-    states, enabled = {}, set()
-    for block in "\n".join(lines).split("\n\n"):
-        unit = dict(line.split("=", 1) for line in block.splitlines() if "=" in line)
-        if not unit:
-            continue
-        states[unit["Id"]] = unit["ActiveState"]
-        if unit.get("UnitFileState") == "enabled":
-            enabled.add(unit["Id"])
-    return states, frozenset(enabled)
+    units = systemd_units(lines)
+    enabled = frozenset(name for name, unit in units.items() if unit.get("UnitFileState") == "enabled")
+    return {name: unit["ActiveState"] for name, unit in units.items()}, enabled

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -35,7 +36,7 @@ def ssh_options(own: Path) -> tuple[str, ...]:
 
 @dataclass
 class HostKeys:
-    """One deployment's policy, shared by its hosts: ``own`` is written to, ``user`` only read."""
+    """The ``known_hosts`` files of all hosts of a deployment. Accepted keys go into ``own``; ``user`` is only read."""
 
     own: Path
     accept: Accept = refuse
@@ -49,10 +50,8 @@ class HostKeys:
         """The lines of both files, in the format of ``known_hosts``; missing files are empty."""
         entries: list[str] = []
         for path in (self.user, self.own):
-            try:
+            with suppress(FileNotFoundError):
                 entries += path.read_text(errors="replace").splitlines()
-            except FileNotFoundError:
-                continue
         return entries
 
     async def first_use(self, host: str, label: str, key: str, fingerprint: str) -> bool:

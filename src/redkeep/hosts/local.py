@@ -8,7 +8,8 @@ import pwd
 import signal
 import socket
 import time
-from collections.abc import Iterator, Sequence
+from asyncio.subprocess import Process
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -17,7 +18,7 @@ from subprocess import DEVNULL, PIPE
 from typing import IO, Any
 
 from redkeep.errors import ForeignListener
-from redkeep.hosts.base import Host, Result, Session
+from redkeep.hosts.base import Host, Result, Session, Streams
 from redkeep.hosts.shell import GRACE, timed_out, with_timeout
 
 
@@ -38,16 +39,14 @@ class LocalHost(Host):
         self.server_user = server_user
         self._sudo: bool | None = None if sudo and os.geteuid() and which("sudo") else False
 
-    async def connect(
-        self, address: str, port: int, *, timeout: float
-    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def connect(self, address: str, port: int, *, timeout: float) -> Streams:
         """See ``Host.connect``; raises ``ForeignListener`` as well."""
         async with asyncio.timeout(timeout):
             reader, writer = await asyncio.open_connection(address, port)
         peer, local = writer.get_extra_info("peername"), writer.get_extra_info("sockname")
         if self.server_user is not None and peer:  # no peer: the connection is already closed
             ours = {0, os.geteuid(), *(u.pw_uid for u in pwd.getpwall() if u.pw_name == self.server_user)}
-            if others := owners(peer, local) - ours:
+            if others := _socket_owners(peer, local) - ours:
                 writer.close()
                 raise ForeignListener(
                     f"another user of this machine (ID {min(others)}) listens on port {port}"
@@ -56,8 +55,7 @@ class LocalHost(Host):
 
     async def session(self, script: str) -> Session:
         sudo = ["sudo", "-n"] if self._sudo else []
-        child = await _child([*sudo, "sh", "-c", script], stdin=PIPE, stderr=DEVNULL)
-        return Session(child)
+        return Session(await _start([*sudo, "sh", "-c", script], stdin=PIPE, stderr=DEVNULL))
 
     async def close(self) -> None:
         """Nothing is held open."""
@@ -79,14 +77,12 @@ async def _spawn(command: list[str], *, stdin: bytes | Path, timeout: float) -> 
     """Runs a command in its own process group, and terminates the group on timeout or cancellation."""
     if isinstance(stdin, Path):
         with stdin.open("rb") as stream:
-            child = await _child(command, stdin=stream, stderr=PIPE)
-        content = None
+            child = await _start(command, stdin=stream, stderr=PIPE)
     else:
-        child = await _child(command, stdin=PIPE, stderr=PIPE)
-        content = stdin
+        child = await _start(command, stdin=PIPE, stderr=PIPE)
     try:
         async with asyncio.timeout(timeout):
-            stdout, stderr = await child.communicate(content)
+            stdout, stderr = await child.communicate(None if isinstance(stdin, Path) else stdin)
     except TimeoutError:
         await _terminate(child)
         return Result(124, expired=True)
@@ -96,9 +92,7 @@ async def _spawn(command: list[str], *, stdin: bytes | Path, timeout: float) -> 
     return Result(child.returncode if child.returncode is not None else -1, stdout, stderr)
 
 
-async def _child(
-    command: Sequence[str], *, stdin: IO[bytes] | int, stderr: int
-) -> asyncio.subprocess.Process:
+async def _start(command: Sequence[str], *, stdin: IO[bytes] | int, stderr: int) -> Process:
     """Starts a process in its own session.
 
     If cancelled, finishes starting the process and then terminates it. Otherwise asyncio waits forever for a process
@@ -116,7 +110,7 @@ async def _child(
         raise
 
 
-async def _terminate(child: asyncio.subprocess.Process) -> None:
+async def _terminate(child: Process) -> None:
     """Sends SIGTERM and then SIGKILL to the process group. Drains the output, so that the pipes close."""
     with suppress(ProcessLookupError, PermissionError):
         os.killpg(child.pid, signal.SIGTERM)
@@ -129,28 +123,21 @@ async def _terminate(child: asyncio.subprocess.Process) -> None:
             await child.communicate()
 
 
-def owners(there: tuple[Any, ...], here: tuple[Any, ...]) -> set[int]:
-    """Returns the user IDs of the connected socket and the listening socket (state ``0A``) at ``there``.
-
-    ``here`` is our end. The connected socket alone is not enough: it shows user 0 until it is accepted.
+def _socket_owners(server: tuple[Any, ...], client: tuple[Any, ...]) -> set[int]:
+    """Returns the user IDs of two sockets at the server's address: the listening one, and the one that ``client`` is
+    connected to. The connected socket alone is not enough: it shows user 0 until the server accepts it.
     """
-    family = socket.AF_INET6 if ":" in there[0] else socket.AF_INET
-    packed = socket.inet_pton(family, there[0].partition("%")[0])
-    address = b"".join(packed[i : i + 4][::-1] for i in range(0, len(packed), 4)).hex().upper()
-    return {
-        uid
-        for name, port, peer_port, state, uid in _sockets()
-        if port == there[1]
-        and (name.endswith(address) or not name.strip("0"))
-        and (state == "0A" or peer_port == here[1])
-    }
-
-
-def _sockets() -> Iterator[tuple[str, int, int, str, int]]:
-    """Yields (local address in hex, local port, remote port, state, user ID). Listening sockets come first."""
-    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
-        path = Path(table)
-        for line in path.read_text().splitlines()[1:] if path.exists() else ():
-            words = line.split()
-            (name, port), peer = words[1].split(":"), words[2].split(":")[1]
-            yield name, int(port, 16), int(peer, 16), words[3], int(words[7])
+    family = socket.AF_INET6 if ":" in server[0] else socket.AF_INET
+    packed = socket.inet_pton(family, server[0].partition("%")[0])
+    hex_address = b"".join(packed[i : i + 4][::-1] for i in range(0, len(packed), 4)).hex().upper()
+    user_ids = set()
+    for table in filter(Path.exists, (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))):
+        for line in table.read_text().splitlines()[1:]:
+            _, local, remote, state, _, _, _, user_id, *_ = line.split()
+            address, port = local.split(":")
+            at_server = int(port, 16) == server[1] and (
+                address.endswith(hex_address) or not address.strip("0")
+            )
+            if at_server and (state == "0A" or int(remote.split(":")[1], 16) == client[1]):  # 0A: listening
+                user_ids.add(int(user_id))
+    return user_ids

@@ -14,7 +14,7 @@ from dataclasses import field
 
 from redkeep.hosts.base import Host
 from redkeep.hosts.configfiles import ConfigFiles, read_settings
-from redkeep.hosts.shell import fill_script, sections
+from redkeep.hosts.shell import fill_script, sections, split_at_marks, systemd_units
 from redkeep.model.process import Disk, Package, ProcessFacts
 from redkeep.model.values import Value
 
@@ -118,10 +118,11 @@ done
 echo @end
 """
 
-#: Where packages put programs; other places do not belong to packages.
+#: Only programs in these folders are looked up in the package database.
 _SYSTEM = ("/usr/bin/", "/usr/sbin/", "/bin/", "/sbin/")
 #: Matches user-level services that run a server. Other user-level services belong to a terminal or desktop.
 _SERVER_NAME = re.compile("redis|valkey|keydb|sentinel")
+_STARTS_AT_BOOT = ("enabled", "enabled-runtime", "static", "generated", "linked")
 
 
 async def processes(
@@ -155,8 +156,8 @@ def parse(output: str, wanted: Sequence[ServerProcess]) -> dict[int, ProcessFact
     parts = sections(output, _SCRIPT + _READ)
     host = _Sections(
         _proc(parts["processes"]),
-        _units(parts["units"]),
-        ConfigFiles.read(parts["readable"], parts["files"], parts["changed"]),
+        systemd_units(parts["units"]),
+        ConfigFiles.parse(parts["readable"], parts["files"], parts["changed"]),
         {line.partition(" ")[2]: line.partition(" ")[0] for line in parts["folders"]},
         _disks(parts["disks"]),
         _packages(parts["packages"]),
@@ -181,7 +182,7 @@ class _Sections(Value):
 
 
 def _proc(lines: Iterable[str]) -> dict[tuple[int, str], list[str]]:
-    """``/proc/PID/file:text``, as grep -H prints it."""
+    """Parses lines of the form ``/proc/PID/file:text``, as ``grep -H`` prints them."""
     files: dict[tuple[int, str], list[str]] = defaultdict(list)
     for line in lines:
         path, _, text = line.partition(":")
@@ -196,37 +197,34 @@ def _facts(server: ServerProcess, host: _Sections) -> ProcessFacts | None:
     name = status.get("Name", "").strip()
     if not name or (server.executable and not server.executable.rpartition("/")[2].startswith(name)):
         return None  # it exited, or it runs in a container and the host uses its PID for another process
-    parent = " ".join(host.proc.get((int(status.get("PPid", "0")), "cmdline"), ()))
+    parent_pid = int(status.get("PPid", "0"))
+    parent = " ".join(host.proc.get((parent_pid, "cmdline"), ()))
     groups = "\n".join(host.proc.get((server.pid, "cgroup"), ()))
     unit = _unit(server.pid, groups, host.units)
-    supervisor = unit.get("Id", "") or _other_supervisor(groups, parent, int(status.get("PPid", "0")))
+    supervisor = unit.get("Id", "") or _other_supervisor(groups, parent, parent_pid)
     limit = re.search(r"(\d+)", " ".join(host.proc.get((server.pid, "limits"), ())))
     settings = read_settings(host.files, server.config_file, server.more)
     boot = unit.get("UnitFileState")
-    match = re.search(r"(\d+) kB", status.get("VmSwap") or "")
-    swapped = int(match[1]) * 1024 if match else None
+    swapped = re.search(r"(\d+) kB", status.get("VmSwap", ""))
+    oom_kills = [host.oom_killed[g] for g in re.findall(r"(/.+)$", groups, re.M) if g in host.oom_killed]
     return ProcessFacts(
         pid=server.pid,
         config_file=server.config_file,
-        settings=_with_real_folder(settings.values, server.folder, host.folders) if settings else None,
-        rewritten=settings.rewritten if settings else frozenset(),
-        file_changed=settings.changed if settings else None,
+        settings=settings.values and _with_real_folder(settings.values, server.folder, host.folders),
+        rewritten=settings.rewritten,
+        file_changed=settings.changed,
         options=frozenset(re.findall(r" --([a-z][a-z-]+)", unit.get("ExecStart", ""))),
         open_files=int(limit[1]) if limit else None,
-        swapped=swapped,
+        swapped=int(swapped[1]) * 1024 if swapped else None,
         huge_pages={"1": True, "0": False}.get(status.get("THP_enabled", "").strip()),
         supervisor=supervisor,
         restart=unit.get("Restart", ""),
         restart_seconds=seconds(unit.get("RestartUSec", "")),
-        starts_at_boot=boot in ("enabled", "enabled-runtime", "static", "generated", "linked")
-        if boot
-        else None,
+        starts_at_boot=boot in _STARTS_AT_BOOT if boot else None,
         gate=_gate(unit, supervisor, parent),
         disk=host.disks.get(server.folder),
         package=host.packages.get(server.executable),
-        oom_killed=next(
-            (host.oom_killed[g] for g in re.findall(r"(/.+)$", groups, re.M) if g in host.oom_killed), None
-        ),
+        oom_killed=oom_kills[0] if oom_kills else None,
     )
 
 
@@ -246,9 +244,8 @@ def _unit(pid: int, groups: str, units: Mapping[str, Mapping[str, str]]) -> Mapp
         unit = units.get(name, {})
         if unit.get("MainPID") == str(pid):
             return unit
-        if re.search(
-            rf"/user@\d+\.service/.*{re.escape(name)}$", groups, re.MULTILINE
-        ) and _SERVER_NAME.search(name):
+        of_user = re.search(rf"/user@\d+\.service/.*{re.escape(name)}$", groups, re.MULTILINE)
+        if of_user and _SERVER_NAME.search(name):
             return {"Id": f"{name} of a user"}
     return {}
 
@@ -268,18 +265,6 @@ def _gate(unit: Mapping[str, str], supervisor: str, parent: str) -> str:
     if supervisor == "bin/supervise":
         return next((w for w in parent.split() if w.endswith("/bin/supervise")), supervisor)
     return ""
-
-
-def _units(lines: Sequence[str]) -> dict[str, dict[str, str]]:
-    units = {}
-    for block in "\n".join(lines).split("\n\n"):
-        unit: dict[str, str] = {}
-        for line in block.splitlines():
-            name, _, value = line.partition("=")
-            unit[name] = f"{unit[name]}\n{value}" if name in unit else value
-        if unit.get("Id"):
-            units[unit["Id"]] = unit
-    return units
 
 
 _SPANS = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0, "w": 604800.0}
@@ -311,20 +296,11 @@ def _oom_kills(lines: Sequence[str]) -> dict[str, float]:
 
 
 def _packages(lines: Sequence[str]) -> dict[str, Package]:
-    packages: dict[str, Package] = {}
-    executable, fixes, listing = "", set[str](), False
-    for line in [*lines, "@package "]:
-        if line.startswith("@package "):
-            if executable:
-                known = packages[executable]
-                kept = frozenset(fixes) if listing else None
-                packages[executable] = Package(known.name, known.version, known.vendor, kept)
-            words = line.removeprefix("@package ").split("\t")
-            executable, fixes, listing = words[0], set(), False
-            if len(words) == 4:
-                packages[executable] = Package(words[1], words[2], words[3])
-        elif line == "@fixes":
-            listing = True
-        elif listing:
-            fixes.add(line.strip())
+    """Returns executable -> its package. ``@fixes`` and the CVE numbers follow a package only if it has a changelog."""
+    packages = {}
+    for header, rest in split_at_marks("\n".join(lines), "@package "):
+        if len(words := header.split("\t")) == 4:
+            executable, name, version, vendor = words
+            fixes = frozenset(line.strip() for line in rest if line != "@fixes") if "@fixes" in rest else None
+            packages[executable] = Package(name, version, vendor, fixes)
     return packages

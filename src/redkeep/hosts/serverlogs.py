@@ -9,19 +9,21 @@ from collections.abc import Mapping, Sequence
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
-from redkeep.hosts.shell import fill_script
+from redkeep.hosts.shell import fill_script, split_at_marks
 from redkeep.model.checkup import ServerLog
 
-#: Maximum bytes and lines to read from the end of a log.
-_BYTES, _LINES = 60_000, 60
+#: Both scripts read at most the last 60 lines and 60 kB of a log, and never follow a link.
+_START = r"""
+export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
+readable() { [ -f "$1" ] && [ ! -L "$1" ]; }
+last_lines() { tail -c 60000 "$1" | tail -n 60; }
+"""
+
+_FILES = 'for f in FILES; do readable "$f" && { echo "MARK$f"; last_lines "$f"; }; done'
 
 #: InvocationID selects the journal of a unit's last start. The configuration file gives its port and log file.
-_SCRIPT = r"""
-export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
-for f in FILES; do
-  [ -f "$f" ] && [ ! -L "$f" ] && { echo "@file $f"; tail -c BYTES "$f" | tail -n LINES; }
-done
-[ -d /run/systemd/system ] && UNITS || exit 0
+_UNITS = r"""
+[ -d /run/systemd/system ] || exit 0
 names=$(
   { systemctl list-unit-files --no-legend --type=service; systemctl list-units --all --plain --no-legend --type=service; } |
   grep -E 'redis|valkey|keydb|sentinel|^redkeep-.*-[0-9]+\.service' |
@@ -29,29 +31,23 @@ names=$(
 for u in $names; do
   info=$(systemctl show -p Id,LoadState,ActiveState,SubState,Result,ExecMainStatus,User,Type,InvocationID,ExecStart "$u")
   case $info in *ActiveState=active*) continue ;; esac
-  echo "@unit"; echo "$info"
+  echo "MARK@unit"; echo "$info"
   config=$(echo "$info" | grep -oE 'argv\[\]=[^;]*' | grep -oE '/[^ ]+\.conf' | head -n 1)
-  echo "@config $config"
+  echo "MARK@config $config"
   [ -z "$config" ] || grep -siE '^ *((tls-)?port|logfile|dir|bind|user|append(dir|file)name|cluster-config-file) ' "$config"
-  echo "@journal"
+  echo "MARK@journal"
   id=$(echo "$info" | sed -n 's/^InvocationID=//p')
-  if [ -n "$id" ]; then journalctl -q -o cat --no-pager -n LINES "_SYSTEMD_INVOCATION_ID=$id"; fi 2>/dev/null
+  if [ -n "$id" ]; then journalctl -q -o cat --no-pager -n 60 "_SYSTEMD_INVOCATION_ID=$id"; fi 2>/dev/null
   log=$(grep -siE '^ *logfile ' "$config" /dev/null | tail -n 1 | awk '{ print $2 }' | tr -d "\"'")
-  echo "@log"
-  [ -n "$log" ] && [ -f "$log" ] && [ ! -L "$log" ] && tail -c BYTES "$log" | tail -n LINES
+  echo "MARK@log"; readable "$log" && last_lines "$log"
 done
-exit 0
 """
 
 
 async def running_logs(host: Host, files: Sequence[str]) -> dict[str, ServerLog]:
     """Returns the logs by path, omitting unreadable files."""
-    parts = await _run(host, files, units=False)
-    return {
-        name: ServerLog(file=name, lines=tuple(lines))
-        for header, lines in parts
-        if (name := header.removeprefix("@file ")) != header
-    }
+    parts = await _run(host, _FILES, FILES=shlex.join(files))
+    return {file: ServerLog(file, tuple(lines)) for file, lines in parts}
 
 
 async def stopped_units(host: Host) -> list[ServerLog]:
@@ -59,7 +55,7 @@ async def stopped_units(host: Host) -> list[ServerLog]:
     logs: list[ServerLog] = []
     unit: Mapping[str, str] = {}
     config, settings, journal = "", dict[str, str](), list[str]()
-    for header, lines in await _run(host, (), units=True):
+    for header, lines in await _run(host, _UNITS):
         if header == "@unit":
             unit = dict(line.split("=", 1) for line in lines if "=" in line)
         elif header.startswith("@config"):
@@ -70,34 +66,26 @@ async def stopped_units(host: Host) -> list[ServerLog]:
             journal = lines
         elif header == "@log":
             starts = [i for i, line in enumerate(lines) if re.search(r"oO0O|is starting", line)]
-            last = lines[starts[-1] :] if starts else lines
-            logs.append(
-                ServerLog(
-                    file=settings.get("logfile", ""),
-                    lines=tuple(last),
-                    unit=unit.get("Id", ""),
-                    properties=unit,
-                    config_file=config,
-                    settings=settings,
-                    journal=tuple(journal),
-                )
+            log = ServerLog(
+                file=settings.get("logfile", ""),
+                lines=tuple(lines[max(starts, default=0) :]),  # since the last start
+                unit=unit.get("Id", ""),
+                properties=unit,
+                config_file=config,
+                settings=settings,
+                journal=tuple(journal),
             )
+            logs.append(log)
     return logs
 
 
-async def _run(host: Host, files: Sequence[str], *, units: bool) -> list[tuple[str, list[str]]]:
+async def _run(host: Host, script: str, **placeholders: str) -> list[tuple[str, list[str]]]:
     """Runs the script as root, or as the login user if that fails.
 
     The section marker is random, because clients can inject lines into a server's log.
     """
     mark = secrets.token_hex(8)
-    script = fill_script(
-        _SCRIPT.replace('echo "@', f'echo "{mark}@'),
-        FILES=shlex.join(files) or "''",
-        UNITS="true" if units else "false",
-        BYTES=str(_BYTES),
-        LINES=str(_LINES),
-    )
+    script = fill_script(f"{_START}{script}\nexit 0", MARK=mark, **placeholders)
     for root in (True, False):
         try:
             result = await host.run(script, check=False, root=root)
@@ -106,14 +94,3 @@ async def _run(host: Host, files: Sequence[str], *, units: bool) -> list[tuple[s
         if result.ok:
             return split_at_marks(result.stdout, mark)
     return []
-
-
-def split_at_marks(text: str, mark: str) -> list[tuple[str, list[str]]]:
-    """Splits the text at lines that begin with ``mark``. Returns (rest of that line, following lines) for each part."""
-    parts: list[tuple[str, list[str]]] = []
-    for line in text.splitlines():
-        if line.startswith(mark):
-            parts.append((line.removeprefix(mark), []))
-        elif parts:
-            parts[-1][1].append(line)
-    return parts

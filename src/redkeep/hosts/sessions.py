@@ -23,7 +23,7 @@ from redkeep.model.spec import Spec
 
 @dataclass
 class Sessions:
-    """By host name. ``failed``: why a host could not be reached, or its host key was not accepted."""
+    """The hosts by name. ``failed``: the error of each host that is unreachable, or whose key was not accepted."""
 
     hosts: dict[str, Host] = field(default_factory=dict)
     failed: dict[str, RedkeepError] = field(default_factory=dict)
@@ -95,14 +95,11 @@ def key_question(approve: Approve) -> Accept:
         host, fingerprint = next(iter(keys.items()))
         subject = f"{host}: trust its SSH key" if len(keys) == 1 else "these hosts: trust their SSH keys"
         lines = [f"{h}  {key}" for h, key in sorted(keys.items(), key=lambda k: (len(k[0]), k))]  # h2, h10
-        return await approve(
-            Approval(
-                "host-key",
-                f"first contact with {subject} from now on?",
-                "\n".join(lines),
-                "check the key on the host (ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub), then write "
-                f'fingerprint: "{fingerprint}" into the file',
-            )
+        hint = (
+            "check the key on the host (ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub), then write "
+            f'fingerprint: "{fingerprint}" into the file'
         )
+        question = f"first contact with {subject} from now on?"
+        return await approve(Approval("host-key", question, "\n".join(lines), hint))
 
     return accept

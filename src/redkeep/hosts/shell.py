@@ -1,4 +1,4 @@
-"""Shell commands for hosts: with a time limit, as another user, and for writing files."""
+"""Builds shell scripts for hosts (with a time limit, as another user, to write files), and splits their output."""
 
 from __future__ import annotations
 
@@ -50,6 +50,30 @@ def sections(output: str, script: str) -> dict[str, list[str]]:
     return parts
 
 
+def split_at_marks(text: str, mark: str) -> list[tuple[str, list[str]]]:
+    """Splits the text at lines that begin with ``mark``. Returns (rest of that line, following lines) for each part."""
+    parts: list[tuple[str, list[str]]] = []
+    for line in text.splitlines():
+        if line.startswith(mark):
+            parts.append((line.removeprefix(mark), []))
+        elif parts:
+            parts[-1][1].append(line)
+    return parts
+
+
+def systemd_units(lines: Sequence[str]) -> dict[str, dict[str, str]]:
+    """Parses ``systemctl show`` into unit name -> properties. The values of a repeated property become lines."""
+    units = {}
+    for block in "\n".join(lines).split("\n\n"):
+        unit: dict[str, str] = {}
+        for line in block.splitlines():
+            name, _, value = line.partition("=")
+            unit[name] = f"{unit[name]}\n{value}" if name in unit else value
+        if unit.get("Id"):
+            units[unit["Id"]] = unit
+    return units
+
+
 def with_timeout(script: str, timeout: float) -> list[str]:
     """Returns a command that enforces the timeout (seconds) on the host, for the script and its children."""
     return ["timeout", "-k", f"{GRACE:g}", f"{timeout:g}", "sh", "-c", script]
@@ -67,21 +91,8 @@ def as_user(user: str) -> str:
 
 
 def timed_out(status: int, seconds: float, timeout: float) -> bool:
-    """Whether ``timeout`` stopped the command (124, or 137 after SIGKILL). An earlier exit is the script's own."""
+    """Whether ``timeout`` stopped the command. A script can also exit with 124 or 137 by itself, so check the time."""
     return status in (124, 137) and seconds >= timeout
-
-
-def advice(output: str) -> str:
-    """Returns the next step for a system error message."""
-    if "No space left on device" in output or "Disk quota exceeded" in output:
-        return "free space on the host's disk, then run the command again to continue"
-    if "Read-only file system" in output:
-        return "the host's disk is mounted read-only: look for disk errors with dmesg"
-    if match := re.search(r"^(/.*) does not belong to root$", output, re.MULTILINE):
-        return f"make root the owner on that host: chown root: {shlex.quote(match[1])}"
-    if "Permission denied" in output or "Operation not permitted" in output:
-        return "log in as root, or as a user that may use sudo without a password"
-    return "fix this error, then run the command again to continue"
 
 
 def sha256(path: Path) -> str:
@@ -89,7 +100,7 @@ def sha256(path: Path) -> str:
         return hashlib.file_digest(stream, "sha256").hexdigest()
 
 
-def unpack(files: Sequence[RemoteFile]) -> tuple[str, bytes]:
+def install_script(files: Sequence[RemoteFile]) -> tuple[str, bytes]:
     """Returns a script that installs the files, and the tar stream that the script reads.
 
     Files are extracted into a temporary folder (0700) next to their targets, so that moving them is atomic.
@@ -103,8 +114,8 @@ def unpack(files: Sequence[RemoteFile]) -> tuple[str, bytes]:
     now = int(time.time())
     with tarfile.open(fileobj=buffer, mode="w", format=tarfile.GNU_FORMAT) as archive:
         for file in files:
-            folder, slash, base = file.path.rpartition("/")
-            if not slash or not file.path.startswith("/") or base in ("", ".", ".."):
+            folder, _, base = file.path.rpartition("/")
+            if not file.path.startswith("/") or base in ("", ".", ".."):
                 raise ValueError(f"not an absolute path of a file: {file.path!r}")
             member = tarfile.TarInfo(f"{folder}/{stage}/{base}".lstrip("/"))
             member.size, member.mode, member.mtime = len(file.content), file.mode, now

@@ -20,7 +20,7 @@ from typing import Any, cast
 
 from redkeep.errors import HostError, HostUnreachable, NotForwarded
 from redkeep.hosts import sshproblems as problems
-from redkeep.hosts.base import Host, Result, Session
+from redkeep.hosts.base import Host, Result, Session, Streams
 from redkeep.hosts.hostkeys import HostKeys
 from redkeep.hosts.shell import GRACE, timed_out, with_timeout
 
@@ -33,6 +33,7 @@ try:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         import asyncssh
+        from asyncssh import SSHClientConnection as Connection
         from asyncssh.known_hosts import SSHKnownHosts
 finally:
     ctypes.util.find_library = _search
@@ -102,7 +103,7 @@ class SshHost(Host):
         self._bastions = {} if bastions is None else bastions
         self._bastion: SshHost | None = None
         self._dependents: set[SshHost] = set()
-        self._connection: asyncssh.SSHClientConnection | None = None
+        self._connection: Connection | None = None
         self._opening = asyncio.Lock()
         self._slots = asyncio.Semaphore(SESSIONS)
         self._user = ""
@@ -114,21 +115,20 @@ class SshHost(Host):
         name = self._connection.get_extra_info("peername") if self._connection else None
         return str(name[0]) if name else ""
 
-    async def open(self) -> asyncssh.SSHClientConnection:
+    async def open(self) -> Connection:
         """Returns the session, connecting if needed. Raises ``HostUnreachable`` within ``CONNECT_TIMEOUT``."""
         async with self._opening:
             if self._connection is None or self._connection.is_closed():
                 self._connection = await self._connect()
             return self._connection
 
-    async def connect(
-        self, address: str, port: int, *, timeout: float
-    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def connect(self, address: str, port: int, *, timeout: float) -> Streams:
         """See ``Host.connect``. Raises ``NotForwarded`` if sshd prohibits forwarding (RFC 4254, 5.1)."""
         try:
             async with asyncio.timeout(timeout):
                 connection = await self.open()
-                reader, writer = await connection.open_connection(address, port, encoding=None)
+                # The channel's streams are compatible with StreamReader and StreamWriter.
+                return cast(Streams, await connection.open_connection(address, port, encoding=None))
         except asyncssh.ChannelOpenError as error:
             if error.code == asyncssh.OPEN_ADMINISTRATIVELY_PROHIBITED:
                 raise NotForwarded(
@@ -141,10 +141,8 @@ class SshHost(Host):
             raise kind(reason) from None
         except asyncssh.DisconnectError as error:
             raise problems.lost(self.name, self._login, error) from error
-        # The channel's streams are compatible with StreamReader and StreamWriter.
-        return cast(asyncio.StreamReader, reader), cast(asyncio.StreamWriter, writer)
 
-    async def connect_to_sshd(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def connect_to_sshd(self) -> Streams:
         """Opens a plain TCP connection, to find out whether the network works. Call ``open`` first; it may fail."""
         if self._bastion:
             return await self._bastion.connect(*self._address, timeout=CONNECT_TIMEOUT)
@@ -181,24 +179,17 @@ class SshHost(Host):
         async with self._slots:
             connection = await self.open()
             sudo = root and self._user != "root"
-            result = await self._session(
-                connection, f"sudo -n {command}" if sudo else command, stdin, timeout
-            )
+            result = await self._run(connection, f"sudo -n {command}" if sudo else command, stdin, timeout)
             if sudo and not self._sudo_works:
                 if result.status != 0:
-                    check = await self._session(connection, "sudo -n true", b"", CONNECT_TIMEOUT)
+                    check = await self._run(connection, "sudo -n true", b"", CONNECT_TIMEOUT)
                     if check.status != 0:
                         raise problems.no_sudo(self.name, self._user, check.stderr)
                 self._sudo_works = True
         return result
 
-    async def _session(
-        self,
-        connection: asyncssh.SSHClientConnection,
-        command: str,
-        stdin: bytes | Path,
-        timeout: float,
-        retries: int = 3,
+    async def _run(
+        self, connection: Connection, command: str, stdin: bytes | Path, timeout: float, retries: int = 3
     ) -> Result:
         started = time.monotonic()
         source: dict[str, Any] = {"stdin": str(stdin)} if isinstance(stdin, Path) else {"input": stdin}
@@ -217,7 +208,7 @@ class SshHost(Host):
             if retries and isinstance(error, asyncssh.ChannelOpenError) and not connection.is_closed():
                 # The command has not started. A busy sshd may still count closed sessions towards MaxSessions.
                 await asyncio.sleep(0.2)
-                return await self._session(connection, command, stdin, timeout, retries - 1)
+                return await self._run(connection, command, stdin, timeout, retries - 1)
             raise problems.lost(self.name, self._login, error) from error
         status = process.returncode
         if status is None or (status < 0 and process.exit_signal is None):
@@ -238,7 +229,7 @@ class SshHost(Host):
                 )
         return b"".join(parts)
 
-    async def _connect(self) -> asyncssh.SSHClientConnection:
+    async def _connect(self) -> Connection:
         self._sudo_works = False
         try:
             # Resolve user, port and bastion from the configuration, without loading keys.
@@ -257,8 +248,8 @@ class SshHost(Host):
         except (asyncssh.Error, OSError, ValueError) as error:
             raise problems.no_session(self.name, self._login, error) from error
 
-    async def _open_bastion(self, jump: str | None) -> asyncssh.SSHClientConnection | None:
-        """The session of the (last) bastion that ``ProxyJump`` names."""
+    async def _open_bastion(self, jump: str | None) -> Connection | None:
+        """Returns the session of the last bastion in ``ProxyJump``. That session goes through the earlier ones."""
         if not jump or jump.lower() == "none":
             return None
         before, _, last = jump.rpartition(",")
@@ -270,15 +261,22 @@ class SshHost(Host):
         self._bastion._dependents.add(self)
         return await self._bastion.open()
 
-    async def _connect_known(self, label: str, tunnel: Any) -> asyncssh.SSHClientConnection:
+    async def _connect_known(self, label: str, tunnel: Any) -> Connection:
         """Connects using ``known_hosts``. For an unknown host, prompts the user and connects again."""
         while True:
-            trusted = _trusted(self._keys.lines(), label)
+            known_hosts = SSHKnownHosts()
+            for line in self._keys.lines():
+                with suppress(ValueError):  # OpenSSH skips invalid lines as well
+                    known_hosts.load(line)
+            trusted = known_hosts.match(label, "", None)
+            known_keys = {
+                key.get_fingerprint() for key in trusted[0]
+            }  # the other entries are CAs and revoked keys
             checker = _KeyChecker(None)
             try:
                 return await self._attempt(tunnel, checker, known_hosts=trusted)
             except _HOST_KEY_ERRORS:
-                if checker.offered is None and trusted[0]:  # perhaps it has only keys of another kind
+                if checker.offered is None and known_keys:  # the host may have only keys of other types
                     with suppress(*_HOST_KEY_ERRORS):
                         await self._attempt(
                             tunnel, checker, known_hosts=_NO_KNOWN_HOSTS, server_host_key_algs=_KEY_KINDS
@@ -286,17 +284,13 @@ class SshHost(Host):
                 if checker.offered is None:
                     raise
             fingerprint = checker.offered.get_fingerprint()
-            if trusted[0]:
-                raise problems.key_changed(
-                    self.name, label, {key.get_fingerprint() for key in trusted[0]}, {fingerprint}
-                )
+            if known_keys:
+                raise problems.key_changed(self.name, label, known_keys, {fingerprint})
             key = checker.offered.export_public_key("openssh").decode()
             if not await self._keys.first_use(f"{self.name} ({label})", label, key, fingerprint):
                 raise problems.key_unknown(self.name, label, fingerprint)
 
-    async def _connect_pinned(
-        self, label: str, fingerprint: str, tunnel: Any
-    ) -> asyncssh.SSHClientConnection:
+    async def _connect_pinned(self, label: str, fingerprint: str, tunnel: Any) -> Connection:
         """Connects if any of the host's keys has this fingerprint."""
         offered: set[str] = set()
         for kinds in ({}, *({"server_host_key_algs": [kind]} for kind in _KEY_KINDS)):
@@ -310,7 +304,7 @@ class SshHost(Host):
                     raise
         raise problems.key_changed(self.name, label, {fingerprint}, offered)
 
-    async def _attempt(self, tunnel: Any, checker: Any, **settings: Any) -> asyncssh.SSHClientConnection:
+    async def _attempt(self, tunnel: Any, checker: Any, **settings: Any) -> Connection:
         async with asyncio.timeout(CONNECT_TIMEOUT):
             return await asyncssh.connect(
                 **self._options | {"tunnel": tunnel},
@@ -332,12 +326,3 @@ class _KeyChecker(asyncssh.SSHClient):
     def validate_host_public_key(self, host: str, addr: str, port: int, key: asyncssh.SSHKey) -> bool:
         self.offered = key
         return self._fingerprint is not None and key.get_fingerprint() == self._fingerprint
-
-
-def _trusted(lines: Sequence[str], label: str) -> Any:
-    """Returns a host's ``known_hosts`` entries (keys, CA keys, revoked keys, ...) in asyncssh's format."""
-    known = SSHKnownHosts()
-    for line in lines:
-        with suppress(ValueError):  # a line that OpenSSH would skip as well
-            known.load(line)
-    return known.match(label, "", None)

@@ -70,14 +70,12 @@ async def connect_from_host(
         for host, port in addresses:
             try:
                 async with await open_client(host, port) as client:
-                    reply = await client.call(*command)
-            except (RedkeepError, OSError) as error:
-                last_error = (
-                    error if isinstance(error, RedkeepError) else NodeUnreachable(str(error), where=host)
-                )
-                continue
-            if reply is not None:
-                return reply
+                    if (reply := await client.call(*command)) is not None:
+                        return reply
+            except RedkeepError as error:
+                last_error = error
+            except OSError as error:
+                last_error = NodeUnreachable(str(error), where=host)
         raise last_error
 
     if access.mode == "cluster":
@@ -90,7 +88,7 @@ async def connect_from_host(
     if access.mode == "sentinel":
         primary = await ask_any(access.sentinels, "SENTINEL", "get-master-addr-by-name", access.primary_name)
         return HostClient(await open_client(primary[0].decode(), int(primary[1])), open_client)
-    for address in access.servers[1:] and access.servers:
+    for address in access.servers if len(access.servers) > 1 else ():
         with contextlib.suppress(RedkeepError, OSError):
             if (await ask_any([address], "ROLE"))[0] == b"master":
                 return HostClient(await open_client(*address), open_client)

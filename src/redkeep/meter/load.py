@@ -9,7 +9,9 @@ import asyncio
 import hashlib
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import Any
 
 from redkeep.errors import RedkeepError
@@ -44,11 +46,9 @@ class WriteStream:
     latencies: list[float] = field(default_factory=list)
     errors: list[tuple[float, str]] = field(default_factory=list)
     sent: int = 0
-    #: Numbers of reads: all that were answered; those that missed a write acknowledged before the read began; those
-    #: that missed a value that an earlier read had returned.
-    reads: int = 0
-    stale: int = 0
-    reordered: int = 0
+    reads: int = 0  # reads that were answered
+    stale: int = 0  # reads that missed a write which was acknowledged before the read began
+    reordered: int = 0  # reads that missed a value which an earlier read had returned
 
     def key(self, number: int) -> str:
         return f"{PREFIX}:{{{self.tag}}}:{number}"
@@ -65,16 +65,15 @@ class WriteStream:
         failed = [at for at, _ in self.errors if at >= since]
         after = [at for at in self.times if at >= since]
         if not failed:
-            gaps = [b - a for a, b in zip([since, *after], after, strict=False)]
-            return max(gaps, default=0.0) if gaps and max(gaps) > 0.05 else 0.0
-        again = [at for at in after if at > failed[0]]
-        return (again[0] if again else time.monotonic()) - since
+            longest = max((b - a for a, b in pairwise([since, *after])), default=0.0)
+            return longest if longest > 0.05 else 0.0
+        return next((at for at in after if at > failed[0]), time.monotonic()) - since
 
     def longest_gap(self, since: float) -> float:
         """Returns the longest time in seconds between two acknowledged writes after ``since``."""
         before = [at for at in self.times if at < since][-1:] or [since]
         after = [at for at in self.times if at >= since]
-        return max((b - a for a, b in zip([*before, *after], after, strict=False)), default=0.0)
+        return max((b - a for a, b in pairwise([*before, *after])), default=0.0)
 
 
 #: Makes a client for a stream: something with ``set(key, value, ex=)``, ``mget(keys)`` and ``aclose()``.
@@ -107,10 +106,8 @@ class Load:
     async def start(self) -> None:
         asyncio.get_running_loop().set_exception_handler(_ignore_unclosed)
         self._tasks = [asyncio.create_task(self._write(stream)) for stream in self.streams]
-        if self._read_interval is not None:
-            self._tasks += [
-                asyncio.create_task(self._read(stream, self._read_interval)) for stream in self.streams
-            ]
+        if (interval := self._read_interval) is not None:
+            self._tasks += [asyncio.create_task(self._read(stream, interval)) for stream in self.streams]
 
     async def wait_for_writes(self) -> None:
         """Waits until every shard acknowledges writes, so that later errors can be attributed to the fault."""
@@ -209,26 +206,19 @@ async def connect(access: AppAccess) -> Any:
             list(access.sentinels), sentinel_kwargs=dict(common), **common, retry=no_retry
         )
         return sentinel.master_for(access.primary_name, retry=no_retry)
-    if len(access.servers) == 1:
-        host, port = access.servers[0]
-        return Redis(host=host, port=port, retry=no_retry, **common)
-    for host, port in access.servers:  # plain replication: the present primary
+    for host, port in access.servers:  # without Cluster and Sentinel, look for the current primary
         client: Any = Redis(host=host, port=port, retry=no_retry, **common)
-        try:
-            if (await client.role())[0] in (b"master", "master"):
+        with suppress(Exception):  # try the next server
+            if len(access.servers) == 1 or (await client.role())[0] in (b"master", "master"):
                 return client
-        except Exception:  # noqa: S110  the next one may be
-            pass
         await _discard(client)
     raise ConnectionError("no server is the primary")
 
 
 async def _discard(client: Any) -> None:
     if client is not None:
-        try:
+        with suppress(Exception):  # closing a broken connection can fail in any way
             await client.aclose()
-        except Exception:  # noqa: S110  closing what is broken may fail in any way
-            pass
 
 
 class Audit(Value):

@@ -6,6 +6,7 @@ be on the machine of any server. A guess is accepted only if the node there has 
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
@@ -28,15 +29,14 @@ class Guesses:
 
     sentinels: set[tuple[int, str]] = field(default_factory=set)
     unconfirmed: dict[Address, NodeReport] = field(default_factory=dict)
-    _identities: dict[Address, set[str]] = field(default_factory=dict)
+    _expected_ids: dict[Address, set[str]] = field(default_factory=lambda: defaultdict(set))
     _tried: set[Address] = field(default_factory=set)
 
     def add_guesses(self, advertised: AdvertisedAddress) -> None:
         if not is_loopback(advertised.address.host) or not advertised.identity:
             return
         for host in {node.address.host for node in advertised.advertisers}:
-            near = Address(host, advertised.address.port)
-            self._identities.setdefault(near, set()).add(advertised.identity)
+            self._expected_ids[Address(host, advertised.address.port)].add(advertised.identity)
         if advertised.sentinel:
             self.sentinels.add((advertised.address.port, advertised.identity))
 
@@ -45,11 +45,11 @@ class Guesses:
         views = [(n, n.view) for n in nodes if isinstance(n.view, NodeView)]
         for node in (n for n, v in views if v.role != "sentinel"):
             for port, identity in self.sentinels:
-                self._identities.setdefault(Address(node.address.host, port), set()).add(identity)
+                self._expected_ids[Address(node.address.host, port)].add(identity)
         known_ids = {i for n, v in views for i in _identities(v, n.details)}
         untried = {
             a
-            for a, wanted in self._identities.items()
+            for a, wanted in self._expected_ids.items()
             if wanted - known_ids and a not in visited and a not in self._tried and not is_loopback(a.host)
         }
         chosen = sorted(untried, key=str)[: max(0, _MAX_GUESSES - len(self._tried))]
@@ -62,12 +62,11 @@ class Guesses:
         if not isinstance(report.view, NodeView):
             return False
         unnamed = report.view.role == "sentinel" and not report.details.sentinel_id
-        if unnamed or _identities(report.view, report.details) & self._identities[address]:
+        if unnamed or _identities(report.view, report.details) & self._expected_ids[address]:
             return True
         self.unconfirmed[address] = report
         return False
 
 
 def _identities(view: NodeView, details: Details) -> set[str]:
-    ids = {view.run_id, details.sentinel_id, view.cluster.my_id if view.cluster else ""}
-    return ids - {""}
+    return {view.run_id, details.sentinel_id, view.cluster.my_id if view.cluster else ""} - {""}

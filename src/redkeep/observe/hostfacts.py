@@ -24,7 +24,7 @@ from redkeep.model.topology import HostFacts, Listener, NodeView, Unreachable
 
 
 async def this_machine() -> HostFacts | Unreachable:
-    return await facts_of(LocalHost("local"))
+    return await facts_of(LocalHost())
 
 
 async def facts_of(host: Host, *, root: bool = True) -> HostFacts | Unreachable:
@@ -47,7 +47,7 @@ async def with_this_machine(
         return checkup
     view = HostView(await (facts or this_machine()), here=True)
     hosts = {**checkup.hosts, **dict.fromkeys(names, view)}
-    return await with_processes(replace(checkup, hosts=hosts), dict.fromkeys(names, LocalHost("local")))
+    return await with_processes(replace(checkup, hosts=hosts), dict.fromkeys(names, LocalHost()))
 
 
 async def with_processes(checkup: Checkup, hosts: Mapping[str, Host], *, root: bool = True) -> Checkup:
@@ -57,20 +57,18 @@ async def with_processes(checkup: Checkup, hosts: Mapping[str, Host], *, root: b
     """
     by_node: dict[str, ProcessFacts] = {}
 
-    async def one(name: str, host: Host) -> None:
+    async def read_processes(name: str, host: Host) -> None:
         view = checkup.hosts.get(name)
         nodes = [(n, v) for n, v in checkup.answering if n.host == name]
         with contextlib.suppress(HostError):
-            known = view.live_facts.listeners if view and view.live_facts else ()
-            by_node.update(await _processes(host, _server_processes(nodes, known), root=root))
+            sockets = view.live_facts.listeners if view and view.live_facts else ()
+            by_node.update(await _processes(host, nodes, sockets, root=root))
             # in a container, or not readable by this user
             hidden = [(n, v) for n, v in nodes if n.name not in by_node or by_node[n.name].settings is None]
-            if hidden and not (root and any(one.pid for one in known)):
-                by_node.update(
-                    await _processes(host, _server_processes(hidden, await listeners(host)), root=True)
-                )
+            if hidden and not (root and any(sock.pid for sock in sockets)):
+                by_node.update(await _processes(host, hidden, await listeners(host), root=True))
 
-    await asyncio.gather(*(one(n, h) for n, h in hosts.items()))
+    await asyncio.gather(*(read_processes(name, host) for name, host in hosts.items()))
     nodes = tuple(replace(n, process=by_node[n.name]) if n.name in by_node else n for n in checkup.nodes)
     return await _with_logs(replace(checkup, nodes=nodes), hosts)
 
@@ -96,15 +94,15 @@ async def _with_logs(checkup: Checkup, hosts: Mapping[str, Host]) -> Checkup:
 
     # Once per host: a hostile server can list thousands of loopback addresses, which are all this computer.
     await asyncio.gather(*map(read_logs, set(hosts.values())))
-    return replace(
-        checkup,
-        nodes=tuple(replace(n, log=by_node[n.name]) if n.name in by_node else n for n in checkup.nodes),
-    )
+    nodes = tuple(replace(n, log=by_node[n.name]) if n.name in by_node else n for n in checkup.nodes)
+    return replace(checkup, nodes=nodes)
 
 
 def by_port(units: Iterable[ServerLog], spec: Spec | None) -> dict[str, ServerLog]:
-    """Port -> the unit of the server that should listen there. In a deployment of Redkeep (``spec``), only its own units
-    count: the distribution's unit for the same port is off on purpose."""
+    """Returns port -> the unit of the server that should listen there.
+
+    With ``spec``, only the deployment's own units count: the distribution's unit for the same port is off on purpose.
+    """
     own = f"redkeep-{spec.name}-" if spec else "redkeep-"
     ordered = sorted(units, key=lambda u: u.unit.startswith(own))
     if spec:
@@ -113,15 +111,11 @@ def by_port(units: Iterable[ServerLog], spec: Spec | None) -> dict[str, ServerLo
     return ports | {u.settings["tls-port"]: u for u in ordered if "tls-port" in u.settings}
 
 
-#: The defaults of servers and Sentinels.
-_PORTS = ("6379", "26379")
-
-
 def _port(log: ServerLog) -> str:
     """Returns the unit's port. For Redkeep's units it comes from the unit name: the setting is in an included file."""
     if named := re.fullmatch(r"redkeep-.*-(\d+)\.service", log.unit):
         return named[1]
-    return log.settings.get("port", _PORTS["sentinel" in log.unit])
+    return log.settings.get("port", "26379" if "sentinel" in log.unit else "6379")
 
 
 def _relevant_log(checkup: Checkup, node: Node) -> str:
@@ -130,26 +124,17 @@ def _relevant_log(checkup: Checkup, node: Node) -> str:
     if view is None or not file:
         return ""
     failed = any(k.endswith("_status") and v == "err" for k, v in view.info.items())
-    copying = not view.link_up or any(not v.link_up for _, v in checkup.replicas_of(node))
-    begun = view.role == "primary" and number(view.info.get("sync_full")) > len(view.replicas)
-    return str(PurePosixPath(node.setting("dir") or "/") / file) if failed or copying or begun else ""
+    unlinked = not view.link_up or any(not v.link_up for _, v in checkup.replicas_of(node))
+    resynced = view.role == "primary" and number(view.info.get("sync_full")) > len(view.replicas)
+    return str(PurePosixPath(node.setting("dir") or "/") / file) if failed or unlinked or resynced else ""
 
 
 async def _processes(
-    host: Host, wanted: Mapping[str, ServerProcess], *, root: bool
+    host: Host, nodes: Iterable[tuple[Node, NodeView]], sockets: Sequence[Listener], *, root: bool
 ) -> dict[str, ProcessFacts]:
     """Returns process facts by node name."""
-    by_pid = await processes(host, list(wanted.values()), root=root) if wanted else {}
-    return {name: by_pid[p.pid] for name, p in wanted.items() if p.pid in by_pid}
-
-
-def _server_processes(
-    nodes: Iterable[tuple[Node, NodeView]], known: Sequence[Listener]
-) -> dict[str, ServerProcess]:
-    owners = {
-        sock.port: sock.pid for sock in known if sock.pid and sock.process.startswith(("redis", "valkey"))
-    }
-    by_node = {}
+    owners = {s.port: s.pid for s in sockets if s.pid and s.process.startswith(("redis", "valkey"))}
+    wanted = {}
     for node, view in nodes:
         # prefer the process that listens: in a container, INFO reports another PID than the host has
         pid = owners.get(node.address.port) or owners.get(number(view.info.get("tcp_port")))
@@ -160,8 +145,9 @@ def _server_processes(
         managed = str(PurePosixPath(file).parent.parent / "conf/managed.conf")
         more = (managed,) if file.endswith("/data/node.conf") else ()
         executable, folder = view.info.get("executable", ""), node.setting("dir") or ""
-        by_node[node.name] = ServerProcess(pid, file, more, executable, folder)
-    return by_node
+        wanted[node.name] = ServerProcess(pid, file, more, executable, folder)
+    by_pid = await processes(host, list(wanted.values()), root=root) if wanted else {}
+    return {name: by_pid[p.pid] for name, p in wanted.items() if p.pid in by_pid}
 
 
 def is_here(address: str) -> bool:

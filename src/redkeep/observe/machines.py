@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
@@ -27,52 +26,31 @@ async def with_machines(checkup: Checkup, machines: Mapping[str, Host], spec: Sp
     remote = {n: h for n, h in machines.items() if not h.is_local}
     if not remote:
         return checkup
-    facts = dict(
-        zip(
-            remote,
-            await asyncio.gather(*(facts_of(host, root=False) for host in remote.values())),
-            strict=True,
-        )
-    )
+    all_facts = await asyncio.gather(*(facts_of(host, root=False) for host in remote.values()))
+    facts = dict(zip(remote, all_facts, strict=True))
     described = {h.name: h for h in spec.hosts} if spec else {}
-    known = {
+    addresses = {
         n: _addresses(n, remote[n], f, described.get(n)) for n, f in facts.items() if isinstance(f, HostFacts)
     }
-    owners = await _owners({node.host for node in checkup.nodes} - checkup.hosts.keys(), known)
+    node_hosts = list({node.host for node in checkup.nodes} - checkup.hosts.keys())
+    resolved = await asyncio.gather(*map(resolve_host, node_hosts))
+    owners = {  # address or host name of a node -> the machines that have it
+        host: [name for name in addresses if addresses[name] & {host, *ips}]
+        for host, ips in zip(node_hosts, resolved, strict=True)
+    }
     unique = {address: names[0] for address, names in owners.items() if len(names) == 1}
     zones = {name: host.zone or "" for name, host in described.items()}
-    hosts = {
-        **checkup.hosts,
-        **{
-            address: HostView(facts[name], zones.get(name, ""), login=name)
-            for address, name in unique.items()
-        },
-    }
+    views = {a: HostView(facts[name], zones.get(name, ""), login=name) for a, name in unique.items()}
     skipped_hosts = (*checkup.skipped_hosts, *_unusable(facts, owners))
-    updated = replace(checkup, hosts=hosts, skipped_hosts=skipped_hosts)
-    return await with_processes(updated, {a: remote[name] for a, name in unique.items()}, root=False)
+    checkup = replace(checkup, hosts={**checkup.hosts, **views}, skipped_hosts=skipped_hosts)
+    return await with_processes(checkup, {a: remote[name] for a, name in unique.items()}, root=False)
 
 
 def _addresses(name: str, host: Host, facts: HostFacts, described: HostSpec | None) -> set[str]:
     """Returns all addresses of a machine, including the SSH address: a NAT address is on no interface."""
-    configured = {described.private, described.public, described.ssh_host} if described else set()
-    return {
-        *facts.addresses,
-        name,
-        *([] if is_loopback(host.peer) else [host.peer]),
-        *(a for a in configured if a),
-    }
-
-
-async def _owners(hosts: Iterable[str], known: Mapping[str, set[str]]) -> dict[str, list[str]]:
-    """Maps each node address or host name to the machines that have that address."""
-    names = list(hosts)
-    owners: dict[str, list[str]] = defaultdict(list)
-    for host, addresses in zip(names, await asyncio.gather(*map(resolve_host, names)), strict=True):
-        for name, own in known.items():
-            if own & {host, *addresses}:
-                owners[host].append(name)
-    return owners
+    configured = (described.private, described.public, described.ssh_host) if described else ()
+    peer = () if is_loopback(host.peer) else (host.peer,)
+    return {name, *facts.addresses, *peer, *filter(None, configured)}
 
 
 def _unusable(

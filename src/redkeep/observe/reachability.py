@@ -32,13 +32,10 @@ async def probe(hosts: Mapping[str, Host], wanted: Collection[Probe]) -> list[Pr
     by_source: dict[str, list[Probe]] = defaultdict(list)
     for item in wanted:
         by_source[item.source].append(item)
-    results = await asyncio.gather(
-        *(
-            _from_here(items) if source == HERE else _from_host(hosts[source], items)
-            for source, items in by_source.items()
-        )
+    runs = (
+        _from_here(p) if source == HERE else _from_host(hosts[source], p) for source, p in by_source.items()
     )
-    return [p for probes in results for p in probes]
+    return [p for probes in await asyncio.gather(*runs) for p in probes]
 
 
 async def _from_here(wanted: list[Probe]) -> list[Probe]:
@@ -63,21 +60,17 @@ async def _from_here(wanted: list[Probe]) -> list[Probe]:
 
 async def _from_host(host: Host, wanted: list[Probe]) -> list[Probe]:
     calls = "\n".join(f"try {i} {item.address} {item.port} &" for i, item in enumerate(wanted))
+    timeout = 30 + LIMIT * (1 + len(wanted) // 50)
     try:
-        result = await host.run(
-            _SCRIPT.format(limit=LIMIT, calls=calls),
-            timeout=30 + LIMIT * (1 + len(wanted) // 50),
-            check=False,
-        )
+        result = await host.run(_SCRIPT.format(limit=LIMIT, calls=calls), timeout=timeout, check=False)
     except HostError:
         return []
     probes = []
     for line in result.stdout.splitlines():
         if (match := re.fullmatch(r"(\d+) (\d+) ?(.*)", line)) and int(match[1]) < len(wanted):
-            reason = match[3].strip().rpartition(": ")[2][-200:]
-            probes.append(
-                replace(wanted[int(match[1])], outcome=outcome(int(match[2]), match[3]), detail=reason)
-            )
+            item, status, message = wanted[int(match[1])], int(match[2]), match[3]
+            reason = message.strip().rpartition(": ")[2][-200:]
+            probes.append(replace(item, outcome=outcome(status, message), detail=reason))
     return probes
 
 

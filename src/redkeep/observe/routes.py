@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from redkeep.model.checkup import Visit
 from redkeep.model.topology import Address
-from redkeep.observe.visits import NodeReport, Visitor
+from redkeep.observe.visits import Answer, Visitor
 from redkeep.planning.analysis.trust import is_loopback
 from redkeep.planning.placing.probes import HERE
 from redkeep.wire.client import Opener
@@ -29,16 +29,10 @@ class Visitors:
     routed_via: dict[Address, str] = field(default_factory=dict)
     loopback_host: str = HERE
 
-    async def ask(
-        self, address: Address, *, from_trusted: bool, seed: bool
-    ) -> tuple[Visit, NodeReport | None]:
-        """Like ``Visitor.ask``, with the fallback to other hosts."""
+    async def ask(self, address: Address, *, from_trusted: bool, seed: bool) -> Answer:
+        """Like ``Visitor.ask``, with the fallback to other hosts. ``seed``: the user gave this address."""
         if is_loopback(address.host) and self.loopback_host != HERE:
             return await self._ask_from(self.loopback_host, address, from_trusted)
-        if not self.others:
-            visit, report = await self.here.ask(address, from_trusted=from_trusted)
-            self.visits[HERE][address] = visit
-            return visit, report
         (visit, report), others = await asyncio.gather(
             self.here.ask(address, from_trusted=from_trusted),
             asyncio.gather(*(v.visit(address, from_trusted=from_trusted) for v in self.others.values())),
@@ -55,9 +49,7 @@ class Visitors:
             self.loopback_host = name
         return await self._ask_from(name, address, from_trusted)
 
-    async def _ask_from(
-        self, name: str, address: Address, from_trusted: bool
-    ) -> tuple[Visit, NodeReport | None]:
+    async def _ask_from(self, name: str, address: Address, from_trusted: bool) -> Answer:
         visitor = self.others[name]
         if is_loopback(address.host):
             visitor.trusted_loopback.add(address)

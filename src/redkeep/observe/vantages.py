@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import ipaddress
 import os
 import re
@@ -22,7 +23,7 @@ from redkeep.hosts.sessions import open_hosts
 from redkeep.model.checkup import SkippedHost
 from redkeep.model.spec import Spec
 from redkeep.model.values import Value
-from redkeep.observe.visits import TIMEOUT, Visitor, resolve_host
+from redkeep.observe.visits import TIMEOUT, Resolve, Visitor, resolve_host
 from redkeep.planning.placing.probes import HERE
 from redkeep.wire.client import Opener
 
@@ -31,11 +32,10 @@ _LOGIN = re.compile(r"(?:[^\s@-][^\s@]*@)?(?:\[[0-9A-Fa-f:.]+\]|\w[\w.-]*)(?::\d
 
 
 class HostSelection(Value):
-    """The hosts as the user typed them: ``[user@]host[:port]``, an alias in ~/.ssh/config, or a host name in
-    ``spec``.
+    """The hosts as the user typed them: ``[user@]host[:port]``, an alias in ~/.ssh/config, or a name in ``spec``.
 
     ``described``: hosts with a login in the deployment file that the user did not name.
-    ``folder``: where accepted host keys are stored.
+    ``folder``: the deployment's local folder.
     """
 
     vantages: Sequence[str] = ()
@@ -43,6 +43,12 @@ class HostSelection(Value):
     described: Sequence[str] = ()
     spec: Spec | None = None
     folder: Path | None = None
+
+    @property
+    def known_hosts(self) -> Path:
+        """The file for accepted host keys. Without a deployment, it is in the user's XDG state folder."""
+        state = Path(os.environ.get("XDG_STATE_HOME") or "~/.local/state").expanduser()
+        return (self.folder or state / "redkeep") / "known_hosts"
 
 
 @dataclass
@@ -89,76 +95,47 @@ async def vantage_points(
         for login, name in names.items()
         if name not in (ready or {})
     }
-    sessions = await open_hosts(missing, HostKeys(_known_hosts(wanted), accept), ours=False)
+    sessions = await open_hosts(missing, HostKeys(wanted.known_hosts, accept), ours=False)
     try:
-        yield _classify(
-            wanted, names, {**(ready or {}), **sessions.hosts}, {**(failed or {}), **sessions.failed}
+        hosts, errors = {**(ready or {}), **sessions.hosts}, {**(failed or {}), **sessions.failed}
+        requested = [names[n] for n in (*wanted.vantages, *wanted.machines) if n != HERE]
+        vantages = [names.get(n, HERE) for n in wanted.vantages]
+        machines = [names[n] for n in dict.fromkeys((*wanted.machines, *wanted.described))]
+        yield VantagePoints(
+            vantages={n: hosts[n] for n in vantages if n != HERE and n not in errors},
+            machines={n: hosts[n] for n in machines if n not in errors},
+            names=tuple(n for n in dict.fromkeys(vantages) if n not in errors),
+            errors={n: errors[n] for n in requested if n in errors},
+            skipped_hosts=(
+                *(SkippedHost(n, "vantage", errors[n].what, errors[n].next) for n in vantages if n in errors),
+                *(SkippedHost(n, "host", errors[n].what, errors[n].next) for n in machines if n in errors),
+            ),
+            ssh_options=ssh_options(wanted.known_hosts),
         )
     finally:
         await sessions.close()
-
-
-def _classify(
-    wanted: HostSelection,
-    names: Mapping[str, str],
-    hosts: Mapping[str, Host],
-    errors: Mapping[str, RedkeepError],
-) -> VantagePoints:
-    points = VantagePoints(ssh_options=ssh_options(_known_hosts(wanted)))
-    requested = [names[n] for n in (*wanted.vantages, *wanted.machines) if n != HERE]
-    points.errors = {n: errors[n] for n in dict.fromkeys(requested) if n in errors}
-    places = [names.get(n, HERE) for n in wanted.vantages]
-    points.names = tuple(n for n in dict.fromkeys(places) if n not in errors)
-    points.vantages = {n: hosts[n] for n in points.names if n != HERE}
-    machines = [names[n] for n in dict.fromkeys((*wanted.machines, *wanted.described))]
-    points.machines = {n: hosts[n] for n in machines if n not in errors}
-    points.skipped_hosts = (
-        *(SkippedHost(n, "vantage", errors[n].what, errors[n].next) for n in places if n in errors),
-        *(SkippedHost(n, "host", errors[n].what, errors[n].next) for n in machines if n in errors),
-    )
-    return points
-
-
-def _known_hosts(wanted: HostSelection) -> Path:
-    """Where accepted host keys are kept, also when there is no deployment file (XDG Base Directory Specification 0.8)."""
-    own = Path(os.environ.get("XDG_STATE_HOME") or "~/.local/state").expanduser() / "redkeep"
-    return (wanted.folder or own) / "known_hosts"
 
 
 def _visitor_on(host: Host, visitor: Visitor) -> Visitor:
     def route(ip: str, port: int) -> Opener:
         return lambda: host.connect(ip, port, timeout=TIMEOUT)
 
-    cache: dict[str, asyncio.Task[list[str]]] = {}
+    @functools.cache
+    def resolve_there(name: str) -> asyncio.Task[list[str]]:
+        return asyncio.create_task(_resolve_on(host, name))
 
-    async def resolve(name: str) -> list[str]:
-        if name not in cache:
-            cache[name] = asyncio.create_task(_resolve_on(host, name))
-        return await cache[name]
-
-    remote = not host.is_local
-    return replace(
-        visitor,
-        route=route,
-        resolve=resolve if remote else resolve_host,
-        remote=remote,
-        trusted_loopback=set(),
-    )
+    resolve: Resolve = resolve_host if host.is_local else resolve_there
+    return replace(visitor, route=route, resolve=resolve, remote=not host.is_local, trusted_loopback=set())
 
 
 async def _resolve_on(host: Host, name: str) -> list[str]:
     """Resolves a name on the host (getent of glibc and musl). Falls back to the local resolver."""
-    try:
+    with contextlib.suppress(ValueError):
         ipaddress.ip_address(name)
         return [name]
-    except ValueError:
-        pass
-    try:
-        result = await host.run(
-            f"getent ahosts {shlex.quote(name)}", check=False, root=False, timeout=TIMEOUT
-        )
-    except HostError:
-        return await resolve_host(name)
-    if result.status not in (0, 2):  # 2: name not found
-        return await resolve_host(name)
-    return list(dict.fromkeys(line.split()[0] for line in result.stdout.splitlines() if line.split()))
+    with contextlib.suppress(HostError):
+        command = f"getent ahosts {shlex.quote(name)}"
+        result = await host.run(command, check=False, root=False, timeout=TIMEOUT)
+        if result.status in (0, 2):  # 2: name not found
+            return list(dict.fromkeys(line.split()[0] for line in result.stdout.splitlines() if line.split()))
+    return await resolve_host(name)

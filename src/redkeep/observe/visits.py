@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from dataclasses import dataclass, field, replace
 
 from redkeep.errors import UsageError, WireError
-from redkeep.model.checkup import UNKNOWN_NAME, Details, LoginState, Visit
+from redkeep.model.checkup import UNKNOWN_NAME, Details, Visit
 from redkeep.model.targets import Access, Target
 from redkeep.model.topology import Address, NodeView, Unreachable
 from redkeep.model.values import Value
@@ -31,9 +31,6 @@ TIMEOUT = 3.0
 #: Maximum number of concurrent connections.
 MAX_CONNECTIONS = 48
 
-#: Minimum seconds between the first and the second sample.
-_SAMPLE_INTERVAL = 0.12
-
 #: How to connect to an address from the vantage point.
 Route = Callable[[str, int], Opener]
 
@@ -43,10 +40,8 @@ Resolve = Callable[[str], Awaitable[list[str]]]
 
 async def resolve_host(host: str) -> list[str]:
     """Returns the IP addresses of a name. Callers connect by IP, so the policy checks the address actually used."""
-    try:
+    with contextlib.suppress(ValueError):
         return [str(ipaddress.ip_address(host))]
-    except ValueError:
-        pass
     try:
         entries = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError):
@@ -59,6 +54,10 @@ class NodeReport(Value):
 
     view: NodeView | Unreachable
     details: Details = field(default_factory=Details)
+
+
+#: The report is ``None`` if the server was already examined at another address.
+Answer = tuple[Visit, NodeReport | None]
 
 
 @dataclass
@@ -78,7 +77,6 @@ class Visitor:
     context: ssl.SSLContext | None = None
     own_ca: bool = False
     route: Route = direct
-    timeout: float = TIMEOUT
     resolve: Resolve = resolve_host
     remote: bool = False
     trusted_loopback: set[Address] = field(default_factory=set)
@@ -90,30 +88,37 @@ class Visitor:
         async with self._semaphore, self.at(address, from_trusted) as conn:
             return conn.visit
 
-    async def ask(self, address: Address, *, from_trusted: bool) -> tuple[Visit, NodeReport | None]:
-        """Connects and examines the server. The report is ``None`` if it was already examined at another address."""
+    async def ask(self, address: Address, *, from_trusted: bool) -> Answer:
+        """Connects and examines the server."""
         async with self._semaphore, self.at(address, from_trusted) as conn:
+            visit = conn.visit
             if conn.client is None:
-                return conn.visit, NodeReport(
-                    Unreachable(conn.visit.detail, refused=conn.visit.outcome == "refused")
-                )
-            if conn.visit.run_id and conn.visit.run_id in self._run_ids:
-                return conn.visit, None
-            self._run_ids.add(conn.visit.run_id)
+                return visit, NodeReport(Unreachable(visit.detail, refused=visit.outcome == "refused"))
+            if visit.run_id and visit.run_id in self._run_ids:
+                return visit, None
+            self._run_ids.add(visit.run_id)
             report = await examine_node(conn.client)
             if isinstance(report.view, NodeView):
-                run_id = report.view.run_id  # empty where a service hides it
-                known = bool(run_id) and not conn.visit.run_id and run_id in self._run_ids
+                run_id = report.view.run_id  # some managed services hide it
+                known = bool(run_id) and not visit.run_id and run_id in self._run_ids
                 self._run_ids.add(run_id)
-                return replace(conn.visit, run_id=run_id), None if known else report
-            return conn.visit, report
+                return replace(visit, run_id=run_id), None if known else report
+            return visit, report
 
     @contextlib.asynccontextmanager
     async def at(self, address: Address, from_trusted: bool) -> AsyncIterator[ContactResult]:
-        """Connects, and authenticates if that is needed and allowed."""
+        """Connects, and authenticates if that is needed and allowed.
+
+        ``from_trusted``: the address comes from the user, or from a node that may receive the password.
+        """
+        trust = Trust(self.context, None if self.own_ca else address.host) if self.context else None
+        tls_first = self.schemes.get(address, self.tls)
         conn, ip = ContactResult(Visit("unreachable", f"{UNKNOWN_NAME} {address.host}")), ""
         for ip in await self.resolve(address.host):
-            conn = await self._connect(address, ip)
+            opener = self.route(ip, address.port)
+            conn = await contact(
+                opener, where=str(address), tls_first=tls_first, trust=trust, timeout=TIMEOUT
+            )
             if conn.visit.connects:
                 break
         conn = ContactResult(replace(conn.visit, ip=ip), conn.client)
@@ -132,65 +137,45 @@ class Visitor:
         own = self.logins.get(address)
         candidates = [own] if own else [*filter(None, [self.logins.get(None)]), *self.logins.values()]
         logins = [login for login in dict.fromkeys(candidates) if login.password]
-        if conn.client is None or (
-            conn.visit.anonymous_info and not any(login.user != "default" for login in logins)
-        ):
+        needs_login = not conn.visit.anonymous_info or any(login.user != "default" for login in logins)
+        if conn.client is None or not needs_login:
             return conn
         if not logins:
             return ContactResult(replace(conn.visit, login_detail="no password was given"), conn.client)
         if reason := self._withheld(conn.visit, address, ip, from_trusted):
             return ContactResult(replace(conn.visit, login="withheld", login_detail=reason), conn.client)
-        refusal, run_id, used = "", "", logins[0]
-        try:
-            for used in logins:
-                rejection, run_id = await log_in(conn.client, used)
-                refusal = rejection and (refusal or rejection)
-                if not refusal:
-                    break
-        except WireError as error:
-            return ContactResult(replace(conn.visit, detail=error.what))
-        state: LoginState = "refused" if refusal else "ok"
-        run_id = run_id or conn.visit.run_id
-        weak = "" if refusal else weakness(used.password)
-        user = "" if refusal or used.user == "default" else used.user
-        visit = replace(
-            conn.visit, login=state, login_detail=refusal, user=user, run_id=run_id, weakness=weak
-        )
-        return ContactResult(visit, conn.client)
+        first_refusal = ""
+        for login in logins:
+            try:
+                refusal, run_id = await log_in(conn.client, login)
+            except WireError as error:
+                return ContactResult(replace(conn.visit, detail=error.what))
+            if not refusal:
+                user = "" if login.user == "default" else login.user
+                run_id, weak = run_id or conn.visit.run_id, weakness(login.password)
+                visit = replace(conn.visit, login="ok", user=user, run_id=run_id, weakness=weak)
+                return ContactResult(visit, conn.client)
+            first_refusal = first_refusal or refusal
+        return ContactResult(replace(conn.visit, login="refused", login_detail=first_refusal), conn.client)
 
     def _withheld(self, visit: Visit, address: Address, ip: str, from_trusted: bool) -> str:
         """Returns why the password must not be sent, or an empty string."""
         if self.remote and is_loopback(ip) and address not in self.trusted_loopback:
             return "the password was not sent: this is a loopback address on a remote host"
-        everywhere = bool(self.schemes) and all(self.schemes.values())
-        if not visit.tls and self.schemes.get(address, everywhere) and not self.policy.allow_clear_text:
+        all_tls = bool(self.schemes) and all(self.schemes.values())
+        if not visit.tls and self.schemes.get(address, all_tls) and not self.policy.allow_clear_text:
             return (
                 "the password was not sent: you asked for TLS, but this node has none (use redis:// or "
                 "--allow-clear-text)"
             )
-        certificate = visit.certificate
-        peer = Peer(
-            ip,
-            named=address in self.named,
-            from_trusted=from_trusted,
-            encrypted=bool(certificate and certificate.trusted),
-            own_ca=self.own_ca,
-        )
-        if visit.tls and not peer.encrypted:
+        encrypted = bool(visit.certificate and visit.certificate.trusted)
+        if visit.tls and not encrypted:
             return (
                 "the password was not sent: the server's certificate is not trusted (--ca FILE names the CA)"
             )
+        named = address in self.named
+        peer = Peer(ip, named=named, from_trusted=from_trusted, encrypted=encrypted, own_ca=self.own_ca)
         return self.policy.withheld(peer)
-
-    async def _connect(self, address: Address, ip: str) -> ContactResult:
-        trust = Trust(self.context, None if self.own_ca else address.host) if self.context else None
-        return await contact(
-            self.route(ip, address.port),
-            where=str(address),
-            tls_first=self.schemes.get(address, self.tls),
-            trust=trust,
-            timeout=self.timeout,
-        )
 
 
 async def examine_node(client: Client) -> NodeReport:
@@ -203,7 +188,7 @@ async def examine_node(client: Client) -> NodeReport:
     try:
         details = await examine(client, view, answers)
         if view.role == "primary" and needs_second_sample(view):
-            details = await resample_replication(client, details, started, _SAMPLE_INTERVAL)
+            details = await resample_replication(client, details, started)
         return NodeReport(view, details)
     except (WireError, ValueError, TypeError, LookupError) as error:
         reason = error.what if isinstance(error, WireError) else "unexpected replies"
@@ -220,11 +205,8 @@ def visitor_for(targets: Sequence[Target], access: Access) -> Visitor:
         servers = [t for t in given if not t.sentinel] or given
         logins[None] = logins[servers[0].address]
     tls = any(t.tls for t in targets)
-    policy = PasswordPolicy(
-        trust_discovered=access.trust_discovered, allow_clear_text=access.allow_clear_text
-    )
     return Visitor(
-        policy,
+        PasswordPolicy(trust_discovered=access.trust_discovered, allow_clear_text=access.allow_clear_text),
         logins,
         frozenset(t.address for t in targets),
         tls=tls,
@@ -242,7 +224,7 @@ def _context(access: Access) -> ssl.SSLContext:
     if access.cert:
         try:
             context.load_cert_chain(access.cert, access.key, password="")
-        except (OSError, ValueError, ssl.SSLError) as error:
+        except (OSError, ValueError) as error:
             where = f"{access.cert}{f', {access.key}' if access.key else ''}"
             hint = "use a PEM certificate and its private key without a passphrase, in one or two files"
             raise UsageError(f"no usable certificate and key: {error}", where=where, next=hint) from None

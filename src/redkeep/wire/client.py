@@ -7,12 +7,13 @@ timeout on everything. It has no retries and no pool, so failures stay visible.
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import re
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import field
-from types import TracebackType
-from typing import Any, Protocol, cast
+from functools import partial
+from typing import Any, cast
 
 import hiredis
 
@@ -23,19 +24,11 @@ from redkeep.wire.tls import over_tls
 
 Arg = str | bytes | int | float
 Reply = Any
-
-
-class Reader(Protocol):
-    async def read(self, n: int = -1) -> bytes: ...
-
-
-class Writer(Protocol):
-    def write(self, data: bytes) -> None: ...
-    async def drain(self) -> None: ...
-    def close(self) -> None: ...
-
-
+#: Opens a connection. Returns a reader and a writer that work like those of asyncio.
 Opener = Callable[[], Awaitable[tuple[Any, Any]]]
+
+NO_ANSWER = "no answer in time"
+NO_LISTENER = "no server listens there (connection refused)"
 
 _CHUNK = 1 << 16
 
@@ -55,8 +48,8 @@ class Client:
 
     def __init__(
         self,
-        reader: Reader,
-        writer: Writer,
+        reader: Any,
+        writer: Any,
         *,
         where: str,
         timeout: float,
@@ -75,10 +68,10 @@ class Client:
         self.certificate = certificate
         #: The last error reply. It may explain why the server closed the connection.
         self.last_error: ReplyError | None = None
-        self._closed = False
+        self.closed = False
         self.limit = limit
         self._received, self._tail = 0, b"\r\n"
-        #: Replies come in the order of commands: tasks that share a connection take turns.
+        #: Replies come in the order of the commands, so only one task at a time may use the connection.
         self._turn = asyncio.Lock()
 
     @classmethod
@@ -103,17 +96,15 @@ class Client:
             async with asyncio.timeout(timeout):
                 reader, writer = await opener()
                 if tls is not None:
-                    reader, writer, certificate = await over_tls(reader, writer, tls, name)
+                    reader = writer = await over_tls(reader, writer, tls, name)
+                    certificate = hashlib.sha256(reader.certificate).hexdigest()
         except (OSError, TimeoutError, EOFError) as error:
             raise _unreachable(where, error) from error
         return cls(reader, writer, where=where, timeout=timeout, login=login, certificate=certificate)
 
     async def call(self, *command: Arg) -> Reply:
         """Sends one command and returns its reply. Raises an error reply."""
-        (reply,) = await self.pipeline([command])
-        if isinstance(reply, ReplyError):
-            reply.where = self._where
-            raise reply
+        (reply,) = await self.all([command])
         return reply
 
     async def pipeline(
@@ -123,17 +114,15 @@ class Client:
 
         If authentication fails, closes the connection and raises the error.
         """
-        limit = self.timeout if timeout is None else timeout
         login, self._login = self._login, None  # the first task to get here also gets the lock first
-        first = [("AUTH", login.user, login.password)] if login else []
+        auth = [("AUTH", login.user, login.password)] if login else []
         locked = False
         try:
-            async with self._turn, asyncio.timeout(limit):
+            async with self._turn, asyncio.timeout(self.timeout if timeout is None else timeout):
                 locked = True
                 self._received = 0
-                self._writer.write(
-                    b"".join(hiredis.pack_command(cast(Any, tuple(c))) for c in [*first, *commands])
-                )
+                packed = (hiredis.pack_command(cast(Any, tuple(c))) for c in [*auth, *commands])
+                self._writer.write(b"".join(packed))
                 await self._writer.drain()
                 auth_reply = await self._next() if login else None
                 if isinstance(auth_reply, ReplyError):
@@ -200,59 +189,36 @@ class Client:
             raise _unreachable(self._where, error) from error
 
     @property
-    def closed(self) -> bool:
-        return self._closed
-
-    @property
     def was_answered(self) -> bool:
         """Whether the last commands got at least a partial reply."""
         return self._received > 0
 
     def close(self) -> None:
-        self._closed = True
+        self.closed = True
         self._writer.close()
 
     async def __aenter__(self) -> Client:
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         self.close()
 
 
 def direct(host: str, port: int) -> Opener:
-    """Opens a connection from this machine."""
-
-    async def open_() -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        return await asyncio.open_connection(host, port)
-
-    return open_
+    """Returns an opener that connects from this machine."""
+    return partial(asyncio.open_connection, host, port)
 
 
 def _unreachable(where: str, error: BaseException) -> NodeUnreachable:
-    if isinstance(error, TimeoutError):
-        return NodeUnreachable(
-            "no answer in time",
-            where=where,
-            next="check that the host is up, and that its security group allows this port",
-        )
-    if isinstance(error, ForeignListener):
-        return NodeUnreachable(
-            str(error),
-            where=where,
-            next="find the program with ss -ltnp as root, stop it, then run redkeep apply",
-        )
-    if isinstance(error, ConnectionRefusedError):
-        failure = NodeUnreachable(
-            "no server listens there (connection refused)",
-            where=where,
-            next="start the server, or correct the address",
-        )
-        failure.refused = True
-        return failure
-    return NodeUnreachable(
-        f"connection failed: {error}",
-        where=where,
-        next="check that the server runs, and whether it needs TLS",
-    )
+    match error:
+        case TimeoutError():
+            what, hint = NO_ANSWER, "check that the host is up, and that its security group allows this port"
+        case ForeignListener():
+            what, hint = str(error), "find the program with ss -ltnp as root, stop it, then run redkeep apply"
+        case ConnectionRefusedError():
+            what, hint = NO_LISTENER, "start the server, or correct the address"
+        case _:
+            what, hint = f"connection failed: {error}", "check that the server runs, and whether it needs TLS"
+    failure = NodeUnreachable(what, where=where, next=hint)
+    failure.refused = isinstance(error, ConnectionRefusedError)
+    return failure

@@ -12,12 +12,20 @@ import ssl
 from dataclasses import replace
 from typing import Any
 
-from redkeep.errors import HostError, NodeUnreachable, NotForwarded, RedkeepError, ReplyError, WireError
-from redkeep.model.checkup import BREAKS_OFF, SILENT, TOO_MANY_CLIENTS, Certificate, Outcome, Visit
+from redkeep.errors import HostError, NodeUnreachable, NotForwarded, RedkeepError, ReplyError
+from redkeep.model.checkup import BREAKS_OFF, SILENT, TOO_MANY_CLIENTS, Certificate, Visit
 from redkeep.model.values import Value
 from redkeep.wire import replies
-from redkeep.wire.client import Client, Login, Opener
-from redkeep.wire.tls import over_tls
+from redkeep.wire.client import NO_ANSWER, NO_LISTENER, Client, Login, Opener
+from redkeep.wire.tls import TlsStream, over_tls
+
+#: Maximum bytes of one reply. The views of a Cluster of a thousand nodes need a tenth of this.
+_LIMIT = 32 << 20
+#: A server without TLS reads the handshake as an incomplete command and waits, so the timeout is short.
+_HANDSHAKE_SECONDS = 1.5
+_PROTECTED = "protected mode: only loopback connections are accepted"
+#: Replies to AUTH from a server without a password: since 6.0, and before.
+_NOT_NEEDED = ("without any password", "no password is set")
 
 
 class Trust(Value):
@@ -55,47 +63,37 @@ async def contact_bus(opener: Opener, *, timeout: float) -> Visit:
     try:
         async with asyncio.timeout(timeout):
             reader, writer = await opener()
-    except (OSError, TimeoutError, EOFError, RedkeepError) as error:
-        return Visit(_outcome(error), _describe(error))
+    except (OSError, EOFError, RedkeepError) as error:
+        return _not_connected(error)
     try:
         async with asyncio.timeout(timeout):
-            _, writer, certificate = await _handshake(opener, reader, writer, None)
+            _, certificate = await _handshake(opener, reader, writer, None)
         return Visit("open", tls=True, certificate=certificate)
-    except (OSError, TimeoutError, EOFError, ValueError) as error:
+    except (OSError, EOFError, ValueError) as error:
         return Visit("open", f"no TLS: {_describe(error)}")
     finally:
         writer.close()
-
-
-#: Maximum bytes of one reply. The views of a Cluster of a thousand nodes need a tenth of this.
-_LIMIT = 32 << 20
-
-#: Handshake timeout in seconds. A server without TLS reads the handshake as an incomplete command and waits.
-_HANDSHAKE_SECONDS = 1.5
 
 
 async def _try(opener: Opener, where: str, tls: bool, trust: Trust | None, timeout: float) -> ContactResult:
     try:
         async with asyncio.timeout(timeout):
             reader, writer = await opener()
-    except (OSError, TimeoutError, EOFError, RedkeepError) as error:
-        return ContactResult(Visit(_outcome(error), _describe(error)))
-    visit = Visit("open")
+    except (OSError, EOFError, RedkeepError) as error:
+        return ContactResult(_not_connected(error))
+    certificate = None
     if tls:
         try:
             async with asyncio.timeout(min(timeout, _HANDSHAKE_SECONDS)):
-                reader, writer, certificate = await _handshake(opener, reader, writer, trust)
+                stream, certificate = await _handshake(opener, reader, writer, trust)
         except TimeoutError:
-            return ContactResult(replace(visit, detail=SILENT))
+            return ContactResult(Visit("open", SILENT))
         except (OSError, EOFError, ValueError) as error:
-            return ContactResult(replace(visit, detail=f"no TLS: {_describe(error)}"))
-        visit = replace(visit, tls=True, certificate=certificate)
-    digest = visit.certificate.sha256 if visit.certificate else ""
+            return ContactResult(Visit("open", f"no TLS: {_describe(error)}"))
+        reader = writer = stream
+    digest = certificate.sha256 if certificate else ""
     client = Client(reader, writer, where=where, timeout=timeout, certificate=digest, limit=_LIMIT)
-    return await _ping(client, visit)
-
-
-_PROTECTED = "protected mode: only loopback connections are accepted"
+    return await _ping(client, Visit("open", tls=tls, certificate=certificate))
 
 
 async def _ping(client: Client, visit: Visit) -> ContactResult:
@@ -104,24 +102,20 @@ async def _ping(client: Client, visit: Visit) -> ContactResult:
     except NodeUnreachable as error:
         reason = client.last_error.what if client.last_error else ""
         if reason.startswith((TOO_MANY_CLIENTS, "DENIED")):  # the server sends this and disconnects
-            return ContactResult(
-                replace(visit, ping=reason, detail=_PROTECTED if reason.startswith("DENIED") else reason)
-            )
-        timed_out = error.what == "no answer in time"
-        # A hung server answers neither command. A fake server may answer only PING.
-        reason = BREAKS_OFF if client.was_answered else SILENT
-        if visit.tls and not timed_out:
-            reason = f"{error.what}, after the TLS handshake: the server may require a client certificate (--cert, --key)"
-        return ContactResult(replace(visit, detail=reason if timed_out or visit.tls else error.what))
-    except WireError as error:
-        return ContactResult(replace(visit, detail=error.what))
+            detail = _PROTECTED if reason.startswith("DENIED") else reason
+            return ContactResult(replace(visit, ping=reason, detail=detail))
+        detail = error.what
+        if detail == NO_ANSWER:  # a hung server answers neither command; a fake server may answer only PING
+            detail = BREAKS_OFF if client.was_answered else SILENT
+        elif visit.tls:
+            detail += ", after the TLS handshake: the server may require a client certificate (--cert, --key)"
+        return ContactResult(replace(visit, detail=detail))
     visit = replace(visit, ping=ping.what if isinstance(ping, ReplyError) else replies.text(ping)[:200])
     if isinstance(ping, ReplyError) and ping.code == "DENIED":
         client.close()
         return ContactResult(replace(visit, detail=_PROTECTED))
     if isinstance(info, bytes):
-        fields = replies.info(info)
-        visit = replace(visit, anonymous_info=True, run_id=fields.get("run_id", ""))
+        visit = replace(visit, anonymous_info=True, run_id=replies.info(info).get("run_id", ""))
     return ContactResult(visit, client)
 
 
@@ -137,31 +131,27 @@ async def log_in(client: Client, login: Login) -> tuple[str, str]:
     return "", replies.info(info).get("run_id", "") if isinstance(info, bytes) else ""
 
 
-#: Replies to AUTH from a server without a password: since 6.0, and before.
-_NOT_NEEDED = ("without any password", "no password is set")
-
-
 async def _handshake(
     opener: Opener, reader: Any, writer: Any, trust: Trust | None
-) -> tuple[Any, Any, Certificate | None]:
+) -> tuple[TlsStream, Certificate | None]:
     """Does a verified handshake if ``trust`` is given. Otherwise, or if verification fails, does an unverified one."""
     if trust is not None:
         try:
-            reader, writer, _ = await over_tls(reader, writer, trust.context, trust.name)
-            return reader, writer, certificate_of(reader.der, trusted=True)
+            stream = await over_tls(reader, writer, trust.context, trust.name)
+            return stream, _parse_certificate(stream.certificate, trusted=True)
         except ssl.SSLCertVerificationError:
             reader, writer = await opener()
     # Accept any certificate, to inspect it. No secret is sent over such a connection.
     unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     unverified.check_hostname = False
     unverified.verify_mode = ssl.CERT_NONE
-    reader, writer, _ = await over_tls(reader, writer, unverified)
-    return reader, writer, certificate_of(reader.der, trusted=False)
+    stream = await over_tls(reader, writer, unverified)
+    return stream, _parse_certificate(stream.certificate, trusted=False)
 
 
-def certificate_of(der: bytes, *, trusted: bool) -> Certificate | None:
-    """Parses a DER certificate. Returns ``None`` if it is invalid."""
-    from cryptography import x509
+def _parse_certificate(der: bytes, *, trusted: bool) -> Certificate | None:
+    """Returns ``None`` if the certificate is invalid."""
+    from cryptography import x509  # slow to import
 
     try:
         parsed = x509.load_der_x509_certificate(der)
@@ -171,30 +161,25 @@ def certificate_of(der: bytes, *, trusted: bool) -> Certificate | None:
             alt_names += [str(address) for address in names.get_values_for_type(x509.IPAddress)]
         except x509.ExtensionNotFound:
             alt_names = []
-        return Certificate(
-            tuple(alt_names),
-            parsed.not_valid_after_utc,
-            parsed.issuer.rfc4514_string(),
-            hashlib.sha256(der).hexdigest(),
-            trusted,
-        )
+        issuer, digest = parsed.issuer.rfc4514_string(), hashlib.sha256(der).hexdigest()
+        return Certificate(tuple(alt_names), parsed.not_valid_after_utc, issuer, digest, trusted)
     except ValueError:
         return None
 
 
-def _outcome(error: BaseException) -> Outcome:
-    if isinstance(error, NotForwarded | HostError):
-        return "untried"  # a problem of the vantage point, not of the server
+def _not_connected(error: BaseException) -> Visit:
+    if isinstance(error, NotForwarded | HostError):  # a problem of the vantage point, not of the server
+        return Visit("untried", _describe(error))
     if isinstance(error, TimeoutError):
-        return "timeout"
-    return "refused" if isinstance(error, ConnectionRefusedError) else "unreachable"
+        return Visit("timeout", NO_ANSWER)
+    return Visit("refused" if isinstance(error, ConnectionRefusedError) else "unreachable", _describe(error))
 
 
 def _describe(error: BaseException) -> str:
     if isinstance(error, TimeoutError):
-        return "no answer in time"
+        return NO_ANSWER
     if isinstance(error, ConnectionRefusedError):
-        return "no server listens there (connection refused)"
+        return NO_LISTENER
     if isinstance(error, OSError) and error.errno in (errno.ENETUNREACH, errno.EHOSTUNREACH):
         return "no route to this address"
     message = error.what if isinstance(error, RedkeepError) else str(error)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Any
 
 from redkeep.errors import EngineError, NodeUnreachable, ReplyError, WireError
@@ -46,17 +45,8 @@ async def observe_with(
         # A loading server answers INFO but not the rest. The partial view would look complete.
         if isinstance(answer, ReplyError) and answer.code == "LOADING":
             raise answer
-    raw_info, config, acl, nodes, cluster_info, primaries = answers
     try:
-        info = replies.info(raw_info)
-        monitored, peer_password, announce = await _monitored(client, primaries)
-        view = replace(
-            _view(info, config, acl, nodes, cluster_info, monitored),
-            certificate=client.certificate,
-            peer_password=peer_password,
-            announce=announce,
-        )
-        return view, dict(zip(commands, results, strict=True))
+        return await _view(client, answers), dict(zip(commands, results, strict=True))
     except (ValueError, KeyError, TypeError, AttributeError, EngineError) as error:
         raise WireError(
             f"unexpected replies: {error!r:.120}",
@@ -65,9 +55,7 @@ async def observe_with(
 
 
 async def _monitored(client: Client, primaries: Any) -> tuple[tuple[SentinelEntry, ...], str, str]:
-    """Returns the primaries that a Sentinel monitors, the digest of its peer password, and its announced address. The
-    last two are available since 6.2.
-    """
+    """Returns a Sentinel's primaries and, since 6.2, the digest of its peer password and its announced address."""
     if isinstance(primaries, ReplyError) or not primaries:
         return (), "", ""
     entries = [replies.flat_map(e) for e in primaries]
@@ -77,31 +65,32 @@ async def _monitored(client: Client, primaries: Any) -> tuple[tuple[SentinelEntr
     monitored = tuple(
         replies.sentinel_entry(e, answers[2 * i], answers[2 * i + 1]) for i, e in enumerate(entries)
     )
-    password = "" if isinstance(secret, ReplyError) else replies.flat_map(secret).get("sentinel-pass", "")
-    announce = "" if isinstance(address, ReplyError) else replies.flat_map(address).get("announce-ip", "")
+    password, announce = _settings(secret).get("sentinel-pass"), _settings(address).get("announce-ip", "")
     return monitored, hashlib.sha256(password.encode()).hexdigest() if password else "", announce
 
 
-def _view(
-    info: dict[str, str],
-    config: Any,
-    acl: Any,
-    nodes: Any,
-    cluster_info: Any,
-    monitored: tuple[SentinelEntry, ...],
-) -> NodeView:
+def _settings(reply: Any) -> dict[str, str]:
+    return {} if isinstance(reply, ReplyError) else replies.flat_map(reply)
+
+
+async def _view(client: Client, answers: Sequence[Any]) -> NodeView:
+    """``answers``: the replies to ``_SERVER``."""
+    raw_info, config, acl, nodes, cluster_info, primaries = answers
+    info = replies.info(raw_info)
+    monitored, peer_password, announce = await _monitored(client, primaries)
     if "redis_version" not in info and "valkey_version" not in info:
         raise ValueError("INFO names no version")
     is_replica = info.get("role") == "slave"
     sentinel = info.get("redis_mode") == "sentinel" or info.get("server_mode") == "sentinel"
     offset = info.get("slave_repl_offset") if is_replica else info.get("master_repl_offset")
     primary = Address(info["master_host"], replies.integer(info["master_port"])) if is_replica else None
+    databases = [replies.fields(info[k]) for k in info if k[:2] == "db" and k[2:].isdigit()]
     return NodeView(
         role="sentinel" if sentinel else "replica" if is_replica else "primary",
         engine=Engine.from_info(info),
         run_id=info.get("run_id", ""),
         info=info,
-        config={} if isinstance(config, ReplyError) else replies.flat_map(config),
+        config=_settings(config),
         offset=replies.integer(offset or 0),
         primary=primary,
         link_up=not is_replica or info.get("master_link_status") == "up",
@@ -110,11 +99,10 @@ def _view(
         cluster=None if isinstance(nodes, ReplyError) else replies.cluster_view(nodes, cluster_info),
         monitored=monitored,
         acl=() if isinstance(acl, ReplyError) else tuple(replies.text(line) for line in acl),
-        keys=sum(
-            replies.integer(replies.fields(info[k]).get("keys", 0))
-            for k in info
-            if k[:2] == "db" and k[2:].isdigit()
-        ),
+        keys=sum(replies.integer(database.get("keys", 0)) for database in databases),
+        certificate=client.certificate,
+        peer_password=peer_password,
+        announce=announce,
     )
 
 

@@ -72,22 +72,18 @@ def words(line: str) -> dict[str, str]:
 
 
 def replica_lines(values: Mapping[str, str]) -> tuple[ReplicaLine, ...]:
-    """The ``slave0:``, ``slave1:`` ... lines of a primary's INFO replication."""
-    lines = []
+    """Parses the ``slave0:``, ``slave1:`` ... lines of a primary's INFO replication."""
     keys = [key for key in values if key[:5] == "slave" and key[5:].isdecimal()]
     if len(keys) > _MAX_NODES:
         raise ValueError(f"{len(keys)} replicas of one server")
-    for key in keys:
-        f = fields(values[key])
-        lines.append(
-            ReplicaLine(
-                Address(f["ip"], integer(f["port"])),
-                f.get("state", ""),
-                integer(f.get("offset", 0)),
-                integer(f.get("lag", -1)),
-            )
-        )
-    return tuple(lines)
+    return tuple(
+        ReplicaLine(_address(f), f.get("state", ""), integer(f.get("offset", 0)), integer(f.get("lag", -1)))
+        for f in (fields(values[key]) for key in keys)
+    )
+
+
+def _address(entry: Mapping[str, str]) -> Address:
+    return Address(entry["ip"], integer(entry["port"]))
 
 
 @lru_cache(maxsize=1 << 14)
@@ -100,7 +96,7 @@ def cluster_node(line: str) -> ClusterNode:
     if len(parts) < 8:
         raise ValueError(f"not a line of CLUSTER NODES: {line[:80]!r}")
     where, _, extra = parts[1].partition(",")
-    hostname = extra.split(",", 1)[0] if "=" not in extra.split(",", 1)[0] else ""
+    hostname = extra.partition(",")[0]
     address, _, bus = where.partition("@")
     host, _, port = address.rpartition(":")
     migrating: dict[int, str] = {}
@@ -123,7 +119,7 @@ def cluster_node(line: str) -> ClusterNode:
         slots=tuple(ranges),
         migrating=migrating,
         importing=importing,
-        hostname=hostname,
+        hostname="" if "=" in hostname else hostname,  # NAME=VALUE is an auxiliary field
     )
 
 
@@ -132,7 +128,6 @@ _TIMES = re.compile(r" \d+ \d+ (?=\d+ (?:dis)?connected)")
 
 
 def cluster_nodes(reply: Any) -> tuple[ClusterNode, ...]:
-    """Parses CLUSTER NODES."""
     output = text(reply)
     if output.count("\n") > _MAX_NODES:
         raise ValueError(f"{output.count(chr(10))} nodes of one Cluster")
@@ -158,7 +153,7 @@ def sentinel_entry(entry: Mapping[str, str], replicas: Any, sentinels: Any) -> S
     replicas, sentinels = _sentinel_peers(replicas), _sentinel_peers(sentinels)
     return SentinelEntry(
         name=entry["name"],
-        address=Address(entry["ip"], integer(entry["port"])),
+        address=_address(entry),
         flags=frozenset(entry.get("flags", "").split(",")),
         quorum=integer(entry.get("quorum", 0)),
         config_epoch=integer(entry.get("config-epoch", 0)),
@@ -175,12 +170,7 @@ def _sentinel_peers(reply: Any) -> tuple[SentinelPeer, ...]:
     if len(entries) > _MAX_NODES:
         raise ValueError(f"{len(entries)} nodes of one primary")
     return tuple(
-        SentinelPeer(
-            Address(e["ip"], integer(e["port"])),
-            e.get("runid", ""),
-            frozenset(e.get("flags", "").split(",")),
-            e,
-        )
+        SentinelPeer(_address(e), e.get("runid", ""), frozenset(e.get("flags", "").split(",")), e)
         for e in entries
         if "ip" in e and "port" in e
     )

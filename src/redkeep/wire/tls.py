@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import ssl
 from pathlib import Path
 from typing import Any
@@ -12,10 +11,10 @@ from redkeep.errors import UsageError
 _CHUNK = 1 << 16
 
 
-class _TlsStream:
+class TlsStream:
     """An encrypted stream that acts as both reader and writer, with only the methods that ``Client`` uses."""
 
-    def __init__(self, reader: Any, writer: Any, context: ssl.SSLContext, name: str | None = None) -> None:
+    def __init__(self, reader: Any, writer: Any, context: ssl.SSLContext, name: str | None) -> None:
         self._reader = reader
         self._writer = writer
         self._incoming = ssl.MemoryBIO()
@@ -23,13 +22,9 @@ class _TlsStream:
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=name)
 
     @property
-    def der(self) -> bytes:
-        """The certificate that the server presented."""
+    def certificate(self) -> bytes:
+        """The certificate that the server presented, in DER format."""
         return self._tls.getpeercert(binary_form=True) or b""
-
-    @property
-    def certificate(self) -> str:
-        return hashlib.sha256(self.der).hexdigest()
 
     async def handshake(self) -> None:
         while True:
@@ -42,10 +37,10 @@ class _TlsStream:
                 await self._flush()
                 return
 
-    async def read(self, n: int = -1) -> bytes:
+    async def read(self, size: int) -> bytes:
         while True:
             try:
-                return self._tls.read(n if n > 0 else _CHUNK)
+                return self._tls.read(size)
             except ssl.SSLWantReadError:
                 await self._flush()  # a key update may need a response
                 if not await self._fill():
@@ -79,22 +74,18 @@ class _TlsStream:
         return bool(data)
 
 
-async def over_tls(
-    reader: Any, writer: Any, context: ssl.SSLContext, name: str | None = None
-) -> tuple[Any, Any, str]:
-    """Does the TLS handshake. Returns the encrypted reader and writer, and the SHA-256 of the peer's certificate
-    (DER).
+async def over_tls(reader: Any, writer: Any, context: ssl.SSLContext, name: str | None = None) -> TlsStream:
+    """Does the TLS handshake. Raises ``ssl.SSLError`` (an ``OSError``) on failure.
 
-    ``name`` must be in the certificate if the context checks host names. Raises ``ssl.SSLError`` (an ``OSError``) on
-    failure.
+    ``name`` must be in the certificate if the context checks host names.
     """
-    stream = _TlsStream(reader, writer, context, name)
+    stream = TlsStream(reader, writer, context, name)
     try:
         await stream.handshake()
     except BaseException:
         writer.close()
         raise
-    return stream, stream, stream.certificate
+    return stream
 
 
 #: OpenSSL's X509_V_FLAG_NO_CHECK_TIME (x509_vfy.h), for which ``ssl`` has no name.
@@ -115,12 +106,10 @@ def client_context(trusted: bytes, *, names: bool = False) -> ssl.SSLContext:
 
 
 def tls_context(ca: Path | None) -> ssl.SSLContext:
-    """Returns a context that trusts ``ca`` for any host name. Without ``ca``, uses the system CAs and checks the
-    name.
-    """
+    """Returns a context that trusts ``ca`` for any host name. The default is the system CAs, with a name check."""
     if ca is None:
         return ssl.create_default_context()
     try:
         return client_context(ca.read_bytes())
-    except (OSError, ValueError, ssl.SSLError) as error:
+    except (OSError, ValueError) as error:
         raise UsageError(f"no usable CA file: {error}", where=str(ca), next="use a PEM file") from None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from redkeep.hosts.serverlogs import split_at_marks
+from redkeep.hosts.shell import split_at_marks
 
 
 def test_section_marks_inside_a_log_are_text() -> None:

@@ -45,9 +45,7 @@ class FixedOutputHost(LocalHost):
         super().__init__("h1")
         self._answer = answer
 
-    async def run(
-        self, script: str, *, stdin: bytes = b"", timeout: float = 30.0, check: bool = True, root: bool = True
-    ) -> Result:
+    async def run(self, script: str, **options: object) -> Result:
         if self._answer is None:
             raise HostUnreachable("gone")
         return Result(0, self._answer.encode())
