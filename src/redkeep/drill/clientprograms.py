@@ -11,7 +11,7 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from importlib import metadata
 from importlib.resources import files
@@ -31,7 +31,9 @@ def cache() -> Path:
 
 
 class BuiltProgram(Value):
-    """A built program. Run ``argv`` plus ``settings`` or ``naive``. ``library``: the library's name and version."""
+    """``argv`` needs one more argument: ``settings`` (those of Redkeep) or ``naive`` (the library's defaults).
+    ``library``: the library's name and version.
+    """
 
     argv: tuple[str, ...]
     folder: Path
@@ -39,7 +41,9 @@ class BuiltProgram(Value):
 
 
 class ClientProgram(Value):
-    """The test program of a library. ``name``: as in ``redkeep client``. ``tools`` must be on the PATH."""
+    """The test program of a library. ``name``: as in ``redkeep client``. ``folder``: its source code, below
+    ``clients/programs``. ``tools`` must be on the PATH.
+    """
 
     name: str
     folder: str
@@ -67,7 +71,15 @@ class ClientProgram(Value):
             for entry in files("redkeep").joinpath("clients/programs", name).iterdir():
                 if entry.is_file():
                     (folder / entry.name).write_bytes(entry.read_bytes())
-        return _BUILDERS[self.tools[-1] if self.tools else ""](self.folder, folder)
+        if "javac" in self.tools:
+            return _build_java(self.folder, folder)
+        if "node" in self.tools:
+            return _build_node(self.folder, folder)
+        if "go" in self.tools:
+            with _tool_lock("go"):
+                _run(["go", "build", "-o", "load", "."], folder)
+            return BuiltProgram((str(folder / "load"),), folder)
+        return BuiltProgram((sys.executable, "load.py"), folder)
 
 
 PROGRAMS = (
@@ -98,13 +110,9 @@ def _build_java(name: str, folder: Path) -> BuiltProgram:
     classes = f"{folder}:{folder}/src/main/resources:{class_path(name, folder)}"
     java = [str(p) for p in folder.rglob("*.java")]
     _run(["javac", "-nowarn", "-parameters", "-d", str(folder), "-cp", classes, *java], folder)
-    options = (
-        "-Xmx256m",
-        "-XX:TieredStopAtLevel=1",
-        "-XX:+UseSerialGC",
-        "--add-opens=java.base/java.lang=ALL-UNNAMED",
-    )
-    return BuiltProgram(("java", *options, "-cp", classes, "com.example.demo.Main"), folder)
+    small = ("-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
+    opens = "--add-opens=java.base/java.lang=ALL-UNNAMED"
+    return BuiltProgram(("java", *small, opens, "-cp", classes, "com.example.demo.Main"), folder)
 
 
 def class_path(name: str, folder: Path) -> str:
@@ -122,12 +130,6 @@ def class_path(name: str, folder: Path) -> str:
     return cached.read_text().strip()
 
 
-def _build_go(_: str, folder: Path) -> BuiltProgram:
-    with _tool_lock("go"):
-        _run(["go", "build", "-o", "load", "."], folder)
-    return BuiltProgram((str(folder / "load"),), folder)
-
-
 def _build_node(name: str, folder: Path) -> BuiltProgram:
     lock = (folder / "package-lock.json").read_bytes()
     cached = cache() / f"{name}-{hashlib.sha256(lock).hexdigest()[:16]}"
@@ -142,15 +144,6 @@ def _build_node(name: str, folder: Path) -> BuiltProgram:
     return BuiltProgram(("node", "load.mjs"), folder)
 
 
-#: Keyed by the last entry of ``ClientProgram.tools``.
-_BUILDERS: dict[str, Callable[[str, Path], BuiltProgram]] = {
-    "javac": _build_java,
-    "go": _build_go,
-    "node": _build_node,
-    "": lambda name, folder: BuiltProgram((sys.executable, "load.py"), folder),
-}
-
-
 def _run(argv: Sequence[str], folder: Path) -> None:
     """Runs a build tool. On failure, raises ``RedkeepError`` with the last lines of output."""
     try:
@@ -161,7 +154,6 @@ def _run(argv: Sequence[str], folder: Path) -> None:
             capture_output=True,
             text=True,
             timeout=BUILD_TIMEOUT_S,
-            check=False,
         )
     except subprocess.TimeoutExpired:
         raise RedkeepError(

@@ -12,20 +12,15 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from itertools import pairwise
-from typing import IO, TYPE_CHECKING
+from typing import IO
 
 from redkeep.clients.libraries import PASSWORD_VARIABLE
 from redkeep.drill.clientprograms import BuiltProgram
 from redkeep.errors import RedkeepError
-from redkeep.meter.load import PREFIX
+from redkeep.meter.load import PREFIX, AppAccess, WriteStream
 from redkeep.model.drill import ClientImpact
 from redkeep.model.values import Value
-from redkeep.run.measure import shard_name
-
-if TYPE_CHECKING:
-    from redkeep.meter.load import AppAccess, WriteStream
-    from redkeep.model.drill import FaultTarget
-    from redkeep.wire.client import Client
+from redkeep.wire.client import Client
 
 #: The time span of one counter in a program's output.
 BUCKET_MS = 10
@@ -52,7 +47,11 @@ class ClientOutage(Value):
 
 @dataclass
 class RunningClient:
-    """A running program. ``ok`` and ``failed``: tag -> milliseconds since the epoch -> number of operations."""
+    """A running program. ``ok`` and ``failed``: hash tag -> milliseconds since the epoch -> number of operations.
+
+    The program prints ``B START TAG OK,OK,... FAILED,FAILED,...`` with one counter for each ``BUCKET_MS``, and
+    ``E TAG TEXT`` for an error. ``tail`` has the last of its other lines.
+    """
 
     name: str
     process: subprocess.Popen[str]
@@ -119,29 +118,24 @@ class RunningClient:
             status = self.process.poll()
             if status is not None or time.monotonic() > deadline:
                 output = " | ".join((self.errors or self.tail)[-3:])[:400]
+                why = f" within {START_S:.0f} s" if status is None else f": it ended with status {status}"
                 raise RedkeepError(
-                    f"{self.name} cannot write to every shard from here"
-                    + (
-                        f": it ended with status {status}"
-                        if status is not None
-                        else f" within {START_S:.0f} s"
-                    ),
+                    f"{self.name} cannot write to every shard from here{why}",
                     where=output or "no output",
                     next="run the drill from a computer that can reach the announced addresses; no fault was caused",
                 )
             await asyncio.sleep(0.1)
 
-    async def impact(self, streams: Sequence[WriteStream], at: float, target: FaultTarget) -> ClientImpact:
-        """Waits up to ``RESUME_S`` for writes to resume, and returns the impact of the fault at ``at`` (monotonic
-        seconds).
-        """
+    async def impact(
+        self, streams: Sequence[WriteStream], affected: Sequence[WriteStream], at: float
+    ) -> ClientImpact:
+        """Waits up to ``RESUME_S`` for writes to resume. ``at``: the monotonic time of the fault."""
         since, deadline = now(), time.monotonic() + RESUME_S
         epoch = since - int((time.monotonic() - at) * 1000)
         tags = tuple(stream.tag for stream in streams)
         while not self.is_healthy(tags, since) and time.monotonic() < deadline:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
-        shards = {shard_name(number) for number in target.shards}
-        outage = self.outage(tuple(stream.tag for stream in streams if stream.shard in shards) or tags, epoch)
+        outage = self.outage(tuple(stream.tag for stream in affected) or tags, epoch)
         errors = tuple(error.partition(" ")[2] for error in outage.errors)  # without the tag
         return ClientImpact(
             self.name, outage.resumed_ms, outage.failed, (time.monotonic() - at) * 1000, errors
@@ -152,7 +146,7 @@ class RunningClient:
 async def client_load(
     command: BuiltProgram | None, access: AppAccess, streams: Sequence[WriteStream]
 ) -> AsyncIterator[RunningClient | None]:
-    """Starts the program and yields it once it writes. If this process is killed, it exits when its stdin closes."""
+    """Starts the program and yields it once it writes. The program exits by itself if this process is killed."""
     if command is None:
         yield None
         return
@@ -172,7 +166,7 @@ async def client_load(
 
 
 async def remove_keys(clients: dict[str, Client], streams: Sequence[WriteStream]) -> None:
-    """Removes the keys of the program."""
+    """Removes the keys that the program wrote."""
     for stream in streams:
         for client in [c for s, c in clients.items() if s == stream.shard] or list(clients.values()):
             await client.call("UNLINK", *(f"{PREFIX}:{{{stream.tag}}}:client-{i}" for i in range(WORKERS)))
@@ -192,6 +186,7 @@ def run_client(
         stderr=subprocess.STDOUT,
         text=True,
     )
+    assert process.stdin is not None
     assert process.stdout is not None
     client = RunningClient(name, process)
     reader = threading.Thread(target=client.read, args=(process.stdout,), daemon=True)
@@ -202,9 +197,8 @@ def run_client(
         process.kill()
         process.wait()
         reader.join()
-        for pipe in (process.stdin, process.stdout):
-            if pipe is not None:
-                pipe.close()
+        process.stdin.close()
+        process.stdout.close()
 
 
 def now() -> int:

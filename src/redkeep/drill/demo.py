@@ -37,15 +37,9 @@ class Demo(Value):
 
     def as_json(self) -> dict[str, Any]:
         drill, run = self.drill.as_json(), self.drill.runs[0]
-        shard = max(run.impacts, key=lambda felt: felt.window_ms).shard
-        return {
-            "mode": self.mode,
-            "engine": self.engine,
-            "ready_seconds": round(self.ready_seconds, 3),
-            "nodes": list(self.nodes),
-            "drill": drill
-            | {"settings": drill["settings"] | {"killed": run.subject, "shard": shard}, "report": None},
-        }
+        shard = max(run.impacts, key=lambda impact: impact.window_ms).shard
+        drill |= {"settings": drill["settings"] | {"killed": run.subject, "shard": shard}, "report": None}
+        return self.as_dict("mode", "engine", "ready_seconds", "nodes") | {"drill": drill}
 
 
 async def demo(mode: Mode, *, emit: Emit, ready: Callable[[Demo], Awaitable[None]]) -> None:
@@ -83,10 +77,9 @@ async def _yes(approval: Approval) -> bool:
 
 @contextlib.asynccontextmanager
 async def _temporary_folder() -> AsyncIterator[Path]:
-    """Yields a temporary folder. It is removed and its servers are stopped afterwards, even if this process is
-    killed.
+    """Yields a temporary folder. Afterwards, its servers are stopped and the folder is removed.
 
-    A helper process cleans up when a pipe closes that only this process holds open.
+    A separate shell does this when its stdin closes, so it also happens if this process is killed.
     """
     try:
         folder = Path(tempfile.mkdtemp(prefix="redkeep-demo-"))

@@ -7,25 +7,25 @@ import contextlib
 import shlex
 import tempfile
 import time
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from redkeep.clients.libraries import find
 from redkeep.drill import clientprograms, targeting
 from redkeep.drill.clientprograms import BuiltProgram
 from redkeep.drill.clientwatch import client_load, remove_keys
-from redkeep.drill.inject import PreparedFault, drop_connections, prepare
+from redkeep.drill.inject import PreparedFault, prepare
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.meter.load import Load, WriteStream, audit
 from redkeep.model.drill import (
     FAULTS,
     LASTING_FAULTS,
     SLICE_MS,
-    ClientImpact,
     Drill,
     DrillRun,
     FaultKind,
@@ -34,15 +34,14 @@ from redkeep.model.drill import (
     ShardImpact,
 )
 from redkeep.model.events import Approval, Approve, Emit, Note
+from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.run import drillrecord, measure
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.eventlog import EventLog, record_events
 from redkeep.run.opening import open_deployment
+from redkeep.run.vault import Vault
 from redkeep.usecases import client as settings
-
-if TYPE_CHECKING:
-    from redkeep.model.spec import Spec
 
 #: Duration of undisturbed load before the fault and after the recovery.
 BASELINE_S = 1.5
@@ -93,7 +92,13 @@ async def drill(
         began = datetime.now(UTC)
         try:
             async with deployment.locked("drill"), _crashes_allowed(deployment):
-                await _run_all(deployment, state, options, emit, client, runs)
+                for kind in options.faults * options.runs:
+                    current = await _wait_for_next_run(deployment, state) if runs else state
+                    emit(Note(f"run {len(runs) + 1} of {options.runs * len(options.faults)}: {kind}"))
+                    target = _target(deployment, current, kind, options)
+                    runs.append(run := await _run(deployment, current, target, options, emit, client))
+                    summary = f"{kind} of {run.subject}: {run.window_ms:.0f} ms, {run.lost} lost"
+                    deployment.journal("drill").note(summary)
         except BaseException:
             if runs:
                 saved = _save_record(deployment, state, options, runs, began)
@@ -102,34 +107,14 @@ async def drill(
         return _save_record(deployment, state, options, runs, began)
 
 
-async def _run_all(
-    deployment: Deployment,
-    state: State,
-    options: DrillOptions,
-    emit: Emit,
-    client: BuiltProgram | None,
-    results: list[DrillRun],
-) -> None:
-    """Runs the faults in order, and appends each result to ``results``."""
-    for kind in options.faults * options.runs:
-        if results:
-            await measure.until(
-                partial(measure.is_healthy, deployment, state), "the deployment is not healthy"
-            )
-            # A primary votes once in two node timeouts for the same lost primary, and Sentinels wait, too (Redis and
-            # Valkey, cluster_legacy.c: clusterSendFailoverAuthIfNeeded). A faster run would measure that pause.
-            timing = deployment.spec.timing
-            pause = (
-                2 * timing.detection_ms if deployment.spec.mode == "cluster" else timing.failover_timeout_ms
-            )
-            await asyncio.sleep(pause / 1000 + 1.0)
-            state = await deployment.observe()
-        emit(Note(f"run {len(results) + 1} of {options.runs * len(options.faults)}: {kind}"))
-        target = _target(deployment, state, kind, options)
-        results.append(await _run(deployment, state, target, options, emit, client))
-        deployment.journal("drill").note(
-            f"{kind} of {results[-1].subject}: {results[-1].window_ms:.0f} ms, {results[-1].lost} lost"
-        )
+async def _wait_for_next_run(deployment: Deployment, state: State) -> State:
+    await measure.until(partial(measure.is_healthy, deployment, state), "the deployment is not healthy")
+    # A primary votes only once in two node timeouts for the same lost primary (clusterSendFailoverAuthIfNeeded in
+    # cluster_legacy.c), and Sentinels also wait between failovers. An earlier run would measure that wait.
+    timing = deployment.spec.timing
+    pause_ms = 2 * timing.detection_ms if deployment.spec.mode == "cluster" else timing.failover_timeout_ms
+    await asyncio.sleep(pause_ms / 1000 + 1.0)
+    return await deployment.observe()
 
 
 def _save_record(
@@ -167,18 +152,15 @@ async def _crashes_allowed(deployment: Deployment) -> AsyncIterator[None]:
 
 
 def _target(deployment: Deployment, state: State, kind: FaultKind, options: DrillOptions) -> FaultTarget:
-    """Chooses the target for one run. ``--target shard 1`` means the current primary, which a failover changes."""
-    if kind == "partition" and options.groups:
-        groups = targeting.parse_groups(options.groups, [h.name for h in deployment.spec.hosts])
-        target = targeting.partition_target(
-            groups, state.desired, state.observed, deployment.placement, hold=options.hold
-        )
-    else:
-        target = targeting.choose_target(
-            kind, state.desired, state.observed, requested=options.target, hold=options.hold
-        )
-    targeting.check_survivable(target, state.desired, state.observed, deployment.placement)
-    return target
+    return targeting.choose_target(
+        kind,
+        state.desired,
+        state.observed,
+        deployment.placement,
+        requested=options.target,
+        groups=options.groups,
+        hold=options.hold,
+    )
 
 
 @contextlib.asynccontextmanager
@@ -205,19 +187,16 @@ async def _run(
     target: FaultTarget,
     options: DrillOptions,
     emit: Emit,
-    client: BuiltProgram | None = None,
+    client: BuiltProgram | None,
 ) -> DrillRun:
     """Writes, causes one fault, waits for the recovery, and reads everything back."""
     fault = prepare(deployment, state, target)
     shards = await measure.primaries(deployment, state)
     connect, _ = measure.connector(deployment, state, avoid=target.hosts)
-    load = Load(
-        connect,
-        measure.tags({name: slot for name, (_, slot) in shards.items()}),
-        interval=1 / options.rate,
-        read_interval=READ_INTERVAL,
-    )
-    client_impact: ClientImpact | None = None
+    tags = measure.tags({name: slot for name, (_, slot) in shards.items()})
+    load = Load(connect, tags, interval=1 / options.rate, read_interval=READ_INTERVAL)
+    affected_shards = set(map(measure.shard_name, target.shards))
+    affected = [stream for stream in load.streams if stream.shard in affected_shards]
     async with (
         measure.cleanup_on_error(deployment, state, load.streams, keep=options.keep),
         record_events(deployment, state) as log,
@@ -228,8 +207,8 @@ async def _run(
             await load.wait_for_writes()
             await asyncio.sleep(BASELINE_S)
             emit(Note(f"{target.fault}: {target.subject}"))
-            at, recovery_s = await _inject(deployment, state, target, fault, load, log)
-            client_impact = await program.impact(load.streams, at, target) if program else None
+            at, recovery_s = await _inject(deployment, state, target, fault, affected, log)
+            client_impact = await program.impact(load.streams, affected, at) if program else None
             await asyncio.sleep(BASELINE_S)
         finally:
             await load.stop()
@@ -239,21 +218,38 @@ async def _run(
             await measure.remove(clients, load.streams)
         if client:
             await remove_keys(clients, load.streams)
-    return replace(_result(target, load.streams, impacts, log, at, recovery_s), client=client_impact)
+    affected_impacts = [impact for impact in impacts if impact.shard in affected_shards] or impacts
+    events = tuple(NodeEvent((when - at) * 1000, node, what) for when, node, what in log.events)
+    promotions = [e for e in events if e.at_ms > 0 and e.what == "is primary" and e.node not in target.nodes]
+    return DrillRun(
+        fault=target.fault,
+        subject=target.subject,
+        impacts=tuple(impacts),
+        window_ms=max((impact.window_ms for impact in affected_impacts), default=0.0),
+        voted_ms=min((event.at_ms for event in promotions), default=None),
+        redundant_again_ms=recovery_s * 1000,
+        stale_reads=sum(stream.stale for stream in load.streams),
+        reordered=sum(stream.reordered for stream in load.streams),
+        reads=sum(stream.reads for stream in load.streams),
+        events=events,
+        client=client_impact,
+    )
 
 
 async def _inject(
-    deployment: Deployment, state: State, target: FaultTarget, fault: PreparedFault, load: Load, log: EventLog
+    deployment: Deployment,
+    state: State,
+    target: FaultTarget,
+    fault: PreparedFault,
+    affected: Sequence[WriteStream],
+    log: EventLog,
 ) -> tuple[float, float]:
     """Causes the fault and always undoes it. Returns its start time (monotonic) and the seconds until recovery."""
-    affected = [
-        stream for stream in load.streams if stream.shard in {measure.shard_name(s) for s in target.shards}
-    ]
     at = time.monotonic()
     try:
         await fault.cause()
         log.add(target.subject, target.fault)
-        await drop_connections(deployment, state, target)
+        await _drop_connections(deployment, state, target)
         if target.fault in ("full-disk", "slow-disk"):
             await _snapshot(deployment, state, target)
         if target.fault in LASTING_FAULTS:
@@ -262,16 +258,22 @@ async def _inject(
         await asyncio.shield(fault.undo())
     if target.fault in LASTING_FAULTS:
         log.add(target.subject, "undone")
-        await drop_connections(deployment, state, target)
+        await _drop_connections(deployment, state, target)
     if target.fault == "full-disk":
         await _snapshot(deployment, state, target)
     else:
         for stream in affected:
-            await measure.until(
-                partial(_writes_resumed, stream, at), f"writes to {stream.shard} did not come back"
-            )
+            failure = f"writes to {stream.shard} did not come back"
+            await measure.until(partial(_writes_resumed, stream, at), failure)
     await measure.until(lambda: measure.is_healthy(deployment, state), "the deployment did not recover")
     return at, time.monotonic() - at
+
+
+async def _drop_connections(deployment: Deployment, state: State, target: FaultTarget) -> None:
+    """Closes our connections to the broken servers, so that the next check opens new ones."""
+    for name in target.nodes:
+        deployment.fleet.drop(state.desired.node(name))
+    await asyncio.sleep(0)
 
 
 async def _writes_resumed(stream: WriteStream, at: float) -> bool:
@@ -313,52 +315,21 @@ async def _shard_impact(stream: WriteStream, at: float, clients: dict[str, Any])
 
 
 def _series(stream: WriteStream, at: float) -> tuple[tuple[float, int, float, int], ...]:
-    slices: dict[int, list[float]] = {}
+    """Returns ``ShardImpact.series``."""
+
+    def slice_of(when: float) -> float:
+        return (when - at) * 1000 // SLICE_MS * SLICE_MS
+
+    latencies: dict[float, list[float]] = defaultdict(list)
     for when, latency in zip(stream.times, stream.latencies, strict=True):
-        entry = slices.setdefault(int((when - at) * 1000 // SLICE_MS), [0, 0.0, 0])
-        entry[0] += 1
-        entry[1] = max(entry[1], latency * 1000)
-    for when, _ in stream.errors:
-        slices.setdefault(int((when - at) * 1000 // SLICE_MS), [0, 0.0, 0])[2] += 1
+        latencies[slice_of(when)].append(latency * 1000)
+    errors = Counter(slice_of(when) for when, _ in stream.errors)
     return tuple(
-        (float(n * SLICE_MS), int(a), round(worst, 2), int(e)) for n, (a, worst, e) in sorted(slices.items())
-    )
-
-
-def _result(
-    target: FaultTarget,
-    streams: Sequence[WriteStream],
-    felt: Sequence[ShardImpact],
-    log: EventLog,
-    at: float,
-    recovery_s: float,
-) -> DrillRun:
-    affected = {measure.shard_name(s) for s in target.shards}
-    windows = [impact.window_ms for impact in felt if impact.shard in affected] or [
-        impact.window_ms for impact in felt
-    ]
-    happened = tuple(NodeEvent((when - at) * 1000, node, what) for when, node, what in log.events)
-    voted = [
-        event.at_ms
-        for event in happened
-        if event.at_ms > 0 and event.what == "is primary" and event.node not in target.nodes
-    ]
-    return DrillRun(
-        fault=target.fault,
-        subject=target.subject,
-        impacts=tuple(felt),
-        window_ms=max(windows, default=0.0),
-        voted_ms=min(voted) if voted else None,
-        redundant_again_ms=recovery_s * 1000,
-        stale_reads=sum(stream.stale for stream in streams),
-        reordered=sum(stream.reordered for stream in streams),
-        reads=sum(stream.reads for stream in streams),
-        events=happened,
+        (start, len(latencies[start]), round(max(latencies[start], default=0.0), 2), errors[start])
+        for start in sorted({*latencies, *errors})
     )
 
 
 def history(spec: Spec, file: Path) -> list[dict[str, Any]]:
-    """All drills on record, the oldest first."""
-    from redkeep.run.vault import Vault
-
+    """Returns the saved results of all drills, the oldest first."""
     return drillrecord.records(Vault(file, spec.name).folder)

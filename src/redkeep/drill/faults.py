@@ -17,11 +17,10 @@ GRACE_S = 15
 
 
 class Fault(Value):
-    """``cause`` fails if it has no effect. ``undo`` is empty for a one-time fault. ``tools``: required on the host."""
+    """Two shell scripts. ``cause`` fails if it has no effect. ``undo`` is empty if there is nothing to undo."""
 
     cause: str
     undo: str = ""
-    tools: tuple[str, ...] = ()
 
 
 def cause_script(fault: Fault, *, name: str, seconds: float, systemd: bool, folder: str) -> str:
@@ -71,11 +70,10 @@ class Process(Value):
         return f"[ /proc/{self.pid}/cwd -ef {shlex.quote(self.folder)} ]"
 
 
-def kill(processes: Iterable[Process]) -> Fault:
+def kill(processes: Sequence[Process]) -> Fault:
     """Sends SIGKILL to all processes at once."""
-    targets = list(processes)
-    checks = "\n".join(p.identity_test for p in targets)
-    return Fault(f"{checks}\nkill -KILL {' '.join(str(p.pid) for p in targets)}")
+    checks = "\n".join(p.identity_test for p in processes)
+    return Fault(f"{checks}\nkill -KILL {' '.join(str(p.pid) for p in processes)}")
 
 
 def hang(process: Process) -> Fault:
@@ -89,12 +87,10 @@ def _call(*words: object) -> str:
     return f"{script}\n{shlex.join(map(str, words))}"
 
 
-def host_loss(processes: Iterable[Process], *, name: str, ssh_port: int) -> Fault:
+def host_loss(processes: Sequence[Process], *, name: str, ssh_port: int) -> Fault:
     """Simulates a lost host: blocks all traffic except SSH, then kills the servers, so that peers get no notice."""
     table = name.replace("-", "_")
-    return Fault(
-        f"{_call('cut_off', table, ssh_port)}\n{kill(processes).cause}", _delete_table(table), ("nft",)
-    )
+    return Fault(f"{_call('cut_off', table, ssh_port)}\n{kill(processes).cause}", _delete_table(table))
 
 
 def partition(others: Iterable[str], ports: Iterable[int], *, name: str) -> Fault:
@@ -105,7 +101,7 @@ def partition(others: Iterable[str], ports: Iterable[int], *, name: str) -> Faul
         families.setdefault("ip" if address.version == 4 else "ip6", []).append(str(address))
     words = [word for family, addresses in families.items() for word in (family, ", ".join(addresses))]
     numbers = ", ".join(map(str, sorted(set(ports))))
-    return Fault(_call("partition", table, numbers, *words), _delete_table(table), ("nft",))
+    return Fault(_call("partition", table, numbers, *words), _delete_table(table))
 
 
 def _delete_table(table: str) -> str:
@@ -116,7 +112,7 @@ def full_disk(folder: str, *, name: str, user: str) -> Fault:
     """Fills all space that the servers' ``user`` can use in the data ``folder``."""
     file = f"{folder}/{name}.fill"
     path = shlex.quote(file)
-    return Fault(_call("full_disk", folder, file, user), f"rm -f {path} {path}.rest", ("fallocate",))
+    return Fault(_call("full_disk", folder, file, user), f"rm -f {path} {path}.rest")
 
 
 #: Writes per second that the slow disk allows.
@@ -147,4 +143,4 @@ def slow_disk(processes: Sequence[Process], units: Sequence[str], folder: str, *
     slow = _call("slow_disk", name, SLOW_WRITES, folder, pids, " ".join(units))
     undo = _UNDO_SLOW_DISK.format(name=name, units=" ".join(map(shlex.quote, units)))
     checks = "\n".join(p.identity_test for p in processes)
-    return Fault(f"{checks}\n{slow}", undo, ("findmnt",))
+    return Fault(f"{checks}\n{slow}", undo)

@@ -1,25 +1,20 @@
-"""Causes a drill's fault on its hosts, and undoes it. The hosts undo it themselves if the command does not return."""
+"""Causes a drill's fault on its hosts, and undoes it. The shell scripts come from ``faults.py``."""
 
 from __future__ import annotations
 
 import asyncio
-import secrets as random
+import secrets
 from collections.abc import Iterable, Mapping
 from dataclasses import field
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from redkeep.drill import faults
-from redkeep.drill.faults import Fault, Process
+from redkeep.drill.faults import Fault, Process, cause_script, undo_script
 from redkeep.errors import CommandFailed, HostError, RefusedError
-from redkeep.model.topology import BUS_OFFSET, NodeView
+from redkeep.model.drill import FaultTarget
+from redkeep.model.topology import BUS_OFFSET
 from redkeep.model.values import Value
-
-if TYPE_CHECKING:
-    from redkeep.model.drill import FaultTarget
-    from redkeep.run.deployment import Deployment, State
-
-_SSH_PORT = 22
+from redkeep.run.deployment import Deployment, State
 
 
 class PreparedFault(Value):
@@ -34,19 +29,15 @@ class PreparedFault(Value):
 
     async def cause(self) -> None:
         """Causes the fault on all hosts or none. Raises ``RefusedError`` if unsupported, ``HostError`` if it fails."""
-        results = await asyncio.gather(*map(self._cause_on, self.faults), return_exceptions=True)
-        failed = next((e for e in results if isinstance(e, BaseException)), None)
-        if failed is not None:
-            await self.undo()
-            raise failed
+        for result in await asyncio.gather(*map(self._cause_on, self.faults), return_exceptions=True):
+            if isinstance(result, BaseException):
+                await self.undo()
+                raise result
 
     async def _cause_on(self, host: str) -> None:
-        script = faults.cause_script(
-            self.faults[host],
-            name=self.name,
-            seconds=self.seconds,
-            systemd=self.deployment.systemd,
-            folder=self.deployment.layout.base,
+        systemd, folder = self.deployment.systemd, self.deployment.layout.base
+        script = cause_script(
+            self.faults[host], name=self.name, seconds=self.seconds, systemd=systemd, folder=folder
         )
         try:
             await self.deployment.fleet.hosts[host].run(script, timeout=120.0)
@@ -71,31 +62,25 @@ class PreparedFault(Value):
 
         A host's timer undoes it if the host is unreachable, or if the fault script still runs after an interruption.
         """
-        results = await asyncio.gather(*map(self._undo_on, self.faults), return_exceptions=True)
-        for error in results:
-            if isinstance(error, BaseException):
-                raise error
+        for result in await asyncio.gather(*map(self._undo_on, self.faults), return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
 
     async def _undo_on(self, host: str) -> None:
-        if not self.faults[host].undo:
-            return
-        script = faults.undo_script(
-            self.faults[host],
-            name=self.name,
-            systemd=self.deployment.systemd,
-            folder=self.deployment.layout.base,
-            finished=host in self.finished,
-        )
-        await self.deployment.fleet.hosts[host].run(script, timeout=60.0)
+        fault, finished = self.faults[host], host in self.finished
+        if fault.undo:
+            systemd, folder = self.deployment.systemd, self.deployment.layout.base
+            script = undo_script(fault, name=self.name, systemd=systemd, folder=folder, finished=finished)
+            await self.deployment.fleet.hosts[host].run(script, timeout=60.0)
 
 
 def prepare(deployment: Deployment, state: State, target: FaultTarget) -> PreparedFault:
     """Builds the fault's scripts. Raises ``RefusedError`` if a host lacks a tool or the fault does not apply there."""
-    name = f"redkeep-drill-{random.token_hex(4)}"
+    name = f"redkeep-drill-{secrets.token_hex(4)}"
     by_host = {host: _fault(deployment, state, target, host, name) for host in target.hosts}
-    for host, fault in by_host.items():
+    for host in target.hosts:
         facts = state.observed.facts.get(host)
-        if "nft" in fault.tools and facts and "nft" not in facts.tools:
+        if target.fault in ("host-loss", "partition") and facts and "nft" not in facts.tools:
             raise RefusedError(
                 f"{target.fault} needs the command nft, which is not on this host",
                 where=host,
@@ -105,20 +90,15 @@ def prepare(deployment: Deployment, state: State, target: FaultTarget) -> Prepar
 
 
 def _fault(deployment: Deployment, state: State, target: FaultTarget, host: str, name: str) -> Fault:
-    desired = state.desired
-    processes = []
-    for node_name in target.nodes:
-        view = state.observed.nodes[node_name]
-        assert isinstance(view, NodeView)  # a deployment with problems was refused
-        processes.append(Process(int(view.info["process_id"]), desired.node(node_name).paths.data))
+    desired, views = state.desired, state.observed.views  # all nodes answer, or the drill was refused
+    processes = [Process(int(views[n].info["process_id"]), desired.node(n).paths.data) for n in target.nodes]
     match target.fault:
         case "primary-kill" | "replica-kill" | "sentinel-kill":
             return faults.kill(processes)
         case "primary-hang":
             return faults.hang(processes[0])
         case "host-loss":
-            port = deployment.spec.host(host).ssh_port or _SSH_PORT
-            return faults.host_loss(processes, name=name, ssh_port=port)
+            return faults.host_loss(processes, name=name, ssh_port=deployment.spec.host(host).ssh_port or 22)
         case "partition":
             others = _addresses(state, target.other_side) - _addresses(state, target.hosts)
             ports = {n.port for n in desired.nodes}
@@ -143,18 +123,11 @@ def _fault(deployment: Deployment, state: State, target: FaultTarget, host: str,
 
 
 def _addresses(state: State, hosts: Iterable[str]) -> set[str]:
-    """All addresses of these hosts."""
+    """Returns all addresses of these hosts, except link-local ones."""
     addresses: set[str] = set()
     for host in hosts:
         plan, facts = state.addresses[host], state.observed.facts.get(host)
         addresses |= {a for a in (plan.announce, plan.client_announce, plan.private, plan.public) if a}
         if facts:
-            addresses |= {a for a in facts.addresses if ":" not in a or not a.startswith("fe80")}
+            addresses |= {a for a in facts.addresses if not a.startswith("fe80")}
     return addresses
-
-
-async def drop_connections(deployment: Deployment, state: State, target: FaultTarget) -> None:
-    """Closes our connections to the broken servers: the next check opens new ones."""
-    for name in target.nodes:
-        deployment.fleet.drop(state.desired.node(name))
-    await asyncio.sleep(0)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections import Counter
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from redkeep.errors import RefusedError, UsageError
 from redkeep.model.drill import HOST_FAULTS, LASTING_FAULTS, FaultKind, FaultTarget
-from redkeep.model.topology import NodeView, Role, Unreachable
+from redkeep.model.topology import Role, Unreachable
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.placing.survival import after_loss
 
@@ -31,11 +32,6 @@ def check_allowed(spec: Spec, file: str) -> None:
             where=f"{file}: drills: {spec.drills}",
             next="a drill causes real failures. To allow that, write drills: allowed into the deployment file",
         )
-
-
-def hold_seconds(spec: Spec, requested: float | None) -> float:
-    """Returns how long to hold a fault: by default, long enough to be detected three times."""
-    return requested if requested is not None else 3 * spec.timing.detection_ms / 1000 + _MARGIN_S
 
 
 def parse_groups(text: str, hosts: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
@@ -68,70 +64,58 @@ def parse_groups(text: str, hosts: Sequence[str]) -> tuple[tuple[str, ...], tupl
 
 
 def choose_target(
-    kind: FaultKind, desired: Desired, observed: Observed, *, requested: str | None, hold: float | None
-) -> FaultTarget:
-    """Returns the target of one run. ``requested`` is a node, a host, or a shard (``shard 1`` or ``1``).
-
-    Raises ``UsageError`` if nothing matches.
-    """
-    node = _pick(kind, desired, observed, requested)
-    seconds = hold_seconds(desired.spec, hold) if kind in LASTING_FAULTS else 0.0
-    nodes = desired.on(node.host) if kind in HOST_FAULTS else (node,)
-    other_hosts = tuple(h for h in desired.hosts if h != node.host) if kind == "partition" else ()
-    return FaultTarget(
-        kind,
-        tuple(n.name for n in nodes),
-        (node.host,),
-        _primary_shards(nodes, observed),
-        seconds,
-        other_hosts,
-    )
-
-
-def partition_target(
-    groups: tuple[tuple[str, ...], tuple[str, ...]],
+    kind: FaultKind,
     desired: Desired,
     observed: Observed,
     placement: Placement,
     *,
+    requested: str | None,
+    groups: str | None,
     hold: float | None,
 ) -> FaultTarget:
-    """Returns the target for a partition: the group of hosts whose loss the deployment survives.
+    """Returns the target of one run. ``requested`` is a node, a host, or a shard (``shard 1`` or ``1``), which means
+    its current primary. Of the two ``groups`` of a partition, the target is the one whose loss the deployment survives.
 
-    Raises ``RefusedError`` if there is no such group.
+    Raises ``UsageError`` if nothing matches. Raises ``RefusedError`` if the deployment has problems, is nearly full, or
+    would not recover by itself.
     """
-    sides = sorted(groups, key=lambda g: sum(len(desired.on(h)) for h in g))
-    roles = _roles(observed)
-    losses = [after_loss(desired.spec, placement, side, roles) for side in sides]
-    survivable = [i for i, loss in enumerate(losses) if loss.writes and loss.data]
-    chosen = survivable[0] if survivable else 0
-    side, rest = sides[chosen], sides[1 - chosen]
-    nodes = [n for host in side for n in desired.on(host)]
-    seconds = hold_seconds(desired.spec, hold)
-    target = FaultTarget(
-        "partition",
-        tuple(n.name for n in nodes),
-        side,
-        _primary_shards(nodes, observed),
-        seconds,
-        tuple(rest),
-    )
-    if not survivable:
-        raise _unsafe_error(target, f"neither side can continue alone: {losses[0].why}; {losses[1].why}")
+    spec, problem = desired.spec, ""
+    roles = {name: view.role for name, view in observed.views.items()}
+    if kind == "partition" and groups:
+        sides = list(parse_groups(groups, [h.name for h in spec.hosts]))
+        sides.sort(key=lambda side: sum(len(desired.on(host)) for host in side))
+        losses = [after_loss(spec, placement, side, roles) for side in sides]
+        survivable = [loss.writes and loss.data for loss in losses]
+        if not any(survivable):
+            problem = f"neither side can continue alone: {losses[0].why}; {losses[1].why}"
+        hosts, other_side = reversed(sides) if survivable[1] and not survivable[0] else sides
+        nodes = [n for host in hosts for n in desired.on(host)]
+    else:
+        node = _pick(kind, desired, roles, requested)
+        hosts = (node.host,)
+        other_side = tuple(h for h in desired.hosts if h != node.host) if kind == "partition" else ()
+        nodes = list(desired.on(node.host)) if kind in HOST_FAULTS else [node]
+    if hold is None:  # long enough to detect the fault three times
+        hold = 3 * spec.timing.detection_ms / 1000 + _MARGIN_S
+    shards = tuple(sorted({n.shard for n in nodes if not n.sentinel and roles.get(n.name) == "primary"}))
+    names = tuple(n.name for n in nodes)
+    target = FaultTarget(kind, names, hosts, shards, hold if kind in LASTING_FAULTS else 0.0, other_side)
+    if not problem:
+        _check_healthy(observed)
+        _check_memory(desired, observed)
+        problem = _why_fatal(target, desired, observed, placement, roles)
+    if problem:
+        raise RefusedError(
+            f"the deployment would not survive {kind} of {target.subject} by itself",
+            where=f"{target.subject}: {problem}",
+            next="add a host or a replica first. To see which failures the deployment survives: redkeep plan --all",
+        )
     return target
 
 
-def _primary_shards(nodes: Iterable[DesiredNode], observed: Observed) -> tuple[int, ...]:
-    return tuple(sorted({n.shard for n in nodes if not n.sentinel and _role(observed, n) == "primary"}))
-
-
-def _roles(observed: Observed) -> dict[str, Role]:
-    return {n: v.role for n, v in observed.views.items()}
-
-
-def _pick(kind: FaultKind, desired: Desired, observed: Observed, requested: str | None) -> DesiredNode:
+def _pick(kind: FaultKind, desired: Desired, roles: dict[str, Role], requested: str | None) -> DesiredNode:
     role: Role = "sentinel" if kind == "sentinel-kill" else "replica" if kind == "replica-kill" else "primary"
-    candidates = [n for n in desired.nodes if _role(observed, n) == role]
+    candidates = [n for n in desired.nodes if roles.get(n.name) == role]
     if requested is None:
         matches = candidates
     elif kind in HOST_FAULTS:
@@ -153,31 +137,6 @@ def _is_shard(node: DesiredNode, requested: str) -> bool:
     return not node.sentinel and requested.removeprefix("shard ").strip() == str(node.shard + 1)
 
 
-def _role(observed: Observed, node: DesiredNode) -> str:
-    view = observed.views.get(node.name)
-    return view.role if view else "unreachable"
-
-
-def check_survivable(target: FaultTarget, desired: Desired, observed: Observed, placement: Placement) -> None:
-    """Raises ``RefusedError`` if the deployment has problems, is nearly full, or would not recover by itself."""
-    _check_healthy(observed)
-    _check_memory(desired, observed)
-    if target.fault in ("host-loss", "partition"):
-        if len(desired.hosts) < 2:
-            raise _unsafe_error(target, "the whole deployment is on this one host")
-        loss = after_loss(desired.spec, placement, target.hosts, _roles(observed))
-        if not (loss.writes and loss.data):
-            raise _unsafe_error(target, loss.why)
-    elif target.fault in ("primary-kill", "primary-hang"):
-        _check_primary(target, desired, observed)
-    elif target.fault == "sentinel-kill":
-        total = len(desired.sentinels)
-        if total - 1 < majority(total):
-            raise _unsafe_error(
-                target, f"{total - 1} of {total} Sentinels would be left, {majority(total)} must agree"
-            )
-
-
 def _check_healthy(observed: Observed) -> None:
     for name, view in observed.nodes.items():
         if isinstance(view, Unreachable):
@@ -196,12 +155,12 @@ def _check_healthy(observed: Observed) -> None:
 
 
 def _check_memory(desired: Desired, observed: Observed) -> None:
-    used_on: dict[str, int] = {}
+    used_on: Counter[str] = Counter()
     for node in desired.servers:
         view = observed.views.get(node.name)
         if view is None:
             continue
-        used_on[node.host] = used_on.get(node.host, 0) + view.memory
+        used_on[node.host] += view.memory
         limit = int(view.info.get("maxmemory", "0") or 0)
         if limit and view.memory > MAX_MEMORY_USE * limit:
             raise _memory_error(node.name, f"{view.memory / limit:.0%} of maxmemory is in use")
@@ -219,38 +178,35 @@ def _memory_error(where: str, reason: str) -> RefusedError:
     )
 
 
-def _check_primary(target: FaultTarget, desired: Desired, observed: Observed) -> None:
-    spec, node = desired.spec, desired.node(target.nodes[0])
-    if spec.mode == "standalone":
-        if target.fault == "primary-hang":
-            return  # it continues afterwards
-        if spec.replicas:
-            raise _unsafe_error(target, "in standalone mode, no replica is promoted automatically")
-        if not spec.aof:
-            raise _unsafe_error(
-                target, f"with persistence: {spec.persistence} a killed process loses acknowledged writes"
-            )
-        return
-    successors = [
-        n
-        for n in desired.servers
-        if n.shard == node.shard and n.name != node.name and _role(observed, n) == "replica"
-    ]
-    if not successors:
-        raise _unsafe_error(target, "its shard has no replica")
-    views = [observed.nodes.get(n.name) for n in desired.servers]
-    voters = sum(isinstance(v, NodeView) and bool(v.cluster and v.cluster.me.slots) for v in views)
-    voters = len(desired.sentinels) if spec.mode == "sentinel" else voters
-    left = voters if spec.mode == "sentinel" else voters - 1
-    if left < majority(voters):
-        raise _unsafe_error(
-            target, f"{left} of {voters} primaries would be left, {majority(voters)} must agree"
-        )
+def _why_fatal(
+    target: FaultTarget, desired: Desired, observed: Observed, placement: Placement, roles: dict[str, Role]
+) -> str:
+    """Returns why the deployment would not recover from the fault by itself, or an empty string."""
+    spec = desired.spec
+    match target.fault:
+        case "host-loss" | "partition" if len(desired.hosts) < 2:
+            return "the whole deployment is on this one host"
+        case "host-loss" | "partition":
+            loss = after_loss(spec, placement, target.hosts, roles)
+            return "" if loss.writes and loss.data else loss.why or "writes or data would be lost"
+        case "sentinel-kill":
+            return _why_no_majority(len(desired.sentinels), "Sentinels")
+        case "primary-kill" if spec.mode == "standalone" and spec.replicas:
+            return "in standalone mode, no replica is promoted automatically"
+        case "primary-kill" if spec.mode == "standalone" and not spec.aof:
+            return f"with persistence: {spec.persistence} a killed process loses acknowledged writes"
+        case "primary-kill" | "primary-hang" if spec.mode != "standalone":
+            shard = desired.node(target.nodes[0]).shard
+            if not any(n.shard == shard and roles.get(n.name) == "replica" for n in desired.servers):
+                return "its shard has no replica"
+            if spec.mode == "cluster":
+                views = [observed.views.get(n.name) for n in desired.servers]
+                voters = sum(bool(v and v.cluster and v.cluster.me.slots) for v in views)
+                return _why_no_majority(voters, "primaries")
+    return ""
 
 
-def _unsafe_error(target: FaultTarget, why: str) -> RefusedError:
-    return RefusedError(
-        f"the deployment would not survive {target.fault} of {target.subject} by itself",
-        where=f"{target.subject}: {why}",
-        next="add a host or a replica first. To see which failures the deployment survives: redkeep plan --all",
-    )
+def _why_no_majority(total: int, voters: str) -> str:
+    """Returns why the loss of one voter would prevent a failover, or an empty string."""
+    left, needed = total - 1, majority(total)
+    return f"{left} of {total} {voters} would be left, {needed} must agree" if left < needed else ""
