@@ -38,19 +38,10 @@ async def status_of(spec: Spec, file: Path, access: Access, approve: Approve) ->
     nodes = tuple(_node(checkup, n) for n in checkup.nodes)
     managed = [n.name for n, v in checkup.answering if deployment_of(v.info.get("config_file", ""))]
     unmanaged = [n.name for n, _ in checkup.answering if n.name not in managed]
-    hint = (
-        f"redkeep apply was interrupted; run it again to take over {listed(unmanaged)}"
-        if managed and unmanaged
-        else ""
-    )
-    return Status(
-        spec.name,
-        spec.mode,
-        engines.most_common(1)[0][0],
-        _health(spec, checkup),
-        nodes,
-        suggestions=(hint,) if hint else (),
-    )
+    hint = f"redkeep apply was interrupted; run it again to take over {listed(unmanaged)}"
+    suggestions = (hint,) if managed and unmanaged else ()
+    engine = engines.most_common(1)[0][0]
+    return Status(spec.name, spec.mode, engine, _health(spec, checkup), nodes, suggestions=suggestions)
 
 
 def _node(checkup: Checkup, node: Node) -> NodeStatus:
@@ -60,22 +51,14 @@ def _node(checkup: Checkup, node: Node) -> NodeStatus:
         reason = visit.login_detail if visit and visit.login_detail else view.reason
         return NodeStatus(node.name, node.host, "unreachable", node.name, link=reason)
     primary = checkup.primary_of(node)
-    return NodeStatus.of(
-        node.name,
-        node.host,
-        str(node.address),
-        view,
-        str(primary or ""),
-        primary.live_view if primary else None,
-    )
+    primary_view = primary.live_view if primary else None
+    return NodeStatus.of(node.name, node.host, str(node.address), view, str(primary or ""), primary_view)
 
 
 def _health(spec: Spec, checkup: Checkup) -> Health:
     if spec.mode == "cluster":
-        serving = sum(
-            v.cluster.me.slot_count for _, v in checkup.primaries if v.cluster and v.cluster.state_ok
-        )
-        if serving < SLOTS:
+        clusters = [v.cluster for _, v in checkup.primaries if v.cluster and v.cluster.state_ok]
+        if sum(cluster.me.slot_count for cluster in clusters) < SLOTS:
             return "down"
     elif not checkup.primaries:
         return "down"

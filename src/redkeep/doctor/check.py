@@ -8,26 +8,25 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from redkeep.doctor.rules import CheckResult, run_rules
 from redkeep.errors import RefusedError, UsageError, WireError
 from redkeep.hosts.sessions import key_question
-from redkeep.model.checkup import SILENT, UNKNOWN_NAME
+from redkeep.model.checkup import SILENT, UNKNOWN_NAME, Checkup
+from redkeep.model.events import Approval, Approve
+from redkeep.model.hostspec import LOCAL, HostSpec
+from redkeep.model.spec import Spec
 from redkeep.model.targets import Access, Target, parse_target
 from redkeep.model.topology import Address, Unreachable
 from redkeep.model.values import Value
+from redkeep.observe.discovery import explore
+from redkeep.observe.hostfacts import is_here, this_machine, with_this_machine
+from redkeep.observe.machines import with_machines
 from redkeep.observe.routes import Visitors
 from redkeep.observe.vantages import HostSelection, VantagePoints, vantage_points
 from redkeep.observe.visits import Visitor, visitor_for
 from redkeep.planning.analysis.advertised import advertised_addresses
 from redkeep.planning.analysis.trust import PasswordPolicy
-
-if TYPE_CHECKING:
-    from redkeep.model.checkup import Checkup
-    from redkeep.model.events import Approval, Approve
-    from redkeep.model.hostspec import HostSpec
-    from redkeep.model.spec import Spec
 
 #: Error prefixes with which servers refuse a client, and their meaning.
 _REFUSALS = {
@@ -43,9 +42,6 @@ async def examine(
     targets: Sequence[Target], access: Access, points: VantagePoints | None = None, spec: Spec | None = None
 ) -> tuple[Checkup, Visitor]:
     """Observes the targets and their hosts. Raises as ``check`` does. ``spec`` provides the host names."""
-    from redkeep.observe.discovery import explore
-    from redkeep.observe.hostfacts import is_here, this_machine, with_this_machine
-
     points = points or VantagePoints()
     visitor = visitor_for(targets, access)
     visitors = Visitors(visitor, points.visitors(visitor))
@@ -69,10 +65,7 @@ async def examine(
     finally:
         if facts:
             facts.cancel()
-    if points.machines:
-        from redkeep.observe.machines import with_machines
-
-        result = await with_machines(result, points.machines, spec)
+    result = await with_machines(result, points.machines, spec)
     if not checkup.answering and run_rules(result).report.verdict == "ok":
         if points.errors:
             raise next(iter(points.errors.values()))
@@ -84,15 +77,10 @@ def raise_unreachable(checkup: Checkup) -> None:
     """Raises an error that explains why no server could be queried."""
     visits = list(checkup.visits.values())
     where = ", ".join(str(a) for a in list(checkup.visits)[:4])
-    withheld = next((v for v in visits if v.login == "withheld"), None)
-    if withheld is not None:
-        raise RefusedError(
-            withheld.login_detail,
-            where=where,
-            next="repeat the command with that option, if you accept the risk",
-        )
-    refused = next((v for v in visits if v.ping.startswith(tuple(_REFUSALS))), None)
-    if refused is not None:
+    if withheld := next((v for v in visits if v.login == "withheld"), None):
+        hint = "repeat the command with that option, if you accept the risk"
+        raise RefusedError(withheld.login_detail, where=where, next=hint)
+    if refused := next((v for v in visits if v.ping.startswith(tuple(_REFUSALS))), None):
         reply = refused.login_detail if refused.login == "refused" else refused.ping
         hint = "redis://:PASSWORD@HOST, the variable REDKEEP_PASSWORD, or --password-file"
         if reply.startswith("DENIED"):
@@ -101,12 +89,10 @@ def raise_unreachable(checkup: Checkup) -> None:
         raise WireError(f"{meaning}: {reply}", where=where, next=hint)
     reasons = [n.view.reason for n in checkup.nodes if isinstance(n.view, Unreachable) and n.view.reason]
     reason = reasons[0] if reasons else "an empty reply"
-    cause = (
-        "no server runs on this port: the same command with --ssh USER@HOST shows why"
-        if "connection refused" in reason
-        else "check whether the host is running, and whether a firewall blocks this computer"
-    )
-    if reason == SILENT:
+    cause = "check whether the host is running, and whether a firewall blocks this computer"
+    if "connection refused" in reason:
+        cause = "no server runs on this port: the same command with --ssh USER@HOST shows why"
+    elif reason == SILENT:
         cause = "the server hangs (stopped, swapping, one long command, CLIENT PAUSE): see dmesg and its log on its host"
     hint = f"{cause}. If it has replicas, run redkeep check REPLICA:PORT for the next steps"
     if reason.startswith(UNKNOWN_NAME):
@@ -122,8 +108,7 @@ async def refuse_all(approval: Approval) -> bool:
 def targets_of(texts: Sequence[str]) -> tuple[Target, ...]:
     """Parses the user's targets and drops duplicate addresses. Raises ``UsageError``."""
     targets: dict[Address, Target] = {}
-    for text in texts:
-        target = parse_target(text)
+    for target in map(parse_target, texts):
         targets.setdefault(target.address, target)
     return tuple(targets.values())
 
@@ -164,8 +149,6 @@ async def of_file(spec: Spec, file: Path, access: Access, approve: Approve) -> A
 
     accept = key_question(approve)
     if spec.adopted:
-        from redkeep.model.hostspec import LOCAL
-
         logins = [h.name for h in spec.hosts if h.ssh not in (h.name, LOCAL)]
         wanted = HostSelection(access.vantages, access.machines, logins, spec, Vault(file, spec.name).root)
         async with vantage_points(wanted, accept) as points:
@@ -199,10 +182,8 @@ def targets_in(spec: Spec) -> tuple[Target, ...]:
     def address(host: HostSpec) -> str:
         if host.is_local:
             return host.private or "127.0.0.1"
-        first, second = (
-            (host.public, host.private) if spec.clients == "public" else (host.private, host.public)
-        )
-        return first or second or host.ssh_host
+        preferred = host.public if spec.clients == "public" else host.private
+        return preferred or host.private or host.public or host.ssh_host
 
     ports = [(spec.port, False), *([(spec.sentinel_port, True)] if spec.mode == "sentinel" else [])]
     return tuple(
@@ -217,15 +198,16 @@ async def examine_adopted(
 ) -> tuple[Checkup, Visitor]:
     """Observes an adopted deployment. Falls back to SSH if no server is reachable directly."""
     guesses = targets_in(spec)
-    via_ssh = replace(points, vantages=points.machines) if points and not points.names else None
+    has_fallback = points and points.machines and not points.names
+    via_ssh = replace(points, vantages=points.machines) if points and has_fallback else None
     try:
         checkup, visitor = await examine(guesses, access, points, spec)
         unreachable = not any(visit.connects for visit in checkup.visits.values())
     except WireError:
-        if not (via_ssh and via_ssh.vantages):
+        if not via_ssh:
             raise
         unreachable = True
-    if unreachable and via_ssh and via_ssh.vantages:
+    if unreachable and via_ssh:
         checkup, visitor = await examine(guesses, access, via_ssh, spec)
     return replace(without_guesses(checkup, {t.address for t in guesses}), target=str(file)), visitor
 
@@ -234,12 +216,6 @@ def without_guesses(checkup: Checkup, guesses: set[Address]) -> Checkup:
     """Drops guessed addresses that refuse connections and that no node lists, if their host has other nodes."""
     used_hosts = {n.address.host for n, _ in checkup.answering}
     unlisted = guesses - {h.address for h in advertised_addresses(checkup)}
-    nodes = tuple(
-        n
-        for n in checkup.nodes
-        if n.live_view
-        or n.address not in unlisted
-        or n.address.host not in used_hosts
-        or not (isinstance(n.view, Unreachable) and n.view.refused)
-    )
-    return replace(checkup, nodes=nodes)
+    refused = {n.address for n in checkup.nodes if isinstance(n.view, Unreachable) and n.view.refused}
+    wrong = {address for address in unlisted & refused if address.host in used_hosts}
+    return replace(checkup, nodes=tuple(n for n in checkup.nodes if n.address not in wrong))

@@ -17,7 +17,6 @@ from redkeep.model.engine import DEFAULTS
 from redkeep.model.spec import Eviction
 from redkeep.model.targets import Access, Target
 from redkeep.model.topology import Address, Unreachable
-from redkeep.model.values import Value
 from redkeep.planning.analysis.trust import is_loopback, is_public
 from redkeep.planning.hostfiles.acl import APP, open_to_all
 from redkeep.planning.hostfiles.layout import deployment_of
@@ -49,12 +48,11 @@ async def describe(targets: Sequence[Target], access: Access) -> str:
     if checkup.sentinels:  # Sentinels that monitor 127.0.0.1 do not discover each other
         ports = {n.address.port for n, _ in checkup.sentinels}
         guesses = {Address(n.host, port) for n, _ in checkup.answering for port in ports}
-        more = [Target(a, sentinel=True) for a in guesses - {n.address for n, _ in checkup.answering}]
-        if more:
-            checkup = without_guesses(
-                (await examine([*targets, *more], access))[0], {t.address for t in more}
-            )
-    text = render(checkup)
+        guesses -= {n.address for n, _ in checkup.answering}
+        if guesses:
+            checkup, _ = await examine([*targets, *(Target(a, sentinel=True) for a in guesses)], access)
+            checkup = without_guesses(checkup, guesses)
+    text = _render(checkup)
     try:
         load(text, "redkeep.yaml")
     except SpecError as error:
@@ -80,31 +78,25 @@ def _refuse_managed(checkup: Checkup) -> None:
             )
 
 
-class _Line(Value):
-    """``key: value   # comment``; without a value, the comment alone."""
-
-    key: str
-    value: str = ""
-    comment: str = ""
-
-    def __str__(self) -> str:
-        comment = one_line(self.comment)
-        if not self.value:
-            return f"# {self.key}: {comment}"
-        text = f"{self.key}: {self.value}"
-        return f"{text:<{_COLUMN - 1}} # {comment}" if comment else text
+def _line(key: str, value: str = "", comment: str = "") -> str:
+    """Returns ``key: value   # comment``. Without a value, the whole line is a comment."""
+    comment = one_line(comment)
+    if not value:
+        return f"# {key}: {comment}"
+    text = f"{key}: {value}"
+    return f"{text:<{_COLUMN - 1}} # {comment}" if comment else text
 
 
-def render(checkup: Checkup) -> str:
+def _render(checkup: Checkup) -> str:
     clustered = any(v.cluster for _, v in checkup.servers)
     mode = "cluster" if clustered else "sentinel" if checkup.sentinels else "standalone"
     parts = [
-        _HEAD.format(when=f"{checkup.time:%Y-%m-%d}", seen=len(checkup.answering)),
+        _HEAD.format(date=f"{checkup.time:%Y-%m-%d}", count=len(checkup.answering)),
         _ADOPTED,
-        *map(str, _topology(checkup, mode)),
+        *_topology(checkup, mode),
         "",
-        *map(str, _settings(checkup)),
-        *map(str, _timing(checkup, mode)),
+        *_settings(checkup),
+        *([] if mode == "standalone" else [_failover(checkup, mode)]),
         "",
         *_hosts(checkup),
     ]
@@ -112,7 +104,7 @@ def render(checkup: Checkup) -> str:
 
 
 _HEAD = """\
-# A deployment that runs already, as its servers reported on {when} (nodes that answered: {seen}).
+# A deployment that runs already, as its servers reported on {date} (nodes that answered: {count}).
 # The password is not in here: set REDKEEP_PASSWORD, or you are asked for it.
 """
 
@@ -122,24 +114,24 @@ _ADOPTED = (
 )
 
 
-def _topology(checkup: Checkup, mode: str) -> Iterable[_Line]:
+def _topology(checkup: Checkup, mode: str) -> Iterable[str]:
     watched = sentinel_groups(checkup)
     name = next((g.name for g in watched if _NAME.fullmatch(g.name)), "main")
-    yield _Line("name", scalar(name))
-    yield _Line("mode", mode)
+    yield _line("name", scalar(name))
+    yield _line("mode", mode)
     yield _engine(checkup)
     if mode == "cluster":
         shards = [n for n, v in checkup.primaries if v.cluster and v.cluster.me.slots]
-        yield _Line("shards", str(max(1, len(shards))))
+        yield _line("shards", str(max(1, len(shards))))
     counts = [_replica_count(checkup, n, v) for n, v in checkup.primaries] or [0]
     uneven = f"not the same everywhere: {min(counts)} to {max(counts)}" if len(set(counts)) > 1 else ""
-    yield _Line("replicas", str(max(counts)), uneven or "of each primary")
+    yield _line("replicas", str(max(counts)), uneven or "of each primary")
     yield _ports("port", [n.address.port for n, _ in checkup.servers])
     if mode == "sentinel":
-        yield _Line("sentinels", str(max(len(g.voters) for g in watched) if watched else 0))
+        yield _line("sentinels", str(max(len(g.voters) for g in watched) if watched else 0))
         yield _ports("sentinel_port", [n.address.port for n, _ in checkup.sentinels])
         if any(open_to_all(APP, v.acl) for _, v in checkup.sentinels):
-            yield _Line("sentinel_auth", "none", "applications send them no password")
+            yield _line("sentinel_auth", "none", "applications send them no password")
 
 
 def _replica_count(checkup: Checkup, node: Node, view: NodeView) -> int:
@@ -148,14 +140,14 @@ def _replica_count(checkup: Checkup, node: Node, view: NodeView) -> int:
     return max(len(list(checkup.replicas_of(node))), len(listed))
 
 
-def _ports(key: str, ports: list[int]) -> _Line:
+def _ports(key: str, ports: list[int]) -> str:
     if not ports:
-        return _Line(key, comment="none was seen")
+        return _line(key, comment="none was seen")
     rest = f"up to {max(ports)}" if len(set(ports)) > 1 else ""
-    return _Line(key, str(min(ports)), rest)
+    return _line(key, str(min(ports)), rest)
 
 
-def _engine(checkup: Checkup) -> _Line:
+def _engine(checkup: Checkup) -> str:
     """Returns the line for the most common engine, with its package if known, else with the path of its binary."""
     nodes = checkup.servers or checkup.answering
     engines = Counter((v.engine.flavor, str(v.engine.version)) for _, v in nodes)
@@ -166,33 +158,32 @@ def _engine(checkup: Checkup) -> _Line:
     more = f"; also {others}" if others else ""
     if package is None and program.startswith("/") and not program.startswith("/usr/bin/"):
         value = f"{{flavor: {flavor}, source: binary, version: {scalar(version)}, path: {scalar(program)}}}"
-        return _Line("engine", value, f"the binary that the servers report{more}")
+        return _line("engine", value, f"the binary that the servers report{more}")
     label = f"{package.name} {package.version}" if package else version
-    value = f"{{flavor: {flavor}, source: package}}"
-    return _Line("engine", value, f"{label}{more}")
+    return _line("engine", f"{{flavor: {flavor}, source: package}}", f"{label}{more}")
 
 
-def _settings(checkup: Checkup) -> Iterable[_Line]:
+def _settings(checkup: Checkup) -> Iterable[str]:
     memory = _common(checkup, "maxmemory")
     if number(memory) >= 1024**2:
-        yield _Line("maxmemory", str(number(memory)), "bytes, of each node")
+        yield _line("maxmemory", str(number(memory)), "bytes, of each node")
     else:
-        yield _Line("maxmemory", comment=_why_unset(checkup, "maxmemory", "no limit is set"))
+        yield _line("maxmemory", comment=_why_unset(checkup, "maxmemory", "no limit is set"))
     eviction = _common(checkup, "maxmemory-policy")
     if eviction in get_args(Eviction):
-        yield _Line("eviction", str(eviction))
+        yield _line("eviction", str(eviction))
     else:
-        yield _Line("eviction", comment=_why_unset(checkup, "maxmemory-policy", _UNREAD))
+        yield _line("eviction", comment=_why_unset(checkup, "maxmemory-policy", _UNREAD))
     yield _persistence(checkup)
     fsync = _common(checkup, "appendfsync")
     if fsync in ("everysec", "always", "no"):
-        yield _Line("appendfsync", str(fsync))
+        yield _line("appendfsync", str(fsync))
     usual = DEFAULTS | _USUAL
     others = {k: v for k, default in usual.items() if (v := _common(checkup, k)) not in (None, "", default)}
     if others:
-        yield _Line("settings", "{" + ", ".join(f"{k}: {scalar(v)}" for k, v in others.items()) + "}")
+        yield _line("settings", "{" + ", ".join(f"{k}: {scalar(v)}" for k, v in others.items()) + "}")
     encrypted = any(visit.tls for n, _ in checkup.answering if (visit := checkup.visit(n)))
-    yield _Line("tls", "true" if encrypted else "false")
+    yield _line("tls", "true" if encrypted else "false")
 
 
 def _common(checkup: Checkup, setting: str) -> str | None:
@@ -209,7 +200,7 @@ def _why_unset(checkup: Checkup, setting: str, otherwise: str) -> str:
     return _UNREAD if None in settings or not settings else otherwise
 
 
-def _persistence(checkup: Checkup) -> _Line:
+def _persistence(checkup: Checkup) -> str:
     counts = Counter(
         "+".join(filter(None, ("rdb" * bool(n.setting("save")), "aof" * (n.setting("appendonly") == "yes"))))
         or "none"
@@ -217,42 +208,35 @@ def _persistence(checkup: Checkup) -> _Line:
         if n.setting("appendonly") is not None
     )
     if not counts:
-        return _Line("persistence", comment=_UNREAD)
+        return _line("persistence", comment=_UNREAD)
     (most, _), *others = counts.most_common()
-    return _Line("persistence", most, f"some have {', '.join(o for o, _ in others)}" if others else "")
+    return _line("persistence", most, f"some have {', '.join(o for o, _ in others)}" if others else "")
 
 
-def _timing(checkup: Checkup, mode: str) -> Iterable[_Line]:
-    values: set[str] = set()
+def _failover(checkup: Checkup, mode: str) -> str:
     if mode == "cluster":
-        values = {value for n, _ in checkup.servers if (value := n.setting("cluster-node-timeout"))}
-        source = "cluster-node-timeout"
-    elif mode == "sentinel":
+        setting = "cluster-node-timeout"
+        values = {value for n, _ in checkup.servers if (value := n.setting(setting))}
+    else:
+        setting = "down-after-milliseconds"
         entries = [e for _, v in checkup.sentinels for e in v.monitored]
-        values = {v for e in entries if (v := e.settings.get("down-after-milliseconds"))}
-        source = "down-after-milliseconds"
-    else:
-        return
-    usable = [v for v in values if 200 <= number(v) <= 600_000]
-    if len(values) == 1 and usable:
-        yield _Line("failover", str(number(usable[0])), f"milliseconds: {source}")
-    else:
-        yield _Line("failover", comment=f"{source} is {', '.join(sorted(values)) or 'not known'}")
+        values = {value for e in entries if (value := e.settings.get(setting))}
+    if len(values) == 1 and 200 <= (milliseconds := number(min(values))) <= 600_000:
+        return _line("failover", str(milliseconds), f"milliseconds: {setting}")
+    return _line("failover", comment=f"{setting} is {', '.join(sorted(values)) or 'not known'}")
 
 
 def _hosts(checkup: Checkup) -> Iterable[str]:
-    addresses = list(dict.fromkeys(n.host for n, _ in checkup.answering))
-    others = [a for a in addresses if not is_loopback(a)]
-    if not others:
+    addresses = list(dict.fromkeys(n.host for n, _ in checkup.answering if not is_loopback(n.host)))
+    if not addresses:
         yield "clients: private"
         yield "hosts: [local]"
         return
-    public = all(map(is_public, others))
-    yield f"clients: {'public' if public else 'private'}"
+    yield f"clients: {'public' if all(map(is_public, addresses)) else 'private'}"
     yield ""
     yield "# Correct ssh: where apply logs in, as root or with sudo. zone: CLOUD/ZONE tells which hosts may fail together."
     yield "hosts:"
-    for index, address in enumerate(others, start=1):
+    for index, address in enumerate(addresses, start=1):
         yield f"  - {{name: h{index}, {_host_fields(address)}}}"
     for node in checkup.nodes:
         if isinstance(node.view, Unreachable):
@@ -260,10 +244,10 @@ def _hosts(checkup: Checkup) -> Iterable[str]:
             reason = (visit.login_detail if visit else "") or node.view.reason
             yield f"  # {one_line(node.name)} was not asked: {one_line(reason)}"
     unreachable: dict[str, dict[str, None]] = {}
-    for known, name in checkup.aliases.items():
-        node, visit = next(n for n in checkup.nodes if n.name == name), checkup.visits.get(known)
+    for alias, name in checkup.aliases.items():
+        node, visit = next(n for n in checkup.nodes if n.name == name), checkup.visits.get(alias)
         if not (visit and visit.connects):
-            unreachable.setdefault(node.host, {})[known.host] = None
+            unreachable.setdefault(node.host, {})[alias.host] = None
     for host, announced in unreachable.items():
         text = f"{host} also announces {' and '.join(announced)}: check this; it cannot be reached from here"
         yield f"  # {one_line(text)}"

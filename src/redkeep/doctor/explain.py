@@ -18,6 +18,8 @@ from redkeep.model.values import Value
 LANGUAGES: Final = {"en": "", "zh": "本页暂无中文译文，以下为英文原文。"}
 _ENGLISH = "en"
 _LOCALE_VARIABLES = ("LC_ALL", "LC_MESSAGES", "LANG")
+#: Chinese characters and their punctuation begin at this code point.
+_FIRST_CHINESE = "\u2e80"
 
 
 class Page(Value):
@@ -36,18 +38,10 @@ class Page(Value):
     def summary(self) -> str:
         """The paragraph after the title, on one line."""
         paragraphs = self.text.split("\n\n", 2)
-        lines = paragraphs[1].splitlines() if len(paragraphs) > 1 else []
-        return join_lines(lines)
+        return join_lines(paragraphs[1].splitlines()) if len(paragraphs) > 1 else ""
 
     def as_json(self) -> dict[str, Any]:
-        shown = {"topic": self.topic, "lang": self.lang, "title": self.title, "summary": self.summary}
-        return shown | {"text": self.text, "note": self.note}
-
-
-def explain(topic: str, lang: str = _ENGLISH) -> str:
-    """Returns the page as Markdown, preceded by its note, if any."""
-    result = page(topic, lang)
-    return f"{result.note}\n\n{result.text}" if result.note else result.text
+        return self.as_dict("topic", "lang", "title", "summary", "text", "note")
 
 
 def page(topic: str, lang: str = _ENGLISH) -> Page:
@@ -74,38 +68,27 @@ def topics() -> list[str]:
 
 def language(wanted: str | None, environment: Mapping[str, str]) -> str:
     """Returns ``wanted``, or by default the language of the locale."""
-    if wanted is not None:
-        if wanted not in LANGUAGES:
-            raise UsageError(
-                f"no pages in {wanted!r}",
-                where="redkeep explain --lang",
-                next=f"one of {', '.join(LANGUAGES)}",
-            )
-        return wanted
-    locale = next((value for name in _LOCALE_VARIABLES if (value := environment.get(name))), "")
-    return "zh" if locale.lower().startswith("zh") else _ENGLISH
+    if wanted is None:
+        locale = next((value for name in _LOCALE_VARIABLES if (value := environment.get(name))), "")
+        return "zh" if locale.lower().startswith("zh") else _ENGLISH
+    if wanted not in LANGUAGES:
+        hint = f"one of {', '.join(LANGUAGES)}"
+        raise UsageError(f"no pages in {wanted!r}", where="redkeep explain --lang", next=hint)
+    return wanted
 
 
 def join_lines(lines: list[str]) -> str:
     """Joins lines with a space, except next to Chinese characters and punctuation."""
     joined = ""
     for line in filter(None, (line.strip() for line in lines)):
-        joined += (" " if joined and not (_wide(joined[-1]) or _wide(line[0])) else "") + line
+        needs_space = joined and joined[-1] < _FIRST_CHINESE and line[0] < _FIRST_CHINESE
+        joined += f" {line}" if needs_space else line
     return joined
 
 
 def _page(topic: str, lang: str) -> Page:
-    text = _read(lang, topic)
-    if text is not None:
-        return Page(topic, lang, text)
-    note = LANGUAGES.get(lang) or f"There is no page in {lang!r}; this is the English one."
-    return Page(topic, _ENGLISH, _read(_ENGLISH, topic) or "", note)
-
-
-def _wide(character: str) -> bool:
-    return character >= "\u2e80"
-
-
-def _read(lang: str, topic: str) -> str | None:
-    entry = files("redkeep").joinpath("pages", lang, f"{topic}.md")
-    return entry.read_text(encoding="utf-8") if entry.is_file() else None
+    folder, note = files("redkeep").joinpath("pages"), ""
+    if not folder.joinpath(lang, f"{topic}.md").is_file():
+        note = LANGUAGES.get(lang) or f"There is no page in {lang!r}; this is the English one."
+        lang = _ENGLISH
+    return Page(topic, lang, folder.joinpath(lang, f"{topic}.md").read_text(encoding="utf-8"), note)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from redkeep.doctor.check import CheckSource
 from redkeep.doctor.repairs import MachineRepair, Repair, RepairInput, Secret, machine_repairs, repairs, steps
@@ -17,7 +18,7 @@ from redkeep.doctor.rules import CheckResult
 from redkeep.errors import EngineError, RefusedError, ReplyError, StuckError, WireError
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
-from redkeep.model.checkup import Node
+from redkeep.model.checkup import Checkup, Node
 from redkeep.model.events import Approval, Approve, Emit, Note
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
@@ -29,14 +30,11 @@ from redkeep.wire.client import Client
 from redkeep.wire.observe import observe
 from redkeep.wire.replies import text
 
-if TYPE_CHECKING:
-    from redkeep.hosts.base import Host
-    from redkeep.model.checkup import Checkup
-
 #: Timeout and polling interval, in seconds, for a repair to take effect.
 SETTLE_LIMIT, POLL = 45.0, 0.25
 
-_REWRITE: ServerCommand = ("CONFIG", "REWRITE")
+#: Subcommand -> the error which means that the node or the primary was already removed.
+_ALREADY_DONE = {"FORGET": "unknown node", "REMOVE": "no such master"}
 
 
 class RepairContext(Value):
@@ -74,10 +72,7 @@ async def repair(context: RepairContext, step: Step) -> None:
             with contextlib.suppress(EngineError, WireError):
                 await _send(context, node, client, planned.undo)
             raise
-    if planned.settled is not None:
-        settled, unreachable = await _wait_for_effect(context, planned)
-        if not settled:
-            await _roll_back(context, node, planned, unreachable)
+    await _wait_for_effect(context, node, planned)
 
 
 async def _send(
@@ -86,27 +81,19 @@ async def _send(
     """Sends all commands in one write, so that the server gets all of them even if this process is killed."""
     answers = await client.pipeline([_resolve_secrets(context, command) for command in commands])
     for command, answer in zip(commands, answers, strict=True):
-        error = answer.what.lower() if isinstance(answer, ReplyError) else ""
-        # the node is forgotten already, or the name is not watched any more
-        done = ("unknown node" in error and command[1] == "FORGET") or (
-            "no such master" in error and command[1] == "REMOVE"
-        )
-        if not isinstance(answer, ReplyError) or done:
+        if not isinstance(answer, ReplyError):
             continue
         refusal = answer.what
+        if any(error in refusal.lower() and command[1] == word for word, error in _ALREADY_DONE.items()):
+            continue
         for word in command:  # servers repeat the arguments of a command that they do not know
             if isinstance(word, Secret) and (value := context.case.resolve(word)):
                 refusal = refusal.replace(value, str(word))
-        if command == _REWRITE:
-            context.emit(
-                Note(
-                    f"warning  {node.name}: set, but not saved in its configuration file: {refusal}; write it there by hand"
-                )
-            )
-            continue
-        raise EngineError(
-            f"the server refuses {_redacted(command)}: {refusal}", where=node.name, next="fix it by hand"
-        )
+        if command != ("CONFIG", "REWRITE"):
+            what = f"the server refuses {_redacted(command)}: {refusal}"
+            raise EngineError(what, where=node.name, next="fix it by hand")
+        warning = f"set, but not saved in its configuration file: {refusal}; write it there by hand"
+        context.emit(Note(f"warning  {node.name}: {warning}"))
 
 
 def _resolve_secrets(context: RepairContext, command: ServerCommand) -> list[str]:
@@ -131,22 +118,29 @@ async def _connect(context: RepairContext, node: Node) -> AsyncIterator[Client]:
         yield session.client
 
 
-def _timeout(context: RepairContext, planned: Repair) -> float:
-    return min(context.limit, planned.within or context.limit)
-
-
-async def _wait_for_effect(context: RepairContext, planned: Repair) -> tuple[bool, tuple[str, ...]]:
-    """Waits for the repair to take effect. Returns whether it did, and the nodes that did not answer."""
-    assert planned.settled is not None
-    deadline = asyncio.get_running_loop().time() + _timeout(context, planned)
+async def _wait_for_effect(context: RepairContext, node: Node, planned: Repair) -> None:
+    """If the repair has no effect in time, restores the old state where possible, and raises ``EngineError``."""
+    if planned.settled is None:
+        return
+    names, timeout = planned.settled.nodes, min(context.limit, planned.within or context.limit)
+    deadline = time.monotonic() + timeout
     while True:
-        names = planned.settled.nodes
-        views = await asyncio.gather(*(_view(context, context.case.nodes[n]) for n in names))
-        if planned.settled.holds({n: v for n, v in zip(names, views, strict=True) if v is not None}):
-            return True, ()
-        if asyncio.get_running_loop().time() > deadline:
-            return False, tuple(n for n, v in zip(names, views, strict=True) if v is None)
+        answers = await asyncio.gather(*(_view(context, context.case.nodes[name]) for name in names))
+        views = {name: view for name, view in zip(names, answers, strict=True) if view is not None}
+        if planned.settled.holds(views):
+            return
+        if time.monotonic() > deadline:
+            break
         await asyncio.sleep(POLL)
+    if planned.undo:
+        async with _connect(context, node) as client:
+            await _send(context, node, client, planned.undo)
+    state = "the change was reverted" if planned.undo else "the change was kept"
+    hint = "is that address reachable from the other nodes? fix it by hand"
+    if unreachable := ", ".join(name for name in names if name not in views):
+        hint = f"{unreachable} does not answer: start it or let this computer connect to it, then run the command again"
+    what = f"no effect within {timeout:.0f} s ({planned.rule}: {planned.why}); {state}"
+    raise EngineError(what, where=node.name, next=hint)
 
 
 async def _view(context: RepairContext, node: Node) -> NodeView | None:
@@ -155,25 +149,6 @@ async def _view(context: RepairContext, node: Node) -> NodeView | None:
             return await observe(client)
     except WireError:
         return None
-
-
-async def _roll_back(context: RepairContext, node: Node, planned: Repair, unreachable: Sequence[str]) -> None:
-    """Restores the old state if possible. Always raises ``EngineError``."""
-    if planned.undo:
-        async with _connect(context, node) as client:
-            await _send(context, node, client, planned.undo)
-    state = "the change was reverted" if planned.undo else "the change was kept"
-    hint = "is that address reachable from the other nodes? fix it by hand"
-    if unreachable:
-        hint = (
-            f"{', '.join(unreachable)} does not answer: start it or let this computer connect to it, "
-            "then run the command again"
-        )
-    raise EngineError(
-        f"no effect within {_timeout(context, planned):.0f} s ({planned.rule}: {planned.why}); {state}",
-        where=node.name,
-        next=hint,
-    )
 
 
 async def repair_machine(context: RepairContext, step: Step) -> None:
@@ -228,30 +203,23 @@ async def fix(
     emit: Emit,
     show: Show = lambda _: None,
 ) -> FixResult:
-    """Runs the safe repairs. For a Redkeep deployment, it changes only local kernel settings: ``apply`` does the
-    rest.
+    """Runs the safe repairs. For a Redkeep deployment, these are only local kernel settings: ``apply`` does the rest.
 
     ``show`` receives the repairs that need approval. Raises ``RefusedError`` without approval, and passes on the
     errors of the check and the repairs.
     """
-    async with source as opened:
-        return await _fix(opened, approve, emit, show)
-
-
-async def _fix(source: CheckSource, approve: Approve, emit: Emit, show: Show) -> FixResult:
     checked: CheckResult
     approved: set[str] = set()
 
     async def replan(_: str = "") -> Round[RepairContext]:
         """Checks and plans again. A repair can enable further repairs, which also need approval."""
         nonlocal checked
-        checked, checkup, visitor = await source.check()
-        current = _plan_repairs(checked, checkup, visitor, source, emit)
+        checked, checkup, visitor = await opened.check()
+        current = _plan_repairs(checked, checkup, visitor, opened, emit)
         if fresh := current.plan.ids - approved:
             show([current.context.repairs[step.id] for step in current.plan if step.id in fresh])
-            if not await approve(
-                Approval("ordinary", f"carry out {len(fresh)} repair{'s' * (len(fresh) != 1)}?")
-            ):
+            question = f"carry out {len(fresh)} repair{'s' * (len(fresh) != 1)}?"
+            if not await approve(Approval("ordinary", question)):
                 done = "the rest was" if approved else "nothing was done: the repairs were"
                 hint = "redkeep check shows the findings, and changes nothing"
                 raise RefusedError(f"{done} not approved", next=hint)
@@ -259,12 +227,13 @@ async def _fix(source: CheckSource, approve: Approve, emit: Emit, show: Show) ->
         return current
 
     done: list[StepResult] = []
-    initial = await replan()
-    try:
-        await converge(initial, replan, emit=emit, journal=Journal(None), done=done, actions=ACTIONS)
-    except StuckError as error:  # unmanaged deployments have no journal to point to
-        error.next = (
-            "another program undoes or ignores the repair: fix the problem by hand, as redkeep check says"
-        )
-        raise
+    async with source as opened:
+        initial = await replan()
+        try:
+            await converge(initial, replan, emit=emit, journal=Journal(None), done=done, actions=ACTIONS)
+        except StuckError as error:  # its usual next step names the journal, but there is none here
+            error.next = (
+                "another program undoes or ignores the repair: fix the problem by hand, as redkeep check says"
+            )
+            raise
     return FixResult(checked, tuple(done), initial.context.case.checkup.spec is not None)

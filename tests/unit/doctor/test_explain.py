@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from redkeep.doctor import explain as explaining
-from redkeep.doctor.explain import LANGUAGES, Page, explain, join_lines, language, page, pages, topics
+from redkeep.doctor.explain import LANGUAGES, Page, join_lines, language, page, pages, topics
 from redkeep.doctor.rules import RULES
 from redkeep.errors import UsageError
 
@@ -141,19 +141,19 @@ def test_pages_on_stopped_servers_fit_deployments_of_redkeep(lang: str) -> None:
 
 
 def test_explain_is_the_page() -> None:
-    assert explain("no-password", "zh").startswith("# no-password\n")
-    assert explain(" No_Password ").startswith("# no-password\n")
+    assert page("no-password", "zh").text.startswith("# no-password\n")
+    assert page(" No_Password ").text.startswith("# no-password\n")
 
 
 def test_unknown_topic_suggests_a_similar_one() -> None:
     with pytest.raises(UsageError) as raised:
-        explain("no-pasword")
+        page("no-pasword")
     assert raised.value.next == "did you mean no-password or weak-password?"
 
 
 def test_unknown_topic_without_a_suggestion() -> None:
     with pytest.raises(UsageError) as raised:
-        explain("../../errors")
+        page("../../errors")
     assert raised.value.next == "redkeep explain lists the pages"
 
 
@@ -162,7 +162,6 @@ def test_missing_translation_shows_english_with_a_note() -> None:
     assert found == Page(
         "gate", "en", page("gate").text, "There is no page in 'fr'; this is the English one."
     )
-    assert explain("gate", "fr") == f"{found.note}\n\n{found.text}"
 
 
 @pytest.mark.parametrize(

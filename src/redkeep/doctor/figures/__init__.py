@@ -13,7 +13,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 from redkeep.doctor.figures.failures import consistency, election, gossip, quorum
 from redkeep.doctor.figures.keys import hashing, slots
-from redkeep.doctor.figures.shape import DeploymentShape, Figure, example, observed_shape, planned_shape
+from redkeep.doctor.figures.shape import (
+    DeploymentShape,
+    Figure,
+    ShapeSource,
+    example,
+    observed_shape,
+    planned_shape,
+)
 from redkeep.errors import RedkeepError, UsageError
 from redkeep.model.checkup import Node
 from redkeep.model.topology import Unreachable
@@ -45,10 +52,9 @@ def figures(
 
 
 class Figures(Value):
-    """``about``: the deployment that they describe. ``source``: ``seen``, ``planned`` or ``example``. ``lines``: each figure
-    with its sentence."""
+    """``about``: a sentence that names the deployment. ``lines``: each figure with its sentence."""
 
-    source: str
+    source: ShapeSource
     heading: str
     about: str
     lines: tuple[tuple[Figure, str], ...]
@@ -116,11 +122,8 @@ async def _observe_managed(spec: Spec, file: Path, approve: Approve) -> Deployme
 def _shape_of(checkup: Checkup, name: str) -> DeploymentShape:
     shape = observed_shape(name, checkup.nodes)
     if shape is None:
-        raise RedkeepError(
-            "no server answered, so there is nothing to compute from",
-            where=name,
-            next="redkeep check shows why",
-        )
+        what = "no server answered, so there is nothing to compute from"
+        raise RedkeepError(what, where=name, next="redkeep check shows why")
     return shape
 
 

@@ -1,7 +1,6 @@
-"""How a failure is noticed (``gossip``), which replica takes over (``election``), how many must agree (``quorum``), and what
-an acknowledged write can lose (``consistency``).
+"""Figures of the pages ``gossip``, ``election``, ``quorum`` and ``consistency``.
 
-Rules: cluster_legacy.c (clusterCron, clusterHandleReplicaFailover, clusterGetReplicaRank, clusterGossip) and sentinel.c
+Source: cluster_legacy.c (clusterCron, clusterHandleReplicaFailover, clusterGetReplicaRank, clusterGossip) and sentinel.c
 (sentinelSendPeriodicCommands, sentinelSelectReplica) of Redis 7 and Valkey 8.
 """
 
@@ -22,6 +21,8 @@ _WAIT_MS, _RANDOM_MS, _RANK_MS = 500, 500, 1000
 _HEADER_BYTES, _ENTRY_BYTES = 2256, 104
 #: Intervals of a Sentinel's hello messages and INFO requests.
 _HELLO_S, _INFO_S = 2, 10
+#: Interval of a replica's reports to its primary (replicationCron), and the default of min-replicas-max-lag.
+_ACK_S, _MAX_LAG_S = 1, 10
 
 
 def gossip(shape: DeploymentShape) -> Iterator[Figure]:
@@ -41,35 +42,20 @@ def _cluster_gossip(shape: DeploymentShape) -> Iterator[Figure]:
     pings = max(1.0, (nodes - 1) / (shape.detection_ms / 2000))
     yield figure("gossip.links", nodes=nodes, links=nodes * (nodes - 1))
     yield figure("gossip.size", told=entries, others=max(nodes - 1, 0), bytes=size)
-    yield figure(
-        "gossip.rate",
-        pings=f"{pings:.1f}",
-        bytes=f"{pings * 2 * size / 1024:.1f}",
-        all=f"{nodes * pings * 2:.0f}",
-    )
-    voters = len(shape.voters)
-    if voters:
-        yield figure(
-            "gossip.detection",
-            timeout=shape.detection_ms,
-            needed=majority(voters),
-            voters=voters,
-            forgotten=2 * shape.detection_ms,
-        )
+    kilobytes, messages = pings * 2 * size / 1024, nodes * pings * 2  # each PING has a PONG
+    yield figure("gossip.rate", pings=f"{pings:.1f}", bytes=f"{kilobytes:.1f}", all=f"{messages:.0f}")
+    if voters := len(shape.voters):
+        timeout, needed = shape.detection_ms, majority(voters)
+        yield figure("gossip.detection", timeout=timeout, needed=needed, voters=voters, forgotten=2 * timeout)
 
 
 def _sentinel_gossip(shape: DeploymentShape) -> Iterator[Figure]:
-    watchers, servers = len(shape.voters), len(shape.members)
-    ping = min(shape.detection_ms, 1000)
+    sentinels, servers, ping = len(shape.voters), len(shape.members), min(shape.detection_ms, 1000)
     yield figure(
-        "gossip.sentinels", sentinels=watchers, servers=servers, hello=_HELLO_S, info=_INFO_S, ping=ping
+        "gossip.sentinels", sentinels=sentinels, servers=servers, hello=_HELLO_S, info=_INFO_S, ping=ping
     )
-    yield figure(
-        "gossip.suspicion",
-        timeout=shape.detection_ms,
-        quorum=shape.quorum or majority(watchers),
-        sentinels=watchers,
-    )
+    agree = shape.quorum or majority(sentinels)
+    yield figure("gossip.suspicion", timeout=shape.detection_ms, quorum=agree, sentinels=sentinels)
 
 
 def election(shape: DeploymentShape) -> Iterator[Figure]:
@@ -91,8 +77,8 @@ def _shard_election(shape: DeploymentShape, primary: Member) -> Iterator[Figure]
     if not replicas:
         yield figure("election.nobody", shard=primary.shard + 1, primary=primary.name)
         return
-    # Sentinel: the lowest priority, the highest offset, the lowest run ID. Cluster: the highest offset; among equal ones the
-    # lowest node ID in newer versions, chance in older ones
+    # Sentinel prefers the lowest priority, then the highest offset, then the lowest run ID. A Cluster prefers the
+    # highest offset, then the lowest node ID (older versions: a random one).
     by_priority = shape.mode == "sentinel"
     candidates = sorted(
         (r for r in replicas if not r.barred),
@@ -101,12 +87,8 @@ def _shard_election(shape: DeploymentShape, primary: Member) -> Iterator[Figure]
     if not candidates:
         yield figure("election.all-barred", shard=primary.shard + 1, primary=primary.name)
     else:
-        yield figure(
-            f"election.{_reason(shape, candidates)}",
-            shard=primary.shard + 1,
-            primary=primary.name,
-            successor=candidates[0].name,
-        )
+        key = f"election.{_reason(shape, candidates)}"
+        yield figure(key, shard=primary.shard + 1, primary=primary.name, successor=candidates[0].name)
     for place, replica in enumerate(candidates, start=1):
         ahead = sum((other.offset or 0) > (replica.offset or 0) for other in candidates)
         min_wait = _WAIT_MS + _RANK_MS * ahead
@@ -140,25 +122,15 @@ def _reason(shape: DeploymentShape, candidates: list[Member]) -> str:
 
 
 def _election_time(shape: DeploymentShape) -> Iterator[Figure]:
-    needed = majority(len(shape.voters)) if shape.voters else 0
+    voters, timeout = len(shape.voters), shape.detection_ms
+    needed = majority(voters) if voters else 0
     if shape.mode == "cluster":
+        key = "election.cluster-time" if shape.source == "seen" else "election.cluster-time-planned"
         first = 0 if shape.elects_at_once else _WAIT_MS
-        yield figure(
-            "election.cluster-time" if shape.source == "seen" else "election.cluster-time-planned",
-            timeout=shape.detection_ms,
-            first=first,
-            soonest=shape.detection_ms + first,
-            needed=needed,
-            voters=len(shape.voters),
-        )
+        yield figure(key, timeout=timeout, first=first, soonest=timeout + first, needed=needed, voters=voters)
     else:
-        yield figure(
-            "election.sentinel-time",
-            timeout=shape.detection_ms,
-            quorum=shape.quorum or needed,
-            needed=needed,
-            sentinels=len(shape.voters),
-        )
+        agree = shape.quorum or needed
+        yield figure("election.sentinel-time", timeout=timeout, quorum=agree, needed=needed, sentinels=voters)
     if shape.hook:
         yield figure(f"election.{shape.mode}-hook")
 
@@ -175,26 +147,14 @@ def quorum(shape: DeploymentShape) -> Iterator[Figure]:
         yield figure("quorum.one-dead" if enough else "quorum.one-dead-stops", left=voters - 1, needed=needed)
     else:
         agree = shape.quorum or needed
-        yield figure(
-            "quorum.sentinel",
-            sentinels=voters,
-            quorum=agree,
-            needed=needed,
-            spare=voters - max(agree, needed),
-        )
+        spare = voters - max(agree, needed)
+        yield figure("quorum.sentinel", sentinels=voters, quorum=agree, needed=needed, spare=spare)
     if voters % 2 == 0:
         yield figure("quorum.even", voters=voters, fewer=voters - 1, spare=voters - needed)
-    held = Counter(shape.voters.values())
-    for host, count in sorted(held.items()):
+    for host, count in sorted(Counter(shape.voters.values()).items()):
         left = voters - count
         key = "quorum.host-ok" if left >= needed else "quorum.host-stops"
         yield figure(key, host=host, held=count, left=left, needed=needed)
-
-
-#: Milliseconds between two reports of a replica (replication.c: replicationCron, once a second).
-_ACK_MS = 1000
-#: The engines' default.
-_MAX_LAG_S = 10
 
 
 def consistency(shape: DeploymentShape, drills: Sequence[Mapping[str, Any]]) -> Iterator[Figure]:
@@ -222,14 +182,12 @@ def _isolated_primary(shape: DeploymentShape) -> Iterator[Figure]:
     """Yields figures for a primary that is reachable by clients but not by other servers."""
     least = number(shape.settings.get("min-replicas-to-write"), 0)
     lag = number(shape.settings.get("min-replicas-max-lag"), _MAX_LAG_S)
-    if shape.mode == "cluster":
-        yield figure("consistency.cluster-cut-off", timeout=shape.detection_ms)
-    elif shape.mode == "sentinel":
-        yield figure("consistency.sentinel-cut-off", timeout=shape.detection_ms)
+    if shape.mode != "standalone":
+        yield figure(f"consistency.{shape.mode}-cut-off", timeout=shape.detection_ms)
     if not any(shape.replicas_of(p) for p in shape.primaries):
         return
     if least and lag:
-        yield figure("consistency.bounded", least=least, lag=lag, most=lag + _ACK_MS // 1000)
+        yield figure("consistency.bounded", least=least, lag=lag, most=lag + _ACK_S)
     else:
         yield figure("consistency.unbounded", lag=lag)
 

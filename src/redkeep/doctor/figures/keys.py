@@ -1,12 +1,11 @@
-"""``slots`` and ``consistent-hashing``: where keys are, and what moves when servers come or go, computed on sample keys."""
+"""Figures of the pages ``slots`` and ``consistent-hashing``: where keys are, and how many move if a shard is added."""
 
 from __future__ import annotations
 
 import hashlib
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
-from functools import lru_cache
+from collections.abc import Iterator, Sequence
 
 from redkeep.doctor.figures.shape import DeploymentShape, Figure, Member, figure, percent
 from redkeep.model.slots import SLOTS, even_shares, key_slot
@@ -29,49 +28,46 @@ class Spread(Value):
 
 
 def compare_hashing(shards: int, wanted: int) -> dict[str, Spread]:
-    """Compares ``slots``, ``modulo`` and ``ring`` for a change from ``shards`` to ``wanted`` servers (both at least
-    1).
-    """
+    """Compares three ways to place sample keys, for a change from ``shards`` to ``wanted`` servers (both above 0)."""
+    keys = [f"user:{i}:profile".encode() for i in range(SAMPLES)]
+    hashes = list(map(_hash, keys))
     before, after = ([f"server-{i}" for i in range(n)] for n in (shards, wanted))
 
     def modulo(servers: Sequence[str]) -> list[str]:
-        return [servers[_hash(k) % len(servers)] for k in keys()]
+        return [servers[h % len(servers)] for h in hashes]
 
     def ring(servers: Sequence[str]) -> list[str]:
-        """Each key belongs to the next point. The points of a server stay if others come or go."""
+        """Each key belongs to the next point. A server keeps its points when other servers are added or removed."""
         points = sorted((_hash(f"{s}-{i}".encode()), s) for s in servers for i in range(POINTS))
-        places = [p for p, _ in points]
-        return [points[bisect_right(places, _hash(k)) % len(points)][1] for k in keys()]
+        positions = [position for position, _ in points]
+        return [points[bisect_right(positions, h) % len(points)][1] for h in hashes]
 
-    methods: dict[str, Callable[[Sequence[str]], list[str]]] = {"modulo": modulo, "ring": ring}
-    spreads = {"slots": _spread(*_slots(before, after))}
-    return spreads | {name: _spread(place(before), place(after)) for name, place in methods.items()}
+    old, new = _slot_owners(before, after)
+    return {
+        "slots": _spread([old[key_slot(key)] for key in keys], [new[key_slot(key)] for key in keys]),
+        "modulo": _spread(modulo(before), modulo(after)),
+        "ring": _spread(ring(before), ring(after)),
+    }
 
 
 def _spread(before: list[str], after: list[str]) -> Spread:
     moved = sum(a != b for a, b in zip(before, after, strict=True)) / len(before)
-    held = Counter(before)
-    return Spread(moved, max(held.values()) * len(held) / len(before) - 1)
+    counts = Counter(before)
+    return Spread(moved, max(counts.values()) * len(counts) / len(before) - 1)
 
 
-@lru_cache(maxsize=1)
-def keys() -> tuple[bytes, ...]:
-    return tuple(f"user:{i}:profile".encode() for i in range(SAMPLES))
-
-
-def _slots(before: Sequence[str], after: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Returns each key's server before and after the minimal moves of ``redkeep reshard --rebalance``."""
+def _slot_owners(before: Sequence[str], after: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Returns each slot's server before and after the minimal moves of ``redkeep reshard --rebalance``."""
     if len(after) < len(before):
-        new, old = _slots(after, before)
+        new, old = _slot_owners(after, before)
         return old, new
-    owner = [name for name, share in zip(before, even_shares(len(before)), strict=True) for _ in share]
-    shards = [Shard(n, (s,)) for n, s in zip(before, even_shares(len(before)), strict=True)]
-    shards += [Shard(n, ()) for n in after[len(before) :]]
-    later = list(owner)
-    for move in rebalance(shards):
+    shares = dict(zip(before, even_shares(len(before)), strict=True))
+    old = [name for name, share in shares.items() for _ in share]
+    new = list(old)
+    for move in rebalance([Shard(name, (shares[name],) if name in shares else ()) for name in after]):
         for slots in move.slots:
-            later[slots.first : slots.last + 1] = [move.target] * slots.size
-    return [owner[key_slot(k)] for k in keys()], [later[key_slot(k)] for k in keys()]
+            new[slots.first : slots.last + 1] = [move.target] * slots.size
+    return old, new
 
 
 def _hash(key: bytes) -> int:
@@ -80,18 +76,15 @@ def _hash(key: bytes) -> int:
 
 #: The second and third share a hash tag, so they share a slot.
 _KEYS = ("user:1000", "{user:1000}.cart", "{user:1000}.orders", "user:1001")
-#: Maximum number of shards to list.
-_MAX_SHARDS = 12
-#: Maximum number of ranges to show per shard.
-_MAX_RANGES = 4
+#: Maximum number of shards to list, and of slot ranges per shard.
+_MAX_SHARDS, _MAX_RANGES = 12, 4
 
 
 def slots(shape: DeploymentShape) -> Iterator[Figure]:
     primaries = [m for m in shape.primaries if m.slots]
     if not primaries:
-        yield figure(
-            "slots.none", mode=shape.mode, keys=", ".join(f"{k} = {key_slot(k.encode())}" for k in _KEYS)
-        )
+        keys = ", ".join(f"{key} = {key_slot(key.encode())}" for key in _KEYS)
+        yield figure("slots.none", mode=shape.mode, keys=keys)
         return
     for member in primaries[:_MAX_SHARDS]:
         ranges = [str(r) for r in member.slots]
@@ -137,23 +130,10 @@ def hashing(shape: DeploymentShape) -> Iterator[Figure]:
         yield figure("hashing.one", mode=shape.mode)
         shards = 3
     yield figure("hashing.sample", keys=SAMPLES)
-    for wanted in (shards + 1, shards - 1):
-        if not wanted:
-            continue
-        spreads = compare_hashing(shards, wanted)
-        yield figure(
-            "hashing.change",
-            shards=shards,
-            wanted=wanted,
-            slots=percent(spreads["slots"].moved),
-            ring=percent(spreads["ring"].moved),
-            modulo=percent(spreads["modulo"].moved),
-            least=percent(abs(wanted - shards) / max(wanted, shards)),
-        )
-    spreads = compare_hashing(shards, shards + 1)
-    yield figure(
-        "hashing.uneven",
-        slots=percent(spreads["slots"].uneven),
-        ring=percent(spreads["ring"].uneven),
-        modulo=percent(spreads["modulo"].uneven),
-    )
+    changes = {wanted: compare_hashing(shards, wanted) for wanted in (shards + 1, shards - 1) if wanted}
+    for wanted, spreads in changes.items():
+        moved = {method: percent(spread.moved) for method, spread in spreads.items()}
+        least = percent(abs(wanted - shards) / max(wanted, shards))
+        yield figure("hashing.change", shards=shards, wanted=wanted, **moved, least=least)
+    uneven = {method: percent(spread.uneven) for method, spread in changes[shards + 1].items()}
+    yield figure("hashing.uneven", **uneven)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import field
+from itertools import groupby
 from typing import TYPE_CHECKING, Literal
 
 from redkeep.model.checkup import Node, number
@@ -63,7 +64,7 @@ class Member(Value):
 
 
 class DeploymentShape(Value):
-    """One deployment. ``voters``: name -> host, of the primaries with slots, or of the Sentinels."""
+    """``voters``: node name -> host, for the primaries with slots or the Sentinels. ``hook``: the crash hook is on."""
 
     name: str
     mode: Literal["standalone", "sentinel", "cluster"]
@@ -79,13 +80,8 @@ class DeploymentShape(Value):
     @property
     def shards(self) -> tuple[tuple[Member, ...], ...]:
         """The servers of each shard, its primary first."""
-        numbers = sorted({m.shard for m in self.members})
-        return tuple(
-            tuple(
-                sorted((m for m in self.members if m.shard == n), key=lambda m: (m.role != "primary", m.name))
-            )
-            for n in numbers
-        )
+        ordered = sorted(self.members, key=lambda m: (m.shard, m.role != "primary", m.name))
+        return tuple(tuple(members) for _, members in groupby(ordered, key=lambda m: m.shard))
 
     @property
     def primaries(self) -> tuple[Member, ...]:
@@ -108,23 +104,18 @@ def example() -> DeploymentShape:
 def planned_shape(spec: Spec, placement: Placement) -> DeploymentShape:
     """Returns the shape that the deployment file describes."""
     shares = even_shares(spec.shards) if spec.mode == "cluster" else ()
-    members = tuple(
-        Member(
-            n.name,
-            n.host,
-            n.initial_role,
-            n.shard or 0,
-            (shares[n.shard or 0],) if shares and n.initial_role == "primary" else (),
-        )
-        for n in placement.servers
-    )
+    members = []
+    for node in placement.servers:
+        shard = node.shard or 0
+        slots = (shares[shard],) if shares and node.initial_role == "primary" else ()
+        members.append(Member(node.name, node.host, node.initial_role, shard, slots))
     voters = {m.name: m.host for m in members if m.role == "primary" and spec.mode == "cluster"}
     voters |= {n.name: n.host for n in placement.sentinels}
     return DeploymentShape(
         spec.name,
         spec.mode,
         "planned",
-        members,
+        tuple(members),
         voters,
         spec.timing.detection_ms,
         quorum=spec.quorum,
@@ -140,28 +131,28 @@ def planned_shape(spec: Spec, placement: Placement) -> DeploymentShape:
 def observed_shape(name: str, nodes: Sequence[Node], *, hook: bool = False) -> DeploymentShape | None:
     """Returns the shape that the nodes report, or ``None`` if no server answers."""
     views = [(n, n.view) for n in nodes if isinstance(n.view, NodeView)]
-    servers = [(e, v) for e, v in views if v.role != "sentinel"]
+    servers = [(n, v) for n, v in views if v.role != "sentinel"]
     if not servers:
         return None
-    sentinels = [(e, v) for e, v in views if v.role == "sentinel"]
+    sentinels = [(n, v) for n, v in views if v.role == "sentinel"]
     in_cluster = any(v.cluster for _, v in servers)
     numbers = _shard_numbers(servers)
-    members = tuple(_member(e, v, numbers[e.name], in_cluster=in_cluster) for e, v in servers)
-    watched = [m for _, v in sentinels for m in v.monitored]
-    voters = {e.name: e.host for e, _ in sentinels}
-    # milliseconds; the slowest decides, since a majority must agree
-    timeouts = [number(m.settings.get("down-after-milliseconds"), _SENTINEL_DEFAULT_MS) for m in watched]
+    members = tuple(_member(n, v, numbers[n.name], in_cluster=in_cluster) for n, v in servers)
+    monitored = [m for _, v in sentinels for m in v.monitored]
+    voters = {n.name: n.host for n, _ in sentinels}
+    # the longest timeout counts, because a majority must agree
+    timeouts = [number(m.settings.get("down-after-milliseconds"), _SENTINEL_DEFAULT_MS) for m in monitored]
     if in_cluster:
         timeouts = [number(v.config.get("cluster-node-timeout"), _CLUSTER_DEFAULT_MS) for _, v in servers]
         voters = {m.name: m.host for m in members if m.role == "primary" and m.slots}
     return DeploymentShape(
         name,
-        "cluster" if in_cluster else "sentinel" if watched else "standalone",
+        "cluster" if in_cluster else "sentinel" if monitored else "standalone",
         "seen",
         members,
         voters,
         max(timeouts, default=_SENTINEL_DEFAULT_MS),
-        quorum=max((m.quorum for m in watched), default=0),
+        quorum=max((m.quorum for m in monitored), default=0),
         elects_at_once=all(v.engine.supports(Capability.ELECTS_AT_ONCE) for _, v in servers),
         hook=hook,
         settings=next((v.config for _, v in servers if v.role == "primary"), servers[0][1].config),
@@ -170,28 +161,28 @@ def observed_shape(name: str, nodes: Sequence[Node], *, hook: bool = False) -> D
 
 def _shard_numbers(servers: Sequence[tuple[Node, NodeView]]) -> dict[str, int]:
     """Returns server name -> shard number. Shards are numbered in the order of their slots."""
-    primaries = [(e, v) for e, v in servers if v.role == "primary"]
-    slots = {e.name: v.cluster.me.slots if v.cluster else () for e, v in primaries}
+    primaries = [(n, v) for n, v in servers if v.role == "primary"]
+    slots = {n.name: v.cluster.me.slots if v.cluster else () for n, v in primaries}
     primaries.sort(key=lambda p: (slots[p[0].name][0].first if slots[p[0].name] else -1, p[0].name))
-    numbers = {e.name: i for i, (e, _) in enumerate(primaries)}
-    ids = {v.cluster.my_id: numbers[e.name] for e, v in primaries if v.cluster}
-    places = {e.address: numbers[e.name] for e, _ in primaries}
-    for entry, view in servers:
+    numbers = {n.name: i for i, (n, _) in enumerate(primaries)}
+    ids = {v.cluster.my_id: numbers[n.name] for n, v in primaries if v.cluster}
+    addresses = {n.address: numbers[n.name] for n, _ in primaries}
+    for node, view in servers:
         if view.role == "primary":
             continue
         if view.cluster:
             shard = ids.get(view.cluster.me.primary_id)
         else:
-            shard = places.get(view.primary) if view.primary else None
+            shard = addresses.get(view.primary) if view.primary else None
             shard = 0 if shard is None and len(primaries) == 1 else shard
-        numbers[entry.name] = len(primaries) if shard is None else shard
+        numbers[node.name] = len(primaries) if shard is None else shard
     return numbers
 
 
-def _member(entry: Node, view: NodeView, shard: int, *, in_cluster: bool) -> Member:
+def _member(node: Node, view: NodeView, shard: int, *, in_cluster: bool) -> Member:
     return Member(
-        entry.name,
-        entry.host,
+        node.name,
+        node.host,
         view.role,
         shard,
         view.cluster.me.slots if view.cluster and view.role == "primary" else (),
