@@ -207,9 +207,7 @@ def _kernel_settings(parts: Mapping[str, list[str]]) -> dict[str, str]:
     for line in parts["kernel"]:
         path, _, value = line.partition(":")
         if name := names.get(path):
-            choice = re.search(
-                r"\[(\w+)\]", value
-            )  # the active choice is in brackets: always [madvise] never
+            choice = re.search(r"\[(\w+)\]", value)  # the active one, as in: always [madvise] never
             settings[name] = choice[1] if choice else value.strip()
             if path not in parts["writable"]:
                 settings[f"{name}:read-only"] = "yes"
@@ -267,6 +265,6 @@ def _services(lines: list[str], *, systemd: bool) -> tuple[dict[str, str], froze
     if not systemd:
         folders = [line.split(" ", 1)[1] for line in lines if line.startswith("supervised ")]
         return dict.fromkeys(folders, "active"), frozenset(folders)
-    units = systemd_units(lines)
+    units = {unit["Id"]: unit for unit in systemd_units(lines)}
     enabled = frozenset(name for name, unit in units.items() if unit.get("UnitFileState") == "enabled")
     return {name: unit["ActiveState"] for name, unit in units.items()}, enabled

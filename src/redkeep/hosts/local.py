@@ -135,9 +135,8 @@ def _socket_owners(server: tuple[Any, ...], client: tuple[Any, ...]) -> set[int]
         for line in table.read_text().splitlines()[1:]:
             _, local, remote, state, _, _, _, user_id, *_ = line.split()
             address, port = local.split(":")
-            at_server = int(port, 16) == server[1] and (
-                address.endswith(hex_address) or not address.strip("0")
-            )
-            if at_server and (state == "0A" or int(remote.split(":")[1], 16) == client[1]):  # 0A: listening
+            at_address = address.endswith(hex_address) or not address.strip("0")  # zeros: all addresses
+            relevant = state == "0A" or int(remote.split(":")[1], 16) == client[1]  # 0A: listening
+            if int(port, 16) == server[1] and at_address and relevant:
                 user_ids.add(int(user_id))
     return user_ids

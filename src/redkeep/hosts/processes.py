@@ -156,7 +156,7 @@ def parse(output: str, wanted: Sequence[ServerProcess]) -> dict[int, ProcessFact
     parts = sections(output, _SCRIPT + _READ)
     host = _Sections(
         _proc(parts["processes"]),
-        systemd_units(parts["units"]),
+        {unit.get("Id", ""): unit for unit in systemd_units(parts["units"])},
         ConfigFiles.parse(parts["readable"], parts["files"], parts["changed"]),
         {line.partition(" ")[2]: line.partition(" ")[0] for line in parts["folders"]},
         _disks(parts["disks"]),

@@ -8,7 +8,7 @@ import os
 import re
 import shlex
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from redkeep.model.files import RemoteFile
@@ -61,17 +61,14 @@ def split_at_marks(text: str, mark: str) -> list[tuple[str, list[str]]]:
     return parts
 
 
-def systemd_units(lines: Sequence[str]) -> dict[str, dict[str, str]]:
-    """Parses ``systemctl show`` into unit name -> properties. The values of a repeated property become lines."""
-    units = {}
+def systemd_units(lines: Sequence[str]) -> Iterator[dict[str, str]]:
+    """Yields the properties of each unit in ``systemctl show``. The values of a repeated property become lines."""
     for block in "\n".join(lines).split("\n\n"):
         unit: dict[str, str] = {}
-        for line in block.splitlines():
-            name, _, value = line.partition("=")
+        for name, value in (line.split("=", 1) for line in block.splitlines() if "=" in line):
             unit[name] = f"{unit[name]}\n{value}" if name in unit else value
-        if unit.get("Id"):
-            units[unit["Id"]] = unit
-    return units
+        if unit:
+            yield unit
 
 
 def with_timeout(script: str, timeout: float) -> list[str]:

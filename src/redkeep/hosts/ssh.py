@@ -268,10 +268,8 @@ class SshHost(Host):
             for line in self._keys.lines():
                 with suppress(ValueError):  # OpenSSH skips invalid lines as well
                     known_hosts.load(line)
-            trusted = known_hosts.match(label, "", None)
-            known_keys = {
-                key.get_fingerprint() for key in trusted[0]
-            }  # the other entries are CAs and revoked keys
+            trusted = known_hosts.match(label, "", None)  # host keys, CA keys, revoked keys, ...
+            known_keys = {key.get_fingerprint() for key in trusted[0]}
             checker = _KeyChecker(None)
             try:
                 return await self._attempt(tunnel, checker, known_hosts=trusted)
