@@ -12,8 +12,8 @@
 # In the store, for each backup ID and node NAME: ID/NAME.rdb.gz, ID/NAME.json (the receipt), ID/NAME.proof.json. All of it
 # is encrypted; the names are not. A snapshot without a receipt does not count.
 #
-# Needs bash >= 4.4, coreutils and gzip. backup/settings and backup/credentials are for root only: they have the encryption key
-# and the store's credentials.
+# Needs bash >= 4.4, coreutils and gzip. Only root may read backup/settings and backup/credentials: they contain the
+# encryption key and the store's credentials.
 set -u
 set -o pipefail
 export LC_ALL=C
@@ -47,8 +47,8 @@ fail() {
     exit 1
 }
 
-# report MESSAGE: fails. In a scheduled run, also records the message for redkeep check (run/backuptimes.py).
-report() {
+# record_failure MESSAGE: fails. In a scheduled run, also records the message for redkeep check (run/backuptimes.py).
+record_failure() {
     [ -z "${SCHEDULED-}" ] || echo "$*" >"$BASE/backup/problem-$SCHEDULED"
     fail "$@"
 }
@@ -58,8 +58,9 @@ TRIES=5
 store() { "$RCLONE" --config /dev/null --log-level ERROR --retries 1 --low-level-retries $TRIES "$@" 2>"$TEMP/store.log"; }
 # The last line of rclone's log, without its timestamp and error prefix.
 store_error() { sed -n '$s/^[0-9/]* [0-9:]* *\(ERROR : \)\{0,1\}\(.*request send failed, \)\{0,1\}//p' "$TEMP/store.log"; }
-store_failed() { report "the backup store: $(store_error)"; }
+store_failed() { record_failure "the backup store: $(store_error)"; }
 
+# Prints the prefix that runs a command as the service user.
 as_service() {
     [ "$EUID" != 0 ] || [ -z "$SERVICE_USER" ] ||
         echo "setpriv --reuid=$(id -u "$SERVICE_USER") --regid=$(id -g "$SERVICE_USER") --clear-groups"
@@ -74,8 +75,10 @@ tee_sha256() {
     wait $! && return $status
 }
 
-# value NAME: extracts a value from our own one-line JSON on standard input.
-value() { sed -n "s/.*\"$1\": *\"\\{0,1\\}\\([^,\"}]*\\).*/\\1/p"; }
+free_memory_kb() { sed -n 's/^MemAvailable: *\([0-9]*\) kB/\1/p' /proc/meminfo; }
+
+# id_time ID [FORMAT]: prints the time of a backup or chain, by default in Unix seconds.
+id_time() { date -u -d "${1:0:8} ${1:9:2}:${1:11:2}:${1:13:2}" +"${2:-%s}"; }
 
 # ---------------------------------------------------------------- take
 
@@ -90,7 +93,9 @@ open_node() {
     CLI_OPTIONS=(${GATE_USER:+--user "$GATE_USER"} ${TLS_CA:+--tls --cacert "$TLS_CA" --cert "$TLS_CERT" --key "$TLS_KEY"})
 }
 
-# The engine sends a snapshot as it does to a replica, without writing it to its disk.
+query_node() { query "127.0.0.1,$PORT" "$@"; }
+
+# Prints the open node's snapshot. The server sends it as it would to a replica, without writing it to its disk.
 snapshot() {
     if [ -n "$CLI" ]; then
         REDISCLI_AUTH=$PASSWORD VALKEYCLI_AUTH=$PASSWORD "$CLI" -h 127.0.0.1 -p "$PORT" --user replication \
@@ -113,7 +118,7 @@ snapshot() {
             -*) echo "${line#-}" >"$TEMP/engine.log" && return 1 ;;
         esac
     done
-    # The end mark comes again after the last byte: without it the connection broke.
+    # The server repeats the end mark after the last byte. If it is missing, the connection broke.
     mkfifo "$TEMP/end.pipe"
     tail -c 40 <"$TEMP/end.pipe" >"$TEMP/end" &
     tee "$TEMP/end.pipe" <&"$fd"
@@ -127,7 +132,7 @@ snapshot() {
 shard_slots() {
     local nodes primary
     [ "$MODE" = cluster ] || { echo all && return; }
-    nodes=$(query "127.0.0.1,$PORT" CLUSTER NODES)
+    nodes=$(query_node CLUSTER NODES)
     primary=$(sed -n 's/.* myself,slave[^ ]* \([^ ]*\) .*/\1/p' <<<"$nodes")
     [ -z "$primary" ] || nodes=$(query "$(sed -n "s/^$primary \([^@ ]*\):\([0-9]*\).*/\1,\2/p" <<<"$nodes")" CLUSTER NODES)
     [ $(($(grep -c ' \(myself,\)*master - .* connected [0-9]' <<<"$nodes") * 2)) -gt \
@@ -179,12 +184,12 @@ fetch() { store cat "backup:$1/$2.rdb.gz"; }
 prove() {
     local id=$1 name=$2 line log rest unread keys='' expired='' last='' expected owner='' free used SERVER
     store cat "backup:$id/$name.json" >"$TEMP/receipt" || store_failed
-    expected=$(value sha256 <"$TEMP/receipt")
+    expected=$(sed -n 's/.*"sha256": *"\([^"]*\).*/\1/p' "$TEMP/receipt")
     for line in "$BASE"/[0-9]*/conf/gate.env; do SERVER=$(. "$line" && echo "$SERVER"); done
     mkdir -p "$TEMP/server/own"
     mkfifo "$TEMP/server/dump.rdb"
     if [ "$EUID" = 0 ] && [ -n "$SERVICE_USER" ]; then
-        # Root keeps the folder: otherwise the service user could replace the pipe that root opens with a link.
+        # Root must own the folder. Otherwise the service user could replace the pipe that root opens with a link.
         chown "$SERVICE_USER" "$TEMP/server/dump.rdb" "$TEMP/server/own"
         chmod 711 "$TEMP" "$TEMP/server"
         owner=$(as_service)
@@ -204,11 +209,11 @@ prove() {
                 used=${line##*created }
                 used=${used%%.*}
                 [[ $used =~ ^[0-9]{1,9}$ ]] || continue
-                free=$(($(sed -n 's/^MemAvailable: *\([0-9]*\) kB/\1/p' /proc/meminfo) / 1024))
+                free=$(($(free_memory_kb) / 1024))
                 [ "$free" -gt $((used * 5 / 4)) ] || {
                     kill -9 $SERVER_PID
                     kill $reader
-                    report "loading $id/$name takes $used MB of memory, and this host has $free MB free"
+                    record_failure "loading $id/$name takes $used MB of memory, and this host has $free MB free"
                 }
                 ;;
             *'keys loaded: '*)
@@ -229,56 +234,56 @@ prove() {
     kill -9 $SERVER_PID 2>/dev/null
     unread=$(wc -c <&"$rest")
     if wait $reader; then
-        [ "$(cut -c -64 "$TEMP/sum")" = "$expected" ] || disprove "$id" "$name" "it differs from what the server sent"
+        [ "$(cut -c -64 "$TEMP/sum")" = "$expected" ] || revoke_proof "$id" "$name" "it differs from what the server sent"
     elif grep -q 'failed to authenticate decrypted block' "$TEMP/store.log"; then
-        disprove "$id" "$name" "it is damaged in the store: $(store_error)"
+        revoke_proof "$id" "$name" "it is damaged in the store: $(store_error)"
     else
-        report "$id/$name could not be read: $(store_error)"
+        record_failure "$id/$name could not be read: $(store_error)"
     fi
-    [ -n "$keys" ] && [ "$unread" -le 40 ] || report "a clean server does not load $id/$name: ${last:-it was ended early}"
-    proof "$id" "$name" $((keys + expired)) || store_failed
+    [ -n "$keys" ] && [ "$unread" -le 40 ] || record_failure "a clean server does not load $id/$name: ${last:-it was ended early}"
+    write_proof "$id" "$name" $((keys + expired)) || store_failed
     cat "$TEMP/proof"
 }
 
-proof() {
+write_proof() {
     printf '{"id": "%s", "name": "%s", "proved": "%s", "keys": %s}\n' \
         "$1" "$2" "$(date -u +%Y-%m-%dT%H:%M:%SZ)" "$3" >"$TEMP/proof"
     store rcat "backup:$1/$2.proof.json" <"$TEMP/proof"
 }
 
 # Revokes an earlier proof, and fails with status 3.
-disprove() {
-    proof "$1" "$2" null
-    (SCHEDULED=due report "$1/$2: $3")
+revoke_proof() {
+    write_proof "$1" "$2" null
+    (SCHEDULED=due record_failure "$1/$2: $3")
     exit 3
 }
 
 # ---------------------------------------------------------------- scheduled backups
 
-# chosen NODE_FOLDER: whether this node backs up its shard: the first healthy replica, or the primary if there is
+# is_source NODE_FOLDER: whether this node backs up its shard: the first healthy replica, or the primary if there is
 # none. Each node decides independently, so no leader is needed. Status 2: unknown at the moment.
-chosen() {
+is_source() {
     open_node "$1"
-    local me=127.0.0.1,$PORT mine others first
+    local info primary_info first
     if [ "$MODE" = cluster ]; then
-        chosen_of_shard "$(query "$me" CLUSTER NODES)"
+        is_cluster_source "$(query_node CLUSTER NODES)"
         return
     fi
-    mine=$(query "$me" INFO)
-    others=$mine
-    [ "$(field role "$mine")" != slave ] || others=$(query "$(field master_host "$mine"),$(field master_port "$mine")" INFO)
-    elected "$(field run_id "$others")" || { echo "$HOST:$PORT: most Sentinels do not follow its primary" >&2 && exit 2; }
-    first=$(grep -o 'ip=[^,]*,port=[0-9]*,state=online' <<<"$others" | sort | head -n 1)
-    if [ "$(field role "$mine")" = master ]; then
+    info=$(query_node INFO)
+    primary_info=$info
+    [ "$(field role "$info")" != slave ] || primary_info=$(query "$(field master_host "$info"),$(field master_port "$info")" INFO)
+    sentinels_agree "$(field run_id "$primary_info")" || { echo "$HOST:$PORT: most Sentinels do not follow its primary" >&2 && exit 2; }
+    first=$(grep -o 'ip=[^,]*,port=[0-9]*,state=online' <<<"$primary_info" | sort | head -n 1)
+    if [ "$(field role "$info")" = master ]; then
         [ -z "$first" ]
     else
         [[ $first =~ ip=(.*),port=(.*),state ]] && is_self "${BASH_REMATCH[1]}" "${BASH_REMATCH[2]}"
     fi
 }
 
-# elected RUN_ID: whether a majority of Sentinels reports this server as the primary. An isolated former primary has
+# sentinels_agree RUN_ID: whether a majority of Sentinels reports this server as the primary. An isolated former primary has
 # diverged data.
-elected() {
+sentinels_agree() {
     local answer count=0
     [ "$MODE" = sentinel ] || return 0
     TARGETS=($SENTINELS)
@@ -287,8 +292,8 @@ elected() {
     [ $((count * 2)) -gt ${#TARGETS[@]} ]
 }
 
-# chosen_of_shard NODES: the same in a Cluster, from CLUSTER NODES. A primary without slots has nothing to back up.
-chosen_of_shard() {
+# is_cluster_source NODES: the same in a Cluster, from CLUSTER NODES. A primary without slots has nothing to back up.
+is_cluster_source() {
     local -a line
     local id='' primary='' slots='' replicas=''
     while read -r -a line; do
@@ -318,13 +323,13 @@ due() {
         last=$(cat "$BASE/backup/done-$port" 2>/dev/null)
         [ "$last" != "$id" ] || continue
         worked=1 result=$id taken=0
-        "$SELF" chosen "$node"
+        "$SELF" is_source "$node"
         status=$?
         [ $status != 2 ] || { failed=1 && continue; }
         if [ $status = 0 ]; then
             # A new node must not add to a complete backup: it is the last backup of hosts that were lost.
             "$SELF" list >"$TEMP/all" || { failed=1 && continue; }
-            if [ -e "$BASE/backup/done-$port" ] || ! whole "$TEMP/all" | grep -qx "$id"; then
+            if [ -e "$BASE/backup/done-$port" ] || ! complete_ids "$TEMP/all" | grep -qx "$id"; then
                 # Lost hosts may have had the same names. So a node overwrites only its own damaged snapshot.
                 if [ "$last" = "damaged $id" ] ||
                     ! grep -q "\"id\": \"$id\", \"name\": \"$HOST-$port\", \"kind\"\|{\"unreadable\": \"$id/" "$TEMP/all"; then
@@ -332,7 +337,7 @@ due() {
                     taken=1
                 fi
                 "$SELF" prove "$id" "$HOST-$port"
-                case $?,$taken in
+                case $?,$taken in # 3: the stored snapshot is damaged
                     0,*) ;;
                     3,1) failed=1 result="damaged $id" ;;
                     3,0) failed=1 ;;
@@ -354,19 +359,20 @@ prune() {
     local id time age keep last unit format count now proved
     now=$(date +%s)
     list >"$TEMP/all"
+    # The complete and verified backups, newest first.
     # Ignore IDs in the future: they come from a host whose clock was ahead.
     id=$(date -u -d "@$now" +%Y%m%d-%H%M%S)
-    proved=$(comm -23 <(whole "$TEMP/all" | sort) <(unproved "$TEMP/all") | sort -r - <(echo "$id") | sed "0,/^$id\$/d")
+    proved=$(comm -23 <(complete_ids "$TEMP/all" | sort) <(unverified_ids "$TEMP/all") | sort -r - <(echo "$id") | sed "0,/^$id\$/d")
     [ -n "$proved" ] || return 0
-    date -u -d "$(moment "${proved%%$'\n'*}")" +%s >"$BASE/backup/proved" # redkeep check reads it
-    proved=$(comm -12 <(sort <<<"$proved") <(grep '"keys": [1-9]' "$TEMP/all" | parts | cut -d ' ' -f 1 | sort -u) | sort -r)
+    id_time "${proved%%$'\n'*}" >"$BASE/backup/proved" # redkeep check reads it
+    proved=$(comm -12 <(sort <<<"$proved") <(grep '"keys": [1-9]' "$TEMP/all" | ids_and_names | cut -d ' ' -f 1 | sort -u) | sort -r)
     [ -n "$proved" ] || return 0 # an empty backup never replaces another
     keep=$(
         for unit in "hour %Y%m%d%H $KEEP_HOURLY" "day %Y%m%d $KEEP_DAILY" "week %G%V $KEEP_WEEKLY"; do
             read -r _ format count <<<"$unit"
             last=
             for id in $proved; do
-                time=$(date -u -d "$(moment "$id")" +"$format")
+                time=$(id_time "$id" "$format")
                 [ "$time" != "$last" ] || continue
                 last=$time
                 [ $((count--)) -gt 0 ] || break
@@ -377,11 +383,11 @@ prune() {
     for id in $(store lsf --dirs-only backup:); do # includes interrupted backups without a receipt
         id=${id%/}
         [[ $id =~ ^[0-9]{8}-[0-9]{6}$ ]] || continue
-        time=$(date -u -d "$(moment "$id")" +%s)
+        time=$(id_time "$id")
         age=$((now - time))
         [[ $'\n'$keep$'\n' != *$'\n'$id$'\n'* ]] || continue
         [[ $'\n'$proved$'\n' = *$'\n'$id$'\n'* ]] || [ "$age" -gt $((EVERY > DAY ? EVERY : DAY)) ] || continue
-        [ $((time % EVERY)) = 0 ] || [ "$age" -gt $((7 * 86400)) ] || continue
+        [ $((time % EVERY)) = 0 ] || [ "$age" -gt $((7 * DAY)) ] || continue # not scheduled
         [[ $id < ${proved%%$'\n'*} ]] || continue
         ! grep -qF "{\"unreadable\": \"$id/" "$TEMP/all" || continue # may be encrypted with an earlier key
         delete "$id" || return 0
@@ -396,11 +402,8 @@ delete() {
     echo "$1 could not be deleted: $(store_error)" >&2
 }
 
-# moment ID: prints the ID in a format that date(1) parses.
-moment() { echo "${1:0:8} ${1:9:2}:${1:11:2}:${1:13:2}"; }
-
-# whole FILE: IDs of backups that cover every slot exactly once. Duplicates come from an isolated former primary.
-whole() {
+# complete_ids FILE: IDs of backups that cover every slot exactly once. Duplicates come from an isolated former primary.
+complete_ids() {
     local -A next=()
     local id slots range first last
     while read -r id first last; do
@@ -417,39 +420,39 @@ whole() {
     for id in "${!next[@]}"; do [ "${next[$id]}" != 16384 ] || echo "$id"; done
 }
 
-# unproved FILE: IDs of backups that have a snapshot without a proof.
-unproved() {
-    comm -23 <(grep sha256 "$1" | parts) <(grep '"keys": [0-9]' "$1" | parts) | cut -d ' ' -f 1 | sort -u
+# unverified_ids FILE: IDs of backups that have a snapshot without a proof.
+unverified_ids() {
+    comm -23 <(grep sha256 "$1" | ids_and_names) <(grep '"keys": [0-9]' "$1" | ids_and_names) | cut -d ' ' -f 1 | sort -u
 }
-parts() { sed 's/.*"id": "\([^"]*\)", "name": "\([^"]*\)".*/\1 \2/' | sort -u; }
+ids_and_names() { sed 's/.*"id": "\([^"]*\)", "name": "\([^"]*\)".*/\1 \2/' | sort -u; }
 
 #include chain.sh
 
 # ---------------------------------------------------------------- list
 
-# receipts FOLDER PATTERN: downloads the matching JSON files into $TEMP/list. A file that cannot be decrypted (wrong
+# download_json FOLDER PATTERN: downloads the matching JSON files into $TEMP/list. A file that cannot be decrypted (wrong
 # key, or damage) is printed as {"unreadable": "ID/NAME.json"}.
-receipts() {
+download_json() {
     rm -rf "$TEMP/list" && mkdir "$TEMP/list"
     store copy "backup:$1" "$TEMP/list" --include "$2" --transfers 16 --checkers 16 --no-update-dir-modtime ||
         [ $? = 3 ] || { [ -s "$TEMP/store.log" ] && ! grep -qv crypted "$TEMP/store.log"; } || store_failed
     sed -n 's/.*ERROR : \([0-9-]*\/[^ :"]*\.json\): .*/{"unreadable": "\1"}/p' "$TEMP/store.log" | sort -u
 }
 
-# objects FOLDER PATTERN: prints the names of the matching objects. Status 3 of rclone: no such folder.
-objects() { store lsf -R --files-only --include "$2" "backup:$1" || [ $? = 3 ] || store_failed; }
+# list_objects FOLDER PATTERN: prints the names of the matching objects. Status 3 of rclone: no such folder.
+list_objects() { store lsf -R --files-only --include "$2" "backup:$1" || [ $? = 3 ] || store_failed; }
 
 # Leaves out the proof of a snapshot that is no longer in the store.
 list() {
     TRIES=2
-    receipts '' '/*/*.json'
-    objects '' '/*/*.rdb.gz' >"$TEMP/snapshots"
+    download_json '' '/*/*.json'
+    list_objects '' '/*/*.rdb.gz' >"$TEMP/snapshots"
     find "$TEMP/list" -name '*.proof.json' -printf '%P\n' | grep -vxFf <(sed 's/rdb\.gz$/proof.json/' "$TEMP/snapshots") |
         (cd "$TEMP/list" && xargs -r -d '\n' rm --)
     find "$TEMP/list" -name '*.json' -exec cat {} +
 }
 
 case ${1-} in
-    due | chosen | take | prove | prune | list | fetch | writes | ship | prove_chain | chains | appended) "$@" ;;
+    due | is_source | take | prove | prune | list | fetch | writes | upload_writes | prove_chain | chains | appended) "$@" ;;
     *) fail "usage: backup due|take|prove|list|fetch" ;;
 esac

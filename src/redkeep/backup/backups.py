@@ -7,49 +7,46 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, fields
+from dataclasses import field
 from datetime import UTC, datetime
 from operator import attrgetter
 from typing import Any
 
 from redkeep.model.slots import SLOTS, in_ranges, parse_ranges
 from redkeep.model.spec import Spec
+from redkeep.model.values import Value
 
 _ID = re.compile(r"\d{8}-\d{6}", re.ASCII)
 _NAME = re.compile(r"\w[\w.-]*-\d{1,5}", re.ASCII)
-#: The ``slots`` value of a receipt outside Cluster mode.
-ALL = "all"
+_RECEIPT_FIELDS = ("name", "kind", "slots", "time", "bytes", "sha256", "installation")
 
 
-@dataclass(frozen=True)
-class Chain:
-    """An AOF base and the commands appended to it. It has every write from ``since`` on; times are Unix seconds.
-
-    ``pieces``: for each stored piece, its end offset and the time up to which writes are complete. ``proved``: the
-    time up to which a clean server loaded the chain and had the same keys as the source, or 0. ``limit``: the time to
-    which the clock was set back; later timestamps are wrong.
-    """
+class Chain(Value):
+    """An AOF base and the commands appended to it (see ``chain.sh``). Times are Unix seconds."""
 
     name: str
     id: str
     slots: frozenset[int]
+    #: the chain has every write from this time on
     since: int
+    #: for each stored piece: its end offset, and the time up to which it has every write
     pieces: tuple[tuple[int, int], ...]
-    proved: int
+    #: the time up to which a clean server loaded the chain and had the same keys as the source, or 0
+    verified_until: int
+    #: the time to which the host's clock was set back; later timestamps are wrong
     limit: int
     receipt: Mapping[str, Any] = field(compare=False)
 
     @property
     def until(self) -> int:
-        return min(self.limit, max(self.proved, self.until_byte(1 << 60)))
+        return min(self.limit, max([self.verified_until, *(until for _, until in self.pieces)]))
 
     def until_byte(self, size: int) -> int:
         """The second up to which the first ``size`` bytes of commands have every write."""
         return max((until for end, until in self.pieces if end <= size), default=0)
 
 
-@dataclass(frozen=True)
-class ShardSnapshot:
+class ShardSnapshot(Value):
     """The snapshot of one shard, taken from the node ``name`` (HOST-PORT).
 
     ``kind``: see ``backup.sh``. ``installation``: see ``hosts.py``. ``keys``: the count from verification; ``None`` if
@@ -60,7 +57,6 @@ class ShardSnapshot:
     kind: str
     slots: str
     time: str
-    seconds: int
     bytes: int
     sha256: str
     installation: str
@@ -71,85 +67,73 @@ class ShardSnapshot:
         return {"shard": self.slots, "node": self.name, "keys": self.keys, "bytes": self.bytes}
 
 
-@dataclass(frozen=True)
-class Backup:
+class Backup(Value):
     """A set of snapshots that covers every hash slot."""
 
     id: str
-    parts: tuple[ShardSnapshot, ...]
+    snapshots: tuple[ShardSnapshot, ...]
 
     @property
-    def doubled(self) -> bool:
+    def has_duplicate_slots(self) -> bool:
         """Whether two nodes stored the same slots. One of them was an isolated former primary with stale values."""
-        return sum(len(slots_of(part.slots)) for part in self.parts) > SLOTS
+        return sum(len(slots_of(snapshot.slots)) for snapshot in self.snapshots) > SLOTS
 
     @property
     def verified(self) -> bool:
-        return not self.doubled and all(part.keys is not None for part in self.parts)
+        return not self.has_duplicate_slots and all(snapshot.keys is not None for snapshot in self.snapshots)
 
     @property
     def can_be_default(self) -> bool:
-        """Whether ``restore`` may choose this backup by default: not if it is empty, dated in the future, or
-        pre-restore.
-        """
-        return bool(self.keys) and not self.ahead and all(part.kind != "restore" for part in self.parts)
+        """False if the backup is empty, unverified, dated in the future, or holds the keys that a restore replaced."""
+        return (
+            bool(self.keys)
+            and not self.in_future
+            and all(snapshot.kind != "restore" for snapshot in self.snapshots)
+        )
 
     @property
-    def ahead(self) -> bool:
-        """Whether it is dated in the future: a host's clock was ahead, or the local clock is behind."""
+    def in_future(self) -> bool:
+        """True if a host's clock was ahead, or the local clock is behind."""
         return self.id > f"{datetime.now(UTC):%Y%m%d-%H%M%S}"
 
     @property
     def keys(self) -> int | None:
-        return sum(part.keys or 0 for part in self.parts) if self.verified else None
+        return sum(snapshot.keys or 0 for snapshot in self.snapshots) if self.verified else None
 
     @property
     def bytes(self) -> int:
-        return sum(part.bytes for part in self.parts)
+        return sum(snapshot.bytes for snapshot in self.snapshots)
 
     @property
     def installation(self) -> str:
-        return self.parts[0].installation
+        return self.snapshots[0].installation
 
     @property
     def time(self) -> str:
         """When the first of its snapshots began."""
-        return min(part.time for part in self.parts)
+        return min(snapshot.time for snapshot in self.snapshots)
 
     def as_json(self) -> dict[str, Any]:
-        return {
-            "id": self.id,
-            "time": self.time,
-            "keys": self.keys,
-            "bytes": self.bytes,
-            "verified": self.verified,
-        }
+        return self.as_dict("id", "time", "keys", "bytes", "verified")
 
 
 def backups(documents: Iterable[Mapping[str, Any]]) -> list[Backup]:
     """Returns the complete backups, newest first. ``documents``: receipts and proofs in any order."""
-    parts: defaultdict[tuple[str, str], list[ShardSnapshot]] = defaultdict(list)
-    receipts: list[Mapping[str, Any]] = []
-    proofs: dict[tuple[str, str], int | None] = {}
-    for document in documents:
-        if not (_ID.fullmatch(str(document.get("id"))) and _NAME.fullmatch(str(document.get("name")))):
-            continue  # every host can write into the store, and these become paths
-        if "proved" in document:
-            proofs[document["id"], document["name"]] = document["keys"]
-        else:
-            receipts.append({"installation": "", **document})  # older receipts have none
-    for document in receipts:
+    # Every host can write into the store, and IDs and names become paths.
+    valid = [d for d in documents if _ID.fullmatch(str(d.get("id"))) and _NAME.fullmatch(str(d.get("name")))]
+    verified_keys = {(proof["id"], proof["name"]): proof["keys"] for proof in valid if "proved" in proof}
+    groups: defaultdict[tuple[str, str], list[ShardSnapshot]] = defaultdict(list)
+    for receipt in (d for d in valid if "proved" not in d):
         with suppress(KeyError, TypeError, ValueError):  # skip malformed receipts
-            values = {field.name: document[field.name] for field in fields(ShardSnapshot)[:-2]}
-            slots_of(document["slots"]), datetime.fromisoformat(document["time"])
+            keys = verified_keys.get((receipt["id"], receipt["name"]))
+            snapshot = ShardSnapshot(**{name: receipt[name] for name in _RECEIPT_FIELDS}, keys=keys)
+            slots_of(snapshot.slots), datetime.fromisoformat(snapshot.time)  # these raise if it is malformed
             # Snapshots of new, empty servers must not complete a backup that lost hosts began.
-            parts[document["id"], str(document["installation"])].append(
-                ShardSnapshot(**values, keys=proofs.get((document["id"], document["name"])))
-            )
+            groups[receipt["id"], str(snapshot.installation)].append(snapshot)
     return [
         Backup(id_, tuple(sorted(snapshots, key=attrgetter("name"))))
-        for (id_, _), snapshots in sorted(parts.items(), reverse=True)
-        if len(frozenset().union(*(slots_of(part.slots) for part in snapshots))) == SLOTS
+        for (id_, _), snapshots in sorted(groups.items(), reverse=True)
+        if len(frozenset().union(*(slots_of(snapshot.slots) for snapshot in snapshots))) == SLOTS
     ]
 
 
@@ -160,13 +144,14 @@ def local_time(time: str) -> str:
 
 @functools.cache
 def slots_of(text: str) -> frozenset[int]:
-    return frozenset(in_ranges(parse_ranges(f"0-{SLOTS - 1}" if text == ALL else text)))
+    """Parses the ``slots`` of a receipt: ranges, or "all" outside Cluster mode."""
+    return frozenset(in_ranges(parse_ranges(f"0-{SLOTS - 1}" if text == "all" else text)))
 
 
 def overdue(available: Sequence[Backup], spec: Spec) -> str:
     """Returns a warning if a scheduled, verified backup is overdue, otherwise an empty string."""
     every = spec.backup.every if spec.backup else None
-    newest = next((b for b in available if b.verified and not b.ahead), None)
+    newest = next((b for b in available if b.verified and not b.in_future), None)
     if every is None or newest is None:
         return ""
     age = datetime.now(UTC) - datetime.fromisoformat(newest.time)

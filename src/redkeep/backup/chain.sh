@@ -20,16 +20,16 @@ writes() {
     export SCHEDULED=writes
     now=$(date +%s)
     [ "$WRITES" = yes ] || { rm -f "$BASE"/backup/{writes,problem-writes} && return; }
-    for node in "$BASE"/[0-9]*; do "$SELF" ship "$node" || failed=1; done
+    for node in "$BASE"/[0-9]*; do "$SELF" upload_writes "$node" || failed=1; done
     [ $failed = 0 ] || return 1
     echo "$now $(cat "$BASE"/backup/chain-*/unproved 2>/dev/null | sort -n | head -n 1)" >"$BASE/backup/writes"
     rm -f "$BASE/backup/problem-writes"
 }
 
-# ship NODE_FOLDER: uploads new writes once the node has been chosen twice in a row; otherwise a replica's restart
-# would make the primary upload a whole base. A primary also uploads for ten minutes after a replica's full
-# resynchronization, because that replica's chain lacks the writes just before its new base.
-ship() {
+# upload_writes NODE_FOLDER: uploads new writes if the node was the source in this run and in the previous run.
+# Otherwise a replica's restart would make the primary upload a whole base. A primary also uploads for ten minutes after
+# a replica's full resynchronization, because that replica's chain lacks the writes just before its new base.
+upload_writes() {
     local node=$1 data=$1/data/appendonlydir folder lock now slots info manifest base since ahead status
     open_node "$node"
     name=$HOST-$PORT
@@ -38,13 +38,13 @@ ship() {
     exec {lock}>"$folder/lock"
     flock -w 50 "$lock" || fail "an earlier upload of the writes of $HOST:$PORT is still running"
     now=$(date +%s)
-    info=$(query "127.0.0.1,$PORT" INFO)
+    info=$(query_node INFO)
     ahead=$(clock_ahead "$folder" "$now" "$(field run_id "$info")") || exit
     slots=$(shard_slots)
     [ -z "$slots" ] || [ "$slots" = "$(cat "$folder/slots" 2>/dev/null)" ] || echo "$slots" >"$folder/slots"
-    "$SELF" chosen "$node"
+    "$SELF" is_source "$node"
     status=$?
-    ! synchronized "$folder" "$info" "$now" || [ $status = 2 ] || status=0
+    ! sent_full_sync "$folder" "$info" "$now" || [ $status = 2 ] || status=0
     case $status in
         0) ;;
         1) rm -f "$folder"/{chosen,unproved,id,*.rdb,*.aof} && return ;;
@@ -56,22 +56,22 @@ ship() {
     [ "$(field role "$info")" = master ] || [ "$(field master_link_status "$info")" = up ] ||
         fail "the replica $HOST:$PORT has no link to its primary"
     manifest=$(<"$data/appendonly.aof.manifest")
-    base=$(files_of b <<<"$manifest")
+    base=$(manifest_files b <<<"$manifest")
     case $base in
         *.rdb) ;;
         appendonly.aof) # written by the start gate's keep_snapshot
-            query "127.0.0.1,$PORT" BGREWRITEAOF >/dev/null
+            query_node BGREWRITEAOF >/dev/null
             return
             ;;
         *) fail "the append-only file of $HOST:$PORT has no snapshot as its base: aof-use-rdb-preamble is off" ;;
     esac
     if [ -e "$folder/id" ]; then
         if [ "$data/$base" -ef "$folder/$base" ] && [ "$(field run_id "$info") $slots" = "$(<"$folder/source")" ]; then
-            hold "$data" "$folder" "$manifest"
-            send "$folder" $((now - WRITTEN))
+            link_files "$data" "$folder" "$manifest"
+            upload_commands "$folder" $((now - WRITTEN))
             report_clock "$ahead" "$now"
-            [ $((now - $(date -u -d "$(moment "$(<"$folder/id")")" +%s))) -lt $DAY ] ||
-                query "127.0.0.1,$PORT" BGREWRITEAOF >/dev/null
+            [ $((now - $(id_time "$(<"$folder/id")"))) -lt $DAY ] ||
+                query_node BGREWRITEAOF >/dev/null
             return
         fi
         end_chain "$data" "$folder" "$manifest" "$(field run_id "$info") $slots"
@@ -79,66 +79,66 @@ ship() {
     rm -f "$folder"/{*.rdb,*.aof}
     # After a restart, the server appends to a file that still has future timestamps.
     [ -z "$ahead" ] || [ "$ahead" -gt "$now" ] || [ "$(base_time "$data/$base")" -ge "$ahead" ] || {
-        query "127.0.0.1,$PORT" BGREWRITEAOF >/dev/null
-        report "the clock of $HOST was ahead; $HOST:$PORT writes a new base first"
+        query_node BGREWRITEAOF >/dev/null
+        record_failure "the clock of $HOST was ahead; $HOST:$PORT writes a new base first"
     }
-    hold "$data" "$folder" "$manifest"
+    link_files "$data" "$folder" "$manifest"
     since=$(printf '%s\n' "$(base_time "$folder/$base")" "$(stat -c %Y "$folder/slots")" "$ahead" | sort -n | tail -n 1)
     begin_chain "$folder" "$base" "$since" "$slots" "$(field run_id "$info")"
-    send "$folder" $((now - WRITTEN))
+    upload_commands "$folder" $((now - WRITTEN))
     report_clock "$ahead" "$now"
 }
 
 # report_clock AHEAD NOW: fails as long as the server's timestamps are wrong, because these seconds cannot be restored.
 report_clock() {
     [ "${1:-0}" -le "$2" ] ||
-        report "the clock of $HOST was ahead; $HOST:$PORT writes wrong timestamps until $(date -d "@$1" '+%F %T%:z'), or a restart"
+        record_failure "the clock of $HOST was ahead; $HOST:$PORT writes wrong timestamps until $(date -d "@$1" '+%F %T%:z'), or a restart"
 }
 
-# synchronized FOLDER INFO NOW: whether this is a primary that sent a replica all keys in the last ten minutes.
-synchronized() {
-    local count last='' until=''
-    count=$(field sync_full "$2")
-    [ ! -e "$1/synchronized" ] || read -r last until <"$1/synchronized"
-    [ "${count:-0}" -le "${last:-${count:-0}}" ] || until=$(($3 + 600))
-    echo "${count:-0} ${until:-0}" >"$1/synchronized"
-    [ "$(field role "$2")" = master ] && [ "$3" -lt "${until:-0}" ]
+# sent_full_sync FOLDER INFO NOW: whether this is a primary that sent a replica all keys in the last ten minutes.
+sent_full_sync() {
+    local folder=$1 info=$2 now=$3 count last='' until=''
+    count=$(field sync_full "$info")
+    [ ! -e "$folder/synchronized" ] || read -r last until <"$folder/synchronized"
+    [ "${count:-0}" -le "${last:-${count:-0}}" ] || until=$((now + 600))
+    echo "${count:-0} ${until:-0}" >"$folder/synchronized"
+    [ "$(field role "$info")" = master ] && [ "$now" -lt "${until:-0}" ]
 }
 
-# clock_ahead FOLDER NOW RUN: if the clock was set back, prints when the server's timestamps become correct again
+# clock_ahead FOLDER NOW RUN_ID: if the clock was set back, prints when the server's timestamps become correct again
 # (they never decrease). The clock changed after the previous run, so the chain is valid only up to that run.
 clock_ahead() {
-    local last='' last_up='' up ahead='' run=''
+    local folder=$1 now=$2 run_id=$3 last='' last_up='' up ahead='' run=''
     read -r up _ </proc/uptime
     up=${up%.*}
-    [ ! -e "$1/clock" ] || read -r last last_up <"$1/clock"
+    [ ! -e "$folder/clock" ] || read -r last last_up <"$folder/clock"
     [ "${last_up:-0}" -le "$up" ] || last_up=-600 # the host was rebooted
-    [ ! -e "$1/ahead" ] || read -r ahead run <"$1/ahead"
-    if [ "$2" -lt "${last:-0}" ]; then
-        if [ -e "$1/id" ]; then
-            printf '{"name": "%s", "chain": "%s", "limit": %d}\n' "$name" "$(<"$1/id")" $(($2 - up + ${last_up:-0} - 1)) >"$TEMP/limit"
-            store rcat "backup:chains/$name/$(<"$1/id")/limit.json" <"$TEMP/limit" || store_failed
-            rm -f "$1"/{id,*.rdb,*.aof}
+    [ ! -e "$folder/ahead" ] || read -r ahead run <"$folder/ahead"
+    if [ "$now" -lt "${last:-0}" ]; then
+        if [ -e "$folder/id" ]; then
+            printf '{"name": "%s", "chain": "%s", "limit": %d}\n' "$name" "$(<"$folder/id")" $((now - up + ${last_up:-0} - 1)) >"$TEMP/limit"
+            store rcat "backup:chains/$name/$(<"$folder/id")/limit.json" <"$TEMP/limit" || store_failed
+            rm -f "$folder"/{id,*.rdb,*.aof}
         fi
-        ahead=$((last + 300)) run=$3 # the clock may have stayed ahead for some minutes after the previous run
+        ahead=$((last + 300)) run=$run_id # the clock may have stayed ahead for some minutes after the previous run
     fi
-    [ "$run" = "$3" ] || [ "${ahead:-0}" -le "$2" ] || ahead=$2
-    [ -z "$ahead" ] || echo "$ahead $3" >"$1/ahead"
-    echo "$2 $up" >"$1/clock"
+    [ "$run" = "$run_id" ] || [ "${ahead:-0}" -le "$now" ] || ahead=$now
+    [ -z "$ahead" ] || echo "$ahead $run_id" >"$folder/ahead"
+    echo "$now $up" >"$folder/clock"
     echo "$ahead"
 }
 
-# files_of TYPE: names in the manifest on standard input; b: the base, i: files with commands, in their order.
-files_of() { sed -n "s/^file \([A-Za-z0-9._-]*\) seq [0-9]* type $1.*/\1/p"; }
+# manifest_files TYPE: names in the manifest on standard input; b: the base, i: files with commands, in their order.
+manifest_files() { sed -n "s/^file \([A-Za-z0-9._-]*\) seq [0-9]* type $1.*/\1/p"; }
 
-# hold DATA FOLDER MANIFEST: hard links to the server's files.
-hold() {
-    local file
-    for file in $(files_of b <<<"$3") $(files_of i <<<"$3"); do
-        [ "$1/$file" -ef "$2/$file" ] || ln -f "$1/$file" "$2/$file" || exit 1
-        [ -f "$2/$file" ] && [ ! -L "$2/$file" ] || fail "not a regular file: $1/$file"
+# link_files DATA FOLDER MANIFEST: creates hard links in FOLDER to the server's files.
+link_files() {
+    local data=$1 folder=$2 manifest=$3 file
+    for file in $(manifest_files b <<<"$manifest") $(manifest_files i <<<"$manifest"); do
+        [ "$data/$file" -ef "$folder/$file" ] || ln -f "$data/$file" "$folder/$file" || exit 1
+        [ -f "$folder/$file" ] && [ ! -L "$folder/$file" ] || fail "not a regular file: $data/$file"
     done
-    [ "$(<"$1/appendonly.aof.manifest")" = "$3" ] || fail "the server began a new base at this moment; the next try is in a minute"
+    [ "$(<"$data/appendonly.aof.manifest")" = "$manifest" ] || fail "the server began a new base at this moment; the next try is in a minute"
 }
 
 # base_time FILE: when the server began to write it.
@@ -147,66 +147,67 @@ base_time() {
         echo $((16#${BASH_REMATCH[4]}${BASH_REMATCH[3]}${BASH_REMATCH[2]}${BASH_REMATCH[1]}))
 }
 
-commands_of() { ls -v "$1" | grep '\.aof$'; }
+command_files() { ls -v "$1" | grep '\.aof$'; }
 
-begin_chain() { # FOLDER BASE SINCE SLOTS RUN
-    local id
+# begin_chain FOLDER BASE SINCE SLOTS RUN_ID: uploads the base, and then its receipt.
+begin_chain() {
+    local folder=$1 base=$2 since=$3 slots=$4 run_id=$5 id
     id=$(date -u +%Y%m%d-%H%M%S)
-    tee_sha256 "$TEMP/sum" <"$1/$2" | gzip -1 | store rcat "backup:chains/$name/$id/base.rdb.gz" || store_failed
+    tee_sha256 "$TEMP/sum" <"$folder/$base" | gzip -1 | store rcat "backup:chains/$name/$id/base.rdb.gz" || store_failed
     printf '{"name": "%s", "chain": "%s", "slots": "%s", "since": %d, "bytes": %d, "sha256": "%s", "installation": "%s"}\n' \
-        "$name" "$id" "$4" "$3" "$(stat -c %s "$1/$2")" "$(cut -c -64 "$TEMP/sum")" "$INSTALLATION" >"$TEMP/receipt"
+        "$name" "$id" "$slots" "$since" "$(stat -c %s "$folder/$base")" "$(cut -c -64 "$TEMP/sum")" "$INSTALLATION" >"$TEMP/receipt"
     store rcat "backup:chains/$name/$id/chain.json" <"$TEMP/receipt" || store_failed
-    [ -e "$1/unproved" ] || date +%s >"$1/unproved"
-    echo "$5 $4" >"$1/source"
-    echo 0 >"$1/sent"
-    echo "$id" >"$1/id"
+    [ -e "$folder/unproved" ] || date +%s >"$folder/unproved"
+    echo "$run_id $slots" >"$folder/source"
+    echo 0 >"$folder/sent"
+    echo "$id" >"$folder/id"
 }
 
-# send FOLDER UNTIL: uploads the commands appended since the last call.
-send() {
-    local file size begin=0 sent start total=0
+# upload_commands FOLDER UNTIL: uploads the commands appended since the last call.
+upload_commands() {
+    local folder=$1 until=$2 file size begin=0 sent start total=0
     local -A sizes=()
-    sent=$(<"$1/sent")
+    sent=$(<"$folder/sent")
     start=$sent
-    for file in $(commands_of "$1"); do
-        sizes[$file]=$(stat -c %s "$1/$file")
+    for file in $(command_files "$folder"); do
+        sizes[$file]=$(stat -c %s "$folder/$file")
         ((total += sizes[$file]))
     done
-    [ "$total" -ge "$sent" ] || { rm "$1/id" && fail "the append-only file of $HOST:$PORT became shorter; a new base follows"; }
-    for file in $(commands_of "$1"); do
+    [ "$total" -ge "$sent" ] || { rm "$folder/id" && fail "the append-only file of $HOST:$PORT became shorter; a new base follows"; }
+    for file in $(command_files "$folder"); do
         size=${sizes[$file]}
         if [ "$sent" -lt $((begin + size)) ]; then
-            dd if="$1/$file" iflag=skip_bytes,count_bytes bs=1M skip=$((sent - begin)) count=$((begin + size - sent)) status=none || exit
+            dd if="$folder/$file" iflag=skip_bytes,count_bytes bs=1M skip=$((sent - begin)) count=$((begin + size - sent)) status=none || exit
             sent=$((begin + size))
         fi
         begin=$((begin + size))
-    done | gzip -1 | store rcat "backup:chains/$name/$(<"$1/id")/$start-$total-$2.aof.gz" || store_failed
-    echo "$total" >"$1/sent.new" && mv "$1/sent.new" "$1/sent"
+    done | gzip -1 | store rcat "backup:chains/$name/$(<"$folder/id")/$start-$total-$until.aof.gz" || store_failed
+    echo "$total" >"$folder/sent.new" && mv "$folder/sent.new" "$folder/sent"
 }
 
 # end_chain DATA FOLDER MANIFEST SOURCE: uploads the rest of the old files, and keeps them for prove_chain if the new
 # base directly follows them. Skips both after a restart or a change of hash slots: the files may no longer match the
 # chain.
 end_chain() {
-    local file total=0 ended=${2/chain-/ended-}
-    for file in $(files_of i <<<"$3"); do rm -f "$2/$file"; done # these follow the new base
-    if [ "$4" = "$(<"$2/source")" ] && [ -n "$(commands_of "$2")" ]; then
-        for file in $(commands_of "$2"); do ((total += $(stat -c %s "$2/$file"))); done
-        [ "$total" -le "$(<"$2/sent")" ] || send "$2" $(($(stat -c %Y "$2/$file") - 1))
-        if [ "$(files_of i <<<"$3" | number_of)" = $(($(number_of <<<"$file") + 1)) ] && has_room "$2"; then
+    local data=$1 folder=$2 manifest=$3 source=$4 file total=0 ended=${2/chain-/ended-}
+    for file in $(manifest_files i <<<"$manifest"); do rm -f "$folder/$file"; done # these follow the new base
+    if [ "$source" = "$(<"$folder/source")" ] && [ -n "$(command_files "$folder")" ]; then
+        for file in $(command_files "$folder"); do ((total += $(stat -c %s "$folder/$file"))); done
+        [ "$total" -le "$(<"$folder/sent")" ] || upload_commands "$folder" $(($(stat -c %Y "$folder/$file") - 1))
+        if [ "$(manifest_files i <<<"$manifest" | aof_number)" = $(($(aof_number <<<"$file") + 1)) ] && has_room "$folder"; then
             rm -rf "$ended"
             mkdir -p "$ended"/{chain,next}/appendonlydir
-            mv "$2"/{*.rdb,*.aof} "$ended/chain/appendonlydir"
-            file=$(files_of b <<<"$3")
-            ln "$1/$file" "$ended/next/appendonlydir/$file" || exit 1
-            mv "$2/id" "$ended/id"
+            mv "$folder"/{*.rdb,*.aof} "$ended/chain/appendonlydir"
+            file=$(manifest_files b <<<"$manifest")
+            ln "$data/$file" "$ended/next/appendonlydir/$file" || exit 1
+            mv "$folder/id" "$ended/id"
         fi
     fi
-    rm -f "$2"/{id,*.rdb,*.aof}
+    rm -f "$folder"/{id,*.rdb,*.aof}
 }
 
 # The sequence number of the first incremental AOF name on standard input.
-number_of() { sed -n '1s/.*\.\([0-9]*\)\.incr\.aof$/\1/p'; }
+aof_number() { sed -n '1s/.*\.\([0-9]*\)\.incr\.aof$/\1/p'; }
 
 # has_room FOLDER: old files may be kept only while the disk is not nearly full.
 has_room() { [ "$(df --output=pcent "$1" | tr -dc 0-9)" -lt 90 ]; }
@@ -218,16 +219,16 @@ prove_chain() {
     [ -e "$ended/id" ] && [ -z "$(find "$ended/tried" -mmin -60 2>/dev/null)" ] || return 0
     has_room "$ended" || { rm -rf "$ended" && return 1; }
     open_node "$BASE/$1"
-    needed=$(field used_memory "$(query "127.0.0.1,$PORT" INFO)")
-    [ "$(sed -n 's/^MemAvailable: *\([0-9]*\) kB/\1/p' /proc/meminfo)" -gt $((${needed:-0} / 1024 * 5 / 4)) ] ||
+    needed=$(field used_memory "$(query_node INFO)")
+    [ "$(free_memory_kb)" -gt $((${needed:-0} / 1024 * 5 / 4)) ] ||
         fail "a clean server needs $((needed >> 20)) MB of memory to load the writes of $HOST:$1; free some"
     touch "$ended/tried"
     id=$(<"$ended/id")
     cmp -s <(store cat "backup:chains/$name/$id/base.rdb.gz" | gzip -dc) "$ended"/chain/appendonlydir/*.rdb ||
-        report "the base of chain $name/$id is not in the store as the server wrote it: $(store_error)"
+        record_failure "the base of chain $name/$id is not in the store as the server wrote it: $(store_error)"
     cmp -s -n "$(cat "$ended"/chain/appendonlydir/*.aof | wc -c)" \
-        <(appended "$name/$id") <(cd "$ended/chain/appendonlydir" && cat $(commands_of .)) ||
-        report "the commands of chain $name/$id are not in the store as the server wrote them"
+        <(appended "$name/$id") <(cd "$ended/chain/appendonlydir" && cat $(command_files .)) ||
+        record_failure "the commands of chain $name/$id are not in the store as the server wrote them"
     next=$(base_time "$ended"/next/appendonlydir/*.rdb)
     digest_of "$ended/chain" && replayed=$DIGEST && digest_of "$ended/next" || exit 1
     rm -rf "$ended"
@@ -242,7 +243,7 @@ digest_of() {
     local file port=$((20000 + RANDOM % 10000)) secret count=0
     secret=$(head -c 32 /dev/urandom | sha256sum | cut -c -64)
     for file in "$1"/appendonlydir/*.rdb; do echo "file ${file##*/} seq 1 type b"; done >"$TEMP/manifest"
-    for file in $(commands_of "$1/appendonlydir"); do echo "file $file seq $((++count)) type i"; done >>"$TEMP/manifest"
+    for file in $(command_files "$1/appendonlydir"); do echo "file $file seq $((++count)) type i"; done >>"$TEMP/manifest"
     mv "$TEMP/manifest" "$1/appendonlydir/appendonly.aof.manifest"
     [ "$EUID" != 0 ] || [ -z "$SERVICE_USER" ] || chown -R --no-dereference "$SERVICE_USER" "$1"
     (
@@ -273,27 +274,26 @@ CONF
 
 # appended NAME/ID: prints all commands of a chain up to the first that is missing or damaged.
 appended() {
-    local start=0 found file end until=0
+    local start=0 piece file end until=0 next_until
     rm -rf "$TEMP/chain"
     store copy "backup:chains/$1" "$TEMP/chain" --include '*.aof.gz' --transfers 16 ||
         grep -q 'failed to authenticate decrypted block' "$TEMP/store.log" || store_failed
-    while found=$(cd "$TEMP/chain" 2>/dev/null && ls | sed -n "s/^$start-\([0-9]*\)-\([0-9]*\)\.aof\.gz$/\1 \2/p" | sort -n | tail -n 1) && [ -n "$found" ]; do
-        read -r end file <<<"$found"
+    while piece=$(cd "$TEMP/chain" 2>/dev/null && ls | sed -n "s/^$start-\([0-9]*\)-\([0-9]*\)\.aof\.gz$/\1 \2/p" | sort -n | tail -n 1) && [ -n "$piece" ]; do
+        read -r end next_until <<<"$piece"
         [ "$end" -gt "$start" ] || break
-        file=$TEMP/chain/$start-$end-$file.aof.gz
+        file=$TEMP/chain/$start-$end-$next_until.aof.gz
         [ "$(gzip -dc "$file" 2>/dev/null | wc -c)" = $((end - start)) ] ||
             fail "chain $1 is damaged in the store after $(date -d "@$until" '+%F %T%:z')"
         gzip -dc "$file" || exit
-        until=${file##*-} until=${until%%.*}
-        start=$end
+        start=$end until=$next_until
     done
 }
 
 # chains: prints the receipts and proofs of all chains, and the names of their other objects.
 chains() {
-    receipts chains '*.json' >/dev/null
+    download_json chains '*.json' >/dev/null
     find "$TEMP/list" -name '*.json' -exec cat {} +
-    objects chains '*.gz'
+    list_objects chains '*.gz'
 }
 
 # prune_chains: keeps the writes of the last KEEP_DAILY days.
@@ -301,7 +301,7 @@ prune_chains() {
     local chain id until oldest=$(($(date +%s) - KEEP_DAILY * DAY))
     for chain in $(store lsf -R --dirs-only backup:chains); do
         id=${chain#*/} id=${id%/}
-        [[ $id =~ ^[0-9]{8}-[0-9]{6}$ ]] && [ "$(date -u -d "$(moment "$id")" +%s)" -lt "$oldest" ] || continue
+        [[ $id =~ ^[0-9]{8}-[0-9]{6}$ ]] && [ "$(id_time "$id")" -lt "$oldest" ] || continue
         until=$(store lsf "backup:chains/$chain" --include '*.aof.gz') || continue
         until=$(sed 's/.*-\([0-9]*\)\.aof\.gz$/\1/' <<<"$until" | sort -n | tail -n 1)
         [ "${until:-0}" -ge "$oldest" ] || delete "chains/$chain" || return 0

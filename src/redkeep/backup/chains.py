@@ -21,7 +21,7 @@ _OBJECT = re.compile(r"(\w[\w.-]*-\d{1,5})/(\d{8}-\d{6})/(\d{1,15})-(\d{1,15})-(
 _HPERSIST = re.compile(rb"\*(?P<words>\d+)\r\n\$8\r\nHPERSIST\r\n\$(?P<key_length>\d+)\r\n", re.IGNORECASE)
 
 
-def chains(text: str) -> list[Chain]:
+def parse_chains(text: str) -> list[Chain]:
     """Parses the output of ``backup chains``, newest first."""
     receipts: defaultdict[tuple[str, str], dict[str, Any]] = defaultdict(dict)
     pieces: defaultdict[tuple[str, str], list[tuple[int, ...]]] = defaultdict(list)
@@ -30,33 +30,34 @@ def chains(text: str) -> list[Chain]:
         if match := _OBJECT.fullmatch(line):
             pieces[match[1], match[2]].append(tuple(map(int, match.groups()[2:])))
         elif line.startswith("{"):
-            parsed = json.loads(line)
-            receipts[parsed["name"], parsed["chain"]].update(parsed)
-    parsed = [
+            document = json.loads(line)
+            receipts[document["name"], document["chain"]].update(document)
+    complete = [
         Chain(
-            key[0],
-            key[1],
-            slots_of(receipt["slots"]),
-            int(receipt["since"]),
-            tuple(_contiguous(pieces[key])),
-            int(receipt.get("proved", 0)),
-            int(receipt.get("limit", 1 << 40)),
-            {"installation": "", **receipt},  # older receipts have none
+            name,
+            id_,
+            slots=slots_of(receipt["slots"]),
+            since=int(receipt["since"]),
+            pieces=tuple(_contiguous(pieces[name, id_])),
+            verified_until=int(receipt.get("proved", 0)),
+            limit=int(receipt.get("limit", 1 << 40)),
+            receipt=receipt,
         )
-        for key, receipt in receipts.items()
-        if "slots" in receipt and f"{key[0]}/{key[1]}/base.rdb.gz" in lines
+        for (name, id_), receipt in receipts.items()
+        if "slots" in receipt and "installation" in receipt and f"{name}/{id_}/base.rdb.gz" in lines
     ]
-    return sorted(parsed, key=lambda chain: (chain.id, chain.name), reverse=True)
+    return sorted(complete, key=lambda chain: (chain.id, chain.name), reverse=True)
 
 
 def _contiguous(pieces: Sequence[tuple[int, ...]]) -> Iterator[tuple[int, int]]:
     """Yields (END, UNTIL) of each (START, END, UNTIL) piece up to the first gap. For equal starts, the longest wins."""
     start = 0
     while candidates := [(piece[1], piece[2]) for piece in pieces if piece[0] == start]:
-        yield max(candidates)
-        if max(candidates)[0] == start:
+        end, until = max(candidates)
+        yield end, until
+        if end == start:
             return
-        start = max(candidates)[0]
+        start = end
 
 
 def backup_at(available: Sequence[Chain], second: int) -> Backup:
@@ -70,21 +71,11 @@ def backup_at(available: Sequence[Chain], second: int) -> Backup:
             where="the backup store",
             next=" or ".join(f"redkeep restore --at {iso(n)}" for n in near) or "redkeep backup list",
         )
-    parts = (
-        ShardSnapshot(
-            c.name,
-            "chain",
-            c.receipt["slots"],
-            iso(second),
-            0,
-            c.receipt["bytes"],
-            c.receipt["sha256"],
-            c.receipt["installation"],
-            chain=c,
-        )
-        for c in chosen
-    )
-    return Backup(f"--at {iso(second)}", tuple(parts))
+    snapshots = []
+    for chain in chosen:
+        fields = {name: chain.receipt[name] for name in ("name", "slots", "bytes", "sha256", "installation")}
+        snapshots.append(ShardSnapshot(**fields, kind="chain", time=iso(second), chain=chain))
+    return Backup(f"--at {iso(second)}", tuple(snapshots))
 
 
 def last_second(available: Sequence[Chain], before: float = math.inf) -> int:

@@ -6,34 +6,32 @@ import asyncio
 import contextlib
 import time
 from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from redkeep.backup.backups import Backup, ShardSnapshot, backups
-from redkeep.backup.hosts import call, parse_json_lines, prepare, require_key, server_hosts
+from redkeep.backup.hosts import applied_settings, call_json, prepare, server_hosts
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.keys.primaries import primaries_of
 from redkeep.model.events import Approve, Emit, Note, ignore
+from redkeep.model.finding import listed
 from redkeep.model.sizes import human
+from redkeep.model.spec import Spec
 from redkeep.model.topology import NodeView
+from redkeep.model.values import Value
+from redkeep.planning.desired import DesiredNode
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
 from redkeep.run.passwords import BACKUP
 
-if TYPE_CHECKING:
-    from redkeep.model.spec import Spec
-    from redkeep.planning.desired import DesiredNode
 
-
-@dataclass(frozen=True)
-class BackupResult:
+class BackupResult(Value):
     backup: Backup
     seconds: float
 
     def as_json(self) -> dict[str, Any]:
-        shards = [part.as_json() for part in self.backup.parts]
+        shards = [snapshot.as_json() for snapshot in self.backup.snapshots]
         return self.backup.as_json() | {"seconds": round(self.seconds, 3), "shards": shards}
 
 
@@ -60,16 +58,14 @@ async def take(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Backu
 
 async def take_now(deployment: Deployment, state: State, kind: str, emit: Emit) -> Backup:
     """Takes a backup. The caller must hold the deployment lock. ``kind``: see ``backup.sh``."""
-    sources = sources_of(state)
+    sources = _snapshot_sources(state)
     now = datetime.now(UTC)
     id_ = f"{now.replace(second=now.second or 1):%Y%m%d-%H%M%S}"  # second 0 is reserved for the timer
     locks = {node.host: asyncio.Lock() for node in sources}  # one snapshot per host at a time
 
     async def take_snapshot(node: DesiredNode) -> None:
         async with locks[node.host]:
-            (receipt,) = parse_json_lines(
-                await call(deployment, node.host, "take", id_, node.paths.folder, kind)
-            )
+            (receipt,) = await call_json(deployment, node.host, "take", id_, node.paths.folder, kind)
             emit(Note(f"{node.name}: {human(receipt['bytes'])} stored"))
             await _verify_snapshot(deployment, node.host, id_, receipt["name"], emit)
 
@@ -88,8 +84,10 @@ async def verify(spec: Spec, file: Path, id_: str, *, approve: Approve, emit: Em
     """Loads every snapshot of a backup into a clean server, preferably on the host that took it."""
     async with open_for_backup(spec, file, approve, emit) as (deployment, state):
         chosen = choose(await read_backups(deployment, state), id_)
-        for part in chosen.parts:
-            await _verify_snapshot(deployment, host_for(state, part), chosen.id, part.name, emit, strict=True)
+        for snapshot in chosen.snapshots:
+            await _verify_snapshot(
+                deployment, host_for(state, snapshot), chosen.id, snapshot.name, emit, strict=True
+            )
         return choose(await read_backups(deployment, state), chosen.id)
 
 
@@ -100,15 +98,14 @@ async def list_backups(spec: Spec, file: Path, *, approve: Approve, emit: Emit) 
 
 async def key(spec: Spec, file: Path, *, approve: Approve) -> str:
     async with open_deployment(spec, file, keep=True, approve=approve) as deployment:
-        require_key(deployment)
+        applied_settings(deployment)
         return deployment.secrets_file.passwords[BACKUP]
 
 
 async def read_backups(deployment: Deployment, state: State, emit: Emit = ignore) -> list[Backup]:
-    documents = parse_json_lines(await call(deployment, server_hosts(state)[0], "list"))
+    documents = await call_json(deployment, server_hosts(state)[0], "list")
     if names := [str(d["unreadable"]) for d in documents if "unreadable" in d]:
-        more = f" and {len(names) - 1} more" if names[1:] else ""
-        emit(Note(f"warning  damaged, or encrypted with another key: {names[0]}{more}"))
+        emit(Note(f"warning  damaged, or encrypted with another key: {listed(names, 1)}"))
     return backups(documents)
 
 
@@ -117,10 +114,9 @@ def choose(available: Sequence[Backup], id_: str) -> Backup:
     for backup in available:
         if id_ in ("", backup.id):
             return backup
-    what = f"no backup {id_}" if id_ else "there is no backup yet"
-    raise UsageError(
-        what, where="the backup store", next="redkeep backup list" if id_ else "redkeep backup now"
-    )
+    if id_:
+        raise UsageError(f"no backup {id_}", where="the backup store", next="redkeep backup list")
+    raise UsageError("there is no backup yet", where="the backup store", next="redkeep backup now")
 
 
 async def _verify_snapshot(
@@ -128,7 +124,7 @@ async def _verify_snapshot(
 ) -> None:
     """Verifies one snapshot. A failure is a warning, unless ``strict`` is set."""
     try:
-        (proof,) = parse_json_lines(await call(deployment, host, "prove", id_, name))
+        (proof,) = await call_json(deployment, host, "prove", id_, name)
         emit(Note(f"{name}: loaded into a clean server, {proof['keys']:,} keys"))
     except RedkeepError as error:
         if strict:
@@ -136,13 +132,13 @@ async def _verify_snapshot(
         emit(Note(f"warning  not verified: {error.what}"))
 
 
-def host_for(state: State, part: ShardSnapshot) -> str:
+def host_for(state: State, snapshot: ShardSnapshot) -> str:
     """Returns the host that took the snapshot, or the first host if it has been removed."""
     hosts = server_hosts(state)
-    return next((h for h in hosts if part.name.rpartition("-")[0] == h), hosts[0])
+    return next((h for h in hosts if snapshot.name.rpartition("-")[0] == h), hosts[0])
 
 
-def sources_of(state: State) -> list[DesiredNode]:
+def _snapshot_sources(state: State) -> list[DesiredNode]:
     """Returns the node to take each shard's snapshot from. Raises ``RefusedError`` if no primary answers."""
     views = state.observed.views
     sources = []
@@ -150,12 +146,8 @@ def sources_of(state: State) -> list[DesiredNode]:
         view = views.get(node.name)
         if view is None or (view.cluster and not view.cluster.me.slots):
             continue
-        replicas = [
-            n
-            for n in state.desired.servers
-            if n.name in views and _replicates_from(views[n.name], node, view)
-        ]
-        sources.append(replicas[0] if replicas else node)
+        answering = (other for other in state.desired.servers if other.name in views)
+        sources.append(next((n for n in answering if _replicates_from(views[n.name], node, view)), node))
     if not sources:
         raise RefusedError("no primary answers", where=state.desired.spec.name, next="redkeep status")
     return sources

@@ -10,29 +10,27 @@ import shlex
 from collections.abc import Sequence
 from importlib.resources import files
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from redkeep.backup.store import remotes
-from redkeep.backup.timer import timer_off, timer_on, units
+from redkeep.backup.timer import script_path, timer_off, timer_on, units
 from redkeep.errors import RedkeepError, RefusedError, UsageError
+from redkeep.hosts.base import Host
 from redkeep.model.events import Emit, Note
 from redkeep.model.files import RemoteFile
+from redkeep.model.specparts import BackupSpec
 from redkeep.model.topology import HostFacts
 from redkeep.planning.hostfiles.gate import expand_includes
 from redkeep.run import condaforge
+from redkeep.run.deployment import Deployment, State
 from redkeep.run.engines.common import prefix
 from redkeep.run.passwords import BACKUP
-
-if TYPE_CHECKING:
-    from redkeep.hosts.base import Host
-    from redkeep.model.specparts import BackupSpec
-    from redkeep.run.deployment import Deployment, State
 
 #: Seconds that one snapshot may take.
 _TIMEOUT = 12 * 3600.0
 
 
-def require_key(deployment: Deployment) -> BackupSpec:
+def applied_settings(deployment: Deployment) -> BackupSpec:
     """Returns the backup settings. Raises ``UsageError`` if ``backup:`` is missing or has not been applied yet."""
     spec = deployment.spec.backup
     if spec is None:
@@ -41,8 +39,8 @@ def require_key(deployment: Deployment) -> BackupSpec:
             where=str(deployment.file),
             next="add backup: {to: s3:https://ENDPOINT/BUCKET}, then redkeep apply",
         )
-    known = deployment.vault.contents()
-    if known is None or known.passwords.get(BACKUP) != deployment.secrets_file.passwords[BACKUP]:
+    stored = deployment.vault.contents()
+    if stored is None or stored.passwords.get(BACKUP) != deployment.secrets_file.passwords[BACKUP]:
         raise UsageError(
             "the hosts do not have this key for backups yet",
             where=str(deployment.file),
@@ -53,13 +51,13 @@ def require_key(deployment: Deployment) -> BackupSpec:
 
 async def prepare(deployment: Deployment, state: State, emit: Emit) -> None:
     """Writes the script and its settings to every host with servers, and installs rclone if it is missing."""
-    spec = require_key(deployment)
+    spec = applied_settings(deployment)
     values = {name: os.environ[name] for name in spec.environment if os.environ.get(name)}
     missing = [name for name in spec.environment if name not in values]
     layout = deployment.layout
-    installed = await installation(deployment, state)
+    existing_id = await installation(deployment, state)
     settings = {
-        "INSTALLATION": installed or os.urandom(8).hex(),
+        "INSTALLATION": existing_id or os.urandom(8).hex(),
         "BACKUP_KEY": deployment.secrets_file.passwords[BACKUP],
         "SERVICE_USER": layout.user,
         "EVERY": str(spec.every or 3600),
@@ -76,11 +74,11 @@ async def prepare(deployment: Deployment, state: State, emit: Emit) -> None:
                 where=f"{deployment.file}: backup.environment",
                 next=f"read -rs {missing[0]} && export {missing[0]}, then try again",
             )
-        own = settings | {"HOST": name, "RCLONE": await _rclone(host, facts, emit)}
-        text = "".join(f"{key}={shlex.quote(value)}\n" for key, value in own.items())
+        host_settings = settings | {"HOST": name, "RCLONE": await _rclone(host, facts, emit)}
+        text = "".join(f"{key}={shlex.quote(value)}\n" for key, value in host_settings.items())
         text += _exports(remotes(spec.to, deployment.spec.name))
         written = [
-            RemoteFile(script_path(deployment), script().encode(), 0o755),
+            RemoteFile(script_path(deployment.layout), script().encode(), 0o755),
             RemoteFile(f"{layout.base}/backup/settings", text.encode(), 0o600),
         ]
         if not missing:
@@ -93,8 +91,8 @@ async def prepare(deployment: Deployment, state: State, emit: Emit) -> None:
     if spec.to.startswith("/") and len(names) > 1:
         await _require_shared(deployment, names, spec.to)
     await asyncio.gather(*map(install, names))
-    if not installed:
-        emit(Note("warning  without the hosts, backups need their key. Save it now: redkeep backup key"))
+    if not existing_id:
+        emit(Note("warning  if all hosts are lost, you need the backup key. Save it now: redkeep backup key"))
 
 
 def server_hosts(state: State) -> list[str]:
@@ -152,18 +150,12 @@ def script() -> str:
     return expand_includes(text.replace("#include chain.sh\n", chain))
 
 
-def script_path(deployment: Deployment) -> str:
-    return f"{deployment.layout.base}/bin/backup"
-
-
 def _exports(values: dict[str, str]) -> str:
     return "".join(f"export {name}={shlex.quote(value)}\n" for name, value in values.items())
 
 
 async def _rclone(host: Host, facts: HostFacts, emit: Emit) -> str:
-    """Installs the pinned rclone and returns its path. Uses the host's rclone if there is no build for its
-    architecture.
-    """
+    """Installs the pinned rclone and returns its path. On other architectures, uses the host's own rclone."""
     program = next((p for p in condaforge.pinned(facts.architecture) if p.name == "rclone"), None)
     if program:
         base = Path(prefix(host, facts)).parent
@@ -180,17 +172,18 @@ async def _rclone(host: Host, facts: HostFacts, emit: Emit) -> str:
 
 async def call(deployment: Deployment, host: str, *words: str) -> str:
     """Runs the script on a host and returns its output. Raises ``RedkeepError`` with the script's error message."""
-    command = shlex.join([script_path(deployment), *words])
-    done = await deployment.fleet.hosts[host].run(command, timeout=_TIMEOUT, check=False)
-    if not done.ok:
-        lines = done.stderr.strip().splitlines()
+    command = shlex.join([script_path(deployment.layout), *words])
+    result = await deployment.fleet.hosts[host].run(command, timeout=_TIMEOUT, check=False)
+    if not result.ok:
+        lines = result.stderr.strip().splitlines()
         raise RedkeepError(
-            lines[-1] if lines else f"the backup script ended with status {done.status}",
+            lines[-1] if lines else f"the backup script ended with status {result.status}",
             where=f"host {host}",
             next="correct that, then run the same command again",
         )
-    return done.stdout
+    return result.stdout
 
 
-def parse_json_lines(text: str) -> list[dict[str, Any]]:
-    return [json.loads(line) for line in text.splitlines()]
+async def call_json(deployment: Deployment, host: str, *words: str) -> list[dict[str, Any]]:
+    """Like ``call``, for commands that print one JSON document per line."""
+    return [json.loads(line) for line in (await call(deployment, host, *words)).splitlines()]

@@ -11,15 +11,15 @@ import shutil
 import time
 import zlib
 from collections.abc import AsyncIterator, Iterator, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from redkeep.backup.backups import Backup, Chain, ShardSnapshot, local_time, slots_of
-from redkeep.backup.chains import backup_at, chains, iso, last_second, prepare_aof
+from redkeep.backup.chains import backup_at, iso, last_second, parse_chains, prepare_aof
 from redkeep.backup.create import choose, host_for, open_for_backup, read_backups, take_now
-from redkeep.backup.hosts import call, installation, script_path, server_hosts
+from redkeep.backup.hosts import call, installation, server_hosts
+from redkeep.backup.timer import script_path
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.keys.comparing import compare
 from redkeep.keys.copying import copy, copy_functions, require_memory
@@ -34,14 +34,13 @@ from redkeep.keys.engine import (
 )
 from redkeep.keys.primaries import Primaries, Primary, primaries_of_file
 from redkeep.keys.scanning import map_databases
-from redkeep.model.events import Approve, Emit, Note, question
+from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.slots import pattern_slot
+from redkeep.model.spec import Spec
+from redkeep.model.values import Value
+from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
 from redkeep.run.progress import ProgressMeter
-
-if TYPE_CHECKING:
-    from redkeep.model.spec import Spec
-    from redkeep.run.deployment import Deployment, State
 
 #: Number of databases of the temporary server, regardless of the deployment's setting.
 _DATABASES = 1024
@@ -51,8 +50,7 @@ _REQUEST_KEY = "restore"
 _WRITTEN_S = 3
 
 
-@dataclass(frozen=True)
-class RestoreOptions:
+class RestoreOptions(Value):
     """What to restore: the backup ``id``, or the state at the Unix time ``second``; with ``match``, only those keys.
 
     Where to: the same deployment, ``into`` another one, or the RDB file ``out``. ``prefix`` is added to each key name.
@@ -72,13 +70,11 @@ class RestoreOptions:
         return re.sub(r"[*?[\\]", r"\\\g<0>", self.prefix) + (self.match or "*")
 
 
-@dataclass(frozen=True)
-class Restored:
+class Restored(Value):
     """Result of a restore. ``kept``: the backup ID or RDB file that has the replaced keys; empty if there were none."""
 
     backup: Backup
     keys: int
-    compared: int
     different: int
     kept: str
     seconds: float
@@ -86,9 +82,13 @@ class Restored:
     server: Path | None
 
     def as_json(self) -> dict[str, Any]:
-        counts = {"keys": self.keys, "compared": self.compared, "different": self.different}
-        about = {"id": self.backup.id, "time": self.backup.time, "kept": self.kept or None}
-        return about | counts | {"seconds": round(self.seconds, 3)}
+        about = {
+            "id": self.backup.id,
+            "time": self.backup.time,
+            "kept": self.kept or None,
+            "compared": self.keys,
+        }
+        return about | self.as_dict("keys", "different", "seconds")
 
 
 async def restore(
@@ -103,7 +103,7 @@ async def restore(
         enter = stack.enter_async_context
         origin, state = await enter(open_for_backup(spec, file, approve, emit))
         chosen = await _choose(origin, state, options, emit)
-        deployment, arguments = origin, chosen.id
+        deployment, arguments = origin, chosen.id  # the same arguments continue an interrupted restore
         if options.into:
             deployment = await enter(open_deployment(*options.into, keep=True, approve=approve))
             arguments += " " + shlex.join(["-f", str(file), "--into", str(deployment.file)])
@@ -114,7 +114,7 @@ async def restore(
         await enter(deployment.locked("restore"))
         folders = stack.enter_context(_folders(deployment, chosen, pattern_slot(options.match)))
 
-        progress = ProgressMeter("downloading", sum(part.bytes for part in folders), emit)
+        progress = ProgressMeter("downloading", sum(snapshot.bytes for snapshot in folders), emit)
         await asyncio.gather(*(_fetch(origin, state, chosen, p, f, progress) for p, f in folders.items()))
         progress.end()
         needs_redis = any(map(_needs_redis, folders.values()))
@@ -137,9 +137,9 @@ async def restore(
 
         nodes = [node for source in sources.values() for node in source.nodes]
         counts = [await _copy(Primaries("the backup", nodes), target, options, emit)]
-        for part, folder in folders.items():
+        for snapshot, folder in folders.items():
             if folder not in sources:
-                async with _load_snapshot(folder, binary, part, emit) as source:
+                async with _load_snapshot(folder, binary, snapshot, emit) as source:
                     counts.append(await _copy(source, target, options, emit))
         keys, different = map(sum, zip(*counts, strict=True))
         if replaces_all:
@@ -148,7 +148,7 @@ async def restore(
             await engine.save(saved := engine.folder.with_suffix(".rdb"))
             shutil.move(saved, options.out)  # may be on another file system
     server = binary.path if needs_redis or options.server else None
-    return Restored(chosen, keys, keys, different, kept, time.monotonic() - started, server)
+    return Restored(chosen, keys, different, kept, time.monotonic() - started, server)
 
 
 def _needs_redis(folder: Path) -> bool:
@@ -168,22 +168,22 @@ async def _choose(deployment: Deployment, state: State, options: RestoreOptions,
     if options.id:
         chosen = choose(available, options.id)
     else:
-        present = await installation(deployment, state)
-        of_lost_hosts = [b for b in available if b.installation != present]
+        current_installation = await installation(deployment, state)
+        of_lost_hosts = [b for b in available if b.installation != current_installation]
         chosen = choose([b for b in available if b.can_be_default] or of_lost_hosts or available, "")
         stored = await _read_chains(deployment, state)
         stored = [chain for chain in stored if chain.receipt["installation"] == chosen.installation]
         if (last := last_second(stored)) > datetime.fromisoformat(chosen.time).timestamp():
-            if chosen.installation != present:
+            if chosen.installation != current_installation:
                 emit(Note(f"the previous hosts stored their writes up to {local_time(iso(last))}"))
                 emit(Note(f"to restore only their last snapshot: redkeep restore {chosen.id}"))
                 return backup_at(stored, last)
-            # The newest writes are no default here: they include the mistake that the restore is to undo.
+            # Do not restore the newest writes by default: they include the mistake that the user wants to undo.
             emit(Note(f"warning  writes after this snapshot are left out. To include them: --at {iso(last)}"))
-    if chosen.doubled:
+    if chosen.has_duplicate_slots:
         raise RefusedError(
             "two nodes stored the same hash slots: one of them had been cut off, and has old values",
-            where=f"backup {chosen.id}: {', '.join(part.name for part in chosen.parts)}",
+            where=f"backup {chosen.id}: {', '.join(snapshot.name for snapshot in chosen.snapshots)}",
             next="redkeep backup list, and restore another backup",
         )
     if chosen.keys is None:
@@ -196,7 +196,7 @@ async def _choose(deployment: Deployment, state: State, options: RestoreOptions,
 
 
 async def _read_chains(deployment: Deployment, state: State) -> list[Chain]:
-    return chains(await call(deployment, server_hosts(state)[0], "chains"))
+    return parse_chains(await call(deployment, server_hosts(state)[0], "chains"))
 
 
 async def _backup_at(deployment: Deployment, state: State, second: int, emit: Emit) -> Backup:
@@ -228,8 +228,7 @@ async def _confirm(
         detail = "Keys that this overwrites are saved to a file first."
     elif resumed:
         detail = "This continues an interrupted restore. Keys that were written since then are not backed up."
-    if not await approve(question(text, detail)):
-        raise RefusedError("nothing was changed: not confirmed", next="redkeep backup list")
+    await confirm(approve, question(text, detail), next="redkeep backup list")
 
 
 async def _saved_earlier(deployment: Deployment, arguments: str) -> str | None:
@@ -252,27 +251,26 @@ async def _load_all(
 ) -> tuple[dict[Path, Primaries], int]:
     """Loads every snapshot once. Returns the servers that still run, and the memory of all keys in bytes."""
     sources: dict[Path, Primaries] = {}
-    memory, left = 0, {f: sum(p.stat().st_size for p in f.rglob("*.*")) for f in folders.values()}
-    for part, folder in folders.items():
+    memory = 0
+    unloaded_bytes = {f: sum(p.stat().st_size for p in f.rglob("*.*")) for f in folders.values()}
+    for snapshot, folder in folders.items():
         async with contextlib.AsyncExitStack() as engine:
-            source = await engine.enter_async_context(_load_snapshot(folder, binary, part, emit))
-            await _check_databases(source, target)
+            source = await engine.enter_async_context(_load_snapshot(folder, binary, snapshot, emit))
+            try:
+                await map_databases(source, target, None)
+            except RefusedError as error:
+                error.next = (
+                    "restore into a deployment without a Cluster, with enough databases; nothing was changed"
+                )
+                raise
             memory += source.memory
-            del left[folder]
+            del unloaded_bytes[folder]
             # Keep the server running if memory remains for the other snapshots (up to three times their file size),
             # and for verifying the pre-restore backup on this machine.
-            if free_memory() > 3 * sum(left.values()) + memory:
+            if free_memory() > 3 * sum(unloaded_bytes.values()) + memory:
                 sources[folder] = source
                 stack.push_async_exit(engine.pop_all())
     return sources, memory
-
-
-async def _check_databases(source: Primaries, target: Primaries) -> None:
-    try:
-        await map_databases(source, target, None)
-    except RefusedError as error:
-        error.next = "restore into a deployment without a Cluster, with enough databases; nothing was changed"
-        raise
 
 
 async def _flush_all(target: Primaries) -> None:
@@ -298,7 +296,9 @@ def _folders(deployment: Deployment, backup: Backup, slot: int | None) -> Iterat
     shutil.rmtree(root, ignore_errors=True)  # left over from a killed restore
     try:
         folders = {
-            part: root / part.name for part in backup.parts if slot is None or slot in slots_of(part.slots)
+            snapshot: root / snapshot.name
+            for snapshot in backup.snapshots
+            if slot is None or slot in slots_of(snapshot.slots)
         }
         for folder in folders.values():
             folder.mkdir(mode=0o700, parents=True)
@@ -362,39 +362,40 @@ async def _fetch(
     deployment: Deployment,
     state: State,
     backup: Backup,
-    part: ShardSnapshot,
+    snapshot: ShardSnapshot,
     folder: Path,
     progress: ProgressMeter,
 ) -> None:
     """Downloads the files of one snapshot into ``folder``, and checks the SHA-256."""
 
     async def download(path: Path, *words: str) -> str:
-        return await _download(deployment, host_for(state, part), path, words, progress)
+        return await _download(deployment, host_for(state, snapshot), path, words, progress)
 
-    if part.chain is None:
-        digest = await download(folder / "dump.rdb", "fetch", backup.id, part.name)
+    if snapshot.chain is None:
+        digest = await download(folder / "dump.rdb", "fetch", backup.id, snapshot.name)
     else:
-        second = int(datetime.fromisoformat(part.time).timestamp())
-        files, chain = folder / "appendonlydir", f"{part.name}/{part.chain.id}"
+        second = int(datetime.fromisoformat(snapshot.time).timestamp())
+        files, chain = folder / "appendonlydir", f"{snapshot.name}/{snapshot.chain.id}"
         files.mkdir(mode=0o700)
         digest = await download(files / "base.rdb", "fetch", f"chains/{chain}", "base")
         await download(files / "commands.aof", "appended", chain)
         size = (files / "commands.aof").stat().st_size
-        if size < part.chain.pieces[-1][0] and second > (intact_until := part.chain.until_byte(size)):
+        if size < snapshot.chain.pieces[-1][0] and second > (intact_until := snapshot.chain.until_byte(size)):
+            last_good = iso(max(intact_until, snapshot.chain.since))
             raise RedkeepError(
                 "a part of the stored writes is damaged, or the store cannot be read; nothing was changed",
-                where=f"backup chain {chain}, after {iso(max(intact_until, part.chain.since))}",
-                next=f"redkeep restore --at {iso(max(intact_until, part.chain.since))}",
+                where=f"backup chain {chain}, after {last_good}",
+                next=f"redkeep restore --at {last_good}",
             )
         await asyncio.to_thread(prepare_aof, files / "commands.aof", second)
         manifest = "file base.rdb seq 1 type b\nfile commands.aof seq 1 type i\n"
         (files / "appendonly.aof.manifest").write_text(manifest, encoding="ascii")
-    if digest != part.sha256:
+    if digest != snapshot.sha256:
         raise RedkeepError(
             "a snapshot is damaged or missing, or its download failed; nothing was changed",
-            where=f"backup {backup.id}: {part.name}, read through {host_for(state, part)}",
+            where=f"backup {backup.id}: {snapshot.name}, read through {host_for(state, snapshot)}",
             next="redkeep backup list, and restore another backup"
-            if part.chain
+            if snapshot.chain
             else f"redkeep backup verify {backup.id}",
         )
 
@@ -404,9 +405,8 @@ async def _download(
 ) -> str:
     """Saves the script's output to ``path`` and returns its SHA-256. Only the host needs access to the store."""
     unpacker = zlib.decompressobj(wbits=31) if words[0] == "fetch" else None  # 31: gzip
-    session = await deployment.fleet.hosts[host].session(
-        f"exec {shlex.join([script_path(deployment), *words])}"
-    )
+    command = shlex.join([script_path(deployment.layout), *words])
+    session = await deployment.fleet.hosts[host].session(f"exec {command}")
     digest = hashlib.sha256()
     try:
         # The caller detects damage by the digest.
@@ -427,12 +427,11 @@ async def _download(
 
 @contextlib.asynccontextmanager
 async def _load_snapshot(
-    folder: Path, binary: Binary, part: ShardSnapshot, emit: Emit
+    folder: Path, binary: Binary, snapshot: ShardSnapshot, emit: Emit
 ) -> AsyncIterator[Primaries]:
     """Loads one snapshot into a temporary server."""
-    async with run_engine(
-        folder, binary, LoadOptions(aof=bool(part.chain), databases=_DATABASES), emit
-    ) as engine:
+    options = LoadOptions(aof=bool(snapshot.chain), databases=_DATABASES)
+    async with run_engine(folder, binary, options, emit) as engine:
         yield await engine.primaries()
 
 

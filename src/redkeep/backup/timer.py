@@ -3,23 +3,24 @@
 from __future__ import annotations
 
 import shlex
-from typing import TYPE_CHECKING
 
 from redkeep.model.files import RemoteFile
-
-if TYPE_CHECKING:
-    from redkeep.planning.hostfiles.layout import Layout
+from redkeep.planning.hostfiles.layout import Layout
 
 _FOLDER = "/etc/systemd/system"
-#: Script command -> (unit name suffix, schedule). ``due`` runs more often than snapshots are due, so that a failure is
+#: Script command -> (end of the unit's name, schedule). ``due`` runs more often than snapshots are due, so that a failure is
 #: retried soon. ``writes`` has its own unit, so that it never waits for a snapshot.
-_TIMERS = {"due": ("", "*:0/5"), "writes": ("-writes", "*:*")}
+_TIMERS = {"due": ("backup", "*:0/5"), "writes": ("backup-writes", "*:*")}
+
+
+def script_path(layout: Layout) -> str:
+    return f"{layout.base}/bin/backup"
 
 
 def units(layout: Layout) -> tuple[RemoteFile, ...]:
     """Returns a service and a timer for each scheduled command."""
     files = []
-    script = f"{layout.base}/bin/backup"
+    script = script_path(layout)
     for command, (suffix, calendar) in _TIMERS.items():
         service = f"""\
 # Written by Redkeep.
@@ -46,7 +47,7 @@ AccuracySec=5
 [Install]
 WantedBy=timers.target
 """
-        path = f"{_FOLDER}/{_name(layout)}{suffix}"
+        path = f"{_FOLDER}/redkeep-{layout.name}-{suffix}"
         files.append(RemoteFile(f"{path}.service", service.encode(), 0o644))
         files.append(RemoteFile(f"{path}.timer", timer.encode(), 0o644))
     return tuple(files)
@@ -59,13 +60,9 @@ def timer_on(layout: Layout) -> str:
 def timer_off(layout: Layout) -> str:
     """Returns a shell command that removes the timers, if they exist."""
     files = shlex.join(file.path for file in units(layout))
-    absent = f"[ ! -e {shlex.quote(f'{_FOLDER}/{_name(layout)}.timer')} ]"
+    absent = f"[ ! -e {shlex.quote(f'{_FOLDER}/redkeep-{layout.name}-backup.timer')} ]"
     return f"{absent} || {{ systemctl disable -q --now {_timers(layout)}; rm -f {files}; systemctl daemon-reload; }}"
 
 
 def _timers(layout: Layout) -> str:
-    return shlex.join(f"{_name(layout)}{end}.timer" for end, _ in _TIMERS.values())
-
-
-def _name(layout: Layout) -> str:
-    return f"redkeep-{layout.name}-backup"
+    return shlex.join(f"redkeep-{layout.name}-{suffix}.timer" for suffix, _ in _TIMERS.values())

@@ -26,7 +26,7 @@ def test_backup_is_not_verified_if_two_nodes_stored_the_same_slot() -> None:
     (whole,) = backups(shards)
     assert whole.keys == 10
     (doubled,) = backups([*shards, *stored("20261222-100000", "a13-7000", "8000")])
-    assert (doubled.verified, doubled.doubled) == (False, True)
+    assert (doubled.verified, doubled.has_duplicate_slots) == (False, True)
     assert not backups(stored("20261222-100000", "a11-7000", "0-8000,8002-16383"))
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.backup.chains import backup_at, chains, parse_time, prepare_aof
+from redkeep.backup.chains import backup_at, parse_chains, parse_time, prepare_aof
 from redkeep.errors import UsageError
 
 
@@ -24,7 +24,7 @@ def stored(name: str, id_: str, since: int, *pieces: str, slots: str = "all", **
 def chains_used(text: str, second: int) -> list[str]:
     """Returns the chains that restore this time, or the times that are suggested instead."""
     try:
-        return [part.chain.id for part in backup_at(chains(text), second).parts if part.chain]
+        return [part.chain.id for part in backup_at(parse_chains(text), second).snapshots if part.chain]
     except UsageError as error:
         offered = [word for word in error.next.split() if word[:2] == "19"]
         return [f"{datetime.fromisoformat(word).astimezone(UTC):%H:%M:%S}" for word in offered]

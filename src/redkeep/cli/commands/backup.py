@@ -27,7 +27,7 @@ backup = typer.Typer(
 def now(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
     """Take a backup, and verify that it can be loaded.
 
-    A replica of each shard sends the snapshot, a primary only if it has no healthy one.
+    A replica of each shard sends the snapshot. If no replica is healthy, the primary sends it.
     Nothing is written to the hosts' disks.
 
     Example: redkeep backup now
@@ -36,7 +36,7 @@ def now(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
     from redkeep.backup.create import take
 
     taken = run(lambda approve, emit: take(spec, file, approve=approve, emit=emit))
-    show(taken, json, lambda taken: f"{_line(taken.backup)}, {taken.seconds:.0f} s")
+    show(taken, json, lambda taken: f"{taken.backup.id}  {_summary(taken.backup)}, {taken.seconds:.0f} s")
 
 
 @backup.command("list")
@@ -52,15 +52,12 @@ def list_(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
     backups = run(lambda approve, emit: list_backups(spec, file, approve=approve, emit=emit))
     if json:
         out_json({"backups": [b.as_json() for b in backups]})
-    else:
-        if late := overdue(backups, spec):
-            out(late)
-        if backups:
-            out("ID (in UTC)      Taken (this computer's time)")
-        out(
-            "\n".join(f"{b.id}  {local_time(b.time)[:16]}  {_summary(b)}" for b in backups)
-            or "No backups yet: redkeep backup now"
-        )
+        return
+    if warning := overdue(backups, spec):
+        out(warning)
+    out("ID (in UTC)      Taken (this computer's time)" if backups else "No backups yet: redkeep backup now")
+    for b in backups:
+        out(f"{b.id}  {local_time(b.time)[:16]}  {_summary(b)}")
 
 
 @backup.command("verify")
@@ -79,7 +76,7 @@ def verify(
     from redkeep.backup.create import verify as use_case
 
     result = run(lambda approve, emit: use_case(spec, file, backup_id, approve=approve, emit=emit))
-    show(result, json, _line)
+    show(result, json, lambda _: f"{result.id}  {_summary(result)}")
 
 
 @backup.command("key")
@@ -96,15 +93,10 @@ def key(file: FileOption = DEFAULT_FILE) -> None:
     out(run(lambda approve, emit: use_case(spec, file, approve=approve)))
 
 
-def _line(result: Backup) -> str:
-    return f"{result.id}  {_summary(result)}"
-
-
 def _summary(result: Backup) -> str:
     from redkeep.model.sizes import human
 
     keys = f"verified, {result.keys:,} keys" if result.keys is not None else "NOT VERIFIED"
-    keys += (
-        ": has old values of a former primary. Take a new one: redkeep backup now" if result.doubled else ""
-    )
+    if result.has_duplicate_slots:
+        keys += ": has old values of a former primary. Take a new one: redkeep backup now"
     return f"{keys}, {human(result.bytes)} stored"

@@ -39,7 +39,7 @@ def restore(
     prefix: str = typer.Option(
         "",
         "--prefix",
-        help="With --keys: add this to the start of each key name, so that the live keys stay.",
+        help="With --keys: add this to the start of each key name, so that no current key is overwritten.",
         show_default=False,
     ),
     into: Path | None = typer.Option(
@@ -96,14 +96,16 @@ def restore(
     else:
         count = "1 key" if result.keys == 1 else f"{result.keys:,} keys"
         out(f"Restored and compared {count} of {local_time(result.backup.time)}, in {result.seconds:.0f} s")
-    reader = f" --server {quote(str(result.server))}" if result.server else ""
+    server_option = f" --server {quote(str(result.server))}" if result.server else ""
     if output:
-        out(f"To load them: redkeep rescue redis {quote(str(output))} --into {quote(str(file))}{reader}")
+        out(
+            f"To load them: redkeep rescue redis {quote(str(output))} --into {quote(str(file))}{server_option}"
+        )
     if result.kept:
         changed = quote(str(into or file))
         undo = f"restore {result.kept} -f {changed}"
         if result.kept.endswith(".rdb"):
-            undo = f"rescue redis {quote(os.path.relpath(result.kept))} --into {changed} --replace{reader}"
+            undo = f"rescue redis {quote(os.path.relpath(result.kept))} --into {changed} --replace{server_option}"
             undo += "" if keys else " --with-functions"
         out(f"To get the keys back that were there before: redkeep {undo}")
     return 1 if result.different else 0
