@@ -1,5 +1,4 @@
-"""``redkeep bench``: measures throughput and latency of one server (``measure.py``), or compares two
-(``compare.py``).
+"""``redkeep bench``: measures throughput and latency of one server (``measure.py``), or of two (``compare.py``).
 
 ``target.py`` prepares the server, ``load.py`` generates the load, and ``hostfacts.py`` benchmarks the host.
 """

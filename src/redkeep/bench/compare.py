@@ -17,6 +17,7 @@ from typing import Any, Literal
 
 from redkeep.bench.target import BenchTarget
 from redkeep.model.events import Emit, Progress
+from redkeep.model.values import Value
 
 Verdict = Literal["a", "b", "equal", "undecided"]
 
@@ -28,18 +29,17 @@ ERROR_PROBABILITY = 0.01
 EQUAL_PERCENT = 5.0
 #: Seconds of full load in each round. With these, the longest comparison takes just under a minute.
 _SECONDS = 0.2
-#: Number of requests in each round from which latency is taken, unless they need longer than ``_SECONDS``.
+#: Number of requests whose latency is measured in each round. Fewer if they would take longer than ``_SECONDS``.
 _LATENCY_REQUESTS = 600
 #: Load at which latency is compared, as a fraction of the slower server's throughput.
 _LATENCY_LOAD = 0.25
 #: A server below this CPU utilization was not saturated. One that shares a CPU with the load generator reaches 0.5.
 _MIN_UTILIZATION = 0.4
 #: For ``cpu_us`` and latencies, lower is better.
-METRICS = ("throughput", "cpu_us", "p50_ms", "p99_ms")
+_DECIDING_METRICS, _LATENCIES = ("throughput", "cpu_us"), ("p50_ms", "p99_ms")
 
 
-@dataclass(frozen=True)
-class Interval:
+class Interval(Value):
     """Confidence interval of B's advantage over A, in percent."""
 
     middle: float
@@ -56,7 +56,7 @@ class Interval:
 def interval(ratios: Sequence[float], error: float = ERROR_PROBABILITY / (2 * len(CHECKPOINTS))) -> Interval:
     """Returns the Hodges-Lehmann interval with confidence ``1 - error``. With too few ratios it is unbounded."""
     logs = [math.log(ratio) for ratio in ratios]
-    means = sorted((one + other) / 2 for i, one in enumerate(logs) for other in logs[i:])
+    means = sorted((a + b) / 2 for i, a in enumerate(logs) for b in logs[i:])
     outside = _means_outside(len(logs), error)
     low, high = (means[outside - 1], means[-outside]) if outside else (-math.inf, math.inf)
     return Interval(*(100 * (math.exp(value) - 1) for value in (median(means), low, high)))
@@ -75,7 +75,7 @@ def _means_outside(count: int, error: float) -> int:
 
 @dataclass
 class BenchComparison:
-    """Measurements of two servers. ``rounds`` come in groups of four; their key ``side`` is "a" or "b"."""
+    """Measurements of two servers. ``rounds`` come in groups of four; their key ``of`` is "a" or "b"."""
 
     a: BenchTarget
     b: BenchTarget
@@ -97,7 +97,7 @@ class BenchComparison:
     @property
     def steady(self) -> bool:
         """Whether the control passes: A does not differ from itself."""
-        controls = [interval(self.ratios(name, control=True)).verdict for name in METRICS[:2]]
+        controls = [interval(self.ratios(name, control=True)).verdict for name in _DECIDING_METRICS]
         return not {"a", "b"} & set(controls)
 
     @property
@@ -113,7 +113,7 @@ class BenchComparison:
         generator hides in throughput. Servers are equal only if they are equal in both metrics.
         """
         if self.steady:
-            verdicts = {name: interval(self.ratios(name)).verdict for name in METRICS[:2]}
+            verdicts = {name: interval(self.ratios(name)).verdict for name in _DECIDING_METRICS}
             if self.lowest_utilization <= _MIN_UTILIZATION:
                 verdicts["throughput"] = "undecided"
             for name, verdict in verdicts.items():
@@ -148,7 +148,7 @@ class BenchComparison:
 
     def as_json(self) -> dict[str, Any]:
         verdict, metric = self.decision
-        intervals = {name: interval(self.ratios(name)) for name in METRICS}
+        intervals = {name: interval(self.ratios(name)) for name in (*_DECIDING_METRICS, *_LATENCIES)}
         return {
             "a": self.a.name,
             "b": self.b.name,
@@ -181,13 +181,11 @@ async def compare(a: BenchTarget, b: BenchTarget, emit: Emit) -> BenchComparison
         emit(Progress("comparing (may end early)", number, CHECKPOINTS[-1], "rounds"))
         for side in "abba" if number % 2 else "baab":
             target = a if side == "a" else b
-            at_full_load, at_low_load = (
-                await target.measure(_SECONDS),
-                await target.measure(latency_seconds, rate),
-            )
-            names = (*METRICS, "server_busy")
+            at_full_load = await target.measure(_SECONDS)
+            at_low_load = await target.measure(latency_seconds, rate)
+            values = {name: at_full_load[name] for name in (*_DECIDING_METRICS, "server_busy")}
             comparison.rounds.append(
-                {"of": side, **{n: (at_low_load if n.endswith("_ms") else at_full_load)[n] for n in names}}
+                {"of": side, **values, **{name: at_low_load[name] for name in _LATENCIES}}
             )
         if number in CHECKPOINTS and comparison.decision[0] != "undecided":
             break

@@ -44,64 +44,62 @@ async def measure_host(host: Host, cli: str) -> dict[str, Any]:
     pause = re.findall(r"far: (\d+)", await _run(host, f"{shlex.quote(cli)} --intrinsic-latency {_SECONDS}"))
     if pause:
         metrics["longest_pause_ms"] = int(pause[-1]) / 1000
-    texts, metrics["missing"] = await _run_tools(host, _TOOLS)
+    outputs, metrics["missing"] = await _run_tools(host, _TOOLS)
     with contextlib.suppress(ValueError, LookupError):
-        text = texts["fio"]
+        text = outputs["fio"]
         percentiles = json.loads(text[text.index("{") :])["jobs"][0]["sync"]["lat_ns"]["percentile"]
-        metrics["fsync_p50_ms"], metrics["fsync_p99_ms"] = (
-            percentiles[p] / 1e6 for p in ("50.000000", "99.000000")
-        )
+        metrics |= {f"fsync_p{p}_ms": percentiles[f"{p}.000000"] / 1e6 for p in (50, 99)}
     for name, pattern in (
         ("cpu_events_per_second", r"events per second: *([\d.]+)"),
         ("memory_mib_per_second", r"\(([\d.]+) MiB/sec"),
     ):
-        if match := re.search(pattern, texts["sysbench"]):
+        if match := re.search(pattern, outputs["sysbench"]):
             metrics[name] = float(match[1])
     # fields of /proc/stat (proc(5)): user nice system idle iowait irq softirq steal
     after = (await _run(host, "head -n 1 /proc/stat")).split()[1:9]
-    spent = [int(b) - int(a) for a, b in zip(before.split()[1:9], after, strict=True)]
-    metrics["steal_percent"] = round(100 * spent[7] / max(1, sum(spent)), 1)
+    ticks = [int(b) - int(a) for a, b in zip(before.split()[1:9], after, strict=True)]
+    metrics["steal_percent"] = round(100 * ticks[7] / max(1, sum(ticks)), 1)
     return metrics
 
 
 async def measure_network(source: Host, host: Host, address: str, port: int) -> dict[str, Any]:
     """Measures bandwidth, packet rate and round-trip time from ``source`` to ``host`` at ``address``."""
     metrics: dict[str, Any] = {}
-    options = f"{address} -p {port} -t {_SECONDS}"
+    client = f"-c {address} -p {port} -t {_SECONDS}"
     session = await host.session(f"""
 iperf3 -s -p {port} >/dev/null 2>&1 & first=$!
 sockperf server --tcp -i {address} -p {port + 1} >/dev/null 2>&1 & trap "kill $first $!" EXIT
 trap exit HUP INT TERM; sleep 1; echo started; cat""")
     await session.line(timeout=20)
     commands = {
-        "iperf3": f"iperf3 -J -c {options}; iperf3 -J -u -b 0 -l 64 -c {options}",
-        "sockperf": f"sockperf ping-pong --tcp --full-rtt -i {options.replace(str(port), str(port + 1))}",
+        "iperf3": f"iperf3 -J {client}; iperf3 -J -u -b 0 -l 64 {client}",
+        "sockperf": f"sockperf ping-pong --tcp --full-rtt -i {address} -p {port + 1} -t {_SECONDS}",
     }
     try:
-        texts, metrics["missing_between"] = await _run_tools(source, commands)
+        outputs, metrics["missing_between"] = await _run_tools(source, commands)
     finally:
         await session.close()
     with contextlib.suppress(ValueError, LookupError):
-        tcp, end = json.JSONDecoder().raw_decode(texts["iperf3"])
+        tcp, end = json.JSONDecoder().raw_decode(outputs["iperf3"])
         metrics["gbit_per_second"] = round(tcp["end"]["sum_received"]["bits_per_second"] / 1e9, 2)
-        udp = json.loads(texts["iperf3"][end:])["end"]["sum"]
+        udp = json.loads(outputs["iperf3"][end:])["end"]["sum"]
         metrics["packets_per_second"] = round((udp["packets"] - udp["lost_packets"]) / udp["seconds"])
     for part in (50, 99):
-        if match := re.search(rf"percentile {part}.000 = *([\d.]+)", texts["sockperf"]):
+        if match := re.search(rf"percentile {part}.000 = *([\d.]+)", outputs["sockperf"]):
             metrics[f"round_trip_p{part}_us"] = float(match[1])
     return metrics
 
 
 async def _run_tools(host: Host, commands: dict[str, str]) -> tuple[dict[str, str], list[str]]:
     """Returns the output of each tool, and the tools that are not installed."""
-    texts, missing = {}, []
+    outputs, missing = {}, []
     for tool, command in commands.items():
         script = f"""command -v {tool} >/dev/null || exit 127
 d=$(mktemp -d /var/tmp/redkeep-bench.XXXXXX) && cd "$d" || exit; {command}; rm -rf "$d\""""
-        texts[tool] = await _run(host, script)
-        if not texts[tool]:
+        outputs[tool] = await _run(host, script)
+        if not outputs[tool]:
             missing.append(tool)
-    return texts, missing
+    return outputs, missing
 
 
 async def _run(host: Host, script: str) -> str:

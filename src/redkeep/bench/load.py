@@ -60,9 +60,8 @@ def connect(config: "dict[str, Any]") -> Any:
     if config["tls"]:
         connection = TlsSocket(connection, config["ca"], config["host"])
     if config["password"]:
-        call(
-            connection, "AUTH", *([config["user"]] if config["user"] != "default" else []), config["password"]
-        )
+        user = [] if config["user"] == "default" else [config["user"]]
+        call(connection, "AUTH", *user, config["password"])
     if config.get("database"):
         call(connection, "SELECT", config["database"])
     return connection
@@ -112,13 +111,12 @@ class Worker:
                 self.requests.append((pack("SET", key, value), len(b"+OK\r\n")))
             else:
                 self.requests.append((pack("GET", key), reply_size))
+        # Random pauses between requests, with a mean of 1.
         self.gaps = [rng.expovariate(1) for _ in range(KEYS)]
         self.next = 0
 
     def measure(self, seconds: float, rate: float) -> "tuple[Any, ...]":
-        """Returns the number of operations, this process's CPU utilization, the latencies, and its own sending
-        delays.
-        """
+        """Returns the number of operations, this process's CPU utilization, the latencies, and its sending delays."""
         connections, requests, poll, gaps = self.connections, self.requests, self.poll, self.gaps
         idle = list(connections)
         pending_bytes: "dict[int, int]" = {}  # reply bytes still expected
@@ -181,7 +179,7 @@ def work(pipe: Any, config: "dict[str, Any]", number: int, parent: int) -> None:
         while os.getppid() == parent:  # a killed parent cannot stop its workers
             if pipe.poll(1):
                 pipe.send(worker.measure(*pipe.recv()))
-    except (OSError, ssl.SSLError) as error:
+    except OSError as error:
         pipe.send(str(error))
     except (EOFError, KeyboardInterrupt):
         pass
@@ -256,6 +254,6 @@ def main(lines: "Iterator[str]") -> None:
 if __name__ == "__main__":
     try:
         main(iter(sys.stdin.readline, ""))
-    except (OSError, ssl.SSLError, ValueError) as error:
+    except (OSError, ValueError) as error:
         print(json.dumps({"error": str(error)}), flush=True)
         sys.exit(1)

@@ -14,8 +14,8 @@ _KNEE_FACTOR = 5
 
 
 async def measure(target: BenchTarget, emit: Emit) -> dict[str, Any]:
-    """Returns the results. ``maximum``: at unlimited load. ``engine``: at each load step, lowest first. ``knee``: the
-    last step that was served in full with low latency.
+    """Returns the JSON document. Its keys: ``most`` is the result at unlimited load, ``engine`` has the result of each
+    load step, and ``knee`` is the last step that was served in full with low latency.
     """
     maximum = sorted([await target.measure(1) for _ in range(3)], key=lambda r: r["throughput"])[1]
     steps: list[dict[str, Any]] = []

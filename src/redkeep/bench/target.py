@@ -11,24 +11,21 @@ import sys
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from importlib.resources import files
-from itertools import count
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from redkeep.bench.hostfacts import measure_host, measure_network
 from redkeep.errors import EngineError, RefusedError, WireError
+from redkeep.hosts.base import Host, Session
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.sessions import key_question
-from redkeep.keys.primaries import Primaries, Primary, primaries_at_url
-from redkeep.model.events import Emit, Note
-from redkeep.model.slots import key_slot
+from redkeep.keys.primaries import primaries_at_url
+from redkeep.model.events import Approve, Emit, Note
+from redkeep.model.slots import hash_tag
 from redkeep.model.targets import Access, parse_target
+from redkeep.model.values import Value
 from redkeep.observe.vantages import HostSelection, vantage_points
 from redkeep.run import condaforge
-
-if TYPE_CHECKING:
-    from redkeep.hosts.base import Host, Session
-    from redkeep.model.events import Approve
-    from redkeep.wire.client import Opener
+from redkeep.wire.client import Opener
 
 #: Port of the first server that is started for a test; the second one has the next port.
 PORT = 16379
@@ -52,8 +49,7 @@ cat >/dev/null
 """
 
 
-@dataclass(frozen=True)
-class BenchOptions:
+class BenchOptions(Value):
     """``value``: value size in bytes. ``writes``: fraction of operations that write. ``allow_keys``: --with-data."""
 
     access: Access
@@ -90,7 +86,7 @@ class BenchTarget:
         return reply
 
 
-def is_server(name: str) -> bool:
+def _is_server(name: str) -> bool:
     """Whether ``name`` is a URL or HOST:PORT, rather than an SSH login or ``local``."""
     return "://" in name or (":" in name and "@" not in name)
 
@@ -105,16 +101,9 @@ async def open_target(
     """
     metrics: dict[str, Any] = {}
     async with contextlib.AsyncExitStack() as stack:
-        source = await _host(load_host or ("local" if is_server(name) else name), approve, stack)
-        if is_server(name):
-            primaries, node, config = await _connect_server(name, options.access, source, stack)
-            if primaries.databases and not options.allow_keys:
-                raise RefusedError(
-                    f"the server has {sum(primaries.databases.values()):,} keys: the test would slow applications down",
-                    where=name,
-                    next="use an empty server, or add --with-data if no application needs this server now",
-                )
-            engine = str(node.engine)
+        source = await _host(load_host or ("local" if _is_server(name) else name), approve, stack)
+        if _is_server(name):
+            engine, config = await _connect_server(name, options, source, stack)
         else:
             host = await _host(name, approve, stack) if load_host else source
             engine, config, metrics = await _start_server(
@@ -129,10 +118,9 @@ async def open_target(
         program = files("redkeep.bench").joinpath("load.py").read_text(encoding="utf-8")
         config |= {"connections": _CONNECTIONS, "value": options.value, "writes": options.writes}
         await session.send(f"{json.dumps(program)}\n{json.dumps(config)}\n".encode())
-        display_name = str(parse_target(name)) if is_server(name) else name
-        target = BenchTarget(
-            display_name, engine, source.name, metrics, f"{config['host']}:{config['port']}", session
-        )
+        display_name = str(parse_target(name)) if _is_server(name) else name
+        address = f"{config['host']}:{config['port']}"
+        target = BenchTarget(display_name, engine, source.name, metrics, address, session)
         await target.read_result()
         yield target
 
@@ -148,36 +136,38 @@ async def _host(login: str, approve: Approve, stack: contextlib.AsyncExitStack) 
 
 
 async def _connect_server(
-    url: str, access: Access, source: Host, stack: contextlib.AsyncExitStack
-) -> tuple[Primaries, Primary, dict[str, Any]]:
-    """Connects to a running server. In a Cluster, chooses a key prefix whose hash slot the named node owns."""
+    url: str, options: BenchOptions, source: Host, stack: contextlib.AsyncExitStack
+) -> tuple[str, dict[str, Any]]:
+    """Returns a running server's engine, and the settings for ``load.py``. In a Cluster, all keys go to that node."""
+    access = options.access
 
     def way(ip: str, port: int) -> Opener:
         return lambda: source.connect(ip, port, timeout=10.0)
 
     primaries = await stack.enter_async_context(primaries_at_url(url, access, write=True, way=way))
+    if primaries.databases and not options.allow_keys:
+        raise RefusedError(
+            f"the server has {sum(primaries.databases.values()):,} keys: the test would slow applications down",
+            where=url,
+            next="use an empty server, or add --with-data if no application needs this server now",
+        )
     target = parse_target(url)
     number = next((i for i, node in enumerate(primaries.nodes) if node.name == str(target.address)), 0)
     node = primaries.nodes[number]
-    tag = next(
-        t for t in map(str, count()) if not primaries.slots or primaries.slots[key_slot(t.encode())] == number
-    )
+    tag = hash_tag(primaries.slots.index(number) if primaries.cluster else None)
     address = parse_target(node.name).address
-    credentials = (target.user, target.password) if target.password else (access.user, access.password)
-    return (
-        primaries,
-        node,
-        {
-            "host": address.host,
-            "port": address.port,
-            "user": credentials[0] or "default",
-            "password": credentials[1],
-            "database": int(match[1]) if (match := re.search(r"://[^/]+/(\d+)$", url)) else 0,
-            "tls": bool(node.client.certificate),
-            "ca": access.ca.read_text() if access.ca else "",
-            "prefix": f"redkeep-bench:{{{tag}}}:",
-        },
-    )
+    user, password = (target.user, target.password) if target.password else (access.user, access.password)
+    config = {
+        "host": address.host,
+        "port": address.port,
+        "user": user or "default",
+        "password": password,
+        "database": int(match[1]) if (match := re.search(r"://[^/]+/(\d+)$", url)) else 0,
+        "tls": bool(node.client.certificate),
+        "ca": access.ca.read_text() if access.ca else "",
+        "prefix": f"redkeep-bench:{{{tag}}}:",
+    }
+    return str(node.engine), config
 
 
 async def _start_server(

@@ -58,11 +58,8 @@ def measured_text(result: dict[str, Any]) -> str:
             "latencies include this delay."
         )
         lines += ["", wrapped(text)]
-    lines += [
-        "",
-        *(f"{value:>16}  {name}" for name, value in _host_rows(result["host"]) if name != "processor"),
-    ]
-    return "\n".join([*lines, *_install_hint(result["host"])]).rstrip()
+    host = [f"{value:>16}  {name}" for name, value in _host_rows(result["host"]) if name != "processor"]
+    return "\n".join([*lines, "", *host, *_install_hint(result["host"])]).rstrip()
 
 
 def _host_rows(host: dict[str, Any]) -> list[tuple[str, str]]:
@@ -91,8 +88,8 @@ def compared_text(result: dict[str, Any]) -> str:
 
 def measured_page(result: dict[str, Any]) -> str:
     steps = result["engine"]
-    values = [max(step[name], 0.001) for step in steps for name in _LATENCIES]
-    low, high = math.log10(min(values)), math.log10(max(values) * 1.2)
+    latencies = [max(step[name], 0.001) for step in steps for name in _LATENCIES]
+    low, high = math.log10(min(latencies)), math.log10(max(latencies) * 1.2)
 
     def x(load: float) -> float:
         return 60 + (_WIDTH - 100) * load / float(steps[-1]["load"])
@@ -115,13 +112,9 @@ def measured_page(result: dict[str, Any]) -> str:
         at = f"{x(result['knee']['load']):.1f}"
         line = f"<line x1={at} x2={at} y1=0 y2={_HEIGHT - 20} stroke='var(--mark)' stroke-dasharray=4 />"
         shapes.append(line)
-    context = {name: result[name] for name in ("name", "began", "server", "load_from")}
-    context |= {"measured": True, "most": f"{result['most']['throughput']:,}", "plot": _plot(shapes, _HEIGHT)}
-    return page(
-        "bench.html",
-        f"{result['name']}: redkeep bench",
-        context | _host_table([result["host"]], [result["name"]]),
-    )
+    values = {"measured": True, "most": f"{result['most']['throughput']:,}", "plot": _plot(shapes, _HEIGHT)}
+    hosts = _host_table([result["host"]], [result["name"]])
+    return page("bench.html", f"{result['name']}: redkeep bench", result | values | hosts)
 
 
 def compared_page(result: dict[str, Any]) -> str:
@@ -130,9 +123,8 @@ def compared_page(result: dict[str, Any]) -> str:
         low, high = result["figures"][name]["interval_percent"]
         rows = [[r[name] for r in result["rounds"] if r["of"] == side] for side in "ab"]
         figures.append({"what": title, "plot": _points(rows), "better": f"{low:+.1f} to {high:+.1f} %"})
-    context = {name: result[name] for name in ("sentence", "a", "b", "began")}
-    context |= {"measured": False, "figures": figures}
-    return page("bench.html", "redkeep bench compare", context | _host_table(result["hosts"], ["A", "B"]))
+    values = {"measured": False, "figures": figures} | _host_table(result["hosts"], ["A", "B"])
+    return page("bench.html", "redkeep bench compare", result | values)
 
 
 def _points(rows: Sequence[Sequence[float]]) -> Html:

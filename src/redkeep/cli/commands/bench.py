@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -55,8 +56,8 @@ def bench(
 
     comparing = target[0] == "compare"
     names = target[1:] if comparing else target
-    sources = (source or [""]) * (1 if len(source or []) == 2 else 2)
-    if len(names) != 1 + comparing or len(source or []) > 1 + comparing:
+    load_hosts = source or [""]
+    if len(names) != (2 if comparing else 1) or len(load_hosts) > len(names):
         raise UsageError(
             "compare needs two servers" if comparing else "bench needs exactly one server",
             where="redkeep bench",
@@ -66,12 +67,12 @@ def bench(
 
     async def work(approve: Approve, emit: Emit) -> dict[str, Any]:
         async with AsyncExitStack() as stack:
-            servers = [
-                await stack.enter_async_context(
-                    open_target(name, load_host, options, approve, emit, number=number)
+            servers = []
+            for number, name in enumerate(names):
+                server = open_target(
+                    name, load_hosts[number % len(load_hosts)], options, approve, emit, number=number
                 )
-                for number, (name, load_host) in enumerate(zip(names, sources, strict=False))
-            ]
+                servers.append(await stack.enter_async_context(server))
             if comparing:
                 return (await compare(servers[0], servers[1], emit)).as_json()
             return await measure(servers[0], emit)
@@ -86,7 +87,7 @@ def bench(
     return 0
 
 
-def _save(document: dict[str, Any], page: Any, folder: Path) -> Path:
+def _save(document: dict[str, Any], page: Callable[[dict[str, Any]], str], folder: Path) -> Path:
     """Saves the results as JSON and HTML. Returns the path of the HTML page."""
     from datetime import datetime
     from json import dumps
