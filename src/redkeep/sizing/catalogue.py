@@ -6,7 +6,7 @@ import codecs
 import csv
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from redkeep.errors import UsageError
@@ -17,18 +17,19 @@ SHIPPED = Path(__file__).with_name("types.csv")
 
 
 class ServerType(Value):
-    """``packets`` (per second) and ``gbps``: both directions together. ``operations``: per second and server thread,
-    from ``redkeep bench``. For these, 0 means unknown. ``price``: per month, or ``None`` if unknown.
-    """
+    """A type of cloud server. A limit of 0 is unknown."""
 
     provider: str
     name: str
     vcpu: int
     memory: int
+    #: network limits for both directions together: packets per second, and Gbit/s
     packets: float = 0
     gbps: float = 0
     currency: str = ""
+    #: per month; ``None`` if unknown
     price: float | None = None
+    #: operations per second of one Redis or Valkey process, from ``redkeep bench``
     operations: float = 0
 
 
@@ -41,22 +42,7 @@ def catalogue(files: Iterable[Path]) -> list[ServerType]:
     locations: dict[tuple[str, str], str] = {}
     for file in (SHIPPED, *files):
         try:
-            text = _decode(file.read_bytes())
-            is_json = text.lstrip().startswith(("{", "["))
-            delimiter = max(",;\t", key=text.partition("\n")[0].count)
-            records = (
-                rows(json.loads(text), file.stem)
-                if is_json
-                else csv.DictReader(text.splitlines(), delimiter=delimiter, restkey="")
-            )
-            for number, row in enumerate(records, 1 if is_json else 2):
-                if any(row.pop("", "") or ""):
-                    raise ValueError(f"line {number} has more values than the first line has names")
-                cells = {k.strip().lower(): str(v).strip() for k, v in row.items() if v and str(v).strip()}
-                if not "".join(cells.values()).isprintable():
-                    raise ValueError(f"entry {number} contains control characters")
-                if not cells:
-                    continue
+            for number, cells in _read_rows(file):
                 key = (cells.get("provider", ""), cells.get("type", ""))
                 merged.setdefault(key, {}).update(cells)
                 locations[key] = f"{file}:{number}"
@@ -67,6 +53,24 @@ def catalogue(files: Iterable[Path]) -> list[ServerType]:
                 next="see docs/size.md for the formats",
             ) from None
     return [_parse_row(row, locations[key]) for key, row in merged.items() if row.get("for_sale") != "no"]
+
+
+def _read_rows(file: Path) -> Iterator[tuple[int, dict[str, str]]]:
+    """Yields the number of each line or JSON entry that is not empty, and its values."""
+    text = _decode(file.read_bytes())
+    if text.lstrip().startswith(("{", "[")):
+        numbered = enumerate(rows(json.loads(text), file.stem), 1)
+    else:
+        delimiter = max(",;\t", key=text.partition("\n")[0].count)
+        numbered = enumerate(csv.DictReader(text.splitlines(), delimiter=delimiter, restkey=""), 2)
+    for number, row in numbered:
+        if any(row.pop("", "") or ""):
+            raise ValueError(f"line {number} has more values than the first line has names")
+        cells = {k.strip().lower(): str(v).strip() for k, v in row.items() if v and str(v).strip()}
+        if not "".join(cells.values()).isprintable():
+            raise ValueError(f"entry {number} contains control characters")
+        if cells:
+            yield number, cells
 
 
 def _decode(data: bytes) -> str:

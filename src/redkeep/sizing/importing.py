@@ -6,7 +6,7 @@ DescribePrice``. Missing values stay empty.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 Row = dict[str, str]
@@ -21,13 +21,11 @@ def rows(response: Any, name: str) -> list[Row]:
         response = response.get("Response", response)
         try:
             if "InstanceTypeQuotaSet" in response:
-                return list(_tencent(response["InstanceTypeQuotaSet"]))
+                return _tencent(response["InstanceTypeQuotaSet"])
             if "InstanceTypes" in response:
                 items = response["InstanceTypes"]["InstanceType"]
                 # Skip burstable types: they get a whole CPU only for a short time.
-                return [
-                    _alibaba(item) for item in items if item.get("InstanceFamilyLevel") != "CreditEntryLevel"
-                ]
+                return [_alibaba(i) for i in items if i.get("InstanceFamilyLevel") != "CreditEntryLevel"]
             if "PriceInfo" in response:
                 return [_alibaba_price(response["PriceInfo"]["Price"], name)]
         except (KeyError, TypeError, AttributeError) as error:
@@ -37,7 +35,7 @@ def rows(response: Any, name: str) -> list[Row]:
     )
 
 
-def _tencent(items: list[dict[str, Any]]) -> Iterator[Row]:
+def _tencent(items: list[dict[str, Any]]) -> list[Row]:
     """Merges the entries for all zones and billing modes of a type, and takes the lowest available price."""
     by_name: dict[str, Row] = {}
     prices: dict[str, list[float]] = {}
@@ -55,10 +53,9 @@ def _tencent(items: list[dict[str, Any]]) -> Iterator[Row]:
             # Skip spot prices: such a server can be reclaimed at any time.
             if price and item.get("InstanceChargeType") != "SPOTPAID":
                 prices.setdefault(name, []).append(price)
-    for name, row in by_name.items():
-        if name in prices:  # prices are in yuan, according to tccli's documentation
-            row |= {"currency": "CNY", "price_month": f"{min(prices[name]):.2f}"}
-        yield row
+    for name, offers in prices.items():  # prices are in yuan, according to tccli's documentation
+        by_name[name] |= {"currency": "CNY", "price_month": f"{min(offers):.2f}"}
+    return list(by_name.values())
 
 
 def _tencent_month(price: Mapping[str, Any]) -> float:
@@ -72,7 +69,7 @@ def _tencent_month(price: Mapping[str, Any]) -> float:
 
 
 def _alibaba(item: Mapping[str, Any]) -> Row:
-    """The limit of one direction is counted for both together, to be safe."""
+    """Alibaba states a limit per direction. To be safe, it is used as the limit for both directions together."""
     row = {"provider": "alibaba", "type": item["InstanceTypeId"]}
     row |= {"vcpu": str(item["CpuCoreCount"]), "memory_gib": str(item["MemorySize"])}
     if item.get("InstancePpsRx"):

@@ -13,9 +13,9 @@ from redkeep.sizing.catalogue import ServerType
 from redkeep.sizing.measuring import MemoryModel
 
 _MIB = 1 << 20
-#: Operations a second of one server thread, if the type was not measured: the lower end of what clouds state for one shard,
-#: and of what we measured.
-THREAD_OPS = 80_000
+#: Operations per second of one Redis or Valkey process, which runs all commands on one CPU core. Used for types that
+#: were not measured. It is the lower end of what clouds state for one shard, and of what we measured.
+_CORE_OPERATIONS = 80_000
 #: Bytes per second at which a snapshot is written and sent.
 SNAPSHOT_RATE = 100e6
 #: Default hard and soft ``client-output-buffer-limit`` of a replica. Above it, a full synchronization starts again.
@@ -26,7 +26,7 @@ _MAX_CLIENTS, _CLIENT_BYTES = 10_000, 40 << 10
 _FRAGMENTATION = 0.1
 #: Fraction of a host's memory reserved by the kernel, and bytes used by system services.
 _KERNEL, _SERVICES = 0.05, 300 * _MIB
-#: From 90 % of maxmemory on, ``redkeep check`` warns.
+#: ``redkeep check`` warns above this fraction of maxmemory.
 _MAX_FILL = 0.9
 #: Bytes: payload per packet, headers per packet, protocol overhead per operation.
 _PACKET, _HEADERS, _COMMAND = 1448, 66, 50
@@ -36,19 +36,21 @@ _MAX_OPTIONS = 3
 
 
 class Demand(Value):
-    """``data``: memory use in a standalone server. ``cluster``: extra memory in a Cluster, per shard and per key.
-    ``reads``, ``writes``: per second. ``size``: value bytes per operation. ``connections``: per primary; 0 if unknown.
-    """
+    """The data and the load that the servers must handle."""
 
     keys: int
+    #: memory use in a standalone server
     data: MemoryModel
+    #: extra memory in a Cluster, per shard and per key
     cluster: MemoryModel
+    #: operations per second, and the value bytes of each
     reads: float
     writes: float
     size: float
+    #: per primary; 0 if unknown
     connections: int = 0
 
-    def node(self, shards: int, *, cluster: bool) -> int:
+    def bytes_per_node(self, shards: int, *, cluster: bool) -> int:
         """Bytes of data in the fullest server. A key or a hash slot cannot be split over shards."""
         extra = self.cluster if cluster else MemoryModel(0, 0, 0)
         even = (self.data.per_key + extra.per_key) * math.ceil(self.keys / shards)
@@ -83,41 +85,28 @@ class ServerLayout(Value):
         return None if self.type.price is None else self.servers * self.type.price
 
     @property
-    def total(self) -> int:
-        """Memory of all servers."""
+    def total_memory(self) -> int:
         return self.servers * self.type.memory
 
     @property
     def order(self) -> tuple[float | str, ...]:
         """Cheapest first. Without a price: fewest servers, then the smallest; then the mode that all clients can use."""
-        price = math.inf if self.price is None else self.price
-        currency = "~" if self.price is None else self.type.currency
-        type_ = self.type
-        return (
-            currency,
-            price,
-            self.servers,
-            type_.memory,
-            self.mode == "cluster",
-            type_.vcpu,
-            -type_.packets,
-            -type_.gbps,
-        )
+        cost = ("~", math.inf) if self.price is None else (self.type.currency, self.price)
+        size = (self.servers, self.type.memory, self.mode == "cluster", self.type.vcpu)
+        return *cost, *size, -self.type.packets, -self.type.gbps
 
 
 def layouts(demand: Demand, types: Sequence[ServerType], mode: Mode | None = None) -> list[ServerLayout]:
-    """Returns the best layouts of each mode. If none fits in the requested mode: its closest, then those of other
-    modes.
+    """Returns the best layouts of ``mode``, by default of Sentinel and Cluster.
+
+    If no layout of ``mode`` fits, returns its closest layout, followed by those of the other modes.
     """
-    modes: Sequence[Mode] = (mode,) if mode else ("sentinel", "cluster")
-    options = [layout for m in modes for layout in _best(demand, types, m)]
-    if mode and not options[0].fits:
-        options = options[:1] + [
-            o for m in ("sentinel", "cluster") if m != mode for o in _best(demand, types, m)
-        ]
+    options = _best(demand, types, mode) if mode else []
+    if not options or not options[0].fits:
+        options += [o for m in ("sentinel", "cluster") if m != mode for o in _best(demand, types, m)]
     if any(layout.fits for layout in options):
         options = [layout for layout in options if layout.fits or layout.mode == mode]
-    return sorted(options, key=lambda o: (o.mode != mode if mode else False, not o.fits, o.order))
+    return sorted(options, key=lambda o: (o.mode != mode, not o.fits, o.order))
 
 
 def _best(demand: Demand, types: Sequence[ServerType], mode: Mode) -> list[ServerLayout]:
@@ -134,7 +123,9 @@ def _best(demand: Demand, types: Sequence[ServerType], mode: Mode) -> list[Serve
     enough: list[ServerLayout] = []
     for layout in (o for o in tried if o.fits):
         # Without a price, list more servers only if they have less memory in total.
-        if layout.price is not None or all(layout.total < o.total for o in enough if o.price is None):
+        if layout.price is not None or all(
+            layout.total_memory < o.total_memory for o in enough if o.price is None
+        ):
             enough.append(layout)
     return enough[:_MAX_OPTIONS] or [max(tried, key=lambda o: o.limits[0][1])]
 
@@ -144,7 +135,7 @@ def _layout(demand: Demand, type_: ServerType, mode: Mode, servers: int) -> Serv
     cluster = mode == "cluster"
     shards, nodes = (servers, 2) if cluster else (1, 1)
     replicas = {"standalone": 0, "sentinel": 2, "cluster": 1}[mode]
-    data = demand.node(shards, cluster=cluster)
+    data = demand.bytes_per_node(shards, cluster=cluster)
     share = math.ceil(demand.keys / shards) / demand.keys  # of the busiest shard: one key is on one shard
     writes, operations = demand.writes * share, (demand.reads + demand.writes) * share
 
@@ -155,30 +146,29 @@ def _layout(demand: Demand, type_: ServerType, mode: Mode, servers: int) -> Serv
     replication = round(BACKLOG + buffered_writes) if replicas else 0
     settings = {}
     if replicas and buffered_writes > _SOFT_BUFFER:
-        settings["client-output-buffer-limit"] = (
-            f"replica {max(_HARD_BUFFER, round(2 * buffered_writes)) // _MIB}mb 0 0"
-        )
+        buffer_mib = max(_HARD_BUFFER, round(2 * buffered_writes)) // _MIB
+        settings["client-output-buffer-limit"] = f"replica {buffer_mib}mb 0 0"
     maxclients = max(_MAX_CLIENTS, 2 * demand.connections)
     if maxclients > _MAX_CLIENTS:
         settings["maxclients"] = str(maxclients)
     clients = demand.connections * _CLIENT_BYTES
     system = round(_KERNEL * type_.memory) + _SERVICES
-    available = max(0, type_.memory - system - nodes * (replication + clients)) / (
-        nodes * (1 + copied + _FRAGMENTATION)
-    )
+    for_data = max(0, type_.memory - system - nodes * (replication + clients))
+    available = for_data / (nodes * (1 + copied + _FRAGMENTATION))
     maxmemory = int(min(available, (1 - _KERNEL) * type_.memory * MEMORY_SHARE / nodes) / _MIB) * _MIB
 
     # One packet each way; for larger values, every third packet is acknowledged.
-    packets = 1 + math.ceil(demand.size / _PACKET) * 4 / 3 - 1 / 3
-    per_second = nodes * (operations + writes * replicas) * packets
-    bits = 8 * (nodes * (operations + writes * replicas) * (demand.size + _COMMAND) + per_second * _HEADERS)
-    thread = (type_.operations or THREAD_OPS) * min(1, type_.vcpu / nodes)
+    packets_per_operation = 1 + math.ceil(demand.size / _PACKET) * 4 / 3 - 1 / 3
+    network_operations = nodes * (operations + writes * replicas)
+    packets = network_operations * packets_per_operation
+    bits = 8 * (network_operations * (demand.size + _COMMAND) + packets * _HEADERS)
+    max_operations = (type_.operations or _CORE_OPERATIONS) * min(1, type_.vcpu / nodes)
     limits = {
         "memory": maxmemory * _MAX_FILL / data,
-        "server thread": thread / operations if operations else math.inf,
-        "packets": type_.packets / per_second if type_.packets and per_second else math.inf,
-        "bandwidth": type_.gbps * 1e9 / bits if type_.gbps and bits else math.inf,
-        "connections": maxclients / demand.connections if demand.connections else math.inf,
+        "CPU core": max_operations / operations if operations else math.inf,
+        "packets": _headroom(type_.packets, packets),
+        "bandwidth": _headroom(type_.gbps * 1e9, bits),
+        "connections": _headroom(maxclients, demand.connections),
     }
     memory = {
         "data": nodes * data,
@@ -188,13 +178,10 @@ def _layout(demand: Demand, type_: ServerType, mode: Mode, servers: int) -> Serv
         "fragmentation": round(nodes * data * _FRAGMENTATION),
         "system": system,
     }
-    return ServerLayout(
-        type_,
-        mode,
-        servers,
-        data,
-        maxmemory,
-        memory,
-        tuple(sorted(limits.items(), key=lambda i: i[1])),
-        settings,
-    )
+    tightest_first = tuple(sorted(limits.items(), key=lambda limit: limit[1]))
+    return ServerLayout(type_, mode, servers, data, maxmemory, memory, tightest_first, settings)
+
+
+def _headroom(limit: float, usage: float) -> float:
+    """Returns the factor by which the usage can grow. A limit of 0 is unknown."""
+    return limit / usage if limit and usage else math.inf

@@ -1,8 +1,7 @@
 """Estimates the memory of a data set by loading a sample into the engine that will be deployed.
 
-Two equal samples are loaded in turn. The difference gives the cost per key without fixed costs, which is
-extrapolated. A sample has N / 2^k of N keys: hash tables grow by doubling, so their load factor is the same as with
-all keys.
+Two samples of equal size are loaded one after the other. The second one shows the cost per key, without fixed costs.
+For N keys, a sample has N / 2^k keys: hash tables grow by doubling, so they are then as full as with all keys.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ from redkeep.sizing.shapes import Shape
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
-#: Limits of one sample: enough keys to average out chance, and few enough bytes to load quickly.
+#: Limits of one sample: enough keys for a stable mean, and few enough bytes to load quickly.
 _KEYS, _BYTES = 8192, 8 << 20
 #: Commands, and bytes, that are sent together.
 _BATCH, _BATCH_BYTES = 1000, 4 << 20
@@ -66,9 +65,8 @@ async def cluster_node(binary: Binary, emit: Emit) -> AsyncIterator[CleanEngine]
     async with empty_engine(binary, emit, *settings) as engine:
         client = await engine.client()
         await client.call("CLUSTER", "ADDSLOTS", *range(SLOTS))
-        while True:  # a new node waits two seconds (cluster.c: CLUSTER_WRITABLE_DELAY)
-            if "cluster_state:ok" in replies.text(await client.call("CLUSTER", "INFO")):
-                break
+        # A new node waits two seconds (cluster.c: CLUSTER_WRITABLE_DELAY).
+        while "cluster_state:ok" not in replies.text(await client.call("CLUSTER", "INFO")):  # noqa: ASYNC110
             await asyncio.sleep(0.05)
         yield engine
 
@@ -101,7 +99,7 @@ async def used_memory(client: Client, keys: int) -> int:
         if int(info["used_memory"]) == used:
             return used
         used = int(info["used_memory"])
-        await asyncio.sleep(0.15)  # more than the tenth of a second between two runs of the server's cron
+        await asyncio.sleep(0.15)  # the server's cron runs every 0.1 s
 
 
 def sample_size(total: int, bytes_per_key: float, max_keys: int = _KEYS) -> int:
@@ -120,17 +118,13 @@ async def measure_shapes(
     fixed, memory, sample = 0.0, 0.0, 0
     for shape in shapes:
         if shape.approximate_bytes * 8 > _BYTES and shape.elements > 1:  # huge keys: sample elements instead
-            model = await fit_model(
-                engine,
-                sample_size(shape.elements, shape.approximate_bytes / shape.elements),
-                _element_loader(shape),
-            )
+            elements = sample_size(shape.elements, shape.approximate_bytes / shape.elements)
+            model = await fit_model(engine, elements, _element_loader(shape))
             per_key = model.per_key * shape.elements
             sample += 1
         else:
-            model = await fit_model(
-                engine, sample_size(total, shape.approximate_bytes, max_keys), _key_loader(shape)
-            )
+            keys = sample_size(total, shape.approximate_bytes, max_keys)
+            model = await fit_model(engine, keys, _key_loader(shape))
             per_key = model.per_key
             sample += model.sample
         fixed = max(fixed, model.fixed)
@@ -163,16 +157,12 @@ async def cluster_extra(binary: Binary, emit: Emit, keys: int, shards: int) -> M
 
 def _key_loader(shape: Shape, slots: int = 0) -> Fill:
     """Returns a loader for keys of a shape. With ``slots``, each sample uses that number of hash slots of its own."""
-    tags: list[bytes] = []
-    if slots:
-        used_slots: set[int] = set()
-        for number in count():
-            tag = b"{%x}" % number
-            if (slot := key_slot(tag)) not in used_slots:
-                used_slots.add(slot)
-                tags.append(tag)
-            if len(tags) == min(2 * slots, SLOTS):
-                break
+    tag_of_slot: dict[int, bytes] = {}
+    all_tags = (b"{%x}" % number for number in count())
+    while len(tag_of_slot) < min(2 * slots, SLOTS):
+        tag = next(all_tags)
+        tag_of_slot.setdefault(key_slot(tag), tag)
+    tags = list(tag_of_slot.values())
 
     async def fill(client: Client, first: int, last: int) -> None:
         rng = random.Random(first)
@@ -193,8 +183,6 @@ def _key_loader(shape: Shape, slots: int = 0) -> Fill:
 def _element_loader(shape: Shape) -> Fill:
     async def fill(client: Client, first: int, last: int) -> None:
         for start in range(first, last, 10 * _BATCH):
-            await client.all(
-                list(shape.commands(shape.key(0), start, min(last, start + 10 * _BATCH) - start))
-            )
+            await client.all(list(shape.commands(shape.key(0), start, min(last - start, 10 * _BATCH))))
 
     return fill

@@ -8,7 +8,6 @@ from collections import Counter
 from math import inf
 from pathlib import Path
 from statistics import fmean
-from typing import TYPE_CHECKING
 
 from redkeep.errors import UsageError
 from redkeep.keys.copying import copy_keys
@@ -17,27 +16,27 @@ from redkeep.keys.primaries import Primaries, Primary, primaries_at_url
 from redkeep.keys.values import KeyInfo, key_infos
 from redkeep.model.events import Emit, Note, Progress
 from redkeep.model.slots import key_slot
+from redkeep.model.targets import Access
 from redkeep.model.values import Value
 from redkeep.sizing.measuring import MemoryModel, empty_engine, fit_model, sample_size, used_memory
+from redkeep.wire.client import Client
 
-if TYPE_CHECKING:
-    from redkeep.model.targets import Access
-    from redkeep.wire.client import Client
-
-#: Maximum number of keys whose size is read, over all databases; keys that the sample is chosen from; keys per SCAN.
-_SCAN_KEYS, _CANDIDATES, _BATCH = 1_000_000, 40_000, 500
-#: Larger keys are not copied if there are others: they count with the size that the source reports.
+#: Maximum number of keys whose size is read, and of keys that the sample is chosen from.
+_SCAN_KEYS, _CANDIDATES = 1_000_000, 40_000
+_SCAN_COUNT = 500
+_DESCRIBE_INSTEAD = "describe your keys instead: redkeep size --keys 10M --value 200B"
+#: Larger keys are not copied into the sample. They count with the size that the source reports.
 _LARGE_BYTES = 1 << 20
 
 
 class _Key(Value):
     database: int
     node: Primary
-    key_info: KeyInfo
+    info: KeyInfo
 
 
 async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emit) -> tuple[int, MemoryModel]:
-    """The number of keys, and their memory in that engine.
+    """Returns the number of keys, and the memory that they need in the engine ``binary``.
 
     The sample is chosen evenly by size. It still misses most of a few giant keys, so the result is corrected by the
     difference between the mean size of all keys and that of the sample.
@@ -46,19 +45,13 @@ async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emi
         await source.refresh()
         total = sum(source.databases.values())
         if total < 2:
-            raise UsageError(
-                "the deployment has no keys to measure",
-                where=url,
-                next="describe your keys instead: redkeep size --keys 10M --value 200B",
-            )
+            raise UsageError("the deployment has no keys to measure", where=url, next=_DESCRIBE_INSTEAD)
         _warn_of_databases(source, emit)
         candidates, mean_bytes, largest_slot = await _scan_keys(source, total, emit)
-        candidates.sort(key=lambda k: k.key_info.memory)
-        scanned = candidates[:2] + [k for k in candidates[2:] if k.key_info.memory <= _LARGE_BYTES]
-        keys = min(
-            sample_size(total, sum(k.key_info.memory for k in scanned) / len(scanned)), len(scanned) // 2
-        )
-        chosen = [scanned[int((i + 0.5) * len(scanned) / (2 * keys))] for i in range(2 * keys)]
+        candidates.sort(key=lambda k: k.info.memory)
+        small = candidates[:2] + [k for k in candidates[2:] if k.info.memory <= _LARGE_BYTES]
+        keys = min(sample_size(total, fmean(k.info.memory for k in small)), len(small) // 2)
+        chosen = [small[int((i + 0.5) * len(small) / (2 * keys))] for i in range(2 * keys)]
         samples = {0: chosen[::2], keys: chosen[1::2]}
         async with empty_engine(binary, emit) as engine:
             target = await engine.primaries()
@@ -69,12 +62,12 @@ async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emi
                     await target.select(database)
                     for node in source.nodes:
                         batch = [
-                            k.key_info.key for k in samples[first] if (k.database, k.node) == (database, node)
+                            k.info.key for k in samples[first] if (k.database, k.node) == (database, node)
                         ]
                         await copy_keys(source, target, node, batch)
 
             model = await fit_model(engine, keys, fill)
-        missed = mean_bytes - fmean(k.key_info.memory for k in samples[keys])
+        missed = mean_bytes - fmean(k.info.memory for k in samples[keys])
         return total, MemoryModel(model.fixed, model.per_key + missed, model.sample, largest_slot)
 
 
@@ -87,7 +80,7 @@ async def _scan_keys(source: Primaries, total: int, emit: Emit) -> tuple[list[_K
             share = node.keyspace.get(database, {}).get("keys", 0) / total
             cursor, scanned = b"0", 0
             while scanned < _SCAN_KEYS * share:
-                cursor, keys = await node.client.call("SCAN", cursor, "COUNT", _BATCH)
+                cursor, keys = await node.client.call("SCAN", cursor, "COUNT", _SCAN_COUNT)
                 infos = [info for info in await key_infos(node, keys) if info]
                 if scanned < _CANDIDATES * share:
                     candidates += [_Key(database, node, info) for info in infos]
@@ -110,7 +103,7 @@ async def _scan_keys(source: Primaries, total: int, emit: Emit) -> tuple[list[_K
 
 
 async def measure_rdb(file: Path, binary: Binary, emit: Emit) -> tuple[int, MemoryModel]:
-    """The number of keys, and the memory of all of them, loaded into that engine."""
+    """Loads the whole file into the engine ``binary``. Returns the number of keys, and their memory."""
     with tempfile.TemporaryDirectory(prefix="redkeep-size-") as folder:
         try:
             with file.open("rb") as stream:
@@ -128,11 +121,7 @@ async def measure_rdb(file: Path, binary: Binary, emit: Emit) -> tuple[int, Memo
             node = loaded.nodes[0]
             total = sum(counts["keys"] for counts in node.keyspace.values())
             if not total:
-                raise UsageError(
-                    "the file has no keys",
-                    where=str(file),
-                    next="describe your keys instead: redkeep size --keys 10M --value 200B",
-                )
+                raise UsageError("the file has no keys", where=str(file), next=_DESCRIBE_INSTEAD)
             fixed = int(node.info["used_memory_startup"])
             return total, MemoryModel(fixed, (await used_memory(node.client, 0) - fixed) / total, total)
 

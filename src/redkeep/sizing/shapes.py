@@ -17,13 +17,13 @@ _OVERHEAD = 50
 _BATCH = 1000
 #: Expiry of sample keys: 1 January 2100, in Unix milliseconds.
 _EXPIRY_MS = 4_102_444_800_000
-#: Seconds since 1970, the usual scores of sorted sets. Small ones take some bytes less.
+#: A Unix time, which is the usual score in sorted sets. A smaller score would need less memory.
 _SCORE = 1_800_000_000
 _VALUE = re.compile(r"(?:(?P<kind>[a-z]+):)?(?:(?P<elements>[^x]+)x)?(?P<size>[^x]+)")
 
 
 class Shape(Value):
-    """``keys`` of one kind, each with ``elements`` of ``size`` bytes. ``name_bytes``: bytes of a key's name."""
+    """A number of ``keys`` of one kind, each with ``elements`` of ``size`` bytes, and a name of ``name_bytes``."""
 
     kind: str
     keys: int
@@ -83,14 +83,8 @@ def parse(keys: str, value: str, *, name_bytes: int = 20, expires: bool = False)
     try:
         if match is None:
             raise ValueError(value)
-        shape = Shape(
-            kind,
-            parse_count(keys),
-            parse_count(match["elements"] or "1"),
-            parse_size(match["size"]),
-            name_bytes,
-            expires,
-        )
+        counts = parse_count(keys), parse_count(match["elements"] or "1")
+        shape = Shape(kind, *counts, parse_size(match["size"]), name_bytes, expires)
     except ValueError as error:
         hint = "write it like --keys 10M --value 200B, or --keys 1M --value hash:10x50B"
         raise UsageError(str(error), where=where, next=hint) from None

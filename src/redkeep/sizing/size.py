@@ -6,13 +6,15 @@ import ipaddress
 import math
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from redkeep.errors import RefusedError
 from redkeep.keys.engine import binary_at
 from redkeep.model.engine import Engine
 from redkeep.model.events import Emit, Note
 from redkeep.model.sizes import human
+from redkeep.model.spec import Mode
+from redkeep.model.targets import Access
 from redkeep.model.values import Value
 from redkeep.sizing.catalogue import catalogue
 from redkeep.sizing.layouts import Demand, ServerLayout, layouts
@@ -21,9 +23,8 @@ from redkeep.sizing.sampling import measure_deployment, measure_rdb
 from redkeep.sizing.shapes import Shape
 from redkeep.usecases.init import Answers, render
 
-if TYPE_CHECKING:
-    from redkeep.model.spec import Mode
-    from redkeep.model.targets import Access
+#: Resource -> its name in the JSON, if that differs.
+_JSON_NAMES = {"CPU core": "server thread"}
 
 
 class SizingResult(Value):
@@ -46,7 +47,7 @@ class SizingResult(Value):
                     "count": o.servers,
                     "mode": o.mode,
                     "fits": o.fits,
-                    "limited_by": o.limits[0][0],
+                    "limited_by": _JSON_NAMES.get(o.limits[0][0], o.limits[0][0]),
                     "price": o.price,
                     "currency": o.type.currency or None,
                     "why": explain_layout(o),
@@ -55,7 +56,11 @@ class SizingResult(Value):
                     "settings": o.settings,
                     "data_bytes_per_node": o.data,
                     "memory_bytes_per_server": o.memory,
-                    "grows": {name: round(times, 2) for name, times in o.limits if times < math.inf},
+                    "grows": {
+                        _JSON_NAMES.get(name, name): round(times, 2)
+                        for name, times in o.limits
+                        if times < math.inf
+                    },
                 }
                 for o in self.options
             ],
@@ -74,10 +79,8 @@ class SizingResult(Value):
         first = ipaddress.ip_address("192.0.2.11")  # in the range reserved for documentation
         hosts = tuple({"name": f"h{i + 1}", "ssh": f"root@{first + i}"} for i in range(best.servers))
         flavor, source = ("valkey", "bundled") if self.bundled else (self.engine.flavor, "package")
-        answers = Answers(
-            best.mode, hosts, flavor=flavor, source=source, maxmemory=f"{best.maxmemory >> 20}MiB"
-        )
-        text = render(answers)
+        maxmemory = f"{best.maxmemory >> 20}MiB"
+        text = render(Answers(best.mode, hosts, flavor=flavor, source=source, maxmemory=maxmemory))
         if best.mode == "cluster" and best.servers != 3:
             text = text.replace("\nclients:", f"\nshards: {best.servers}\nclients:", 1)
         if best.settings:
@@ -87,13 +90,12 @@ class SizingResult(Value):
 
 def explain_layout(option: ServerLayout) -> str:
     """Describes a layout's data size and headroom in one sentence."""
-    (first, times), (second, second_times) = option.limits[:2]
-    data_text = f"{human(option.data)} of data in each primary, maxmemory {human(option.maxmemory)}"
+    (resource, times), (next_resource, next_times) = option.limits[:2]
+    data = f"{human(option.data)} of data in each primary, maxmemory {human(option.maxmemory)}"
     if not option.fits:
-        return f"{data_text}; {first} is enough for {times:.0%} of what is needed"
-    return f"{data_text}; {first} is enough for {times:.1f} times as much" + (
-        f", then {second} for {second_times:.1f} times" if second_times < math.inf else ""
-    )
+        return f"{data}; the {resource} limit allows only {times:.0%} of what is needed"
+    text = f"{data}; the {resource} limit allows {times:.1f} times as much"
+    return f"{text}, the {next_resource} limit {next_times:.1f} times" if next_times < math.inf else text
 
 
 async def size(
@@ -117,13 +119,11 @@ async def size(
         keys = sum(s.keys for s in shapes)
         async with empty_engine(binary, emit) as engine:
             data = await measure_shapes(engine, shapes)
-        value_size = sum(s.keys * s.size for s in shapes) / keys
     elif isinstance(source, Path):
         keys, data = await measure_rdb(source, binary, emit)
-        value_size = data.per_key
     else:
         keys, data = await measure_deployment(source, access, binary, emit)
-        value_size = data.per_key
-    extra = await cluster_extra(binary, emit, keys, 3)
+    value_size = sum(s.keys * s.size for s in shapes) / keys if shapes else data.per_key
+    extra = await cluster_extra(binary, emit, keys, shards=3)
     demand = Demand(keys, data, extra, reads, writes, value_size, connections)
     return SizingResult(binary.engine, server is None, demand, layouts(demand, server_types, mode))

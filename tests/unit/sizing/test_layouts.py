@@ -36,7 +36,7 @@ def test_measured_type_uses_its_measurements(tmp_path: Path) -> None:
     file.write_text("provider,type,operations_per_second\ntencent,S5.MEDIUM8,50000\n")
     measured = next(t for t in catalogue([file]) if t.name == "S5.MEDIUM8")
     (found,) = layouts(demand(1), [measured], "standalone")
-    assert dict(found.limits)["server thread"] == 5
+    assert dict(found.limits)["CPU core"] == 5
 
 
 def test_memory_limit_of_a_host() -> None:
@@ -66,10 +66,10 @@ def test_a_cluster_does_not_help_with_one_giant_key() -> None:
     assert found.data == 20 * GIB
 
 
-def test_one_thread_is_named_where_it_is_the_first_limit() -> None:
+def test_the_cpu_core_is_named_where_it_is_the_first_limit() -> None:
     (found,) = layouts(demand(1, reads=58_000, writes=2000), [small("s", 32)], "standalone")
     first, times = found.limits[0]
-    assert first == "server thread"
+    assert first == "CPU core"
     assert times == pytest.approx(80 / 60)
 
 
@@ -114,10 +114,10 @@ def test_writes_during_a_full_sync_get_a_buffer() -> None:
 
 def test_keys_with_one_hash_tag_stay_in_one_shard() -> None:
     tagged = Demand(3072, MemoryModel(0, 1 << 20, 0, largest_slot=3 * GIB), NOTHING, 0, 0, 200)
-    assert tagged.node(3, cluster=True) == 3 * GIB
+    assert tagged.bytes_per_node(3, cluster=True) == 3 * GIB
 
 
-def test_nearest_layout_is_small_if_the_thread_is_the_limit() -> None:
+def test_nearest_layout_is_small_if_the_cpu_core_is_the_limit() -> None:
     types = [small("huge", 256), small("s", 4)]
     assert layouts(demand(0.1, reads=100_000), types, "sentinel")[0].type.name == "s"
 

@@ -9,14 +9,9 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.options import (
-    FROM_OPTIONS,
-    JsonOption,
-    Mode,
-    with_access,
-)
+from redkeep.cli.options import FROM_OPTIONS, JsonOption, Mode, with_access
 from redkeep.cli.output import out, show, table, wrapped
-from redkeep.cli.session import run
+from redkeep.cli.session import ERRORS_FOUND, run
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:
@@ -71,14 +66,11 @@ def size(
     from redkeep.sizing.size import size as use_case
 
     keys, value = keys or [], value or []
-    if len(keys) != len(value) or bool(keys) == bool(source) or re.fullmatch(r"(?i)[\d.]+[kmgt]i?b?", source):
-        what = (
-            "each --keys needs its --value"
-            if len(keys) != len(value)
-            else "give either --keys and --value, or a SOURCE"
-        )
-        hint = "redkeep size --keys 10M --value 200B, or redkeep size redis://HOST:6379"
-        raise UsageError(what, where="redkeep size", next=hint)
+    usage = "redkeep size --keys 10M --value 200B, or redkeep size redis://HOST:6379"
+    if len(keys) != len(value):
+        raise UsageError("each --keys needs its --value", where="redkeep size", next=usage)
+    if bool(keys) == bool(source) or re.fullmatch(r"(?i)[\d.]+[kmgt]i?b?", source):  # a size is not a source
+        raise UsageError("give either --keys and --value, or a SOURCE", where="redkeep size", next=usage)
     try:
         load = [parse_count(text.removesuffix("/s")) for text in (reads, writes)]
     except ValueError as error:
@@ -107,7 +99,7 @@ def size(
     if write and not json:
         hint = f"Wrote {write}. Put the addresses of your servers into it, then run: redkeep plan -f {write}"
         out("\n" + wrapped(hint))
-    return 0 if result.options[0].fits else 3
+    return 0 if result.options[0].fits else ERRORS_FOUND
 
 
 def _times(number: float) -> str:
@@ -122,14 +114,11 @@ def _text(result: SizingResult) -> str:
 
     demand, best = result.demand, result.options[0]
     total = human(round(demand.data.fixed + demand.data.per_key * demand.keys))
-    lines = [
-        wrapped(
-            f"{demand.keys:,} keys take {total}, {demand.data.per_key:,.0f} bytes each: measured in {result.engine} with "
-            f"{demand.data.sample:,} keys."
-            if demand.keys > 1
-            else f"The key takes {total}: measured in {result.engine}."
-        )
-    ]
+    measured = f"The key takes {total}: measured in {result.engine}."
+    if demand.keys > 1:
+        measured = f"{demand.keys:,} keys take {total}, {demand.data.per_key:,.0f} bytes each: "
+        measured += f"measured in {result.engine} with {demand.data.sample:,} keys."
+    lines = [wrapped(measured)]
     if not best.fits:
         lines += [
             "",
@@ -145,29 +134,22 @@ def _text(result: SizingResult) -> str:
         name, cores = f"{option.servers} x {type_.name}", f"{type_.vcpu}/{type_.memory / 2**30:g}"
         rows.append((name, option.mode, cores, price, f"{_times(times)} ({limit})"))
     lines += ["", table(rows if priced else [row[:3] + row[4:] for row in rows])]
-    lines += [
-        "",
-        f"Memory of one {best.type.name}, {human(sum(best.memory.values()))} of {human(best.type.memory)}:",
-    ]
+    used = human(sum(best.memory.values()))
+    lines += ["", f"Memory of one {best.type.name}, {used} of {human(best.type.memory)}:"]
     lines += [f"  {human(part):>9}  {name}" for name, part in best.memory.items() if part]
     if best.mode == "cluster":
         lines.append(f"It has the primary of one of {best.servers} shards, and the replica of another.")
-    lines.append(
-        wrapped(
-            f"Data may fill 90 % of maxmemory, {human(best.maxmemory)} for each server. "
-            f"Snapshots then need {human(best.disk)} of free disk space."
-        )
-    )
+    fill = f"Data may fill 90 % of maxmemory, {human(best.maxmemory)} for each server."
+    lines.append(wrapped(f"{fill} Snapshots then need {human(best.disk)} of free disk space."))
     load = f"{demand.reads:,.0f} reads and {demand.writes:,.0f} writes a second"
     headroom = ", ".join(f"{name} {_times(times)}" for name, times in best.limits if times < math.inf)
-    lines += ["", wrapped(f"With {load} (--reads, --writes), it is enough for: {headroom}.")]
+    lines += ["", wrapped(f"With {load} (--reads, --writes), usage can grow by these factors: {headroom}.")]
     lines += [f"This load needs the setting {key}: {value}" for key, value in best.settings.items()]
     if best.mode != "standalone" and (seconds := best.data / SNAPSHOT_RATE) > 300:
-        lines.append(
-            wrapped(
-                f"A new replica needs about {duration(seconds)} to copy its shard. More shards shorten that."
-            )
+        slow_copy = (
+            f"A new replica needs about {duration(seconds)} to copy its shard. More shards shorten that."
         )
+        lines.append(wrapped(slow_copy))
     if not priced:
         lines.append("Prices are not known. Add yours with --import FILE (docs/size.md).")
     return "\n".join(lines)
