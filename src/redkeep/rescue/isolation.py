@@ -90,13 +90,13 @@ async def _run_child(job: str, arguments: dict[str, Any], emit: Emit, connection
 
 def _exit_reason(status: int, stderr: str) -> str:
     if "MemoryError" in stderr:
-        return f"the reader needed more than {MEMORY >> 30} GiB of memory: a damaged or hostile file system"
+        return f"reading the disk needed more than {MEMORY >> 30} GiB of memory: it is damaged or hostile"
     if status == -signal.SIGPROF:
-        return "the reader timed out on a file that was crafted to stall it"
+        return "reading the disk timed out at a file that was made to block Redkeep"
     if status < 0:
-        return f"the reader died of {signal.Signals(-status).name}: a damaged or hostile file system"
+        return f"reading the disk crashed with {signal.Signals(-status).name}: it is damaged or hostile"
     lines = stderr.strip().splitlines() or [f"exit status {status}"]
-    return f"the reader failed: {lines[-1]}"
+    return f"reading the disk failed: {lines[-1]}"
 
 
 def main(job: str, parent: int) -> None:

@@ -16,9 +16,9 @@ from typing import Any
 from redkeep.keys import syscalls
 from redkeep.rescue.isolation import MEMORY
 
-_PROGRAMS = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/lib32", "/libx32")
-#: Limit on processes and threads. It counts per user, so it is set only for a dedicated user.
-_TASKS = 1000
+_SYSTEM_DIRS = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/lib32", "/libx32")
+#: Limit on processes and threads. Linux counts them per user, so the limit is set only if the sandbox has its own user.
+_MAX_TASKS = 1000
 
 
 def user() -> int:
@@ -55,10 +55,10 @@ def _command(
     program = next((word for word in argv if word.startswith("/")), "/usr/bin/env")
     words = "env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C HOME=/work TMPDIR=/work TZ=UTC".split()  # noqa: SIM905
     words += [f"LD_ORIGIN_PATH={Path(program).parent}", "choom", "-n", "1000", "--"]
-    words += ["prlimit", "--core=0", f"--as={MEMORY}", *([f"--nproc={_TASKS}"] if root else [])]
+    words += ["prlimit", "--core=0", f"--as={MEMORY}", *([f"--nproc={_MAX_TASKS}"] if root else [])]
     words += ["bwrap", "--die-with-parent", "--new-session", *seccomp_options]
     words += ["--unshare-pid", "--unshare-net", "--unshare-ipc", "--unshare-uts"]
-    for path in dict.fromkeys([*map(Path, _PROGRAMS), *program_dirs, Path("/etc/ld.so.cache")]):
+    for path in dict.fromkeys([*map(Path, _SYSTEM_DIRS), *program_dirs, Path("/etc/ld.so.cache")]):
         if path.is_symlink():
             words += ["--symlink", str(path.readlink()), str(path)]
             continue

@@ -80,7 +80,7 @@ def not_taken(disk: OldDisk, taken: Iterable[bytes] | None) -> dict[str, Any]:
     for part in disk.partitions:
         is_boot = part.kind in ("", "fat") and part.size_bytes < 1 << 30
         if not part.mounted_at and part.kind not in ("swap", "lvm") and not is_boot:
-            what = f"{part.kind or 'unknown'}, not looked into"
+            what = f"{part.kind or 'unknown'}, not examined"
             entries.append(_entry(f"partition {part.name}", what, part.size_bytes))
     entries.sort(key=lambda entry: (-entry["bytes"], entry["path"]))
     entries = [*_missing_disks(disk), *_missing_databases(disk.tree), *entries]

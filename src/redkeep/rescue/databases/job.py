@@ -22,10 +22,11 @@ from typing import Any
 
 from redkeep.errors import EngineError, RedkeepError, UsageError
 from redkeep.model.events import Emit, Note
+from redkeep.model.values import Value
 from redkeep.rescue.databases import mysql, mysqldump, postgres
 from redkeep.rescue.databases.datadir import DataDirectory
 from redkeep.rescue.databases.result import DumpResult, display_name
-from redkeep.rescue.databases.server import DatabaseServer, ReadError
+from redkeep.rescue.databases.server import DatabaseServer, ServerError
 from redkeep.rescue.disk.helperhost import absolute
 from redkeep.rescue.disk.source import OldDisk, open_disk, refuse_inside, require_space
 from redkeep.rescue.disk.tree import text_of
@@ -43,24 +44,27 @@ RESULT = "rescue.json"
 _OUTPUTS = ("data", "uncertain", "code", "work", "accounts.sql", "verify.sql", "verify.expected", RESULT)
 
 
-def job(
-    kind: str,
-    source: str,
-    partition: str,
-    datadir: str,
-    out: str,
-    server: str,
-    patience: float,
-    again: bool,
-    emit: Emit,
-) -> dict[str, Any]:
-    """Returns the ``--json`` document."""
-    began = time.monotonic()
-    into = Path(out).absolute()
-    with open_disk(Path(source), partition=partition) as disk:
+class Options(Value):
+    """The arguments of ``rescue mysql`` and ``rescue postgres``. ``kind``: a key of ``KINDS``."""
+
+    kind: str
+    source: str
+    partition: str
+    datadir: str
+    out: str
+    server: str
+    patience: float
+    again: bool
+
+
+def job(emit: Emit, **arguments: Any) -> dict[str, Any]:
+    """Takes the fields of ``Options``, and returns the ``--json`` document."""
+    began, options = time.monotonic(), Options(**arguments)
+    into = Path(options.out).absolute()
+    with open_disk(Path(options.source), partition=options.partition) as disk:
         refuse_inside(disk.where, into, "dump")
-        server_class, _ = KINDS[kind]
-        data = _find_datadir(disk, datadir, server_class, emit)
+        server_class, _ = KINDS[options.kind]
+        data = _find_datadir(disk, options.datadir, server_class, emit)
         server_class.select_files(disk.tree, data)
         files = b"".join(b"%d %d %b\0" % (file.size, file.mtime, file.name) for file in data.files)
         identity = {
@@ -69,12 +73,9 @@ def job(
             "files": hashlib.sha256(files).hexdigest(),
             "journal": disk.journal["partitions"] if disk.journal else [],
         }
-        argv = ["redkeep", "rescue", kind, source, "--out", out]
-        argv += ["--datadir", datadir] if datadir else []
-        argv += disk.options
         with lock_output(into, identity, "--out"):
-            programs = str(Path(server).resolve()) if server else ""
-            if (into / RESULT).exists() and not again:
+            programs = str(Path(options.server).resolve()) if options.server else ""
+            if (into / RESULT).exists() and not options.again:
                 earlier: dict[str, Any] = json.loads((into / RESULT).read_bytes())
                 if programs in ("", earlier.get("programs")):
                     return earlier | {"again": True}
@@ -85,7 +86,7 @@ def job(
                 # A dump is text: numbers and escapes make it larger than tables, indexes make it smaller.
                 needed = data.size * 2 + (256 << 20)
                 require_space(into, needed, "choose a directory on a larger disk with --out")
-                document = _rescue(kind, data, disk, into, server, patience, shlex.join(argv), emit)
+                document = _rescue(options, data, disk, into, emit)
                 document |= {"source": str(disk.where), "datadir": identity["datadir"], "out": str(into)}
                 document |= {"programs": programs, "again": False, "unreplayed_journal": disk.journal}
                 document["seconds"] = round(time.monotonic() - began, 2)
@@ -99,33 +100,28 @@ def job(
                 shutil.rmtree(into / "work", ignore_errors=True)
 
 
-def _rescue(
-    kind: str,
-    data: DataDirectory,
-    disk: OldDisk,
-    into: Path,
-    server: str,
-    patience: float,
-    command: str,
-    emit: Emit,
-) -> dict[str, Any]:
-    """Recovers and dumps the data. ``command`` repeats this rescue, and is shown in hints."""
-    server_class, dump = KINDS[kind]
-    description = data.description
+def _rescue(options: Options, data: DataDirectory, disk: OldDisk, into: Path, emit: Emit) -> dict[str, Any]:
+    """Recovers and dumps the data."""
+    server_class, dump = KINDS[options.kind]
+    description, server = data.description, options.server
     if not re.fullmatch(r"\d+(\.\d+)*", description["version"]):  # untrusted, and shown in a command
         description["version"] = ""
+    command = ["redkeep", "rescue", options.kind, options.source, "--out", options.out]
+    command += ["--datadir", options.datadir] if options.datadir else []
     name, install = server_class.install_hint(description)
     written_by = f"{description['flavor']} {description['version'] or '(version unknown)'} wrote these files"
-    hint = f"use a server of a matching version: {install}{command} --server {name}"
+    hint = (
+        f"use a server of a matching version: {install}{shlex.join(command + disk.options)} --server {name}"
+    )
     if not (folders := server_class.programs(description, server)):
         what = f"{written_by}, and no server that reads them is {'in this folder' if server else 'installed'}"
         raise EngineError(what, where=server or text_of(data.path) or "/", next=hint)
-    instance = server_class(into / "work", data, folders, patience, emit)
+    instance = server_class(into / "work", data, folders, options.patience, emit)
     result = DumpResult(into, left_out=[(text_of(file.path), file.why) for file in data.left_out])
     try:
         refused = instance.recover(disk.tree)
         version = dump(instance, result, emit)
-    except ReadError as error:
+    except ServerError as error:
         where = f"{text_of(data.path) or '/'}: {written_by} ({description['state']})"
         raise EngineError(str(error), where=where, next=hint) from None
     finally:

@@ -7,7 +7,7 @@ import os
 import re
 import struct
 import subprocess
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
@@ -16,13 +16,7 @@ import pymysql
 
 from redkeep.errors import EngineError
 from redkeep.rescue.databases.datadir import DataDirectory
-from redkeep.rescue.databases.server import (
-    DatabaseServer,
-    ReadError,
-    StartError,
-    find_program,
-    program_folders,
-)
+from redkeep.rescue.databases.server import DatabaseServer, ServerError, Write, find_program, program_folders
 from redkeep.rescue.disk.tree import Tree, is_file, raw_of, text_of
 from redkeep.rescue.inspection.databases import BINARY_LOG, data_directory, holds_data, mysql_directories
 from redkeep.rescue.inspection.diskscan import DiskScan
@@ -77,8 +71,8 @@ _DUMP_OPTIONS = [
     "--default-character-set=utf8mb4",
 ]
 #: The first line of MariaDB's dumps, which MySQL's client mistakes for a command.
-_SANDBOX = b"/*M!999999\\- enable the sandbox mode */ \n"
-#: No decoders: values come as they are sent.
+_MARIADB_FIRST_LINE = b"/*M!999999\\- enable the sandbox mode */ \n"
+#: Encoders only, so that values from the server stay bytes.
 _RAW_CONVERTERS: dict[Any, Any] = dict(pymysql.converters.encoders)
 #: Exceptions caused by a malformed reply.
 _PROTOCOL_ERRORS = (OSError, ValueError, LookupError, TypeError, AssertionError, struct.error)
@@ -89,6 +83,7 @@ _FILES = re.compile(
     rb"[^/]+/(?:db\.opt|[^/]+\.(?:frm|ibd|MYD|MYI|MAD|MAI|CSV|CSM|ARZ|ARM|ARN|MRG|TRG|TRN|par|sdi|cfg))",
     re.DOTALL,
 )
+#: A data directory has at least one of these files.
 _MARKER_FILES = (b"/ibdata1", b"/mysql.ibd", b"/mysql/user.frm", b"/mysql/global_priv.frm", b"/mysql/db.frm")
 #: Options that must match the data, with the log pattern that shows the required value.
 _OPTIONS_FROM_LOG = {
@@ -162,12 +157,10 @@ class MySQL(DatabaseServer):
     @property
     def inconsistent(self) -> bool:
         """Whether the files were copied at different points in time."""
-        ends = [
-            re.findall(rf"{word} log sequence number (\d+)", self.recovery_log)
-            for word in ("scanned up to", "started;")
-        ]
-        end = next((int(matches[-1]) for matches in ends if matches), self.max_lsn)
-        return "is in the future" in self.recovery_log or self.max_lsn > end
+        log_ends = re.findall(r"scanned up to log sequence number (\d+)", self.recovery_log)
+        log_ends = log_ends or re.findall(r"started; log sequence number (\d+)", self.recovery_log)
+        log_end = int(log_ends[-1]) if log_ends else self.max_lsn
+        return "is in the future" in self.recovery_log or self.max_lsn > log_end
 
     def prepare_sandbox(self) -> None:
         for name in ("tmp", "none"):
@@ -192,7 +185,7 @@ class MySQL(DatabaseServer):
     def recover(self, tree: Tree) -> list[dict[str, str]]:
         try:
             return super().recover(tree)
-        except ReadError:
+        except ServerError:
             if not self.lacks_ibdata:
                 raise
             where = f"{text_of(self.datadir.path)}/ibdata1"
@@ -201,21 +194,23 @@ class MySQL(DatabaseServer):
     def start(self) -> None:
         self._connection = None
         if self.lacks_ibdata:  # reinitialize InnoDB, so that tables of other engines can be read
-            self.client(["/bin/sh", "-c", "rm -f /work/data/ib*"], len)
+            self.client(["/bin/sh", "-c", "rm -f /work/data/ib*"])
         base = self.folders[0].parent
         argv = [self.tool("mariadbd", "mysqld"), *_SAFE_OPTIONS, *filter(None, [self.mode])]
         argv += _innodb_options(self.datadir)
         argv += [option + value for option, value in self._extra_options.items()]
         argv += [] if base.is_relative_to("/usr") else [f"--basedir={base}"]
-        recovers = self.datadir.description["state"] != "clean" and not self.mode and not self.recovery_log
-        if self.binlogs and recovers:
+        first_recovery = (
+            self.datadir.description["state"] != "clean" and not self.mode and not self.recovery_log
+        )
+        if self.binlogs and first_recovery:
             log = self.binlogs[-1].rpartition(".")[0]
             argv += [f"--log-bin=/work/data/{log}", "--log-bin-index=/work/binlog.index", "--server-id=1"]
         else:
             argv += ["--loose-skip-log-bin"]
         try:
             self.launch(argv, self._is_ready)
-        except StartError:
+        except ServerError:
             required = {
                 option: match[1]
                 for option, pattern in _OPTIONS_FROM_LOG.items()
@@ -252,7 +247,7 @@ class MySQL(DatabaseServer):
             os.close(descriptor)
 
     def rows(self, query: str, *arguments: str) -> list[tuple[str, ...]]:
-        """Returns the rows of a query as text. ``%s`` marks an argument. Raises ``ReadError``."""
+        """Returns the rows of a query as text. ``%s`` marks an argument. Raises ``ServerError``."""
         for argument in arguments:
             value = raw_of(argument).hex()
             query = query.replace("%s", f"X'{value}'" if value else "''", 1)
@@ -267,22 +262,22 @@ class MySQL(DatabaseServer):
                 message = f"the answer was not understood ({type(error).__name__})"
                 if isinstance(error, pymysql.MySQLError) and len(error.args) > 1:
                     message = " ".join(_text(error.args[1]).split())[:300]
-                raise ReadError(self.failure_reason(message)) from None
+                raise ServerError(self.failure_reason(message)) from None
 
-    def dump(self, write: Callable[[bytes], Any], *words: str, size: int | None = None) -> None:
-        """Writes rows and definitions as SQL. Raises ``ReadError``, possibly after partial output."""
+    def dump(self, write: Write, *words: str, size: int | None = None) -> None:
+        """Writes rows and definitions as SQL. Raises ``ServerError``, possibly after partial output."""
         argv = [self.tool("mariadb-dump", "mysqldump"), *_DUMP_OPTIONS, *words]
         with self.reading():
-            self.client(argv, lambda data: write(data.removeprefix(_SANDBOX)), size=size)
+            self.client(argv, lambda data: write(data.removeprefix(_MARIADB_FIRST_LINE)), size=size)
 
     def make_routines_visible(self) -> None:
         """Makes routines and events visible. MariaDB needs current system tables and active grant tables for that."""
         try:
             self.rows("SHOW FUNCTION STATUS")
-        except ReadError:
+        except ServerError:
             argv = [self.tool("mariadb-upgrade", "mysql_upgrade"), "--no-defaults", f"--user={_USER}"]
             with self.reading():
-                self.client([*argv, "--socket=/work/s", "--upgrade-system-tables", "--force"], len)
+                self.client([*argv, "--socket=/work/s", "--upgrade-system-tables", "--force"])
         if "MariaDB" in self.rows("SELECT VERSION()")[0][0]:
             self.rows("FLUSH PRIVILEGES")
             self.rows(f"CREATE OR REPLACE USER {_USER}@localhost")

@@ -21,7 +21,7 @@ from redkeep.rescue.databases.result import (
     display_name,
     file_name,
 )
-from redkeep.rescue.databases.server import ReadError, StartError
+from redkeep.rescue.databases.server import ServerError
 from redkeep.rescue.disk.tree import raw_of, text_of
 from redkeep.rescue.output import open_private
 
@@ -48,7 +48,7 @@ _WHERE_TABLE = "WHERE table_schema = %s AND table_name = %s"
 
 
 def dump(server: MySQL, result: DumpResult, emit: Emit) -> str:
-    """Dumps all schemas and returns the server's version. Raises ``ReadError`` if nothing can be read."""
+    """Dumps all schemas and returns the server's version. Raises ``ServerError`` if nothing can be read."""
     ((version,),) = server.rows("SELECT VERSION()")
     _record_recovery(server, result)
     query = "SELECT schema_name, default_character_set_name, default_collation_name FROM information_schema.schemata"
@@ -66,7 +66,7 @@ def dump(server: MySQL, result: DumpResult, emit: Emit) -> str:
         header += f" DEFAULT CHARACTER SET {charset} COLLATE {collation};\nUSE {quoted(name)};\n"
         try:
             rows = server.rows(f"SHOW FULL TABLES FROM {quoted(name)}")
-        except ReadError as error:
+        except ServerError as error:
             result.left_out.append((f"schema {name}", str(error)))
             continue
         rows.sort(key=lambda row: row[1] != "SEQUENCE")  # column defaults depend on sequences
@@ -78,13 +78,13 @@ def dump(server: MySQL, result: DumpResult, emit: Emit) -> str:
             try:
                 definition, options = _check_table(server, name, table, result)
                 _dump_table(server, schema, table, header, definition, options, sizes.get((name, table.name)))
-            except ReadError as error:
+            except ServerError as error:
                 table.add_problem(str(error), "lost")
         emit(Progress(f"dumping {display_name(name)}", number + 1, len(schemas), "schemas"))
     _report_unlisted(server, result)
     try:
         _dump_accounts(server, result)
-    except ReadError as error:
+    except ServerError as error:
         result.left_out.append(("accounts", str(error)))
     _dump_code(server, result)
     return f"{'MariaDB' if 'MariaDB' in version else 'MySQL'} {version.partition('-')[0]}"
@@ -146,7 +146,7 @@ def _check_table(server: MySQL, schema: str, table: Table, result: DumpResult) -
         checksum_query = _checksum_query(schema, table.name, _columns(server, schema, table.name)) + period
         ((_, count, table.contents),) = server.rows(checksum_query)
         table.rows = int(count)
-    except ReadError as error:
+    except ServerError as error:
         table.add_problem(str(error))
     if table.state == "exact":
         result.verify = (result.verify or _SESSION) + f"{checksum_query};\n"
@@ -207,7 +207,7 @@ def _dump_table(
             try:
                 server.dump(write, *words, size=size)
                 return
-            except ReadError as error:
+            except ServerError as error:
                 out.truncate(begin if exact else last_row_end)
                 table.add_problem(str(error), "incomplete" if exact or last_row_end > rows_begin else "lost")
                 table.rows, table.contents = None, ""
@@ -239,7 +239,7 @@ def _dump_code(server: MySQL, result: DumpResult) -> None:
     """Dumps views, triggers, routines and events with the server's own dump tool."""
     try:
         server.make_routines_visible()
-    except (ReadError, StartError) as error:
+    except ServerError as error:
         result.left_out.append(("routines and events", str(error)))
     for schema in result.schemas:
         try:
@@ -260,7 +260,7 @@ def _dump_code(server: MySQL, result: DumpResult) -> None:
             result.look_at.append(
                 (file, ", ".join(f"{len(names[kind])} {kind}" for kind in names if names[kind]))
             )
-        except ReadError as error:
+        except ServerError as error:
             result.left_out.append((f"views, triggers, routines and events of {schema.name}", str(error)))
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -16,8 +16,8 @@ from redkeep.rescue.databases.datadir import DataDirectory
 from redkeep.rescue.databases.result import INCONSISTENT_COPY, DumpResult, Schema, Table, display_name
 from redkeep.rescue.databases.server import (
     DatabaseServer,
-    ReadError,
-    StartError,
+    ServerError,
+    Write,
     find_program,
     first_error,
     program_folders,
@@ -118,8 +118,8 @@ class Postgres(DatabaseServer):
         if self.mode:  # discard the WAL and use the data files as they are
             name = "pg_resetwal" if find_program(self.folders, "pg_resetwal") else "pg_resetxlog"
             # A server that panicked leaves this file.
-            self.client(["/bin/rm", "-f", "/work/data/postmaster.pid"], len)
-            self.client(self._command(name, "-f", "/work/data"), len)
+            self.client(["/bin/rm", "-f", "/work/data/postmaster.pid"])
+            self.client(self._command(name, "-f", "/work/data"))
         options = [word for key, value in _SAFE_SETTINGS.items() for word in ("-c", f"{key}={value}")]
         if self.major >= 17:
             options += ["-c", "event_triggers=off"]  # they run at every login
@@ -139,7 +139,7 @@ class Postgres(DatabaseServer):
             out, error = bytearray(), ""
             try:
                 self.client(argv, out.extend, query)
-            except ReadError as failed:
+            except ServerError as failed:
                 error = str(failed)
             stderr = self.errors
             locales = set(re.findall(r'LC_\w+ "([A-Za-z][\w.@-]*)", +which is not recognized', stderr))
@@ -148,7 +148,7 @@ class Postgres(DatabaseServer):
             if match := re.search(rb'= "superuser=(.*)"\t\(typeid', out):
                 self.user = match[1].decode("utf-8", "surrogateescape")
             elif conflicts <= known_conflicts and (locales <= self._locales or not _LOCALE.exists()):
-                raise StartError(error or first_error(stderr, 0))
+                raise ServerError(error or first_error(stderr, 0))
             known_conflicts |= conflicts
             self._locales |= locales
             self.new_sandbox()
@@ -157,7 +157,7 @@ class Postgres(DatabaseServer):
         self,
         words: Sequence[str],
         database: str,
-        write: Callable[[bytes], Any],
+        write: Write,
         text: str = "",
         *,
         ignore_damage: bool = False,
@@ -178,17 +178,15 @@ class Postgres(DatabaseServer):
         skip_errors: bool = False,
         ignore_damage: bool = False,
     ) -> list[tuple[str, ...]]:
-        """Returns rows as text. ``skip_errors``: skip failing queries (see ``errors``). Raises ``ReadError``."""
+        """Returns rows as text. ``skip_errors``: skip failing queries (see ``errors``). Raises ``ServerError``."""
         out = bytearray()
         words = ["-X", "-A", "-t", "-q", "-z", "-0", "-v", f"ON_ERROR_STOP={'off' if skip_errors else 'on'}"]
         self._run_client(["psql", *words], database, out.extend, queries, ignore_damage=ignore_damage)
         values = out.decode("utf-8", "surrogateescape").split("\0")[:-1]
         return list(zip(*[iter(values)] * columns, strict=True))
 
-    def dump(
-        self, write: Callable[[bytes], Any], database: str, options: Sequence[str], *, ignore_damage: bool
-    ) -> None:
-        """Dumps one database. Raises ``ReadError``, possibly after partial output."""
+    def dump(self, write: Write, database: str, options: Sequence[str], *, ignore_damage: bool) -> None:
+        """Dumps one database. Raises ``ServerError``, possibly after partial output."""
         if database != "postgres":  # every server has this one, and ``LOAD`` is connected to it
             options = ["--create", *options]
         self._run_client(
@@ -252,7 +250,7 @@ _TABLE_FILE = re.compile(rb"base/\d+/(\d+)")
 
 
 def dump(server: Postgres, result: DumpResult, emit: Emit) -> str:
-    """Dumps all databases and returns the server's version. Raises ``ReadError`` if nothing can be read."""
+    """Dumps all databases and returns the server's version. Raises ``ServerError`` if nothing can be read."""
     lsn = "pg_current_wal_lsn()" if server.major >= 10 else "pg_current_xlog_location()"
     ((wal_end,),) = server.rows("template1", f"SELECT {lsn} - '0/0'", 1)
     databases = [name for (name,) in server.rows("template1", UNLOCK + DATABASES, 1)]
@@ -264,7 +262,7 @@ def dump(server: Postgres, result: DumpResult, emit: Emit) -> str:
             schema = _dump_database(server, name, result, inconsistent=server.max_lsn > int(wal_end))
             for what, why in server.rows(name, SUSPICIOUS_CODE, 2):
                 result.look_at.append((f"{name}: {what}", why))
-        except ReadError as error:
+        except ServerError as error:
             result.left_out.append((f"database {name}", str(error)))
             continue
         if schema.tables or name not in ("postgres", "template1"):

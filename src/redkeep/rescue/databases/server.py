@@ -26,16 +26,15 @@ from redkeep.rescue.databases.datadir import DataDirectory
 from redkeep.rescue.disk.tree import CHUNK, Tree
 from redkeep.rescue.inspection.diskscan import DiskScan
 
-#: Dump size limit: a multiple of the file size, plus a margin. More means a page loop or an attempt to fill disks.
+#: Limit on the size of a dump: a multiple of the file size, plus a margin in bytes. Only a loop in damaged pages or an
+#: attempt to fill our disk produces more.
 _MAX_DUMP_RATIO, _DUMP_MARGIN = 60, 256 << 20
+#: Receives the output of a client.
+Write = Callable[[bytes], object]
 
 
-class StartError(Exception):
-    """The server exited or hung during startup. The message gives the reason."""
-
-
-class ReadError(Exception):
-    """A query or dump failed. The message gives the reason."""
+class ServerError(Exception):
+    """The server did not start, or a query or dump failed. The message gives the reason."""
 
 
 def find_program(folders: Sequence[Path], *names: str) -> Path | None:
@@ -78,7 +77,7 @@ class DatabaseServer(ABC):
         #: The highest LSN of any page. If it is past the end of the log, that page was copied later than the log.
         self.max_lsn = 0
         self._restart_error = ""  # why the server could not be restarted
-        # Unnamed files: the server could replace a file in the sandbox with a link, and we write as the operator.
+        # These files have no name: in the sandbox, the server could replace them with links to the operator's files.
         self._log: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115
         self._errors: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115
 
@@ -117,17 +116,17 @@ class DatabaseServer(ABC):
 
     @abstractmethod
     def start(self) -> None:
-        """Starts the server in ``self.mode``. Raises ``StartError`` or ``ReadError``."""
+        """Starts the server in ``self.mode``. Raises ``ServerError``."""
 
     def tool(self, *names: str) -> str:
         """Returns the path of the first of these programs that exists."""
         path = find_program(self.folders, *names)
         if path is None:
-            raise ReadError(f"there is no program {names[-1]}")
+            raise ServerError(f"there is no program {names[-1]}")
         return str(path)
 
     def recover(self, tree: Tree) -> list[dict[str, str]]:
-        """Starts the server on a copy. Returns the modes that failed, and why. Raises ``ReadError`` if all fail."""
+        """Starts the server on a copy. Returns the modes that failed, and why. Raises ``ServerError`` if all fail."""
         self.sandbox_dir.mkdir(mode=0o700, parents=True)
         for name, data, offset in self.datadir.copy(tree, self.sandbox_dir / "data", self._emit):
             self.max_lsn = max(self.max_lsn, self.max_page_lsn(name, data, offset))
@@ -136,14 +135,14 @@ class DatabaseServer(ABC):
         refused: list[dict[str, str]] = []
         for mode in self.MODES:
             self.mode = mode
-            self._emit(Note(f"the server recovers the copy {self.mode}".rstrip()))
+            self._emit(Note(f"starting a server on the copy {self.mode}".rstrip()))
             try:
                 self.restart()
                 return refused
-            except (StartError, ReadError) as error:
+            except ServerError as error:
                 refused.append({"how": self.mode or "as it is", "why": str(error)})
-                self._emit(Note(f"it does not start: {error}"))
-        raise ReadError(f"the server does not start on the copy: {refused[0]['why']}")
+                self._emit(Note(f"the server does not start: {error}"))
+        raise ServerError(f"the server does not start on the copy: {refused[0]['why']}")
 
     def restart(self) -> None:
         """Starts the server in a new sandbox."""
@@ -165,32 +164,32 @@ class DatabaseServer(ABC):
     def reading(self) -> Iterator[None]:
         """Wraps a query, and restarts the server if the query crashed it."""
         if self._restart_error:
-            raise ReadError(self._restart_error)
+            raise ServerError(self._restart_error)
         try:
             yield
-        except ReadError:
+        except ServerError:
             if self.has_exited():
                 try:
                     self.restart()
-                except (StartError, ReadError) as error:
+                except ServerError as error:
                     self._restart_error = f"the server crashed and did not restart: {error}"
             raise
 
     def launch(self, argv: Sequence[str], is_ready: Callable[[], bool]) -> None:
-        """Starts the server and waits until it is ready. Raises ``StartError``, or ``EngineError`` (sandbox)."""
+        """Starts the server and waits until it is ready. Raises ``ServerError``, or ``EngineError`` (sandbox)."""
         self._log = tempfile.TemporaryFile()  # noqa: SIM115
         self._process = process = self._run(argv, subprocess.DEVNULL, self._log, subprocess.STDOUT)
         last_note = time.monotonic()
-        with self.watchdog(process):
+        with self.watchdog():
             while process.poll() is None:
                 if is_ready():
                     return
                 time.sleep(0.05)
                 if time.monotonic() - last_note > 5:
                     last_note = time.monotonic()
-                    self._emit(Note(f"the server starts: {last_line(self.log, 'no output yet')}"))
+                    self._emit(Note(f"waiting for the server: {_last_line(self.log, 'no output yet')}"))
         self._check_sandbox(self.log, argv[0])
-        raise StartError(self._kill_reason or first_error(self.log, process.returncode))
+        raise ServerError(self._kill_reason or first_error(self.log, process.returncode))
 
     def _run(self, argv: Sequence[str], stdin: int, stdout: Any, stderr: Any) -> subprocess.Popen[bytes]:
         # An unpacked archive has its libraries beside the folder of its programs.
@@ -206,15 +205,19 @@ class DatabaseServer(ABC):
                 hint = (
                     "use a program for this CPU type, in a directory that all users can read (chmod -R a+rX)"
                 )
-            raise EngineError(last_line(errors), where=program, next=hint)
+            raise EngineError(_last_line(errors), where=program, next=hint)
 
     def client(
-        self, argv: Sequence[str], write: Callable[[bytes], Any], text: bytes = b"", size: int | None = None
+        self,
+        argv: Sequence[str],
+        write: Write = lambda data: None,
+        text: bytes = b"",
+        size: int | None = None,
     ) -> None:
         """Runs a client with ``text`` as input, and passes its output to ``write``.
 
         ``size``: the bytes of data that the client reads, which limits its output.
-        Raises ``ReadError``, possibly after partial output.
+        Raises ``ServerError``, possibly after partial output.
         """
         remaining = _DUMP_MARGIN + _MAX_DUMP_RATIO * (self.datadir.size if size is None else size)
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115
@@ -224,12 +227,14 @@ class DatabaseServer(ABC):
             process = self._run(argv, stdin.fileno(), subprocess.PIPE, self._errors)
         assert process.stdout is not None
         try:
-            with self.watchdog(self._process or process), process.stdout as pipe:
+            with self.watchdog(process), process.stdout as pipe:
                 while data := os.read(pipe.fileno(), CHUNK):
                     self._output_bytes += len(data)
                     remaining -= len(data)
                     if remaining < 0:
-                        raise ReadError("the dump does not end: many times more rows than its file can hold")
+                        raise ServerError(
+                            "the dump does not end: many times more rows than its file can hold"
+                        )
                     write(data)
                 process.wait()
         finally:
@@ -237,7 +242,7 @@ class DatabaseServer(ABC):
             status = process.wait()
         if status != 0:
             self._check_sandbox(self.errors, argv[0])
-            raise ReadError(self.failure_reason(first_error(self.errors, status)))
+            raise ServerError(self.failure_reason(first_error(self.errors, status)))
 
     @property
     def log(self) -> str:
@@ -250,6 +255,7 @@ class DatabaseServer(ABC):
         return _tail(self._errors)
 
     def failure_reason(self, default: str) -> str:
+        """Returns why a query failed. The death of the server explains more than the client's own error."""
         return self._kill_reason or ("the server died while reading it" if self.has_exited() else default)
 
     def has_exited(self) -> bool:
@@ -262,12 +268,11 @@ class DatabaseServer(ABC):
         return True
 
     @contextmanager
-    def watchdog(self, process: subprocess.Popen[bytes] | None = None) -> Iterator[None]:
-        """Kills the server if it stays idle or passes its deadline during the block."""
+    def watchdog(self, client: subprocess.Popen[bytes] | None = None) -> Iterator[None]:
+        """Kills the server if it stays idle or passes its deadline. Watches ``client`` if no server runs."""
         self._kill_reason = ""
         finished = threading.Event()
-        process = process or self._process
-        watcher = threading.Thread(target=self._watch, args=(process, finished), daemon=True)
+        watcher = threading.Thread(target=self._watch, args=(self._process or client, finished), daemon=True)
         watcher.start()
         try:
             yield
@@ -313,7 +318,7 @@ def _tail(file: IO[bytes]) -> str:
     return os.pread(file.fileno(), 65536, max(0, size - 65536)).decode(errors="replace")
 
 
-def last_line(text: str, default: str = "no reason given") -> str:
+def _last_line(text: str, default: str = "no reason given") -> str:
     lines = [line for line in text.splitlines() if line.strip()]
     return " ".join(lines[-1].split())[:300] if lines else default
 
@@ -326,4 +331,4 @@ def first_error(log: str, status: int) -> str:
                 return " ".join(line.partition(mark)[2].split())[:300]
     if status > 128:  # bubblewrap's way to report a signal
         return f"it died of {signal.Signals(status - 128).name}"
-    return last_line(log)
+    return _last_line(log)

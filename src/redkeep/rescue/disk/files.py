@@ -18,7 +18,7 @@ Kind = Literal["file", "directory", "symlink", "device", "fifo", "socket", "unkn
 
 CHUNK = 1 << 20
 #: Files up to this size are read as a whole.
-SMALL = 256 << 10
+SMALL_FILE = 256 << 10
 #: Initial and maximum read-ahead in bytes, for small files that are read in sequence.
 READ_AHEAD, MAX_READ_AHEAD = 32 << 10, 8 << 20
 #: Bytes per read of a large file.
@@ -136,7 +136,7 @@ class Files:
             children[name] = Stat(kind, mode & 0o7777, uid, gid, size, mtime, (device, inode))
             if link_or_header:
                 self._link_or_header[path] = link_or_header.encode("latin-1")
-            if 0 < size <= SMALL:
+            if 0 < size <= SMALL_FILE:
                 self._small_index[path] = len(self._small_paths)
                 self._small_paths.append(path)
         self._entry_count += len(children)
@@ -155,7 +155,7 @@ class Files:
 
     def read_range(self, path: bytes, offset: int, length: int, sequential: bool) -> tuple[int, bytes]:
         """Returns offset and data of a range that covers the request. ``sequential``: also read ahead."""
-        if self.stat(path).size <= SMALL:
+        if self.stat(path).size <= SMALL_FILE:
             with suppress(OSError):  # on failure, try just the requested range
                 return 0, self._read_small_file(path)
         [data] = self._read([(path, offset, max(length, LARGE_READ if sequential else 0))])

@@ -23,7 +23,7 @@ from redkeep.rescue.disk.helperhost import CONNECTION, HelperConnection, parse_r
 from redkeep.rescue.disk.journal import directory_journal
 from redkeep.rescue.disk.tree import Tree, directory_tree, raw_of, read_text, text_of
 
-#: Disks and partitions under the names that hypervisors give them.
+#: Device names of virtual disks and their partitions.
 _DEVICE = re.compile(r"/dev/(?:[vsxh]+d([a-z])|nvme(\d)n1p?|mmcblk(\d)p?)(\d*)$")
 #: Prefix that Ubuntu's installer uses for LVM volumes.
 _BY_VOLUME = "/dev/disk/by-id/dm-uuid-LVM-"
@@ -86,6 +86,7 @@ def _mounts(root: Tree, others: Sequence[Partition]) -> dict[bytes, Partition]:
 
 
 def _matches(spec: str, partition: Partition) -> bool:
+    """Whether ``spec``, the first field of an fstab entry, refers to this partition."""
     kind, _, value = spec.partition("=")
     for name, folder in (("UUID", "/dev/disk/by-uuid/"), ("LABEL", "/dev/disk/by-label/")):
         if spec.startswith(folder):
@@ -97,7 +98,7 @@ def _matches(spec: str, partition: Partition) -> bool:
         return bool(value) and value == partition.label
     if spec.startswith(_BY_VOLUME):
         return bool(partition.volume) and spec.removeprefix(_BY_VOLUME) == partition.volume
-    if partition.volume or ("/" in partition.name and not partition.subvolume):
+    if partition.volume:
         group, _, volume = partition.name.partition("/")
         mapped = "-".join(part.replace("-", "--") for part in (group, volume))
         return spec in (f"/dev/mapper/{mapped}", f"/dev/{partition.name}")
@@ -233,7 +234,7 @@ def _root_partition(where: Path, partitions: Sequence[Partition], files: Files, 
 
 
 def _root_score(files: Files, partition: Partition) -> int:
-    """Scores how much a file system looks like a root."""
+    """Returns the number of typical top-level directories, such as /etc, in the partition."""
     try:
         top = files.children(partition.root)
     except OSError:
