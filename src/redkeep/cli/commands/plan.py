@@ -135,25 +135,31 @@ def _survival(losses: Sequence[Any], *, everything: bool) -> str:
 
     The kind is the first word of a loss: ``host a``, ``zone z``, ``hosts a + b``, ``any two hosts``, ``two hosts, ...``.
     """
-    kinds: dict[str, dict[tuple[bool, bool], list[Any]]] = {}
+    kinds: dict[str, list[Any]] = {}
     for s in losses:
         kind = s.loss.partition(" ")[0]
-        single = everything and kind in ("host", "zone", "cloud")
-        kinds.setdefault(s.loss if single else kind, {}).setdefault((s.writes, s.data), []).append(s)
+        grouped = kind == "hosts" or (kind in ("host", "zone", "cloud") and not everything)
+        kinds.setdefault(kind if grouped else s.loss, []).append(s)
     rows = [["loss of", "writes", "data", ""]]
-    for kind, outcomes in kinds.items():
-        for (writes, data), group in sorted(outcomes.items(), reverse=True):
-            names = [s.loss.partition(" ")[2] for s in group]
-            what = "two hosts" if kind in ("hosts", "any", "two") else kind
-            if len(group) == 1:
-                what, why = group[0].loss, group[0].why
-            elif len(outcomes) == 1:
-                what = f"any {what}"
-                why = "" if writes and data else f"for example {group[0].loss}: {group[0].why}"
+    for kind, failures in kinds.items():
+        for writes, data in sorted({(s.writes, s.data) for s in failures}, reverse=True):
+            group = [s for s in failures if (s.writes, s.data) == (writes, data)]
+            first = group[0]
+            if len(group) == 1 and (kind != "hosts" or len(failures) == 1):
+                what, why = first.loss, first.why
+            elif len(group) == len(failures):
+                what = "any two hosts" if kind == "hosts" else f"any {kind}"
+                why = "" if writes and data else f"for example {first.loss}: {first.why}"
             else:
-                why = listed(sorted(names), 4)
-            rows.append([what, "go on" if writes else "STOP", "kept" if data else "LOST", why])
-    return table(rows, indent="  ")
+                share = f"{len(group)} of {len(failures)}"
+                what = f"two hosts, {share} pairs" if kind == "hosts" else f"a {kind}, {share}"
+                why = listed(sorted(s.loss.partition(" ")[2] for s in group), 4)
+                why += f": {first.why}" if len(group) == 1 else ""
+            rows.append([what, "go on" if writes else "STOP", "kept" if data else "OFFLINE", why])
+    text = table(rows, indent="  ")
+    if not all(s.data for s in losses):
+        text += "\n  OFFLINE: no running server has the data. It is lost unless a host comes back."
+    return text
 
 
 def _rules(planned: PlanReport) -> str:
