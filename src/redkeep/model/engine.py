@@ -8,7 +8,6 @@ Sources: the release notes of the named versions, and tests against them.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
 from enum import Enum
 from functools import total_ordering
 from typing import Literal
@@ -216,21 +215,6 @@ DEFAULTS: dict[str, str] = {
     "replica-serve-stale-data": "yes", "slowlog-log-slower-than": "10000", "slowlog-max-len": "128",
     "stop-writes-on-bgsave-error": "yes", "tcp-backlog": "511", "timeout": "0", "tracking-table-max-keys": "1000000",
 }  # fmt: skip
-
-#: Other names of these settings.
-_ALIASES = {
-    "lua-time-limit": "busy-reply-threshold",
-    "min-replicas-max-lag": "min-slaves-max-lag",
-    "min-replicas-to-write": "min-slaves-to-write",
-    "repl-ping-replica-period": "repl-ping-slave-period",
-    **{name: name.replace("replica-", "slave-", 1) for name in DEFAULTS if name.startswith("replica-")},
-}
-
-
-def defaults_except(named: Iterable[str]) -> dict[str, str]:
-    """Returns the defaults of all settings that are not in ``named``, by name or by alias."""
-    known = set(named)
-    return {k: v for k, v in DEFAULTS.items() if k not in known and _ALIASES.get(k) not in known}
 
 
 class EngineRequest(Value):

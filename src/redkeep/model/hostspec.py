@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
+from collections.abc import Iterable
 from typing import Annotated, Any
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, StrictStr, model_validator
@@ -178,3 +179,10 @@ def network_of(private: str) -> str:
     """Returns the assumed network of an address: its /16, or /48 for IPv6."""
     parsed = ipaddress.ip_address(private)
     return str(ipaddress.ip_network((parsed, 16 if parsed.version == 4 else 48), strict=False))
+
+
+def merge_cidrs(addresses: Iterable[str]) -> list[str]:
+    """Merges addresses and ranges into the fewest ranges, IPv4 first."""
+    networks: list[Any] = [ipaddress.ip_network(address) for address in addresses]
+    families = ([n for n in networks if n.version == version] for version in (4, 6))
+    return [str(network) for family in families for network in ipaddress.collapse_addresses(family)]

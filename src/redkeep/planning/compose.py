@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import field, replace
 from functools import cached_property
-from operator import attrgetter
 
 from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.files import RemoteFile
@@ -14,14 +13,8 @@ from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
 from redkeep.planning.hostfiles import acl, redisconf, units
-from redkeep.planning.hostfiles.gate import (
-    GateSettings,
-    TlsFiles,
-    gate_acl_rules,
-    gate_env,
-    hook,
-)
-from redkeep.planning.hostfiles.layout import Layout, NodePaths
+from redkeep.planning.hostfiles.gate import GateSettings, gate_acl_rules, gate_env, hook
+from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.identity import Identity
 from redkeep.planning.placing.addresses import AddressPlan, removed_host_addresses
 from redkeep.planning.placing.membership import Membership
@@ -53,7 +46,7 @@ class ComposeInputs(Value):
     installed: Mapping[str, Installed]
     certificates: Mapping[str, HostCertificate]
     systemd: bool
-    #: announced host and port of the current primary; before the first start, of the planned primary
+    #: announced host and port of the current primary; ``None``: use the planned primary
     primary: tuple[str, int] | None
     secrets_file: bytes = field(repr=False)
     #: node -> the engine that it keeps running for now, although another one is installed
@@ -69,10 +62,6 @@ class ComposeInputs(Value):
     #: hosts where nftables works
     nft_hosts: frozenset[str] = frozenset()
 
-    @property
-    def placement(self) -> Placement:
-        return self.membership.placement
-
     @cached_property
     def all_addresses(self) -> AddressPlan:
         """The addresses of all hosts, including hosts that are being removed."""
@@ -83,6 +72,9 @@ class ComposeInputs(Value):
     def all_nodes(self) -> Placement:
         """All nodes, including those that are being removed."""
         return Placement(self.membership.nodes)
+
+    def announced(self, node: PlacedNode) -> Address:
+        return Address(self.all_addresses[node.host].announce, node.port)
 
 
 def compose(inputs: ComposeInputs) -> Desired:
@@ -97,30 +89,26 @@ def compose(inputs: ComposeInputs) -> Desired:
         joining=frozenset(),
         hosts={h: e for h, e in inputs.identity.hosts.items() if membership.placement.on(h)},
     )
-    settled = _desired_state(replace(inputs, membership=Membership(membership.placement), identity=identity))
-    return replace(desired, final=settled)
+    final = _desired_state(replace(inputs, membership=Membership(membership.placement), identity=identity))
+    return replace(desired, final=final)
 
 
 def _desired_state(inputs: ComposeInputs) -> Desired:
-    hosts = {
-        h: _host(inputs, h) for h in (*(h.name for h in inputs.spec.hosts), *inputs.membership.removed_hosts)
-    }
-    nodes = tuple(_node(inputs, placed) for placed in inputs.membership.placement.nodes)
-    leaving = tuple(_node(inputs, placed) for placed in inputs.membership.leaving)
+    membership = inputs.membership
+    hosts = (*(host.name for host in inputs.spec.hosts), *membership.removed_hosts)
     return Desired(
         inputs.spec,
-        hosts,
-        nodes,
-        inputs.to_restart,
-        leaving,
-        inputs.membership.joining,
+        hosts={name: _host(inputs, name) for name in hosts},
+        nodes=tuple(_node(inputs, placed) for placed in membership.placement.nodes),
+        to_restart=inputs.to_restart,
+        leaving=tuple(_node(inputs, placed) for placed in membership.leaving),
+        joining=membership.joining,
         lost_hosts=inputs.lost_hosts,
     )
 
 
 def _host(inputs: ComposeInputs, name: str) -> DesiredHost:
     layout, installed = inputs.layout, inputs.installed.get(name)
-    owner = layout.user or "root"
     files = [
         RemoteFile(layout.identity, (inputs.identity.text() + "\n").encode(), 0o600),
         RemoteFile(layout.gate, hook("gate").encode(), 0o755),
@@ -138,7 +126,7 @@ def _host(inputs: ComposeInputs, name: str) -> DesiredHost:
     if certificate:
         files.append(RemoteFile(layout.ca, certificate.ca, 0o644))
         files.append(RemoteFile(layout.certificate, certificate.certificate, 0o644))
-        files.append(RemoteFile(layout.key, certificate.key, 0o400, owner))
+        files.append(RemoteFile(layout.key, certificate.key, 0o400, layout.user or "root"))
     rules = firewall(
         inputs.spec,
         inputs.all_nodes,
@@ -151,11 +139,7 @@ def _host(inputs: ComposeInputs, name: str) -> DesiredHost:
     )
     if rules and inputs.systemd:
         files.append(RemoteFile(layout.firewall, rules.encode(), 0o644))
-        files.append(
-            RemoteFile(
-                f"/etc/systemd/system/{layout.firewall_unit}", units.firewall_unit(layout).encode(), 0o644
-            )
-        )
+        files.append(RemoteFile(layout.firewall_unit_file, units.firewall_unit(layout).encode(), 0o644))
     return DesiredHost(
         name=name,
         layout=layout,
@@ -168,59 +152,44 @@ def _host(inputs: ComposeInputs, name: str) -> DesiredHost:
 
 
 def _node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
+    spec, layout, secrets = inputs.spec, inputs.layout, inputs.secrets
     sentinel = placed.kind == "sentinel"
-    paths = inputs.layout.node(placed.port, sentinel=sentinel)
-    installed = inputs.installed.get(placed.host)
-    if installed is None and inputs.engine_request.source == "package":  # a package's paths are predictable
-        installed = Installed(
-            f"/usr/bin/{inputs.expected_engine.server}",
-            f"/usr/bin/{inputs.expected_engine.cli}",
-            inputs.expected_engine,
-        )
-    engine = inputs.retained_engines.get(placed.name) or (
-        installed.engine if installed else inputs.expected_engine
-    )
+    paths = layout.node(placed.port, sentinel=sentinel)
+    installed = inputs.installed.get(placed.host) or _expected_software(inputs)
+    engine = inputs.retained_engines.get(placed.name) or installed.engine
     host = inputs.all_addresses[placed.host]
     network = redisconf.NodeNetwork(placed.port, host.bind, host.announce, host.client_announce, inputs.tls)
-    server = installed.server if installed else f"/usr/bin/{engine.server}"
+    gate_rules = gate_acl_rules(engine, spec.mode, sentinel=sentinel)
+    settings: dict[str, str] = {}
     if sentinel:
-        users = acl.sentinel_users(
-            engine,
-            inputs.secrets,
-            gate_rules=gate_acl_rules(engine, inputs.spec.mode, sentinel=True),
-            open_to_all=inputs.spec.sentinel_auth == "none",
-        )
-        settings: dict[str, str] = {}
+        open_to_all = spec.sentinel_auth == "none"
+        users = acl.sentinel_users(engine, secrets, gate_rules=gate_rules, open_to_all=open_to_all)
         initial_config = redisconf.sentinel_file(
-            inputs.spec,
-            network,
-            inputs.layout,
-            paths,
-            primary=inputs.primary or _placed_primary(inputs),
-            server_password=inputs.secrets.sentinel,
-            peer_password=inputs.secrets.sentinel,
-            engine=engine,
+            spec, network, layout, paths, primary=_primary(inputs), password=secrets.sentinel, engine=engine
         )
     else:
         users = acl.server_users(
-            engine,
-            inputs.secrets,
-            mode=inputs.spec.mode,
-            gate_rules=gate_acl_rules(engine, inputs.spec.mode),
-            application=inputs.spec.application,
+            engine, secrets, mode=spec.mode, gate_rules=gate_rules, application=spec.application
         )
         settings = redisconf.server_settings(
-            inputs.spec,
-            network,
-            engine,
-            inputs.layout,
-            paths,
-            replication_password=inputs.secrets.replication,
+            spec, network, engine, layout, paths, replication_password=secrets.replication
         )
-        initial_config = _initial_node_conf(inputs, placed)
+        initial_config = "# The server's own file: it keeps its replication state here.\n"
+        if spec.mode != "cluster" and (primary := _primary(inputs)) != inputs.announced(placed):
+            initial_config += f"replicaof {primary[0]} {primary[1]}\n"
+    owner = layout.user or "root"
+    files = []
     if users:
         users = (*users, *inputs.unmanaged_users.get(placed.name, ()))
-    owner = inputs.layout.user or "root"
+        files.append(RemoteFile(paths.acl, acl.aclfile(users).encode(), 0o400, owner))
+    if not sentinel:
+        files.append(RemoteFile(paths.managed, redisconf.server_file(settings).encode(), 0o400, owner))
+        files.append(RemoteFile(paths.gate_env, gate_env(_gate(inputs, placed, installed)).encode(), 0o600))
+    if inputs.systemd:
+        kind = "Sentinel" if sentinel else "server"
+        title = f"{inputs.expected_engine.flavor.capitalize()} {kind} {placed.name} of {spec.name}"
+        unit = units.node_unit(layout, paths, installed.server, title, cluster=spec.mode == "cluster")
+        files.append(RemoteFile(paths.unit_file, unit.encode(), 0o644))
     return DesiredNode(
         name=placed.name,
         host=placed.host,
@@ -232,81 +201,42 @@ def _node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
         network=network,
         engine=engine,
         settings=settings,
-        files=tuple(_node_files(inputs, placed, paths, installed, settings, users, server, owner)),
+        files=tuple(files),
         initial_config=RemoteFile(paths.own_config, initial_config.encode(), 0o600, owner),
         acl=users,
-        command=units.command(server, paths),
-        peer_password=acl.digest(inputs.secrets.sentinel) if sentinel and users else "",
+        command=units.command(installed.server, paths),
+        peer_password=acl.digest(secrets.sentinel) if sentinel and users else "",
     )
 
 
-def _node_files(
-    inputs: ComposeInputs,
-    placed: PlacedNode,
-    paths: NodePaths,
-    installed: Installed | None,
-    settings: Mapping[str, str],
-    users: tuple[str, ...],
-    server: str,
-    owner: str,
-) -> list[RemoteFile]:
-    files = []
-    if users:
-        files.append(RemoteFile(paths.acl, acl.aclfile(users).encode(), 0o400, owner))
-    if placed.kind == "server":
-        files.append(RemoteFile(paths.managed, redisconf.server_file(settings).encode(), 0o400, owner))
-        files.append(RemoteFile(paths.gate_env, gate_env(_gate(inputs, placed, installed)).encode(), 0o600))
-    if inputs.systemd:
-        kind = "Sentinel" if placed.kind == "sentinel" else "server"
-        title = f"{inputs.expected_engine.flavor.capitalize()} {kind} {placed.name} of {inputs.spec.name}"
-        unit = units.node_unit(inputs.layout, paths, server, title, cluster=inputs.spec.mode == "cluster")
-        files.append(RemoteFile(paths.unit_file, unit.encode(), 0o644))
-    return files
+def _expected_software(inputs: ComposeInputs) -> Installed:
+    """Stands in for software that is not installed yet. Only a package's paths are known in advance."""
+    engine = inputs.expected_engine
+    cli = f"/usr/bin/{engine.cli}" if inputs.engine_request.source == "package" else None
+    return Installed(f"/usr/bin/{engine.server}", cli, engine)
 
 
-def _initial_node_conf(inputs: ComposeInputs, placed: PlacedNode) -> str:
-    """Returns the initial node.conf, which only names the primary. The server owns this file afterwards."""
-    first = "# The server's own file: it keeps its replication state here.\n"
-    if inputs.spec.mode == "cluster":
-        return first
-    primary = inputs.primary or _placed_primary(inputs)
-    mine = (inputs.all_addresses[placed.host].announce, placed.port)
-    return first if mine == primary else f"{first}replicaof {primary[0]} {primary[1]}\n"
+def _primary(inputs: ComposeInputs) -> tuple[str, int]:
+    planned = (n for n in inputs.membership.placement.servers if n.initial_role == "primary")
+    return inputs.primary or inputs.announced(next(planned))
 
 
-def _placed_primary(inputs: ComposeInputs) -> tuple[str, int]:
-    placed = next(n for n in inputs.placement.servers if n.initial_role == "primary")
-    return inputs.addresses[placed.host].announce, placed.port
-
-
-def _gate(inputs: ComposeInputs, placed: PlacedNode, installed: Installed | None) -> GateSettings:
-    spec, layout = inputs.spec, inputs.layout
-
-    def announced(nodes: Iterable[PlacedNode]) -> tuple[Address, ...]:
-        return tuple(Address(inputs.all_addresses[n.host].announce, n.port) for n in nodes)
-
-    cli = installed.cli if installed else None
-    tls = TlsFiles(layout.ca, layout.certificate, layout.key) if inputs.tls and cli else None
-    me = inputs.all_addresses[placed.host]
-    names = {me.private, me.public, me.client_announce} - {me.announce, ""}
+def _gate(inputs: ComposeInputs, placed: PlacedNode, installed: Installed) -> GateSettings:
+    spec, host = inputs.spec, inputs.all_addresses[placed.host]
     return GateSettings(
         mode=spec.mode,
-        address=me.announce,
+        address=host.announce,
         port=placed.port,
         # Sorted, because the placement order changes when a node turns out to be in another shard.
-        peers=tuple(
-            sorted(
-                announced(n for n in inputs.all_nodes.servers if n != placed), key=attrgetter("host", "port")
-            )
-        ),
-        server=installed.server if installed else f"/usr/bin/{inputs.expected_engine.server}",
-        aliases=tuple(sorted(names)),
-        sentinels=announced(inputs.all_nodes.sentinels),
+        peers=tuple(sorted(inputs.announced(n) for n in inputs.all_nodes.servers if n != placed)),
+        server=installed.server,
+        aliases=tuple(sorted({host.private, host.public, host.client_announce} - {host.announce, ""})),
+        sentinels=tuple(map(inputs.announced, inputs.all_nodes.sentinels)),
         primary_name=spec.name,
         user=acl.GATE,
         password=inputs.secrets.gate,
-        cli=cli,
-        tls=tls,
+        cli=installed.cli,
+        tls=inputs.layout if inputs.tls and installed.cli else None,
         crash_failover=spec.crash_failover,
         persistence=spec.persistence,
         appendfsync=spec.appendfsync,

@@ -59,9 +59,6 @@ class DesiredHost(Value):
     files: tuple[RemoteFile, ...]
     certificate: str  # SHA-256 of the certificate (DER) that servers should present; empty without TLS
 
-    def units(self, nodes: tuple[DesiredNode, ...]) -> tuple[str, ...]:
-        return tuple(n.paths.unit for n in nodes if n.host == self.name)
-
 
 class Desired(Value):
     """The desired state of the whole deployment. Node names are unique, and nodes are in placement order.

@@ -122,7 +122,7 @@ def _vantage(deployment: Deployment, state: State) -> tuple[str, Route]:
         return HERE, direct
 
     def route(ip: str, port: int) -> Opener:
-        owners = {h.host for h in state.addresses.hosts.values() if ip in (h.private, h.public, h.announce)}
+        owners = {n for n, h in state.addresses.hosts.items() if ip in (h.private, h.public, h.announce)}
         host = fleet.hosts[next((n for n in names if n not in owners), names[0])]
         return lambda: host.connect(ip, port, timeout=TIMEOUT)
 

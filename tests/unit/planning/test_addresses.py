@@ -69,7 +69,7 @@ def spec_of(hosts: tuple[dict[str, Any], ...], mode: str = "cluster", **keys: An
 
 
 def kinds(plan: AddressPlan) -> list[str]:
-    return [crossing.kind for crossing in plan.public_traffic]
+    return ["server-server" if line.startswith("hosts") else "server-client" for line in plan.public_traffic]
 
 
 @pytest.mark.parametrize(

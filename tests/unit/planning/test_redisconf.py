@@ -135,8 +135,7 @@ def seed(engine: Engine = REDIS, wire: NodeNetwork = PLAIN, **keys: Any) -> list
         LAYOUT,
         paths,
         primary=("10.0.0.1", 6379),
-        server_password='s "pw"',
-        peer_password="peer",
+        password='s "pw"',
         engine=engine,
     ).splitlines()
 
@@ -146,7 +145,7 @@ def test_the_seed_of_a_sentinel() -> None:
     assert "sentinel monitor main 10.0.0.1 6379 2" in lines
     assert "sentinel down-after-milliseconds main 1000" in lines
     assert r'sentinel auth-pass main "s \"pw\""' in lines
-    assert 'sentinel sentinel-pass "peer"' in lines
+    assert r'sentinel sentinel-pass "s \"pw\""' in lines
     assert "sentinel announce-ip 10.0.0.1" in lines
     assert not any(line.startswith("sentinel quorum") for line in lines)
     monitored = lines.index("sentinel monitor main 10.0.0.1 6379 2")

@@ -13,13 +13,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from redkeep.model.engine import Engine, Version
+from redkeep.model.hostspec import merge_cidrs
 from redkeep.model.spec import Spec
 from redkeep.planning.placing.addresses import addresses
 from redkeep.planning.placing.placement import place
 from redkeep.planning.placing.secgroup import (
     InboundRule,
     firewall,
-    merge_cidrs,
     open_ports_warning,
     security_group_rules,
 )

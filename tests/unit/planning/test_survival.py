@@ -23,12 +23,12 @@ def spec_of(mode: str, hosts: int, zones: str = "", **keys: Any) -> Spec:
     return Spec.model_validate({"mode": mode, "hosts": listed, **keys})
 
 
-def server(host: str, port: int, shard: int, role: Role, index: int = 0) -> PlacedNode:
-    return PlacedNode(f"{host}:{port}", host, port, "server", shard, role, index)
+def server(host: str, port: int, shard: int, role: Role) -> PlacedNode:
+    return PlacedNode(host, port, shard, role)
 
 
 def sentinel(host: str, port: int = 26379) -> PlacedNode:
-    return PlacedNode(f"{host}:{port}", host, port, "sentinel", None, "sentinel", 0)
+    return PlacedNode(host, port, None, "sentinel")
 
 
 class Simulation:

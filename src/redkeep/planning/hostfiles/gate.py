@@ -1,33 +1,27 @@
-"""Renders the scripts that run on the hosts (start gate, stop hook, crash hook, supervisor) and their settings.
+"""The scripts that run on the hosts (``hooks/``), and their settings in ``gate.env``.
 
-``hooks/gate.sh`` decides whether a server may start, ``hooks/switchover.sh`` does a switchover before a primary stops, and
-``hooks/crashed.sh`` requests a failover after a crash. All run as the server's user. If started as root, they switch
-to the owner of the data folder.
+``gate.sh`` decides whether a server may start, ``switchover.sh`` does a switchover before a primary stops, and
+``crashed.sh`` requests a failover after a crash. All run as the server's user. If started as root, they switch to the
+owner of the data folder. ``supervise.sh`` replaces systemd where there is none.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import cache
 from importlib.resources import files
 
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.spec import Mode, Persistence
 from redkeep.model.topology import Address
+from redkeep.model.values import Value
+from redkeep.planning.hostfiles.layout import Layout
+
+_HOOKS = files("redkeep.planning.hostfiles") / "hooks"
 
 
-@dataclass(frozen=True)
-class TlsFiles:
-    """Paths on the host: the CA that signed the deployment's certificates, and a client certificate."""
-
-    ca: str
-    cert: str
-    key: str
-
-
-@dataclass(frozen=True)
-class GateSettings:
+class GateSettings(Value):
     """The settings of one node's hooks.
 
     ``address`` is what this node announces (what Sentinels report when it is the primary); ``aliases`` are its other
@@ -47,7 +41,8 @@ class GateSettings:
     user: str = ""
     password: str = field(default="", repr=False)
     cli: str | None = None
-    tls: TlsFiles | None = None
+    #: Where the certificates are; ``None`` without TLS.
+    tls: Layout | None = None
     #: Whether the crash hook asks for a failover at once.
     crash_failover: bool = False
     persistence: Persistence = "rdb"
@@ -56,18 +51,14 @@ class GateSettings:
     wait_peers_seconds: int = 5
     query_seconds: int = 2
 
-    def __post_init__(self) -> None:
-        if self.tls and not self.cli:
-            raise ValueError("the gate needs the engine's command-line client when TLS is on")
-
 
 def gate_env(settings: GateSettings) -> str:
     """Returns the text of ``gate.env``: ``KEY='value'`` lines for bash. It contains a password, so use mode 0600."""
-    tls = settings.tls or TlsFiles("", "", "")
+    tls = settings.tls
     values = {
         "MODE": settings.mode,
         "ADDRESS": settings.address,
-        "PORT": str(settings.port),
+        "PORT": settings.port,
         "ALIASES": " ".join(settings.aliases),
         "PEERS": _addresses(settings.peers),
         "SENTINELS": _addresses(settings.sentinels),
@@ -76,14 +67,14 @@ def gate_env(settings: GateSettings) -> str:
         "GATE_PASSWORD": settings.password,
         "SERVER": settings.server,
         "CLI": settings.cli or "",
-        "TLS_CA": tls.ca,
-        "TLS_CERT": tls.cert,
-        "TLS_KEY": tls.key,
+        "TLS_CA": tls.ca if tls else "",
+        "TLS_CERT": tls.certificate if tls else "",
+        "TLS_KEY": tls.key if tls else "",
         "CRASH_FAILOVER": "yes" if settings.crash_failover and settings.mode != "standalone" else "no",
         "PERSISTENCE": settings.persistence,
         "APPENDFSYNC": settings.appendfsync,
-        "WAIT_PEERS": str(settings.wait_peers_seconds),
-        "QUERY_SECONDS": str(settings.query_seconds),
+        "WAIT_PEERS": settings.wait_peers_seconds,
+        "QUERY_SECONDS": settings.query_seconds,
     }
     return shell_variables(values)
 
@@ -123,12 +114,9 @@ def _addresses(addresses: tuple[Address, ...]) -> str:
 @cache
 def hook(name: str) -> str:
     """Returns a script from ``hooks`` as it is installed on the hosts."""
-    return expand_includes(
-        files("redkeep.planning.hostfiles").joinpath("hooks", f"{name}.sh").read_text(encoding="utf-8")
-    )
+    return expand_includes((_HOOKS / f"{name}.sh").read_text(encoding="utf-8"))
 
 
 def expand_includes(text: str) -> str:
     """Replaces ``#include client.sh`` with the shared code, so that each script is a single file on the host."""
-    shared = files("redkeep.planning.hostfiles").joinpath("hooks", "client.sh").read_text(encoding="utf-8")
-    return text.replace("#include client.sh\n", shared)
+    return text.replace("#include client.sh\n", (_HOOKS / "client.sh").read_text(encoding="utf-8"))

@@ -8,7 +8,7 @@ BASE                        /var/lib/redkeep/<deployment>; without root ~/.local
   tls/                      the CA's certificate, the host's certificate and key
   6379/conf/                Redkeep's files: managed.conf, users.acl, gate.env
   6379/data/                the server's files: node.conf, nodes.conf, dump.rdb, appendonlydir
-  sentinel-26379/...        the same for a Sentinel, whose data/sentinel.conf is seeded once
+  sentinel-26379/...        the same for a Sentinel, whose data/sentinel.conf Redkeep writes only once
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ def service_user(name: str) -> str:
 
 
 #: Matches ``NodePaths.own_config`` under any base folder.
-_OWN = re.compile(r".*/([^/]+)/(?:sentinel-)?\d+/data/(?:node|sentinel)\.conf")
+_OWN_CONFIG = re.compile(r".*/([^/]+)/(?:sentinel-)?\d+/data/(?:node|sentinel)\.conf")
 
 
 def deployment_of(config_file: str) -> str:
     """Returns the name of the deployment that this file belongs to. Empty if Redkeep did not create the server."""
-    match = _OWN.fullmatch(config_file)
+    match = _OWN_CONFIG.fullmatch(config_file)
     return match[1] if match else ""
 
 
@@ -111,6 +111,7 @@ class Layout(Value):
     taken_down = _Path("{base}/taken-down")
     firewall = _Path("{base}/firewall.nft")
     firewall_unit = _Path("redkeep-{name}-firewall.service")
+    firewall_unit_file = _Path("/etc/systemd/system/redkeep-{name}-firewall.service")
     logrotate = _Path("/etc/logrotate.d/redkeep-{name}")
     sysctl = _Path("/etc/sysctl.d/90-redkeep.conf")
     tmpfiles = _Path("/etc/tmpfiles.d/redkeep.conf")
@@ -122,7 +123,7 @@ class Layout(Value):
             *(self.identity, self.secrets, self.ca, self.certificate, self.key),
             *(self.gate, self.switchover, self.crashed, self.supervise),
             *(self.sysctl, self.tmpfiles, self.logrotate),
-            *(self.firewall, f"/etc/systemd/system/{self.firewall_unit}"),
+            *(self.firewall, self.firewall_unit_file),
         )
 
     def node(self, port: int, *, sentinel: bool) -> NodePaths:

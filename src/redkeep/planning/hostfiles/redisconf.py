@@ -1,9 +1,9 @@
 """Settings of servers and Sentinels, as values and as the text of their files.
 
 Two files, node.conf and managed.conf, replace the usual valkey.conf or redis.conf.
-A server is started as ``SERVER data/node.conf --include conf/managed.conf``: the managed file is ours and read
-last, node.conf is the server's own (MEASURED on Redis 7.0 and Valkey 9.1: this survives CONFIG REWRITE and
-failovers). A Sentinel owns its file: it is seeded once and changed by SENTINEL commands.
+A server starts as ``SERVER data/node.conf --include conf/managed.conf``. Redkeep writes managed.conf, which is read
+last. The server rewrites node.conf. This survives CONFIG REWRITE and failovers (tested on Redis 7.0 and Valkey 9.1).
+Redkeep writes a Sentinel's file only once, and later changes it with SENTINEL commands.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from redkeep.model.engine import Capability, Engine, defaults_except
+from redkeep.model.engine import DEFAULTS, Capability, Engine
 from redkeep.model.sizes import parse_size
 from redkeep.model.spec import Spec
 from redkeep.model.values import Value
@@ -21,7 +21,7 @@ from redkeep.planning.hostfiles.quoting import quote
 #: Snapshots after 1 change in an hour, 100 in five minutes, 10,000 in one: the engines' own default since 7.0.
 SAVE_POINTS = "3600 1 300 100 60 10000"
 
-#: Cloud networks forget idle connections after some minutes; the engines' default of 300 s is too late for some.
+#: Seconds. Some cloud networks drop idle connections sooner than the engines' default of 300 s.
 TCP_KEEPALIVE = 60
 
 #: Bytes kept for replicas that disconnect briefly. The default of 1 MiB lasts only seconds.
@@ -37,6 +37,12 @@ CREATION_SETTINGS = {
 }
 #: Milliseconds of timeout per node. All nodes ping each other twice per timeout, which would overload a large Cluster.
 CREATION_TIMEOUT_PER_NODE = 30
+
+#: Second names of settings in ``DEFAULTS``, except those that ``model/managedsettings.py`` converts.
+_OTHER_NAMES = {
+    "lua-time-limit": "busy-reply-threshold",
+    "repl-ping-replica-period": "repl-ping-slave-period",
+}
 
 #: Never shown in a plan, a journal or an error.
 SECRET_SETTINGS = frozenset({"masterauth", "primaryauth", "requirepass", "tls-key-file-pass"})
@@ -85,7 +91,7 @@ def server_settings(
         "replica-priority": "100",
         "repl-backlog-size": str(BACKLOG),
         "repl-diskless-sync": "yes",
-        # Waiting lets several replicas share one snapshot; with one there is no other to wait for.
+        # The delay lets several replicas share one snapshot. A single replica needs no delay.
         "repl-diskless-sync-delay": "1" if spec.replicas > 1 else "0",
         # An empty replica has nothing to lose, so it needs no temporary snapshot file.
         "repl-diskless-load": "on-empty-db",
@@ -104,7 +110,9 @@ def server_settings(
         settings["tls-replication"] = "yes"
     if spec.mode == "cluster":
         settings |= _cluster(spec, network, engine)
-    return {**defaults_except(spec.settings), **settings, **spec.settings}
+    # Leave out a default if the deployment file has that setting, under either of its names.
+    defaults = {k: v for k, v in DEFAULTS.items() if not {k, _OTHER_NAMES.get(k)} & spec.settings.keys()}
+    return {**defaults, **settings, **spec.settings}
 
 
 def creation_settings(settings: Mapping[str, str], nodes: int = 0) -> dict[str, str]:
@@ -177,32 +185,32 @@ def sentinel_file(
     paths: NodePaths,
     *,
     primary: tuple[str, int],
-    server_password: str,
-    peer_password: str,
+    password: str,
     engine: Engine,
 ) -> str:
-    """Returns the initial sentinel.conf. ``primary`` is the announced address of the primary to monitor."""
+    """Returns the initial sentinel.conf.
+
+    ``primary``: the announced address of the primary. ``password``: for logging in to servers and other Sentinels.
+    """
     host, port = primary
+    has_users = engine.supports(Capability.SENTINEL_ACL)
     lines = [
         *(f"{k} {v if k == 'bind' else quote(v)}" for k, v in _network(network, layout).items()),
         *(["tls-replication yes"] if network.tls else []),
         # Read only at startup. Without it, a later sentinel_auth: none would lock out all other hosts.
         "protected-mode no",
         f"dir {quote(paths.data)}",
-        *([f"aclfile {quote(paths.acl)}"] if engine.supports(Capability.SENTINEL_ACL) else []),
+        *([f"aclfile {quote(paths.acl)}"] if has_users else []),
         'logfile ""',
         f"sentinel announce-ip {network.announce}",
         f"sentinel announce-port {network.port}",
         f"sentinel monitor {spec.name} {host} {port} {spec.quorum}",
         *(f"sentinel {k} {spec.name} {v}" for k, v in sentinel_settings(spec).items() if k != "quorum"),
         f"sentinel auth-user {spec.name} sentinel",
-        f"sentinel auth-pass {spec.name} {quote(server_password)}",
-        *(
-            ["sentinel sentinel-user sentinel", f"sentinel sentinel-pass {quote(peer_password)}"]
-            if engine.supports(Capability.SENTINEL_ACL)
-            else []
-        ),
+        f"sentinel auth-pass {spec.name} {quote(password)}",
     ]
+    if has_users:
+        lines += ["sentinel sentinel-user sentinel", f"sentinel sentinel-pass {quote(password)}"]
     return "\n".join(lines) + "\n"
 
 

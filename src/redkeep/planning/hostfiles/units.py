@@ -60,11 +60,13 @@ def command(server: str, paths: NodePaths) -> tuple[str, ...]:
 
 def node_unit(layout: Layout, paths: NodePaths, server: str, title: str, *, cluster: bool = False) -> str:
     """Returns a node's sandboxed systemd unit. Servers also get the start gate, the stop hook and the crash hook."""
-    gate = "" if paths.sentinel else f"ExecStartPre=+{layout.gate} {paths.folder}\n"
-    post_start = f"ExecStartPost=+/bin/sh -c '{layout.gate} --after {paths.folder} &'\n"
-    after = "" if paths.sentinel or cluster else post_start
-    leave = "" if paths.sentinel else f"ExecStop=-+{layout.switchover} {paths.folder}\n"
-    crashed = "" if paths.sentinel else f"ExecStopPost=-+{layout.crashed} {paths.folder}\n"
+    before_start = after_start = ""
+    if not paths.sentinel:
+        before_start = f"ExecStartPre=+{layout.gate} {paths.folder}\n"
+        if not cluster:
+            after_start = f"ExecStartPost=+/bin/sh -c '{layout.gate} --after {paths.folder} &'\n"
+        after_start += f"ExecStop=-+{layout.switchover} {paths.folder}\n"
+        after_start += f"ExecStopPost=-+{layout.crashed} {paths.folder}\n"
     return f"""\
 # Written by Redkeep.
 [Unit]
@@ -81,8 +83,8 @@ User={layout.user}
 Group={layout.user}
 UMask=0077
 WorkingDirectory={paths.data}
-{gate}ExecStart={" ".join(command(server, paths))}
-{after}{leave}{crashed}Restart=always
+{before_start}ExecStart={" ".join(command(server, paths))}
+{after_start}Restart=always
 RestartSec=1
 # The start gate may wait for other servers, and loading the data may take long.
 TimeoutStartSec=infinity
@@ -122,10 +124,18 @@ WantedBy=multi-user.target
 
 def released_unit(unit: str, paths: NodePaths, *, restart_seconds: int) -> str:
     """Returns the unit without Redkeep's scripts and files, for ``redkeep release``."""
-    ours = ("#", "Condition", "ExecStartPre=", "ExecStartPost=", "ExecStop", "RestartSec=", "ReadWritePaths=")
-    lines = [line for line in unit.splitlines() if not line.startswith(ours)]
-    more = f"[Service]\nRestartSec={restart_seconds}\nReadWritePaths={paths.folder}"
-    text = "\n".join(lines).strip().replace("[Service]", more)
+    dropped = (
+        "#",
+        "Condition",
+        "ExecStartPre=",
+        "ExecStartPost=",
+        "ExecStop",
+        "RestartSec=",
+        "ReadWritePaths=",
+    )
+    lines = [line for line in unit.splitlines() if not line.startswith(dropped)]
+    service = f"[Service]\nRestartSec={restart_seconds}\nReadWritePaths={paths.folder}"
+    text = "\n".join(lines).strip().replace("[Service]", service)
     return text.replace(f" --include {paths.managed}", "") + "\n"
 
 
@@ -153,5 +163,5 @@ WantedBy=multi-user.target
 
 
 def table(name: str) -> str:
-    """The nftables table of a deployment."""
+    """Returns the name of a deployment's nftables table."""
     return "redkeep_" + name.replace("-", "_")

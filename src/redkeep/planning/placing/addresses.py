@@ -18,42 +18,17 @@ from redkeep.model.finding import listed
 from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.placing.networks import LOOPBACK, DetectedAddresses, detect_addresses, is_private
+from redkeep.planning.placing.networks import LOOPBACK, HostAddresses, detect_addresses, is_private
 
+#: Which addresses the servers announce. ``hairpin``: public ones, although all hosts are in one network behind a NAT.
+#: ``client-address``: private ones to each other, and public ones to clients.
 AddressMode = Literal["private", "public", "hairpin", "client-address"]
 
-
-class HostAddresses(Value):
-    """One host's addresses. ``private`` and ``public`` are empty where they are neither known nor needed."""
-
-    host: str
-    network: str
-    private: str
-    public: str
-    #: The address that servers and Sentinels announce, and that the Cluster bus uses.
-    announce: str
-    #: A separate address for clients, if the engine supports one; otherwise empty.
-    client_announce: str
-    #: The first one is also the source of outgoing connections (Redis 6.2).
-    bind: tuple[str, ...]
-    #: The public address is on an interface: no NAT in between.
-    direct: bool
-
-    @property
-    def for_clients(self) -> str:
-        return self.client_announce or self.announce
-
-
-class PublicTraffic(Value):
-    """Traffic that uses public addresses."""
-
-    kind: Literal["server-server", "server-client"]
-    between: str
-    what: str
-    network: str
-
-    def __str__(self) -> str:
-        return f"{self.between}: {self.what}, over {self.network}"
+_SERVER_TRAFFIC = {
+    "cluster": "the Cluster bus and replication",
+    "sentinel": "replication and Sentinel messages",
+    "standalone": "replication",
+}
 
 
 class NetworkDecisions(Value):
@@ -83,7 +58,8 @@ class AddressPlan(Value):
     hosts: Mapping[str, HostAddresses]
     address_mode: AddressMode
     why: str
-    public_traffic: tuple[PublicTraffic, ...]
+    #: one line for each kind of traffic that uses public addresses
+    public_traffic: tuple[str, ...]
     notes: tuple[str, ...] = ()
     suggestion: str = ""
 
@@ -107,7 +83,7 @@ class AddressPlan(Value):
 
 
 class TlsDecision(Value):
-    """``clear_text``: what travels unencrypted over public addresses. If it is not empty, the user has to accept it."""
+    """``clear_text``: the unencrypted traffic over public addresses, which the user has to accept."""
 
     on: bool
     why: str
@@ -131,41 +107,29 @@ def addresses(
     """
     only = spec.hosts[0]
     if spec.is_local and not (only.private or only.public):
-        here = HostAddresses(only.name, "", LOOPBACK, "", LOOPBACK, "", (LOOPBACK,), direct=False)
+        here = HostAddresses(LOOPBACK, announce=LOOPBACK, bind=(LOOPBACK,))
         return AddressPlan(
             {only.name: here}, "private", "everything is on this machine, and announces 127.0.0.1", ()
         )
-    known = {name: detected for name, detected in (facts or {}).items() if isinstance(detected, HostFacts)}
+    facts = facts or {}
+    known = {name: f for name, f in facts.items() if isinstance(f, HostFacts)}
     before = decided.announced if decided else {}
-    detected = {
-        host.name: detect_addresses(host, known.get(host.name), before.get(host.name, ""))
-        for host in spec.hosts
-    }
+    detected = {h.name: detect_addresses(h, known.get(h.name), before.get(h.name, "")) for h in spec.hosts}
     if any(not addrs.public for host, addrs in detected.items() if host in known and host not in before):
         decided = None  # a new host has no public address, so the others may have to announce private ones
     mode, why = _choose_mode(spec, detected, engine, decided)
     # The addresses of an unreachable host cannot be detected now.
-    _require(
-        spec, {h: f for h, f in detected.items() if not isinstance((facts or {}).get(h), Unreachable)}, mode
-    )
-    plan = {host: _host(host, addrs, mode) for host, addrs in detected.items()}
-    plan = {
-        host: addrs if addrs.announce else replace(addrs, announce=before.get(host, ""))
-        for host, addrs in plan.items()
-    }
+    _require(spec, {h: a for h, a in detected.items() if not isinstance(facts.get(h), Unreachable)}, mode)
+    plan = {host: _choose_addresses(addrs, mode, before.get(host, "")) for host, addrs in detected.items()}
     notes = tuple(addrs.note for addrs in detected.values() if addrs.note)
-    simpler = ""
-    if (
-        mode != "private"
-        and spec.clients == "private"
-        and len(_networks(detected)) == 1
-        and not _all_direct(detected)
-    ):
-        simpler = (
+    suggestion = ""
+    one_network_with_nat = len(_networks(detected)) == 1 and not _all_direct(detected)
+    if mode != "private" and spec.clients == "private" and one_network_with_nat:
+        suggestion = (
             "all hosts are in one network now. If all applications are there too, remove public: from the hosts: then "
             "servers announce private addresses"
         )
-    return AddressPlan(plan, mode, why, tuple(_public_traffic(spec, plan, mode)), notes, simpler)
+    return AddressPlan(plan, mode, why, tuple(_public_traffic(spec, plan, mode)), notes, suggestion)
 
 
 def removed_host_addresses(entries: Mapping[str, Mapping[str, Any]]) -> dict[str, HostAddresses]:
@@ -175,7 +139,7 @@ def removed_host_addresses(entries: Mapping[str, Mapping[str, Any]]) -> dict[str
         entry, announce = record.get("entry", {}), str(record.get("announce", ""))
         private, public = (str(record.get(key) or entry.get(key, "")) for key in ("private", "public"))
         bind = tuple(dict.fromkeys(a for a in (private, announce, LOOPBACK) if a))
-        hosts[name] = HostAddresses(name, "", private, public, announce, "", bind, direct=False)
+        hosts[name] = HostAddresses(private, public, announce=announce, bind=bind)
     return hosts
 
 
@@ -183,7 +147,7 @@ def decide_tls(
     spec: Spec, plan: AddressPlan, engine: Engine, decided: NetworkDecisions | None = None
 ) -> TlsDecision:
     """Turns TLS on for all traffic or for none; a mix would hide what is encrypted. ``decided``: see ``addresses``."""
-    public_traffic = tuple(str(c) for c in plan.public_traffic)
+    public_traffic = plan.public_traffic
     if spec.tls is True and not engine.tls:
         raise SpecError(
             f"tls: true, and {engine} was built without TLS",
@@ -205,75 +169,71 @@ def decide_tls(
     return TlsDecision(False, f"{engine} was built without TLS", public_traffic)
 
 
-def _networks(hosts: Mapping[str, DetectedAddresses] | Mapping[str, HostAddresses]) -> Counter[str]:
+def _networks(hosts: Mapping[str, HostAddresses]) -> Counter[str]:
     """Counts the hosts in each network. A host whose network is unknown does not add one."""
     return Counter(host.network for host in hosts.values() if host.network)
 
 
 def _choose_mode(
     spec: Spec,
-    detected: Mapping[str, DetectedAddresses],
+    detected: Mapping[str, HostAddresses],
     engine: Engine | None,
     decided: NetworkDecisions | None,
 ) -> tuple[AddressMode, str]:
     networks = _networks(detected)
     several = len(networks) > 1
     outside = spec.clients == "public"
-    public = decided is not None and decided.public and any(addrs.public for addrs in detected.values())
-    if decided and public and not several and decided.clients == spec.clients == "private":
+    was_public = decided is not None and decided.public and any(addrs.public for addrs in detected.values())
+    if decided and was_public and not several and decided.clients == spec.clients == "private":
         return "public", "servers announce public addresses, unchanged since the first apply"
     if not several and not outside:
         return "private", "private, because applications and servers are in one network"
     if several:
         prefix = "applications are outside, and " if outside else ""
         why = f"public, because {prefix}the hosts are in {len(networks)} networks"
-        near = [name for name, count in networks.items() if count > 1]
+        shared = [name for name, count in networks.items() if count > 1]
         hairpin = (
-            f"; hosts within {', '.join(near[:4])} reach each other through their provider's NAT (hairpin)"
+            f"; hosts within {', '.join(shared[:4])} reach each other through their provider's NAT (hairpin)"
         )
-        return "public", why + (hairpin if near and not _all_direct(detected) else "")
-    separate = spec.mode == "cluster" and engine and engine.supports(Capability.CLIENT_ADDRESS)
-    if separate and not public:
+        return "public", why + (hairpin if shared and not _all_direct(detected) else "")
+    has_client_address = spec.mode == "cluster" and engine and engine.supports(Capability.CLIENT_ADDRESS)
+    if has_client_address and not was_public:
         return (
             "client-address",
             f"servers use private addresses, and {engine} announces a separate public address to clients",
         )
     if _all_direct(detected) or spec.nodes_total + spec.sentinels == 1:
         return "public", "applications are outside: servers announce their public addresses"
-    lacks = f", as {engine} has no separate address for clients" if spec.mode == "cluster" and engine else ""
-    if separate:
-        lacks = ", unchanged since the first apply"
-    why = f"applications are outside: servers announce public addresses, to each other as well{lacks}"
+    reason = f", as {engine} has no separate address for clients" if spec.mode == "cluster" and engine else ""
+    if has_client_address:
+        reason = ", unchanged since the first apply"
+    why = f"applications are outside: servers announce public addresses, to each other as well{reason}"
     return "hairpin", f"{why}; hosts reach each other through their provider's NAT (hairpin)"
 
 
-def _all_direct(detected: Mapping[str, DetectedAddresses]) -> bool:
+def _all_direct(detected: Mapping[str, HostAddresses]) -> bool:
     return all(host.direct for host in detected.values())
 
 
-def _require(spec: Spec, detected: Mapping[str, DetectedAddresses], mode: AddressMode) -> None:
+def _require(spec: Spec, detected: Mapping[str, HostAddresses], mode: AddressMode) -> None:
     """Raises one ``SpecError`` for all hosts that lack a required address, so that one edit fixes them all."""
-    inside = [
-        host
-        for host, addrs in detected.items()
-        if not addrs.private and mode in ("private", "client-address")
-    ]
-    if inside:
+    no_private = [host for host, addrs in detected.items() if not addrs.private]
+    if no_private and mode in ("private", "client-address"):
         raise SpecError(
-            f"the private address of {listed(inside, 4)} could not be found on the host",
-            where=f"hosts: {listed(inside, 4)}",
+            f"the private address of {listed(no_private, 4)} could not be found on the host",
+            where=f"hosts: {listed(no_private, 4)}",
             next="add private: with the host's address inside its network",
         )
-    outside = [host for host, addrs in detected.items() if not addrs.public and mode != "private"]
-    if outside:
+    no_public = [host for host, addrs in detected.items() if not addrs.public]
+    if no_public and mode != "private":
         reason = (
             "applications are outside" if spec.clients == "public" else "the other hosts use public addresses"
         )
-        logins = {host: spec.host(host).ssh_host for host in outside}
+        logins = {host: spec.host(host).ssh_host for host in no_public}
         guess = ", ".join(f"{host}: {ssh}" for host, ssh in logins.items() if ssh not in (host, "local"))
         raise SpecError(
-            f"no public address is known for {listed(outside, 4)}, and {reason}",
-            where=f"hosts: {listed(outside, 4)}",
+            f"no public address is known for {listed(no_public, 4)}, and {reason}",
+            where=f"hosts: {listed(no_public, 4)}",
             next="add public: with the host's public address"
             + (f" (ssh uses {guess})" if guess else "")
             + ". Or, if private addresses are routed between all hosts, write the same network: for all of them, "
@@ -281,65 +241,44 @@ def _require(spec: Spec, detected: Mapping[str, DetectedAddresses], mode: Addres
         )
 
 
-def _host(host: str, detected: DetectedAddresses, mode: AddressMode) -> HostAddresses:
-    inside = mode in ("private", "client-address")
-    return HostAddresses(
-        host=host,
-        network=detected.network,
-        private=detected.private,
-        public=detected.public,
-        announce=detected.private if inside else detected.public,
+def _choose_addresses(detected: HostAddresses, mode: AddressMode, announced_before: str) -> HostAddresses:
+    """Adds the addresses to announce and to bind.
+
+    Redkeep itself connects to loopback, through SSH. A public address behind a NAT cannot be bound.
+    """
+    announces_public = mode in ("public", "hairpin")
+    bind = [detected.private] if detected.private else []
+    if mode != "private" and detected.direct:
+        bind.append(detected.public)
+    if announces_public:
+        # Connections to public peers must use the source address of the default route, so bind that first.
+        bind.sort(key=lambda address: address != detected.outgoing_address)
+    return replace(
+        detected,
+        announce=(detected.public if announces_public else detected.private) or announced_before,
         client_announce=detected.public if mode == "client-address" else "",
-        bind=_bind(detected, mode),
-        direct=detected.direct,
+        bind=tuple(dict.fromkeys((*bind, LOOPBACK))),
     )
 
 
-def _bind(detected: DetectedAddresses, mode: AddressMode) -> tuple[str, ...]:
-    """Returns the addresses to bind. Redkeep uses loopback through SSH. A public address behind a NAT cannot be
-    bound.
-    """
-    wanted = [detected.private] if detected.private else []
-    if mode != "private" and detected.direct:
-        wanted.append(detected.public)
-    if mode in ("public", "hairpin"):
-        # Connections to public peers must use the source address of the default route, so bind that first.
-        wanted.sort(key=lambda address: address != detected.outgoing_address)
-    return tuple(dict.fromkeys((*wanted, LOOPBACK)))
-
-
-def _public_traffic(
-    spec: Spec, hosts: Mapping[str, HostAddresses], mode: AddressMode
-) -> Iterator[PublicTraffic]:
-    outside = spec.clients == "public"
-    announced = [
-        host
-        for host in hosts.values()
+def _public_traffic(spec: Spec, hosts: Mapping[str, HostAddresses], mode: AddressMode) -> Iterator[str]:
+    public_hosts = [
+        name
+        for name, host in hosts.items()
         if host.announce and (mode in ("public", "hairpin") or not is_private(host.announce))
     ]
-    if announced and len(hosts) > 1:
-        yield from _between_servers(spec, hosts)
-    if outside or announced:
-        where = listed([host.host for host in (hosts.values() if outside else announced)], 4)
-        network = "the internet" if outside or mode == "public" else "their network, by public addresses"
-        yield PublicTraffic(
-            "server-client", f"applications and {where}", "commands, replies and passwords", network
-        )
-
-
-def _between_servers(spec: Spec, hosts: Mapping[str, HostAddresses]) -> Iterator[PublicTraffic]:
-    traffic = {"cluster": "the Cluster bus and replication", "sentinel": "replication and Sentinel messages"}
-    what = traffic.get(spec.mode, "replication")
-    if spec.nodes_total + spec.sentinels < 2:
-        return
-    networks = _networks(hosts)
-    if len(networks) > 1:
-        yield PublicTraffic("server-server", f"hosts of {listed(sorted(networks), 4)}", what, "the internet")
-    near = sorted(name for name, count in networks.items() if count > 1)
-    if near or not networks:
-        within = f"hosts within {listed(near, 4)}" if near else "hosts"
-        direct = all(host.direct for host in hosts.values())
-        network = (
-            "their network, by public addresses" if direct else "their provider's NAT, by public addresses"
-        )
-        yield PublicTraffic("server-server", within, what, network)
+    if public_hosts and len(hosts) > 1 and spec.nodes_total + spec.sentinels > 1:
+        traffic = _SERVER_TRAFFIC[spec.mode]
+        networks = _networks(hosts)
+        if len(networks) > 1:
+            yield f"hosts of {listed(sorted(networks), 4)}: {traffic}, over the internet"
+        shared = sorted(name for name, count in networks.items() if count > 1)
+        if shared or not networks:
+            within = f"hosts within {listed(shared, 4)}" if shared else "hosts"
+            route = "their network" if _all_direct(hosts) else "their provider's NAT"
+            yield f"{within}: {traffic}, over {route}, by public addresses"
+    outside = spec.clients == "public"
+    if outside or public_hosts:
+        names = listed(hosts if outside else public_hosts, 4)
+        route = "the internet" if outside or mode == "public" else "their network, by public addresses"
+        yield f"applications and {names}: commands, replies and passwords, over {route}"

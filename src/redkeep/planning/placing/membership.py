@@ -14,7 +14,7 @@ from typing import Any
 from redkeep.model.spec import Spec
 from redkeep.model.topology import NodeView, Role, Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.placing.placement import Existing, PlacedNode, Placement, host_of, place, port_of
+from redkeep.planning.placing.placement import NodeRoles, PlacedNode, Placement, host_of, place, port_of
 
 #: The stored record of a host, used to find it after it leaves the deployment file. Keys: ``entry`` (its part of the
 #: file), ``private`` and ``public`` (configured or detected addresses), ``announce`` (the address its nodes announce).
@@ -27,7 +27,7 @@ class StoredMembership(Value):
     ``joining``: new shards that still need their share of the hash slots.
     """
 
-    nodes: Existing
+    nodes: NodeRoles
     leaving: frozenset[str] = frozenset()
     joining: frozenset[int] = frozenset()
     entries: Mapping[str, HostEntry] = field(default_factory=dict)
@@ -42,8 +42,9 @@ class ObservedRole(Value):
 
 
 class Membership(Value):
-    """The desired nodes and the leaving nodes. ``removed_hosts``: records of hosts that are no longer in the deployment
-    file.
+    """The desired nodes and the leaving nodes.
+
+    ``removed_hosts``: the records of hosts that are no longer in the deployment file.
     """
 
     placement: Placement
@@ -53,7 +54,6 @@ class Membership(Value):
 
     @property
     def nodes(self) -> tuple[PlacedNode, ...]:
-        """Wanted nodes, and nodes that are still to be removed."""
         return (*self.placement.nodes, *self.leaving)
 
     def on(self, host: str) -> tuple[PlacedNode, ...]:
@@ -63,9 +63,7 @@ class Membership(Value):
 def plan_membership(
     spec: Spec, stored: StoredMembership | None, actual_roles: Mapping[str, ObservedRole] | None = None
 ) -> Membership:
-    """Returns the nodes that stay, join and leave. ``actual_roles``: observed roles and shards, used only if membership
-    changes.
-    """
+    """Returns the nodes that stay, join and leave. ``actual_roles`` count only if the membership changes."""
     if stored is None:
         return Membership(place(spec))
     staying, leaving_names = _split_nodes(spec, stored, {})
@@ -75,12 +73,11 @@ def plan_membership(
         staying, leaving_names = _split_nodes(spec, stored, actual_roles)
     placement = place(spec, staying, taken=leaving_names)
     leaving = tuple(
-        PlacedNode(n, host_of(n), port_of(n), "sentinel" if shard is None else "server", shard, role, 0)
+        PlacedNode(host_of(n), port_of(n), shard, role)
         for n, (shard, role) in sorted(stored.nodes.items())
         if n in leaving_names
     )
-    named = {h.name for h in spec.hosts}
-    removed = {n.host for n in leaving if n.host not in named}
+    removed = {n.host for n in leaving} - {h.name for h in spec.hosts}
     entries = {h: stored.entries.get(h, {}) for h in sorted(removed)}
     return Membership(
         placement, leaving, _joining(spec, stored, staying, leaving_names, actual_roles or {}), entries
@@ -90,8 +87,9 @@ def plan_membership(
 def observed_roles(
     membership: Membership, views: Mapping[str, NodeView | Unreachable], deleted: Collection[str]
 ) -> dict[str, ObservedRole]:
-    """Returns the role and shard that each node reports. A replica belongs to the shard of its primary. ``deleted``:
-    nodes already deleted from their hosts.
+    """Returns the role and shard that each node reports. A replica belongs to the shard of its primary.
+
+    ``deleted``: the nodes that are already deleted from their hosts.
     """
     shards = {n.name: n.shard for n in membership.nodes}
     by_id = {v.cluster.my_id: n for n, v in views.items() if isinstance(v, NodeView) and v.cluster}
@@ -141,9 +139,7 @@ def _split_nodes(
 def _removal_rank(
     name: str, group: list[str], zones: Mapping[str, str], roles: Mapping[str, Role], load: Mapping[str, int]
 ) -> tuple[object, ...]:
-    """Sort key; the highest is removed first. Prefers replicas, then nodes that share a host or zone within the
-    group.
-    """
+    """Sort key; the highest is removed first: replicas, then nodes that share a host or zone with their group."""
     host = host_of(name)
     others = [host_of(n) for n in group if n != name]
     return (
@@ -159,16 +155,16 @@ def _removal_rank(
 def _joining(
     spec: Spec,
     stored: StoredMembership,
-    staying: Existing,
+    staying: NodeRoles,
     leaving_names: Iterable[str],
     actual_roles: Mapping[str, ObservedRole],
 ) -> frozenset[int]:
-    """New shards that still need hash slots. A shard whose nodes are all replaced is not new, unless it is empty already."""
+    """Returns the new shards that still need hash slots. A shard whose nodes are all replaced is new only if empty."""
     if spec.mode != "cluster":
         return frozenset()
     existing = {shard for shard, _ in staying.values()}
     existing |= {
         stored.nodes[n][0] for n in leaving_names if n not in actual_roles or actual_roles[n].has_slots
     }
-    fresh = {shard for shard in range(spec.shards) if shard not in existing}
-    return frozenset(fresh | {shard for shard in stored.joining if shard < spec.shards})
+    new = {shard for shard in range(spec.shards) if shard not in existing}
+    return frozenset(new | {shard for shard in stored.joining if shard < spec.shards})

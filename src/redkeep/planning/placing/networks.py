@@ -20,18 +20,33 @@ _PRIVATE = tuple(
     for text in ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")
 )
 #: Docker's default bridge, the same on every host that has it.
-_BRIDGE = "172.17.0.1"
+_DOCKER_BRIDGE = "172.17.0.1"
 
 
-class DetectedAddresses(Value):
-    """A host's addresses; empty if unknown. ``outgoing_address``: the source address of its traffic to the internet."""
+class HostAddresses(Value):
+    """One host's addresses. Each is empty if it is not known or not needed."""
 
-    private: str
-    public: str
-    network: str
-    direct: bool
-    outgoing_address: str
+    private: str = ""
+    public: str = ""
+    network: str = ""
+    #: The public address is on an interface: no NAT in between.
+    direct: bool = False
+    #: The source address of its traffic to the internet.
+    outgoing_address: str = ""
+    #: For the user: where the private address was found, if the deployment file does not name it.
     note: str = ""
+
+    # Chosen in addresses.py:
+    #: The address that servers and Sentinels announce, and that the Cluster bus uses.
+    announce: str = ""
+    #: A separate address for clients, if the engine supports one.
+    client_announce: str = ""
+    #: The first one is also the source of outgoing connections (Redis 6.2).
+    bind: tuple[str, ...] = ()
+
+    @property
+    def for_clients(self) -> str:
+        return self.client_announce or self.announce
 
 
 def is_private(address: str) -> bool:
@@ -39,7 +54,6 @@ def is_private(address: str) -> bool:
 
 
 def private_range(address: str) -> str | None:
-    """Returns the private range that contains the address, if any."""
     parsed = ipaddress.ip_address(address)
     return next((str(network) for network in _PRIVATE if parsed in network), None)
 
@@ -49,9 +63,10 @@ def cidr(address: str) -> str:
     return str(ipaddress.ip_network(address))
 
 
-def detect_addresses(host: HostSpec, facts: HostFacts | None, before: str = "") -> DetectedAddresses:
-    """Returns the host's addresses from the deployment file, or else from its facts. ``before``: the currently
-    announced address, which is kept if the host gets an additional one.
+def detect_addresses(host: HostSpec, facts: HostFacts | None, announced: str = "") -> HostAddresses:
+    """Returns the host's addresses from the deployment file, or else from its facts.
+
+    ``announced``: the address that its servers announce now. It stays if the host gets an additional address.
     """
     private, note = host.private or "", ""
     if facts:
@@ -61,7 +76,7 @@ def detect_addresses(host: HostSpec, facts: HostFacts | None, before: str = "") 
                 where=f"hosts: {host.name}: private",
                 next=f"the host has {', '.join(facts.addresses)}: write one of these, or leave private out",
             )
-        if not private and (private := _internal_address(facts, before)):
+        if not private and (private := _internal_address(facts, announced)):
             source = (
                 "the source of its default route"
                 if private == facts.outgoing_address
@@ -70,9 +85,9 @@ def detect_addresses(host: HostSpec, facts: HostFacts | None, before: str = "") 
             note = f"{host.name}: address {private} was found on the host, {source}"
     on_interfaces = [a for a in facts.addresses if _usable(a) and not is_private(a)] if facts else []
     public = host.public or (private if private and not is_private(private) else "")
-    if not public and (before in on_interfaces or len(on_interfaces) == 1):
-        public = before if before in on_interfaces else on_interfaces[0]
-    return DetectedAddresses(
+    if not public and (announced in on_interfaces or len(on_interfaces) == 1):
+        public = announced if announced in on_interfaces else on_interfaces[0]
+    return HostAddresses(
         private=private,
         public=public,
         network=host.network_name or (network_of(private) if private else ""),
@@ -92,7 +107,7 @@ def with_network_zones(spec: Spec, facts: Mapping[str, HostFacts | Unreachable])
     return spec.model_copy(update={"hosts": tuple(hosts)})
 
 
-def _internal_address(facts: HostFacts, before: str) -> str:
+def _internal_address(facts: HostFacts, announced: str) -> str:
     """Returns the address at which other hosts of the same network reach this host.
 
     This is usually the source of the default route. If that is public and the host has exactly one private address,
@@ -101,8 +116,8 @@ def _internal_address(facts: HostFacts, before: str) -> str:
     usable = [address for address in facts.addresses if _usable(address)]
     outgoing = facts.outgoing_address if facts.outgoing_address in usable else ""
     privates = [address for address in usable if is_private(address)]
-    if before in privates:
-        return before
+    if announced in privates:
+        return announced
     if outgoing and (is_private(outgoing) or len(privates) != 1):
         return outgoing
     return privates[0] if len(privates) == 1 else ""
@@ -110,4 +125,4 @@ def _internal_address(facts: HostFacts, before: str) -> str:
 
 def _usable(address: str) -> bool:
     parsed = ipaddress.ip_address(address)
-    return not (parsed.is_loopback or parsed.is_link_local or address == _BRIDGE)
+    return not (parsed.is_loopback or parsed.is_link_local or address == _DOCKER_BRIDGE)

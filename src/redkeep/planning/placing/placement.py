@@ -9,8 +9,9 @@ The same deployment file gives the same placement, so an interrupted creation ca
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
+from itertools import count
 from typing import Literal
 
 from redkeep.model.finding import listed
@@ -19,25 +20,28 @@ from redkeep.model.topology import BUS_OFFSET, Role
 from redkeep.model.values import Value
 from redkeep.planning.placing.solver import Assignment, PlacementSolver
 
-Kind = Literal["server", "sentinel"]
-
-#: Node name -> its shard (None: a Sentinel) and role, as observed.
-Existing = Mapping[str, tuple[int | None, Role]]
+#: Node name -> its shard (``None`` for a Sentinel) and role.
+NodeRoles = Mapping[str, tuple[int | None, Role]]
 
 
 class PlacedNode(Value):
-    """A server or Sentinel with its host. ``index``: position in its shard (0: planned primary), or among Sentinels.
+    """A server, or a Sentinel if ``shard`` is ``None``.
 
     ``initial_role``: the role at its first start; for an existing node, the observed role.
     """
 
-    name: str
     host: str
     port: int
-    kind: Kind
     shard: int | None
     initial_role: Role
-    index: int
+
+    @property
+    def name(self) -> str:
+        return f"{self.host}:{self.port}"
+
+    @property
+    def kind(self) -> Literal["server", "sentinel"]:
+        return "sentinel" if self.shard is None else "server"
 
     @property
     def bus_port(self) -> int:
@@ -45,7 +49,7 @@ class PlacedNode(Value):
 
 
 class Placement(Value):
-    """All nodes: the servers by shard and index, then the Sentinels."""
+    """All nodes: the servers by shard, each planned primary first, then the Sentinels."""
 
     nodes: tuple[PlacedNode, ...]
 
@@ -77,11 +81,19 @@ class Placement(Value):
         raise KeyError(name)
 
 
+def host_of(node_name: str) -> str:
+    return node_name.rpartition(":")[0]
+
+
+def port_of(node_name: str) -> int:
+    return int(node_name.rpartition(":")[2])
+
+
 def majority(members: int) -> int:
     return members // 2 + 1
 
 
-def place(spec: Spec, existing: Existing | None = None, *, taken: Collection[str] = ()) -> Placement:
+def place(spec: Spec, existing: NodeRoles | None = None, *, taken: Collection[str] = ()) -> Placement:
     """Places the deployment's nodes. Existing nodes keep their host and role; missing nodes are added around them.
 
     ``existing``: the nodes whose shard is known. Those on hosts no longer in the file are replaced. If the rest match
@@ -96,22 +108,22 @@ def place(spec: Spec, existing: Existing | None = None, *, taken: Collection[str
     return _assign_roles(fresh if matches_fresh else _arrange(spec, kept, taken), kept)
 
 
-def _assign_roles(placement: Placement, kept: Existing) -> Placement:
+def _assign_roles(placement: Placement, kept: NodeRoles) -> Placement:
     """Marks one node per shard as its initial primary: the current primary, or else the planned one. If that node has
     left, picks the node whose host has the fewest primaries, so that no single host is needed for a majority.
     """
     current = [n for n in placement.servers if n.name in kept and kept[n.name][1] == "primary"]
-    placed = [n for n in placement.servers if n.name not in kept and n.initial_role == "primary"]
-    first = {n.shard: n for n in (*reversed(placed), *reversed(current))}
+    planned = [n for n in placement.servers if n.name not in kept and n.initial_role == "primary"]
+    primaries = {n.shard: n for n in (*reversed(planned), *reversed(current))}
     for shard in placement.shards:
-        if shard[0].shard not in first:
-            primary_counts = Counter(n.host for n in first.values())
-            first[shard[0].shard] = min(shard, key=lambda n: primary_counts[n.host])
+        if shard[0].shard not in primaries:
+            primary_counts = Counter(n.host for n in primaries.values())
+            primaries[shard[0].shard] = min(shard, key=lambda n: primary_counts[n.host])
 
     def role(node: PlacedNode) -> Role:
         if node.kind == "sentinel":
             return "sentinel"
-        return "primary" if first[node.shard] == node else "replica"
+        return "primary" if primaries[node.shard] == node else "replica"
 
     return Placement(tuple(replace(node, initial_role=role(node)) for node in placement.nodes))
 
@@ -133,54 +145,34 @@ def unused_hosts(spec: Spec, placement: Placement) -> str:
     return "; ".join([f"not used: {listed(unused)}", " or ".join(options)])
 
 
-def host_of(name: str) -> str:
-    """The host in a node's name."""
-    return name.rpartition(":")[0]
+def _arrange(spec: Spec, kept: NodeRoles, taken: Collection[str]) -> Placement:
+    """Keeps the existing nodes, and finds the best hosts for the rest."""
+    used_names = {*kept, *taken}
 
-
-class _Ports:
-    """Free ports of each host, counted up from the first one."""
-
-    def __init__(self, names: Iterable[str]) -> None:
-        self._taken: dict[str, set[int]] = defaultdict(set)
-        for name in names:
-            self._taken[host_of(name)].add(port_of(name))
-
-    def take(self, host: str, first: int) -> int:
-        port = first
-        while port in self._taken[host]:
-            port += 1
-        self._taken[host].add(port)
+    def take_port(host: str, first: int) -> int:
+        port = next(port for port in count(first) if f"{host}:{port}" not in used_names)
+        used_names.add(f"{host}:{port}")
         return port
 
-
-def port_of(name: str) -> int:
-    """The port in a node's name."""
-    return int(name.rpartition(":")[2])
-
-
-def _arrange(spec: Spec, kept: Existing, taken: Collection[str] = ()) -> Placement:
-    """Keeps the existing nodes, and finds the best hosts for the rest."""
-    ports = _Ports((*kept, *taken))
-    names = [host.name for host in spec.hosts]
-    sentinels = (names.index(host_of(name)) for name, (shard, _) in kept.items() if shard is None)
-    solver = PlacementSolver(spec, _assignments(spec, kept), sentinels)
+    hosts = [host.name for host in spec.hosts]
+    old_sentinels = sorted(name for name, (shard, _) in kept.items() if shard is None)
+    sentinel_hosts = [host_of(name) for name in old_sentinels]
+    solver = PlacementSolver(spec, _assignments(spec, kept), map(hosts.index, sentinel_hosts))
     solver.arrange()
-    counts: dict[int, int] = defaultdict(int)
     servers = []
     for server in solver.assignments:
-        host = names[server.host]
-        port = port_of(server.name) if server.name else ports.take(host, spec.port)
+        host = hosts[server.host]
+        port = port_of(server.name) if server.name else take_port(host, spec.port)
         role: Role = kept[server.name][1] if server.name else "primary" if server.primary else "replica"
-        servers.append(
-            PlacedNode(f"{host}:{port}", host, port, "server", server.shard, role, counts[server.shard])
-        )
-        counts[server.shard] += 1
-    by_shard = sorted(servers, key=lambda node: (node.shard or 0, node.index))
-    return Placement((*by_shard, *_sentinels(spec, kept, servers, ports)))
+        servers.append(PlacedNode(host, port, server.shard, role))
+    sentinels = [PlacedNode(host_of(name), port_of(name), None, "sentinel") for name in old_sentinels]
+    while len(sentinels) < spec.sentinels:
+        host = _next_sentinel_host(spec, servers, sentinels)
+        sentinels.append(PlacedNode(host, take_port(host, spec.sentinel_port), None, "sentinel"))
+    return Placement((*sorted(servers, key=lambda node: node.shard or 0), *sentinels))
 
 
-def _assignments(spec: Spec, kept: Existing) -> list[Assignment]:
+def _assignments(spec: Spec, kept: NodeRoles) -> list[Assignment]:
     """Returns existing servers first, then the primaries of new shards, then missing replicas, one per shard in turn.
 
     A shard with an existing node gets no new primary: the engine decides which node is the primary.
@@ -192,9 +184,7 @@ def _assignments(spec: Spec, kept: Existing) -> list[Assignment]:
         if shard is not None
     ]
     assignments.sort(key=lambda server: (not server.primary, server.host, port_of(server.name)))
-    copies: dict[int, int] = defaultdict(int)
-    for server in assignments:
-        copies[server.shard] += 1
+    copies = Counter(server.shard for server in assignments)
     for copy in range(1 + spec.replicas):
         for shard in range(spec.shards):
             if copies[shard] <= copy:
@@ -203,32 +193,22 @@ def _assignments(spec: Spec, kept: Existing) -> list[Assignment]:
     return assignments
 
 
-def _sentinels(spec: Spec, kept: Existing, servers: list[PlacedNode], ports: _Ports) -> list[PlacedNode]:
-    """Places Sentinels on distinct hosts and zones, preferring hosts without a server.
+def _next_sentinel_host(spec: Spec, servers: list[PlacedNode], sentinels: list[PlacedNode]) -> str:
+    """Spreads the Sentinels over hosts and zones, and prefers hosts without a server.
 
     A Sentinel on the primary's host fails together with the primary. With two zones, the zone without the primary
     gets the majority. Then the loss of a zone leaves either the primary or enough Sentinels for a failover.
     """
-    existing = sorted(name for name, (shard, _) in kept.items() if shard is None)
-    hosts = [host_of(name) for name in existing]
     zones = spec.zones
-    load = [node.host for node in servers]
-    primary_hosts = [node.host for node in servers if node.initial_role == "primary"]
-    primary_zones = [zones[host] for host in primary_hosts]
+    primaries = [node for node in servers if node.initial_role == "primary"]
 
     def cost(host: str) -> tuple[int, ...]:
-        zone = zones[host]
-        in_zone = sum(zones[other] == zone for other in hosts)
         return (
-            hosts.count(host),
-            in_zone,
-            primary_zones.count(zone),
-            primary_hosts.count(host),
-            load.count(host),
+            sum(node.host == host for node in sentinels),
+            sum(zones[node.host] == zones[host] for node in sentinels),
+            sum(zones[node.host] == zones[host] for node in primaries),
+            sum(node.host == host for node in primaries),
+            sum(node.host == host for node in servers),
         )
 
-    while len(hosts) < spec.sentinels:
-        hosts.append(min((host.name for host in spec.hosts), key=cost))
-    places = [(host_of(name), port_of(name)) for name in existing]
-    places += [(host, ports.take(host, spec.sentinel_port)) for host in hosts[len(existing) :]]
-    return [PlacedNode(f"{h}:{p}", h, p, "sentinel", None, "sentinel", i) for i, (h, p) in enumerate(places)]
+    return min(zones, key=cost)

@@ -19,15 +19,15 @@ _MIB, _GIB = 1024**2, 1024**3
 
 #: Fraction of a host's memory for data. The rest is for copy-on-write after a fork, buffers and the system.
 MEMORY_SHARE = 0.75
-#: Room for the server software, logs, and small data.
+#: Minimum free disk space: room for the server software, logs, and small data.
 LEAST_DISK = 256 * _MIB
 #: Seconds. Larger clock jumps put Sentinels into TILT mode and break leases, and logs cannot be compared.
 _CLOCK_SKEW = 0.5
 #: The bundled servers are for this architecture, and built against this C library.
 _ARCHITECTURE, LEAST_GLIBC = "x86_64", (2, 17)
-#: The start gate needs them. Before systemd 231, a unit's line ``ExecStartPre=+...`` is ignored, and the server starts
-#: without the gate. Before bash 4.4, an empty array counts as unset, and the gate ends with an error.
-LEAST_VERSIONS = {"systemd": (231, 0), "bash": (4, 4)}
+#: The oldest versions that can run the start gate. Before systemd 231, ``ExecStartPre=+...`` is ignored, and the server
+#: starts without the gate. Before bash 4.4, an empty array counts as unset, and the gate ends with an error.
+_MIN_VERSIONS = {"systemd": (231, 0), "bash": (4, 4)}
 
 
 def preflight(
@@ -40,12 +40,12 @@ def preflight(
     running: Collection[str] = (),
 ) -> list[Finding]:
     """Returns all preflight findings. ``running``: our running nodes, whose ports are expected to be in use."""
-    known = {
-        host: host_facts
-        for host, host_facts in facts.items()
-        if isinstance(host_facts, HostFacts) and host in plan.hosts
-    }
-    findings: list[Finding] = [*blocked_paths(spec, plan, probes), *_clocks(known)]
+    known = {host: f for host, f in facts.items() if isinstance(f, HostFacts) and host in plan.hosts}
+    findings = list(blocked_paths(spec, plan, probes))
+    if skew := clock_skew(known):
+        why = "keys expire at different times on different hosts, and log entries cannot be compared"
+        fix = "run chrony or systemd-timesyncd on every host, and see timedatectl"
+        findings.append(Finding("preflight-clock", "warning", skew.fast, str(skew), why, fix))
     for host, host_facts in known.items():
         nodes = placement.on(host)
         findings += chain(
@@ -64,14 +64,11 @@ def memory(
     spec: Spec, placement: Placement, facts: Mapping[str, HostFacts | Unreachable], hosts: Collection[str]
 ) -> list[Finding]:
     """Checks the memory of ``hosts``, whose servers already run and are about to get a higher limit."""
-    known = {
-        host: host_facts
-        for host, host_facts in facts.items()
-        if isinstance(host_facts, HostFacts) and host in hosts
-    }
-    return [
-        f for host, host_facts in known.items() for f in _memory(spec, host, placement.on(host), host_facts)
-    ]
+    findings: list[Finding] = []
+    for host, host_facts in facts.items():
+        if isinstance(host_facts, HostFacts) and host in hosts:
+            findings += _memory(spec, host, placement.on(host), host_facts)
+    return findings
 
 
 def _ports(
@@ -119,22 +116,24 @@ def _ephemeral_ports(
     first, last = map(int, bounds)
     reserved = facts.kernel.get("net.ipv4.ip_local_reserved_ports", "")
     ranges = [part.partition("-") for part in reserved.split(",") if part]  # 33500-33505, or one port
-    kept = {port for a, _, b in ranges for port in range(int(a), int(b or a) + 1)}
-    wanted = {port: node for node in nodes for port in _node_ports(spec, node)}
-    shared = sorted(port for port in wanted if first <= port <= last and port not in kept)
-    if not shared:
+    reserved_ports = {port for a, _, b in ranges for port in range(int(a), int(b or a) + 1)}
+    node_at = {port: node for node in nodes for port in _node_ports(spec, node)}
+    at_risk = sorted(port for port in node_at if first <= port <= last and port not in reserved_ports)
+    if not at_risk:
         return
-    bus = "" if shared[0] == wanted[shared[0]].port else f", the Cluster bus of {wanted[shared[0]].name},"
-    every = ",".join(filter(None, [reserved, *map(str, shared)]))
+    bus = (
+        "" if at_risk[0] == node_at[at_risk[0]].port else f", the Cluster bus of {node_at[at_risk[0]].name},"
+    )
+    to_reserve = ",".join(filter(None, [reserved, *map(str, at_risk)]))
     yield Finding(
         rule="preflight-outgoing-ports",
         severity="warning",
         subject=host,
-        evidence=f"port {shared[0]}{bus} is in the host's range for outgoing connections ({first} to {last})"
-        + (f"; so are {len(shared) - 1} more" if shared[1:] else ""),
+        evidence=f"port {at_risk[0]}{bus} is in the host's range for outgoing connections ({first} to {last})"
+        + (f"; so are {len(at_risk) - 1} more" if at_risk[1:] else ""),
         why="the server cannot start while an outgoing connection uses its port",
-        fix=f"reserve the ports: sysctl -w net.ipv4.ip_local_reserved_ports={every}, and add the setting to /etc/sysctl.d, "
-        "or write another port: in the deployment file",
+        fix=f"reserve the ports: sysctl -w net.ipv4.ip_local_reserved_ports={to_reserve}, and add the setting to "
+        "/etc/sysctl.d, or write another port: in the deployment file",
     )
 
 
@@ -163,20 +162,18 @@ def _memory(spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostFac
 def _disk(
     spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostFacts, running: Collection[str]
 ) -> Iterator[Finding]:
-    """Reports too little disk space. A new snapshot or rewritten append-only file is written while the old one
-    exists.
-    """
+    """Reports too little disk space. A server writes a new snapshot or append-only file while the old one exists."""
     copies = 3 if spec.aof else 2 if spec.rdb else 0
     servers = [node for node in nodes if node.kind == "server"]
     started = sum(node.name in running for node in servers) if copies else 0
     data = spec.maxmemory or 0
     needed = LEAST_DISK + (copies * len(servers) - started) * data
-    least = LEAST_DISK + (len(servers) - started) * data * (copies > 0)
+    minimum = LEAST_DISK + (len(servers) - started) * data * (copies > 0)
     if facts.disk_free >= needed:
         return
     yield Finding(
         rule="preflight-disk",
-        severity="error" if facts.disk_free < least else "warning",
+        severity="error" if facts.disk_free < minimum else "warning",
         subject=host,
         evidence=f"{_size(facts.disk_free)} of disk space are free, and {_size(needed)} are needed when memory is full",
         why=f"persistence: {spec.persistence} keeps up to {copies} times a node's memory on disk; on a full disk "
@@ -210,20 +207,6 @@ def clock_skew(known: Mapping[str, HostFacts]) -> Skew | None:
     return Skew(fast, slow, difference, uncertainty) if difference - uncertainty > _CLOCK_SKEW else None
 
 
-def _clocks(known: Mapping[str, HostFacts]) -> Iterator[Finding]:
-    skew = clock_skew(known)
-    if skew is None:
-        return
-    yield Finding(
-        rule="preflight-clock",
-        severity="warning",
-        subject=skew.fast,
-        evidence=str(skew),
-        why="keys expire at different times on different hosts, and log entries cannot be compared",
-        fix="run chrony or systemd-timesyncd on every host, and see timedatectl",
-    )
-
-
 def _kernel(host: str, facts: HostFacts) -> Iterator[Finding]:
     """Reports bad kernel settings that ``apply`` cannot change: without root, without systemd, or in a container."""
     reasons = {
@@ -245,7 +228,7 @@ def _kernel(host: str, facts: HostFacts) -> Iterator[Finding]:
 
 
 def _old_system(host: str, facts: HostFacts) -> Iterator[Finding]:
-    old = [name for name, least in LEAST_VERSIONS.items() if facts.versions.get(name, least) < least]
+    old = [name for name, minimum in _MIN_VERSIONS.items() if facts.versions.get(name, minimum) < minimum]
     if not old:
         return
     numbers = {name: facts.versions[name][: 1 if name == "systemd" else 2] for name in old}

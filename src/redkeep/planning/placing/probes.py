@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from typing import Literal
 
 from redkeep.model.checkup import Outcome
-from redkeep.model.finding import Finding, Severity, listed
+from redkeep.model.finding import Finding, listed
 from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.placing.addresses import AddressPlan
@@ -21,7 +21,7 @@ HERE = "here"
 THE_HOSTS = "the hosts"
 
 #: Up to this number of hosts, each host tests all others.
-_MATRIX_UP_TO = 30
+_FULL_MESH_HOSTS = 30
 #: Maximum number of hosts named in one finding.
 _MAX_NAMED = 6
 
@@ -67,12 +67,14 @@ def wanted_probes(spec: Spec, placement: Placement, plan: AddressPlan) -> tuple[
 
 def _sources(target: str, hosts: list[str], placement: Placement, plan: AddressPlan) -> list[str]:
     itself = [target] if plan.uses_hairpin(target) and len(placement.on(target)) > 1 else []
-    if len(hosts) <= _MATRIX_UP_TO:
+    if len(hosts) <= _FULL_MESH_HOSTS:
         return [host for host in hosts if host != target] + itself
-    place = hosts.index(target)
-    near = [hosts[(place + (1 << power)) % len(hosts)] for power in range((len(hosts) - 1).bit_length())]
-    networks = {plan[host].network: host for host in reversed(hosts)}
-    return [host for host in dict.fromkeys((*near, *networks.values())) if host != target] + itself
+    index = hosts.index(target)
+    by_distance = [
+        hosts[(index + (1 << power)) % len(hosts)] for power in range((len(hosts) - 1).bit_length())
+    ]
+    by_network = {plan[host].network: host for host in reversed(hosts)}
+    return [host for host in dict.fromkeys((*by_distance, *by_network.values())) if host != target] + itself
 
 
 def blocked_paths(spec: Spec, plan: AddressPlan, probes: Collection[Probe]) -> Iterator[Finding]:
@@ -134,23 +136,21 @@ def _closed(plan: AddressPlan, probes: list[Probe]) -> Finding:
 def _closed_to_clients(spec: Spec, probes: list[Probe]) -> Finding:
     """Returns the finding for a port blocked from this machine. Only a warning if ``allow_from`` may exclude us."""
     first = probes[0]
-    limited = bool(spec.allow_from)
-    severity: Severity = "warning" if limited else "error"
     anywhere = "::/0" if ":" in first.address else "0.0.0.0/0"
     why = "applications are outside, and the servers announce this address to them"
     return Finding(
         rule="preflight-client-closed",
-        severity=severity,
+        severity="warning" if spec.allow_from else "error",
         subject=f"{first.target}:{first.port}",
         evidence=f"this machine cannot reach {first.address} port {first.port}: {_outcome(first)}",
-        why=f"{why}. This matters only if allow_from includes this machine" if limited else why,
+        why=f"{why}. This matters only if allow_from includes this machine" if spec.allow_from else why,
         fix=_rule_hint(first.target, first.port, spec.allow_from or (anywhere,)),
     )
 
 
 def _rule_hint(target: str, port: int, sources: Collection[str]) -> str:
-    listed = ", ".join(dict.fromkeys(sources))
-    return f"add to the security group of {target}: inbound, TCP, port {port}, source {listed}"
+    addresses = ", ".join(dict.fromkeys(sources))
+    return f"add to the security group of {target}: inbound, TCP, port {port}, source {addresses}"
 
 
 def _outcome(probe: Probe) -> str:

@@ -54,8 +54,8 @@ def check_firewall(desired: Desired, facts: Mapping[str, HostFacts | Unreachable
         host_facts = facts.get(name)
         if name not in plan.hosts or not isinstance(host_facts, HostFacts):
             continue
-        bus = spec.mode == "cluster" and not tls and _is_exposed(plan, name)
-        if set(plan[name].bind) <= {LOOPBACK} or not (spec.allow_from or bus):
+        open_bus = spec.mode == "cluster" and not tls and _is_exposed(plan, name)
+        if set(plan[name].bind) <= {LOOPBACK} or not (spec.allow_from or open_bus):
             continue
         what = "allow_from" if spec.allow_from else "the Cluster bus, which has no password,"
         if not host.systemd:

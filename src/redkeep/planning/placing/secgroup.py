@@ -7,7 +7,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from redkeep.model.slots import ranges_text, to_ranges
+from redkeep.model.hostspec import merge_cidrs
+from redkeep.model.slots import SlotRange, to_ranges
 from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles import units
@@ -17,6 +18,7 @@ from redkeep.planning.placing.placement import Placement
 
 #: Every IPv4 address, and every IPv6 address.
 ANYWHERE = ("0.0.0.0/0", "::/0")
+_HOOK = "type filter hook {} priority -10; policy accept;"
 
 
 class InboundRule(Value):
@@ -31,20 +33,10 @@ class InboundRule(Value):
 
     @property
     def ports(self) -> str:
-        return ranges_text(range(self.first, self.last + 1))
+        return str(SlotRange(self.first, self.last))
 
     def as_json(self) -> dict[str, Any]:
         return self.as_dict("hosts", "protocol", "ports", "source", "why")
-
-
-class _OpenPort(Value):
-    """One port of one host, open to one source: an address, or a range."""
-
-    host: str
-    port: int
-    source: str
-    why: str
-    bus: bool = False
 
 
 def security_group_rules(spec: Spec, placement: Placement, plan: AddressPlan) -> tuple[InboundRule, ...]:
@@ -55,23 +47,31 @@ def security_group_rules(spec: Spec, placement: Placement, plan: AddressPlan) ->
     hosts = list(dict.fromkeys(node.host for node in placement.nodes))
     if all(plan[host].announce.startswith("127.") for host in hosts):
         return ()
-    applications = {host: _client_sources(spec, plan[host].for_clients) for host in hosts}
-    allowed = {
-        host: [ipaddress.ip_network(source) for source, _ in sources]
-        for host, sources in applications.items()
-    }
-    for_applications = [
-        _OpenPort(node.host, node.port, source, why)
-        for node in placement.nodes
-        for source, why in applications[node.host]
+    ports: dict[tuple[str, str, str], set[int]] = defaultdict(set)  # by source, reason and host
+    for node in placement.nodes:
+        for source, why in _client_sources(spec, plan[node.host].for_clients):
+            ports[source, why, node.host].add(node.port)
+    serving = {node.host for node in placement.servers}
+    traffic = "replication and Sentinels" if spec.mode == "sentinel" else "replication"
+    for node in placement.nodes:
+        clients = [ipaddress.ip_network(s) for s, _ in _client_sources(spec, plan[node.host].for_clients)]
+        # A host needs a rule for itself only behind a hairpin NAT.
+        hairpin = plan.uses_hairpin(node.host) and len(placement.on(node.host)) > 1
+        for peer in (host for host in hosts if host != node.host or hairpin):
+            for source in plan.source_addresses(peer, node.host):
+                if not any(ipaddress.ip_address(source) in network for network in clients):
+                    ports[source, f"{traffic}, from {peer}", node.host].add(node.port)
+                if spec.mode == "cluster" and peer in serving:
+                    ports[source, f"Cluster bus, from {peer}", node.host].add(node.bus_port)
+    hosts_of_rule: dict[tuple[SlotRange, str, str], list[str]] = defaultdict(list)
+    for (source, why, host), numbers in ports.items():
+        for span in to_ranges(numbers):
+            hosts_of_rule[span, source, why].append(host)
+    rules = [
+        InboundRule(tuple(names), span.first, span.last, cidr(source), why)
+        for (span, source, why), names in hosts_of_rule.items()
     ]
-    for_peers = [
-        opening
-        for opening in _for_peers(spec, placement, plan, hosts)
-        if opening.bus
-        or not any(ipaddress.ip_address(opening.source) in network for network in allowed[opening.host])
-    ]
-    return _merge([*for_applications, *for_peers])
+    return tuple(sorted(rules, key=lambda rule: (rule.first, rule.why, rule.source)))
 
 
 def open_ports_warning(spec: Spec, rules: Iterable[InboundRule]) -> str:
@@ -97,36 +97,6 @@ def _client_sources(spec: Spec, address: str) -> list[tuple[str, str]]:
     return [(ANYWHERE[":" in address], "applications, from anywhere; set allow_from to narrow it")]
 
 
-def _for_peers(spec: Spec, placement: Placement, plan: AddressPlan, hosts: list[str]) -> Iterator[_OpenPort]:
-    """Yields the ports that hosts open to each other. A host needs a rule for itself only behind a hairpin NAT."""
-    serving = {node.host for node in placement.servers}
-    traffic = "replication" if spec.mode != "sentinel" else "replication and Sentinels"
-    for node in placement.nodes:
-        for peer in hosts:
-            if peer == node.host and not (plan.uses_hairpin(peer) and len(placement.on(peer)) > 1):
-                continue
-            for address in plan.source_addresses(peer, node.host):
-                yield _OpenPort(node.host, node.port, address, f"{traffic}, from {peer}")
-                if spec.mode == "cluster" and peer in serving:
-                    yield _OpenPort(node.host, node.bus_port, address, f"Cluster bus, from {peer}", bus=True)
-
-
-def _merge(openings: Iterable[_OpenPort]) -> tuple[InboundRule, ...]:
-    """Neighbouring ports become a range, and hosts that need the same rule share it."""
-    ports: dict[tuple[str, str, str], set[int]] = defaultdict(set)
-    for opening in openings:
-        ports[opening.source, opening.why, opening.host].add(opening.port)
-    shared: dict[tuple[int, int, str, str], list[str]] = defaultdict(list)
-    for (source, why, host), numbers in ports.items():
-        for span in to_ranges(numbers):
-            shared[span.first, span.last, source, why].append(host)
-    rules = [
-        InboundRule(tuple(hosts), first, last, cidr(source), why)
-        for (first, last, source, why), hosts in shared.items()
-    ]
-    return tuple(sorted(rules, key=lambda rule: (rule.first, rule.why, rule.source)))
-
-
 def firewall(
     spec: Spec,
     placement: Placement,
@@ -148,93 +118,54 @@ def firewall(
     former primary there keeps accepting writes until its Sentinel can reach the new primary and demotes it
     (measured).
 
-    ``nft``: the host supports nftables. Without TLS it then always gets a table: see ``_listener_guard``.
+    ``nft``: the host supports nftables. Without TLS it then always gets a table.
     """
     nodes = placement.on(host)
-    inbound = bool(spec.allow_from) or (spec.mode == "cluster" and not tls)
-    guarded = inbound and not set(plan[host].bind) <= {LOOPBACK}
-    guard_listeners = nft and not tls
-    if not nodes or not (guarded or guard_listeners):
+    filters_sources = bool(spec.allow_from) or (spec.mode == "cluster" and not tls)
+    filters_sources = filters_sources and not set(plan[host].bind) <= {LOOPBACK}
+    guards_listeners = nft and not tls
+    if not nodes or not (filters_sources or guards_listeners):
         return ""
-    open_ports = {node.port for node in nodes} if spec.allow_from else set()
-    bus = {node.bus_port for node in nodes} if spec.mode == "cluster" else set()
-    peers = {a for h in plan.hosts.values() for a in (h.private, h.public) if a}
-    every = {node.port for node in nodes} | bus
-    table = units.table(spec.name)
-    from_outside = {"allow_from": spec.allow_from, "former hosts": former} if open_ports else {}
-    lines = [
-        *_accept(peers, "", "the deployment's hosts"),
-        *(
-            r
-            for why, sources in from_outside.items()
-            for r in _accept(sources, f" tcp dport {_set(open_ports)}", why)
-        ),
-    ]
-    return "\n".join(
-        (
-            "# Written by Redkeep: the firewall of this deployment. Loading this file again replaces the table.",
-            f"table inet {table}",
-            f"delete table inet {table}",
-            f"table inet {table} {{",
-            *(_inbound(lines, open_ports | bus) if guarded else ()),
-            *(_bus_guard(bus, peers, user) if guarded else ()),
-            *(_listener_guard(every, user) if guard_listeners else ()),
-            "}",
-            "",
-        )
+    ports = {node.port for node in nodes}
+    bus_ports = {node.bus_port for node in nodes} if spec.mode == "cluster" else set()
+    other_users = f"meta skuid != {{ root, {user} }}"
+    chains: dict[str, list[str]] = {}
+    if filters_sources:
+        peers = {a for h in plan.hosts.values() for a in (h.private, h.public) if a}
+        accepted = [f'{m} accept comment "the deployment\'s hosts"' for m in _matches("saddr", peers)]
+        if spec.allow_from:
+            for why, sources in (("allow_from", spec.allow_from), ("former hosts", former)):
+                action = f'tcp dport {_set(ports)} accept comment "{why}"'
+                accepted += [f"{m} {action}" for m in _matches("saddr", sources)]
+        filtered = ports | bus_ports if spec.allow_from else bus_ports
+        chains["ours"] = ['iifname "lo" accept', *accepted, "drop"]
+        chains["input"] = [_HOOK.format("input"), f"tcp dport {_set(filtered)} jump ours"]
+        if bus_ports:
+            # Every node trusts this host's address, so other local users must not reach the bus.
+            targets = _matches("daddr", (*peers, "127.0.0.0/8", "::1"))
+            rejected = [f"{m} tcp dport {_set(bus_ports)} {other_users} reject" for m in targets]
+            chains["output"] = [_HOOK.format("output"), *rejected]
+    if guards_listeners:
+        # While a server is stopped, any local user could listen on its port and collect the passwords of
+        # applications, replicas, Sentinels and Redkeep. So drop the SYN-ACK of such a listener.
+        syn_ack = f"tcp sport {_set(ports | bus_ports)} tcp flags & (syn | ack) == syn | ack"
+        chains["answers"] = [_HOOK.format("output"), f"{syn_ack} {other_users} drop"]
+    table = f"table inet {units.table(spec.name)}"
+    header = (
+        "# Written by Redkeep: the firewall of this deployment. Loading this file again replaces the table."
     )
+    lines = [header, table, f"delete {table}", f"{table} {{"]
+    for name, rules in chains.items():
+        lines += [f"\tchain {name} {{", *(f"\t\t{rule}" for rule in rules), "\t}"]
+    return "\n".join([*lines, "}", ""])
 
 
-def _inbound(accepted: Iterable[str], ports: Iterable[int]) -> Iterator[str]:
-    yield from ("\tchain ours {", '\t\tiifname "lo" accept')
-    yield from (f"\t\t{line}" for line in accepted)
-    yield from ("\t\tdrop", "\t}", "\tchain input {")
-    yield "\t\ttype filter hook input priority -10; policy accept;"
-    yield from (f"\t\ttcp dport {_set(ports)} jump ours", "\t}")
-
-
-def _listener_guard(ports: Iterable[int], user: str) -> Iterator[str]:
-    """Yields rules that drop the SYN-ACK from our ports unless root or the servers' user is listening. While a server
-    is stopped, any local user could otherwise listen on its port and collect the passwords of applications, replicas,
-    Sentinels and Redkeep.
-    """
-    yield from ("\tchain answers {", "\t\ttype filter hook output priority -10; policy accept;")
-    flags = "tcp flags & (syn | ack) == syn | ack"
-    yield f"\t\ttcp sport {_set(ports)} {flags} meta skuid != {{ root, {user} }} drop"
-    yield "\t}"
-
-
-def _bus_guard(ports: set[int], peers: set[str], user: str) -> Iterator[str]:
-    """Yields rules that keep other local users off the Cluster bus, since every node trusts this host's address."""
-    if not ports:
-        return
-    yield from ("\tchain output {", "\t\ttype filter hook output priority -10; policy accept;")
-    for match in _source_matches((*peers, "127.0.0.0/8", "::1")):
-        target = match.replace("saddr", "daddr")
-        yield f"\t\t{target} tcp dport {_set(ports)} meta skuid != {{ root, {user} }} reject"
-    yield "\t}"
-
-
-def _accept(sources: Iterable[str], ports: str, comment: str) -> Iterator[str]:
-    return (f'{match}{ports} accept comment "{comment}"' for match in _source_matches(sources))
-
-
-def _source_matches(sources: Iterable[str]) -> Iterator[str]:
-    """Yields one source address match per address family."""
-    networks = merge_cidrs(sources)
-    for family, members in (
-        ("ip", [s for s in networks if ":" not in s]),
-        ("ip6", [s for s in networks if ":" in s]),
-    ):
-        if members:
-            yield f"{family} saddr {{ {', '.join(members)} }}"
-
-
-def merge_cidrs(sources: Iterable[str]) -> list[str]:
-    """Merges the addresses into the fewest ranges. nftables refuses ranges that overlap."""
-    networks: list[Any] = [ipaddress.ip_network(source) for source in sources]
-    kinds = ([n for n in networks if n.version == version] for version in (4, 6))
-    return [str(network) for kind in kinds for network in ipaddress.collapse_addresses(kind)]
+def _matches(direction: str, addresses: Iterable[str]) -> Iterator[str]:
+    """Yields one nftables match per address family. ``direction`` is ``saddr`` or ``daddr``."""
+    networks = merge_cidrs(addresses)  # nftables refuses ranges that overlap
+    for family, is_ipv6 in (("ip", False), ("ip6", True)):
+        if members := [network for network in networks if (":" in network) == is_ipv6]:
+            yield f"{family} {direction} {{ {', '.join(members)} }}"
 
 
 def _set(ports: Iterable[int]) -> str:

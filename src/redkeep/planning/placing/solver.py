@@ -11,13 +11,14 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass
+from math import ceil
 
 from redkeep.model.spec import Spec
 
-#: How far each preference is from being met.
+#: One number per preference, in the order above. Lower is better.
 Cost = tuple[int, ...]
 
-#: Number of leading cost components that justify moving a node: up to and including even load.
+#: A node is moved only to improve the first six preferences, up to even load.
 _SIGNIFICANT = 6
 #: Maximum number of moves and swaps to try. Only large deployments without a good arrangement reach it.
 _BUDGET = 1_000
@@ -31,11 +32,6 @@ class Assignment:
     primary: bool
     host: int = -1
     name: str = ""
-
-
-def spare(voters: int) -> int:
-    """Returns how many voters can be lost while the rest are still a majority."""
-    return max(0, voters - 1) // 2
 
 
 class PlacementSolver:
@@ -52,11 +48,12 @@ class PlacementSolver:
         self._hosts = len(spec.hosts)
         names = sorted({host.zone for host in spec.hosts if host.zone})
         self._zones = [names.index(host.zone) if host.zone else -1 - i for i, host in enumerate(spec.hosts)]
-        self._cap = -(-len(assignments) // self._hosts) + 1
-        self._spare = spare(spec.shards) if spec.mode == "cluster" else spec.shards
+        self._max_load = ceil(len(assignments) / self._hosts) + 1
+        # The number of primaries that can be lost while the rest are still a majority.
+        self._max_primaries = (spec.shards - 1) // 2 if spec.mode == "cluster" else spec.shards
         # With two zones, one always has too many primaries.
-        self._zone_spare = self._spare if len(set(self._zones)) > 2 else spec.shards
-        self._zone_share = -(-(1 + spec.replicas) // len(set(self._zones)))
+        self._max_zone_primaries = self._max_primaries if len(set(self._zones)) > 2 else spec.shards
+        self._max_zone_copies = ceil((1 + spec.replicas) / len(set(self._zones)))
         self._load = [0] * self._hosts
         self._primaries = [0] * self._hosts
         self._zone_primaries: Counter[int] = Counter()
@@ -66,29 +63,29 @@ class PlacementSolver:
     def arrange(self) -> None:
         """Assigns a host to every server."""
         primary_host: dict[int, int] = {}
-        partners: Counter[tuple[int, int]] = Counter()
+        host_pairs: Counter[tuple[int, int]] = Counter()
         for server in self.assignments:
             if not server.name:
                 start = primary_host.get(server.shard, 0)
                 server.host = min(
                     range(self._hosts),
-                    key=lambda h: (self._cost(server, h), partners[start, h], (h - start) % self._hosts),
+                    key=lambda h: (self._cost(server, h), host_pairs[start, h], (h - start) % self._hosts),
                 )
             self._count(server, 1)
             if server.primary:
                 primary_host.setdefault(server.shard, server.host)
             else:
-                partners[primary_host.get(server.shard, -1), server.host] += 1
+                host_pairs[primary_host.get(server.shard, -1), server.host] += 1
         self._improve()
 
     def _cost(self, server: Assignment, host: int) -> Cost:
         zone, primary = self._zones[host], server.primary
         return (
             self._copies[server.shard][host],
-            int(primary and self._primaries[host] >= self._spare),
-            int(self._load[host] >= self._cap),
+            int(primary and self._primaries[host] >= self._max_primaries),
+            int(self._load[host] >= self._max_load),
             self._zone_copies[server.shard][zone],
-            int(primary and self._zone_primaries[zone] >= self._zone_spare),
+            int(primary and self._zone_primaries[zone] >= self._max_zone_primaries),
             self._load[host],
             self._sentinels[host],
             self._primaries[host] if primary else 0,
@@ -114,14 +111,16 @@ class PlacementSolver:
             for server in movable:
                 if budget > 0 and self._badly_placed(server):
                     budget -= self._hosts + len(movable)
-                    better |= self._move(server) or self._exchange(server, movable)
+                    better |= self._move(server) or self._swap(server, movable)
 
     def _badly_placed(self, server: Assignment) -> bool:
         self._count(server, -1)
         same_host, host_votes, full, same_zone, zone_votes, load, *_ = self._cost(server, server.host)
         self._count(server, 1)
         crowded = load > min(self._load)
-        return bool(same_host or host_votes or full or same_zone >= self._zone_share or zone_votes or crowded)
+        return bool(
+            same_host or host_votes or full or same_zone >= self._max_zone_copies or zone_votes or crowded
+        )
 
     def _move(self, server: Assignment) -> bool:
         """Moves the server to its cheapest host. Returns whether it moved."""
@@ -134,23 +133,23 @@ class PlacementSolver:
         self._count(server, 1)
         return server.host != before
 
-    def _exchange(self, server: Assignment, others: list[Assignment]) -> bool:
+    def _swap(self, server: Assignment, others: list[Assignment]) -> bool:
         """Swaps hosts with the server that lowers the combined cost most. Returns whether it swapped."""
-        least: Cost = (0,) * _SIGNIFICANT
+        best_change: Cost = (0,) * _SIGNIFICANT
         partner: Assignment | None = None
         here = server.host
         self._count(server, -1)
         for other in others:
             if (there := other.host) != here:
                 self._count(other, -1)
-                now, then = (
+                before, after = (
                     self._pair_cost(server, here, other, there),
                     self._pair_cost(server, there, other, here),
                 )
                 self._count(other, 1)
-                gain = tuple(b - a for a, b in zip(now, then, strict=True))
-                if gain < least:
-                    least, partner = gain, other
+                change = tuple(b - a for a, b in zip(before, after, strict=True))
+                if change < best_change:
+                    best_change, partner = change, other
         if partner:
             self._count(partner, -1)
             server.host, partner.host = partner.host, here
@@ -158,12 +157,12 @@ class PlacementSolver:
         self._count(server, 1)
         return partner is not None
 
-    def _pair_cost(self, server: Assignment, first: int, other: Assignment, second: int) -> Cost:
+    def _pair_cost(self, server: Assignment, host: int, other: Assignment, other_host: int) -> Cost:
         """Returns the combined cost of two servers on these hosts. Neither may be in the counters yet."""
-        before, server.host = server.host, first
-        cost = self._cost(server, first)
+        before, server.host = server.host, host
+        cost = self._cost(server, host)
         self._count(server, 1)
-        both = tuple(a + b for a, b in zip(cost, self._cost(other, second), strict=True))
+        both = tuple(a + b for a, b in zip(cost, self._cost(other, other_host), strict=True))
         self._count(server, -1)
         server.host = before
         return both[:_SIGNIFICANT]

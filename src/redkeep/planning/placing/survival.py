@@ -21,7 +21,10 @@ _PAIRS_UP_TO = 12
 
 
 class Survival(Value):
-    """The outcome of a failure. ``writes``: every shard accepts writes again by itself. ``data``: no data is lost."""
+    """The outcome of a failure.
+
+    ``writes``: every shard accepts writes again by itself. ``data``: every shard still has a running copy.
+    """
 
     loss: str
     writes: bool
@@ -37,16 +40,16 @@ def survives(
     ``roles``: the observed roles; a node missing from them counts as down. Without ``roles``, the planned roles are
     used.
     """
-    fleet = _LossModel(spec, placement, roles)
+    model = _LossModel(spec, placement, roles)
     hosts = [host.name for host in spec.hosts]
-    outcomes = [fleet.after(f"host {host}", (host,)) for host in hosts]
+    outcomes = [model.after(f"host {host}", (host,)) for host in hosts]
     zones = sorted({host.zone for host in spec.hosts if host.zone})
     clouds = sorted({zone.partition("/")[0] for zone in zones if "/" in zone})
     for kind, names in (("zone", zones), ("cloud", clouds if 1 < len(clouds) < len(zones) else [])):
         for name in names:
             members = tuple(h.name for h in spec.hosts if h.zone and f"{h.zone}/".startswith(f"{name}/"))
-            outcomes.append(fleet.after(f"{kind} {name}", members))
-    pairs = [fleet.after(f"hosts {a} + {b}", (a, b)) for a, b in combinations(hosts, 2)]
+            outcomes.append(model.after(f"{kind} {name}", members))
+    pairs = [model.after(f"hosts {a} + {b}", (a, b)) for a, b in combinations(hosts, 2)]
     return (*outcomes, *(pairs if len(hosts) <= _PAIRS_UP_TO else _summarize(pairs)))
 
 
@@ -76,7 +79,7 @@ def _summarize(pairs: list[Survival]) -> list[Survival]:
 
 
 class _ShardLoss(Value):
-    """What is left of a shard. ``hosts``: the hosts of all its nodes."""
+    """What is left of a shard. ``hosts``: the hosts of all its nodes, lost or not."""
 
     number: int
     hosts: tuple[str, ...]
@@ -89,75 +92,55 @@ class _LossModel:
 
     def __init__(self, spec: Spec, placement: Placement, roles: Mapping[str, Role] | None) -> None:
         self.mode = spec.mode
-        self.role: dict[str, Role] = {
-            n.name: roles[n.name] if roles is not None else n.initial_role
-            for n in placement.nodes
-            if roles is None or n.name in roles
-        }
-        self.shards = [(shard[0].shard or 0, shard) for shard in placement.shards]
+        self.roles = {n.name: n.initial_role for n in placement.nodes} if roles is None else roles
+        self.shards = {shard[0].shard: shard for shard in placement.shards}
         self.voters = len(placement.sentinels if spec.mode == "sentinel" else self.shards)
-        self.sentinels = [n for n in placement.sentinels if n.name in self.role]
-        self.used = {n.host for n in placement.nodes}
-        self.touched: dict[str, set[int]] = defaultdict(set)
-        for number, shard in self.shards:
-            for node in shard:
-                self.touched[node.host].add(number)
-        self.intact = {number: self._left(number, shard, frozenset()) for number, shard in self.shards}
+        self.sentinels = [n for n in placement.sentinels if n.name in self.roles]
+        self.nodes_on = {host: placement.on(host) for host in {n.host for n in placement.nodes}}
+        self.intact = {number: self._left(shard, ()) for number, shard in self.shards.items()}
 
     def after(self, loss: str, hosts: tuple[str, ...]) -> Survival:
-        if not self.used.intersection(hosts) and all(s.has_primary for s in self.intact.values()):
+        lost_nodes = [node for host in hosts for node in self.nodes_on.get(host, ())]
+        if not lost_nodes and all(s.has_primary for s in self.intact.values()):
             return Survival(loss, True, True, "nothing of this deployment runs there")
-        lost_hosts = frozenset(hosts)
-        touched = set().union(*(self.touched[host] for host in hosts))
-        left = [
-            self._left(n, shard, lost_hosts) if n in touched else self.intact[n] for n, shard in self.shards
-        ]
-        orphans = [s for s in left if not s.has_primary and not s.replicas]
-        waiting = [s for s in left if not s.has_primary and s.replicas]
-        back = f"until {' or '.join(hosts)} is back"
-        if orphans:
-            why = f"no copy of {self._names(orphans)} is left until {' or '.join(orphans[0].hosts)} is back"
+        affected = {
+            n.shard: self._left(self.shards[n.shard], hosts) for n in lost_nodes if n.kind == "server"
+        }
+        shards = (self.intact | affected).values()
+        if offline := [s for s in shards if not s.has_primary and not s.replicas]:
+            why = f"no copy of {self._names(offline)} is left until {' or '.join(offline[0].hosts)} is back"
             return Survival(loss, False, False, why)
-        if not waiting:
-            votes = (
-                ""
-                if self._votes(left, lost_hosts)
-                else f"; too few Sentinels are left to promote a replica {back}"
-            )
-            subject = "every shard" if self.mode == "cluster" else "the deployment"
-            return Survival(loss, True, True, f"{subject} keeps its primary{votes}")
-        return self._failover(
-            loss, waiting, self._votes(left, lost_hosts), self._voters_left(left, lost_hosts), back
-        )
 
-    def _failover(self, loss: str, waiting: list[_ShardLoss], enough: bool, left: int, back: str) -> Survival:
-        """Returns the outcome when every shard still has a copy, but some need a failover."""
+        if self.mode == "sentinel":
+            voters_left = sum(n.host not in hosts for n in self.sentinels)
+        else:
+            voters_left = sum(s.has_primary for s in shards)
+        has_majority = self.mode == "standalone" or voters_left >= majority(self.voters)
+        until_back = f"until {' or '.join(hosts)} is back"
+        need_failover = [s for s in shards if not s.has_primary]
+        if not need_failover:
+            why = f"{'every shard' if self.mode == 'cluster' else 'the deployment'} keeps its primary"
+            if not has_majority:
+                why += f"; too few Sentinels are left to promote a replica {until_back}"
+            return Survival(loss, True, True, why)
+
+        replicas = need_failover[0].replicas
         if self.mode == "standalone":
-            successor = waiting[0].replicas[0]
-            why = f"standalone has no automatic failover: {successor} has the data, no writes {back}"
+            why = f"standalone has no automatic failover: {replicas[0]} has the data, no writes {until_back}"
             return Survival(loss, False, True, why)
-        which = self._names(waiting) if self.mode == "cluster" else "the primary"
-        votes = f"{left} of {self.voters} {'Sentinels' if self.mode == 'sentinel' else 'primaries'} are left"
-        if not enough:
-            why = f"{which} cannot fail over: {votes}, {majority(self.voters)} must agree; no writes {back}"
+        which = self._names(need_failover) if self.mode == "cluster" else "the primary"
+        votes = f"{voters_left} of {self.voters} {'Sentinels' if self.mode == 'sentinel' else 'primaries'} are left"
+        if not has_majority:
+            why = f"{which} cannot fail over: {votes}, {majority(self.voters)} must agree; no writes {until_back}"
             return Survival(loss, False, True, why)
-        successors = f" to {' or '.join(waiting[0].replicas[:2])}" if len(waiting) == 1 else ""
+        successors = f" to {' or '.join(replicas[:2])}" if len(need_failover) == 1 else ""
         return Survival(loss, True, True, f"failover of {which}{successors}: {votes} to vote")
 
-    def _left(self, number: int, shard: tuple[PlacedNode, ...], lost_hosts: frozenset[str]) -> _ShardLoss:
-        alive = [n.name for n in shard if n.host not in lost_hosts and n.name in self.role]
-        replicas = tuple(name for name in alive if self.role[name] == "replica")
+    def _left(self, shard: tuple[PlacedNode, ...], lost_hosts: tuple[str, ...]) -> _ShardLoss:
+        alive = [n.name for n in shard if n.host not in lost_hosts and n.name in self.roles]
+        replicas = tuple(name for name in alive if self.roles[name] == "replica")
         hosts = tuple(dict.fromkeys(n.host for n in shard))
-        return _ShardLoss(number, hosts, len(alive) > len(replicas), replicas)
-
-    def _voters_left(self, left: list[_ShardLoss], lost_hosts: frozenset[str]) -> int:
-        if self.mode == "sentinel":
-            return sum(n.host not in lost_hosts for n in self.sentinels)
-        return sum(shard.has_primary for shard in left)
-
-    def _votes(self, left: list[_ShardLoss], lost_hosts: frozenset[str]) -> bool:
-        """Whether enough voters are left for a failover. Always true in standalone mode."""
-        return self.mode == "standalone" or self._voters_left(left, lost_hosts) >= majority(self.voters)
+        return _ShardLoss(shard[0].shard or 0, hosts, len(alive) > len(replicas), replicas)
 
     def _names(self, shards: list[_ShardLoss]) -> str:
         if self.mode != "cluster":
@@ -173,8 +156,8 @@ def refusal(spec: Spec, placement: Placement) -> RefusedError | None:
     """
     if spec.accept_risk or spec.is_local:
         return None
-    checks = {"cluster": _refused_cluster, "sentinel": _refused_sentinel, "standalone": _refused_sharing}
-    error = checks[spec.mode](placement) or _refused_sharing(placement)
+    checks = {"cluster": _refused_cluster, "sentinel": _refused_sentinel, "standalone": _refused_one_host}
+    error = checks[spec.mode](placement) or _refused_one_host(placement)
     if error:
         error.next += ", or write accept_risk: true if such an outage is acceptable"
     return error
@@ -194,7 +177,7 @@ def _refused_cluster(placement: Placement) -> RefusedError | None:
     if left >= majority(total):
         return None
     what = f"without {host} the Cluster cannot vote: {left} of {total} primaries are left, {majority(total)} must agree"
-    where = f"host {host}: {_count(most, 'primary', 'primaries')}"
+    where = f"host {host}: {most} {'primary' if most == 1 else 'primaries'}"
     return RefusedError(what, where=where, next="add a host, or write an odd number of shards")
 
 
@@ -212,7 +195,7 @@ def _refused_sentinel(placement: Placement) -> RefusedError | None:
     return None
 
 
-def _refused_sharing(placement: Placement) -> RefusedError | None:
+def _refused_one_host(placement: Placement) -> RefusedError | None:
     for shard in placement.shards:
         hosts = {n.host for n in shard}
         if len(shard) > 1 and len(hosts) == 1:
@@ -222,5 +205,5 @@ def _refused_sharing(placement: Placement) -> RefusedError | None:
     return None
 
 
-def _count(number: int, one: str, many: str = "") -> str:
-    return f"{number} {one if number == 1 else many or one + 's'}"
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"
