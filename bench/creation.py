@@ -35,7 +35,7 @@ from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.cluster import cluster
 from redkeep.planning.desired import Desired
 from redkeep.planning.hostfiles.acl import ADMIN
-from redkeep.planning.reconfigure import settings
+from redkeep.planning.reconfigure import reconfigure
 from redkeep.run.converge import Round, converge
 from redkeep.run.deployment import Deployment
 from redkeep.run.journal import Journal
@@ -100,7 +100,7 @@ def ours(log: Callable[[Event], None]) -> Create:
             observed = Observed({}, await deployment.fleet.views(desired.nodes))
             steps = list(cluster(desired, observed))
             known = {step.id for step in steps}
-            steps += [s for s in settings(desired, observed) if s.id not in known and s.action == "set"]
+            steps += [s for s in reconfigure(desired, observed) if s.id not in known and s.action == "set"]
             context = Context(deployment.fleet, desired, observed, _yes, log)
             return Round(Plan.of(steps), context)
 

@@ -21,11 +21,11 @@ def application_changes(
     switchovers = [(s.args["from"], s.args["to"]) for s in plan if s.action == "switchover"]
     changes = [
         *application_notes(desired, observed),
-        *_addresses(desired, observed),
+        *_changed_addresses(desired, observed),
         *(line for old, new in switchovers for line in change_of_primary(desired, old, new)),
         *_all_seeds_removed(desired, observed),
-        *_user(desired, observed, plan, rotating),
-        *_settings(desired, observed),
+        *_lost_rights(desired, observed, plan, rotating),
+        *_lost_settings(desired, observed),
     ]
     return tuple(dict.fromkeys(changes))
 
@@ -34,14 +34,16 @@ def change_of_primary(desired: Desired, former: str, primary: str) -> tuple[str,
     """Returns a note in standalone mode, where applications are configured with the primary's address."""
     if desired.spec.mode != "standalone":
         return ()
-    return (f"applications must write to {_address(desired.node(primary))} ({primary}), not to {former}",)
+    return (
+        f"applications must write to {_client_address(desired.node(primary))} ({primary}), not to {former}",
+    )
 
 
-def _address(node: DesiredNode) -> Address:
+def _client_address(node: DesiredNode) -> Address:
     return Address(node.network.for_clients, node.port)
 
 
-def _addresses(desired: Desired, observed: Observed) -> Iterator[str]:
+def _changed_addresses(desired: Desired, observed: Observed) -> Iterator[str]:
     """Compares with the addresses that the hosts have on record, so a manual change on a server does not count."""
     recorded = recorded_addresses(observed.hosts)
     for node in desired.nodes:
@@ -49,8 +51,8 @@ def _addresses(desired: Desired, observed: Observed) -> Iterator[str]:
             continue
         names = ("cluster-announce-client-ipv4", "cluster-announce-client-ipv6")
         before = next((view.config[n] for n in names if view.config.get(n)), recorded.get(node.host))
-        if before and before != _address(node).host:
-            yield f"{node.name} is now at {_address(node)}, no longer at {Address(before, node.port)}"
+        if before and before != _client_address(node).host:
+            yield f"{node.name} is now at {_client_address(node)}, no longer at {Address(before, node.port)}"
 
 
 def _all_seeds_removed(desired: Desired, observed: Observed) -> Iterator[str]:
@@ -62,36 +64,35 @@ def _all_seeds_removed(desired: Desired, observed: Observed) -> Iterator[str]:
     leaving = [n for n in desired.leaving if n.sentinel == sentinels and observed.views.get(n.name)]
     if leaving and not any(observed.views.get(n.name) for n in staying):
         what = "Sentinel" if sentinels else "Cluster node"
-        addresses = ", ".join(str(_address(n)) for n in staying)
+        addresses = ", ".join(str(_client_address(n)) for n in staying)
         yield f"every {what} that applications connect to is removed. New addresses: {addresses}"
 
 
-def _user(desired: Desired, observed: Observed, plan: Plan, rotating: Collection[str]) -> Iterator[str]:
+def _lost_rights(
+    desired: Desired, observed: Observed, plan: Plan, rotating: Collection[str]
+) -> Iterator[str]:
     """Yields the passwords and permissions that the application user loses."""
     changing = {s.node for s in plan if s.action == "set-users"}
     for node in desired.servers:
         view = observed.views.get(node.name)
         if view is None or node.name not in changing or not is_primary(observed, node):
             continue
-        words = revoked_rights(APP, node.acl, view.acl, view.engine)
-        passwords = {word for word in words if word.startswith("#")}
-        if "nopass" in words:
+        revoked = revoked_rights(APP, node.acl, view.acl, view.engine)
+        passwords = {word for word in revoked if word.startswith("#")}
+        if "nopass" in revoked:
             yield "applications must send the password: redkeep url --reveal"
         elif passwords and open_to_all(APP, node.acl):
             yield "applications must not send a password any more"
         elif passwords and "app" not in rotating:
             yield "a current password will be refused. Show the valid password: redkeep url --reveal"
-        if rights := sorted(words - passwords - {"nopass"}):
+        if rights := sorted(revoked - passwords - {"nopass"}):
             yield f"the user {APP} loses rights that it has on {node.name}: {' '.join(rights)}"
 
 
-def _settings(desired: Desired, observed: Observed) -> Iterator[str]:
-    """Yields closed ports and dropped keyspace events. These were usually set by hand, and applications may need
-    them.
-    """
+def _lost_settings(desired: Desired, observed: Observed) -> Iterator[str]:
+    """Yields closed ports and dropped keyspace events. Both were usually set by hand, for an application."""
     for node in desired.servers:
-        view = observed.views.get(node.name)
-        if view is None:
+        if (view := observed.views.get(node.name)) is None:
             continue
         port = view.config.get("port", "0")
         if port not in ("0", node.settings["port"]):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
+from math import ceil
 
 from redkeep.errors import RefusedError
 from redkeep.model.sizes import format_size, human
@@ -54,9 +55,9 @@ def memory_overflows(
     incoming: Counter[str] = Counter()
     for move, keys, size in wanted:
         incoming[move.target] += int(size) + keys * _KEY_OVERHEAD
-    result = []
+    overflows = []
     for node in desired.servers if applying else desired.all_servers:
-        view, more = observed.views.get(node.name), incoming[node.name]
+        view, added = observed.views.get(node.name), incoming[node.name]
         settings = node.settings if applying else view.config if view else {}
         limit = int(settings.get("maxmemory", "0"))
         if not limit or (view is not None and view.role != "primary"):
@@ -64,22 +65,21 @@ def memory_overflows(
         # The server does not count replica and append-only file buffers against its limit
         # (freeMemoryGetNotCountedMemory in evict.c).
         used = (view.memory - int(view.info.get("mem_not_counted_for_evict", "0"))) if view else 0
-        now = int(view.config.get("maxmemory", "0")) if view else limit
-        lowered = not now or limit < now
-        if (more or lowered) and used + more > limit:
-            result.append(
-                MemoryOverflow(node.name, used, more, limit, settings.get("maxmemory-policy", "noeviction"))
-            )
-    return tuple(result)
+        running_limit = int(view.config.get("maxmemory", "0")) if view else limit
+        lowered = not running_limit or limit < running_limit
+        if (added or lowered) and used + added > limit:
+            policy = settings.get("maxmemory-policy", "noeviction")
+            overflows.append(MemoryOverflow(node.name, used, added, limit, policy))
+    return tuple(overflows)
 
 
 def check_room(overflows: Iterable[MemoryOverflow], *, where: str, instead: str) -> None:
     """Raises ``RefusedError`` if a server would refuse writes. ``instead``: an alternative to suggest."""
-    full = [t for t in overflows if not t.evicts]
+    full = [o for o in overflows if not o.evicts]
     if full:
-        needed = max(t.used + t.incoming for t in full)
+        needed = max(o.used + o.incoming for o in full)
         # Add 20 % headroom and round up to MiB, in the notation of the deployment file.
-        enough = f"{-(-needed * 6 // (5 * 1024**2))}MiB"
+        enough = f"{ceil(needed * 6 / 5 / 1024**2)}MiB"
         raise RefusedError(
             f"the keys would not fit: {'; '.join(map(str, full))}; without eviction, writes are refused there",
             where=where,
@@ -89,11 +89,11 @@ def check_room(overflows: Iterable[MemoryOverflow], *, where: str, instead: str)
 
 def evictions(overflows: Iterable[MemoryOverflow]) -> RefusedError | None:
     """Returns an error if keys would be evicted, otherwise ``None``."""
-    evicting = [t for t in overflows if t.evicts]
+    evicting = [o for o in overflows if o.evicts]
     if not evicting:
         return None
     return RefusedError(
         f"keys would be evicted ({evicting[0].policy}), because they do not fit: {'; '.join(map(str, evicting))}",
-        where=", ".join(t.node for t in evicting),
+        where=", ".join(o.node for o in evicting),
         next="raise maxmemory, or write accept_risk: true into the deployment file to allow the eviction",
     )

@@ -16,7 +16,7 @@ from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.provision import is_removed
 
 #: Up to this number of nodes, every pair is introduced. Above it, a sparse pattern is faster. Measured for 100 nodes
-#: on two cores: ring with chords 3-4 s, plain ring or eight hubs 4 s, star 5 s, full mesh 8 s.
+#: on two cores: ring with shortcuts 3-4 s, plain ring or eight hubs 4 s, star 5 s, full mesh 8 s.
 FULL_MESH = 30
 
 
@@ -42,7 +42,7 @@ def in_creation(desired: Desired, observed: Observed) -> bool:
 
 def views_of(desired: Desired, observed: Observed) -> dict[str, ClusterView]:
     """Returns the Cluster view of each reachable server by name, including servers that are being removed."""
-    return {n.name: v.cluster for n in desired.all_servers if (v := observed.views.get(n.name)) and v.cluster}
+    return {n.name: v.cluster for n, v in desired.answering_servers(observed) if v.cluster}
 
 
 def _down_members(desired: Desired, observed: Observed) -> frozenset[str]:
@@ -66,26 +66,24 @@ def lines_at(node: DesiredNode, view: ClusterView) -> list[ClusterNode]:
 
 
 def _formed(desired: Desired, views: Mapping[str, ClusterView], down: AbstractSet[str]) -> bool:
-    wanted = [n for n in desired.servers if n.name in views]
+    """Whether every server answers or is a known member, and all that answer list each other."""
+    if not all(n.name in views or n.name in down for n in desired.servers):
+        return False
     ids = {v.my_id for v in views.values()}
-    return len(wanted) + len(down) == len(desired.servers) and all(
-        ids <= {n.id for n in v.nodes if "handshake" not in n.flags} for v in views.values()
-    )
+    return all(ids <= {n.id for n in v.nodes if "handshake" not in n.flags} for v in views.values())
 
 
 def introductions(count: int) -> list[tuple[int, int]]:
-    """Returns the index pairs for CLUSTER MEET: a full mesh in both directions, or a ring with chords of 4, 16, 64
-    ...
-    """
+    """Returns the index pairs for CLUSTER MEET: a full mesh, or a ring with shortcuts at distances of 4, 16, 64 ..."""
     if count <= FULL_MESH:
         return [(a, b) for a in range(count) for b in range(count) if a != b]
-    pairs = []
-    for a in range(count):
-        step = 1
-        while step < count:
-            pairs.append((a, (a + step) % count))
-            step *= 4
-    return pairs
+    distances = [4**power for power in range(count.bit_length()) if 4**power < count]
+    return [(a, (a + distance) % count) for a in range(count) for distance in distances]
+
+
+def _is_unassigned(view: ClusterView | None) -> bool:
+    """Whether a node has neither hash slots nor a primary. A node that does not run yet has no view."""
+    return view is None or (view.me.is_primary and not view.me.slots)
 
 
 def _slots(desired: Desired, views: Mapping[str, ClusterView], down: AbstractSet[str]) -> Iterator[Step]:
@@ -96,12 +94,9 @@ def _slots(desired: Desired, views: Mapping[str, ClusterView], down: AbstractSet
         return
     shares = even_shares(desired.spec.shards)
     for node in desired.servers:
-        view = views.get(node.name)
-        has_none = view is None or (view.me.is_primary and not view.me.slots)
-        if node.initial_role != "primary" or not has_none or node.name in down:
+        if node.initial_role != "primary" or not _is_unassigned(views.get(node.name)) or node.name in down:
             continue
-        share = to_ranges(slot for slot in shares[node.shard] if slot not in owned)
-        if share:
+        if share := to_ranges(slot for slot in shares[node.shard] if slot not in owned):
             why = "no node has these hash slots"
             yield node.step("slots", "assign-slots", why, slots=share, epoch=node.shard + 1)
 
@@ -110,12 +105,10 @@ def _replicas(desired: Desired, views: Mapping[str, ClusterView], down: Abstract
     """Makes each node that has neither slots nor a primary a replica in its shard."""
     primaries = primaries_of(desired, views)
     for node in desired.servers:
-        view, primary = views.get(node.name), primaries[node.shard]
-        idle = view is None or (view.me.is_primary and not view.me.slots)
-        if not idle or node.name in down or node.name == primary:
-            continue
-        why = f"shard {node.shard + 1} needs another replica"
-        yield node.step("replicate", "replicate", why, primary=primary)
+        primary = primaries[node.shard]
+        if _is_unassigned(views.get(node.name)) and node.name not in down and node.name != primary:
+            why = f"shard {node.shard + 1} needs another replica"
+            yield node.step("replicate", "replicate", why, primary=primary)
 
 
 def primaries_of(desired: Desired, views: Mapping[str, ClusterView]) -> dict[int, str]:
@@ -130,13 +123,8 @@ def primaries_of(desired: Desired, views: Mapping[str, ClusterView]) -> dict[int
             primaries.setdefault(node.shard, node.name)
     by_id = {v.my_id: name for name, v in views.items()}
     for node in desired.servers:
-        view = views.get(node.name)
-        if (
-            node.shard not in desired.joining
-            and view
-            and not view.me.is_primary
-            and view.me.primary_id in by_id
-        ):
+        view = None if node.shard in desired.joining else views.get(node.name)
+        if view and not view.me.is_primary and view.me.primary_id in by_id:
             primaries.setdefault(node.shard, by_id[view.me.primary_id])
     for node in desired.all_servers:
         # For an unreachable node, use the role that the other nodes report.
@@ -149,6 +137,10 @@ def primaries_of(desired: Desired, views: Mapping[str, ClusterView]) -> dict[int
     return primaries
 
 
+def forget_step(node_id: str, why: str, node: str = "") -> Step:
+    return Step("forget", "forget", "", node, why, args={"id": node_id})
+
+
 def forget_rejoined(desired: Desired, observed: Observed, addresses: Collection[str]) -> Iterator[Step]:
     """Plans CLUSTER FORGET for nodes at ``addresses``, which belong to a host that was removed while cut off.
 
@@ -158,8 +150,7 @@ def forget_rejoined(desired: Desired, observed: Observed, addresses: Collection[
     lines = {n.id: n for view in views.values() for n in view.nodes if n.address.host in addresses}
     for line in lines.values():
         if desired.at(line.address) is None and not line.slots:
-            why = f"{line.address} was removed, and joined again"
-            yield Step("forget", "forget", "", why=why, args={"id": line.id})
+            yield forget_step(line.id, f"{line.address} was removed, and joined again")
 
 
 def _forget_stale(
@@ -184,10 +175,4 @@ def _forget_stale(
                 stale[n.id] = n
     for entry in stale.values():
         what = f"an old node ID of {entry.address}" if entry.address.port else f"node {entry.id[:8]}"
-        yield Step(
-            "forget",
-            "forget",
-            "",
-            why=f"{what} is gone, but other nodes still list it",
-            args={"id": entry.id},
-        )
+        yield forget_step(entry.id, f"{what} is gone, but other nodes still list it")

@@ -11,7 +11,7 @@ from redkeep.model.engine import Engine, EngineRequest
 from redkeep.model.files import RemoteFile
 from redkeep.model.plan import Step
 from redkeep.model.spec import Spec
-from redkeep.model.topology import Address, NodeView, Role, SentinelEntry, Unreachable
+from redkeep.model.topology import Address, NodeView, Observed, Role, SentinelEntry, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout, NodePaths
 from redkeep.planning.hostfiles.redisconf import NodeNetwork
@@ -127,6 +127,10 @@ class Desired(Value):
             if n.port == port and host in (n.network.announce, n.network.client_announce)
         )
         return next(matches, None)
+
+    def answering_servers(self, observed: Observed) -> list[tuple[DesiredNode, NodeView]]:
+        """Returns each reachable server with its view, including servers that are being removed."""
+        return [(n, view) for n in self.all_servers if (view := observed.views.get(n.name))]
 
     def sentinel_entries(self, views: Mapping[str, NodeView | Unreachable]) -> dict[str, SentinelEntry]:
         """Returns Sentinel name -> its entry for this deployment. Omits leaving and unreachable Sentinels."""

@@ -16,25 +16,24 @@ from redkeep.model.values import Value
 from redkeep.planning.desired import Desired
 from redkeep.planning.placing.addresses import AddressPlan, NetworkDecisions, removed_host_addresses
 from redkeep.planning.placing.membership import HostEntry, Membership, StoredMembership
-from redkeep.planning.placing.placement import host_of, port_of
+from redkeep.planning.placing.placement import NodeRoles, host_of, port_of
 from redkeep.planning.upgrade import check_upgrade
 
 
 class Identity(Value):
     """The contents of BASE/identity on every host: one line of JSON.
 
-    ``nodes``: node -> shard (``None`` for a Sentinel) and initial role. Reordering or adding hosts does not change
-    them. During a change, ``leaving`` holds the nodes still to be removed, and ``joining`` the new shards that still
-    need hash slots.
+    ``nodes`` stay the same when hosts are reordered or added. During a change, ``leaving`` holds the nodes still to be
+    removed, and ``joining`` the new shards that still need hash slots.
     """
 
     id: str
     name: str
     mode: str
-    nodes: Mapping[str, tuple[int | None, Role]]
+    nodes: NodeRoles
     hosts: Mapping[str, HostEntry]
     tls: bool = False
-    leaving: Mapping[str, tuple[int | None, Role]] = field(default_factory=dict)
+    leaving: NodeRoles = field(default_factory=dict)
     joining: frozenset[int] = frozenset()
     #: ``port`` and ``sentinel_port`` of the file
     ports: tuple[int, int] = (0, 0)
@@ -59,15 +58,12 @@ class Identity(Value):
         used = {n.host for n in membership.nodes}
         hosts: dict[str, HostEntry] = {h: e for h, e in membership.removed_hosts.items() if h in used}
         for host in spec.hosts:
-            if host.name in used:
-                entry = host.model_dump(mode="json", exclude_defaults=True)
-                addrs = plan[host.name] if plan else None
-                recorded = (
-                    {"announce": addrs.announce, "private": addrs.private, "public": addrs.public}
-                    if addrs
-                    else {}
-                )
-                hosts[host.name] = {"entry": entry, **recorded}
+            if host.name not in used:
+                continue
+            entry: dict[str, Any] = {"entry": host.model_dump(mode="json", exclude_defaults=True)}
+            if plan:
+                entry |= plan[host.name].as_dict("announce", "private", "public")
+            hosts[host.name] = entry
         return cls(
             deployment_id,
             spec.name,
@@ -88,27 +84,19 @@ class Identity(Value):
     def after(
         self, former: Iterable[Identity], lost: Iterable[str], cleaned: Collection[str] = ()
     ) -> Identity:
-        """Returns this identity with the next serial, or with the serial of the newest of ``former`` if nothing
-        changed.
+        """Returns this identity as the successor of the ``former`` ones. The serial increases only if it differs.
 
         ``lost``: leaving hosts that are unreachable. ``cleaned``: removed hosts whose old servers have been stopped.
         """
         newest = max(former, key=attrgetter("serial"), default=None)
         if newest is None:
             return replace(self, serial=1)
-        hosts = {
-            host: _keep_public_address(entry, newest.hosts.get(host, {}))
-            for host, entry in self.hosts.items()
-        }
-        entries = {host: hosts.get(host, {}) for host in lost}
-        leaving = {
-            h: [a for a in (addrs.private, addrs.public) if a]
-            for h, addrs in removed_host_addresses(entries).items()
-        }
+        hosts = {h: _keep_public_address(entry, newest.hosts.get(h, {})) for h, entry in self.hosts.items()}
         retired = {h: a for h, a in newest.retired.items() if h not in self.hosts and h not in cleaned}
-        updated = replace(self, hosts=hosts, retired={**retired, **leaving})
-        same = replace(updated, serial=newest.serial)
-        return same if same.text() == newest.text() else replace(updated, serial=newest.serial + 1)
+        for host, addrs in removed_host_addresses({h: hosts.get(h, {}) for h in lost}).items():
+            retired[host] = [a for a in (addrs.private, addrs.public) if a]
+        updated = replace(self, hosts=hosts, retired=retired, serial=newest.serial)
+        return updated if updated.text() == newest.text() else replace(updated, serial=newest.serial + 1)
 
     @classmethod
     def parse(cls, text: str) -> Identity | None:
@@ -119,10 +107,10 @@ class Identity(Value):
                 data["id"],
                 data["name"],
                 data["mode"],
-                _nodes(data["nodes"]),
+                _parse_nodes(data["nodes"]),
                 dict(data["hosts"]),
                 data["tls"] is True,
-                _nodes(data["leaving"]),
+                _parse_nodes(data["leaving"]),
                 frozenset(map(int, data["joining"])),
                 (int(port), int(sentinel_port)),
                 int(data["serial"]),
@@ -136,15 +124,13 @@ class Identity(Value):
 
 def _keep_public_address(entry: HostEntry, before: HostEntry) -> HostEntry:
     """Keeps the recorded public address if it is not announced, so that a floating IP does not count as a change."""
-    keep = (
-        "public" in entry
-        and "public" in before
-        and entry["public"] != entry["announce"] == before.get("announce")
-    )
-    return {**entry, "public": before["public"]} if keep else entry
+    known = "public" in entry and "public" in before
+    if known and entry["public"] != entry["announce"] == before.get("announce"):
+        return {**entry, "public": before["public"]}
+    return entry
 
 
-def _nodes(records: Any) -> dict[str, tuple[int | None, Role]]:
+def _parse_nodes(records: Any) -> NodeRoles:
     return {str(n): (shard, role) for n, (shard, role) in records.items()}
 
 
@@ -172,7 +158,7 @@ def merge_identities(records: Iterable[Identity]) -> StoredMembership | None:
 
 
 def identities(hosts: Mapping[str, Any]) -> dict[str, Identity]:
-    """Host -> the identity found there."""
+    """Returns host -> the identity that it stores, for the hosts that have a valid one."""
     records = {}
     for name, facts in hosts.items():
         if isinstance(facts, HostFacts) and facts.identity and (identity := Identity.parse(facts.identity)):
@@ -197,8 +183,9 @@ def still_serving(
     hosts: Mapping[str, HostFacts | Unreachable],
     confirmed: Collection[str] = (),
 ) -> frozenset[str]:
-    """Returns the ``former`` hosts that still have their old servers. Skips a machine that is also among the current
-    ``hosts`` under another name, because its servers are in use.
+    """Returns the ``former`` hosts that still have their old servers.
+
+    Skips a machine that is also among the current ``hosts`` under another name, because its servers are in use.
     """
     used = {(f.boot_id, frozenset(f.addresses)) for f in hosts.values() if isinstance(f, HostFacts)}
     old = returned_hosts({**hosts, **former}, confirmed)
@@ -313,13 +300,14 @@ def check_identity(desired: Desired, observed: Observed, wanted: Identity) -> No
         return  # nothing runs yet, so any change is allowed
     for host, identity in records.items():
         _check_change(host, identity, wanted)
-    _check_ports(desired, records.values())
+    _check_ports(desired, next(iter(records.values())).ports)
     check_upgrade(desired, observed)
 
 
 def _unknown_path(desired: Desired, host: str, facts: HostFacts, *, known: bool) -> str:
-    """Returns the first path in our folders that this deployment did not create. Redkeep never leaves data in a
-    folder without the server's own configuration file.
+    """Returns the first path in our folders that this deployment did not create, or an empty string.
+
+    Redkeep never leaves data in a folder without the server's own configuration file.
     """
     nodes = desired.on(host)
     paths = [p for p in facts.unknown_files if p.startswith(tuple(f"{n.paths.data}/" for n in nodes))]
@@ -328,19 +316,15 @@ def _unknown_path(desired: Desired, host: str, facts: HostFacts, *, known: bool)
     return min(paths, default="")
 
 
-def _check_ports(desired: Desired, records: Iterable[Identity]) -> None:
+def _check_ports(desired: Desired, stored: tuple[int, int]) -> None:
     """Existing nodes keep their port, so refuse a changed ``port:`` instead of ignoring it."""
-    spec = desired.spec
-    stored = next(i.ports for i in records)
-    for key, wanted, nodes, index in (
-        ("port", spec.port, desired.servers, 0),
-        ("sentinel_port", spec.sentinel_port, desired.sentinels, 1),
+    for key, before, nodes in zip(
+        ("port", "sentinel_port"), stored, (desired.servers, desired.sentinels), strict=True
     ):
-        if nodes and stored[index] != wanted:
+        wanted = getattr(desired.spec, key)
+        if nodes and before != wanted:
             raise _unsupported(
-                f"{key} changed from {stored[index]} to {wanted}",
-                nodes[0].host,
-                f"put {key}: {stored[index]} back",
+                f"{key} changed from {before} to {wanted}", nodes[0].host, f"put {key}: {before} back"
             )
 
 
@@ -353,14 +337,13 @@ def _check_change(host: str, old: Identity, new: Identity) -> None:
         )
     if old.tls != new.tls:
         # Servers with and without TLS cannot talk to each other, so a rolling restart is impossible.
-        raise _unsupported(
-            f"TLS would be turned {'on' if new.tls else 'off'}",
-            host,
-            "write tls: true"
-            if old.tls
-            else "write tls: false (traffic over public addresses is then not encrypted), or put clients: and hosts: back "
-            "as they were",
+        if old.tls:
+            raise _unsupported("TLS would be turned off", host, "write tls: true")
+        hint = (
+            "write tls: false (traffic over public addresses is then not encrypted), or put clients: and hosts: back "
+            "as they were"
         )
+        raise _unsupported("TLS would be turned on", host, hint)
 
 
 def _unsupported(what: str, host: str, hint: str) -> RefusedError:

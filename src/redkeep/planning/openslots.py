@@ -8,7 +8,7 @@ marked as importing stays with its owner, and the importing node returns its key
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping
 
 from redkeep.model.slots import in_ranges
@@ -33,21 +33,21 @@ def decide_slots(
     primaries: Mapping[str, ClusterView], slots: frozenset[int]
 ) -> dict[int, SlotDecision | UndecidedSlot]:
     """Returns a decision for each slot. ``primaries``: the views of all primaries, by name."""
-    names = shard_names(primaries)
-    known = {n.id for view in primaries.values() for n in view.nodes}
-    claims: dict[int, dict[str, int]] = {}
-    named: dict[int, Counter[str]] = {}
+    names = _shard_names(primaries)
+    known_ids = {n.id for view in primaries.values() for n in view.nodes}
+    claims: dict[int, dict[str, int]] = defaultdict(dict)  # slot -> the config epoch of each claiming primary
+    reports: dict[int, Counter[str]] = defaultdict(Counter)  # slot -> its owners according to other primaries
     for name, view in primaries.items():
         for node in view.nodes:
             for slot in slots.intersection(in_ranges(node.slots)):
                 if node.id == view.my_id:
-                    claims.setdefault(slot, {})[name] = node.config_epoch
+                    claims[slot][name] = node.config_epoch
                 elif node.id in names:
-                    named.setdefault(slot, Counter())[names[node.id]] += 1
-    return {s: _decide(s, primaries, names, known, claims.get(s, {}), named.get(s, Counter())) for s in slots}
+                    reports[slot][names[node.id]] += 1
+    return {s: _decide(s, primaries, names, known_ids, claims[s], reports[s]) for s in slots}
 
 
-def shard_names(primaries: Mapping[str, ClusterView]) -> dict[str, str]:
+def _shard_names(primaries: Mapping[str, ClusterView]) -> dict[str, str]:
     """Returns node ID -> the name of the current primary of its shard."""
     replicas = {
         n.id: name
@@ -63,25 +63,25 @@ def _decide(
     slot: int,
     primaries: Mapping[str, ClusterView],
     names: Mapping[str, str],
-    known: set[str],
+    known_ids: set[str],
     claims: Mapping[str, int],
-    named: Counter[str],
+    reports: Counter[str],
 ) -> SlotDecision | UndecidedSlot:
     if claims:
         owner = max(claims, key=lambda name: claims[name])
     else:
-        importing = [name for name in named if slot in primaries[name].me.importing]
-        candidates = importing or [name for name, _ in named.most_common(1)]
+        importing = [name for name in reports if slot in primaries[name].me.importing]
+        candidates = importing or [name for name, _ in reports.most_common(1)]
         if not candidates:
             return UndecidedSlot("no node owns it")
         owner = candidates[0]
-    goes_to = primaries[owner].me.migrating.get(slot)
-    if goes_to is None or goes_to == primaries[owner].my_id or not claims:
+    target_id = primaries[owner].me.migrating.get(slot)
+    if target_id is None or target_id == primaries[owner].my_id or not claims:
         return SlotDecision(owner, owner)
-    if goes_to in names:
-        return SlotDecision(owner, names[goes_to])
-    if goes_to in known:
+    if target_id in names:
+        return SlotDecision(owner, names[target_id])
+    if target_id in known_ids:
         return UndecidedSlot(
-            f"it is moving from {owner} to node {goes_to[:8]}, which does not answer and may have some of its keys"
+            f"it is moving from {owner} to node {target_id[:8]}, which does not answer and may have some of its keys"
         )
     return SlotDecision(owner, owner)  # the target is permanently gone: no node lists it

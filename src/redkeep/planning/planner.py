@@ -2,26 +2,24 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 from redkeep.model.plan import Plan, Step
 from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.clientlimit import close_connection_steps
 from redkeep.planning.cluster import cluster
 from redkeep.planning.desired import Desired
 from redkeep.planning.provision import locked_out, provision
-from redkeep.planning.reconfigure import settings
+from redkeep.planning.reconfigure import reconfigure
 from redkeep.planning.removal import removal_steps
 from redkeep.planning.replication import monitoring, replication, sentinel_address_steps
 from redkeep.planning.reshard import settle_steps
 from redkeep.planning.scaling import scaling_steps
 from redkeep.planning.takeover import takeover
-from redkeep.planning.upgrade import awaits_engine
 
 
 def steps_left(desired: Desired, observed: Observed) -> tuple[Step, ...]:
-    """Returns the steps that ``apply`` would run, or none if a host or server is unreachable. Raises ``RedkeepError``
-    if the deployment file asks for something that is refused.
+    """Returns the steps that ``apply`` would run, or none if a host or server is unreachable.
+
+    Raises ``RedkeepError`` if the deployment file asks for something that is refused.
     """
     answers = [*observed.hosts.values(), *observed.nodes.values()]
     if any(isinstance(a, Unreachable) and not locked_out(a) for a in answers):
@@ -32,7 +30,7 @@ def steps_left(desired: Desired, observed: Observed) -> tuple[Step, ...]:
 def plan(desired: Desired, observed: Observed) -> Plan:
     """Returns the remaining steps. After any prefix of them has run, planning again returns the rest."""
     steps = [*close_connection_steps(desired, observed)]
-    steps += provision(desired, observed, partial(awaits_engine, desired, observed))
+    steps += provision(desired, observed)
     if observed.adopted:  # the rest is planned after the takeover
         return Plan.of([*steps, *takeover(desired, observed)])
     if desired.spec.mode == "cluster":
@@ -45,7 +43,6 @@ def plan(desired: Desired, observed: Observed) -> Plan:
     if desired.spec.mode == "sentinel":
         steps += monitoring(desired, observed)
         steps += sentinel_address_steps(desired, observed)
-    steps += settings(desired, observed)
-    if desired.final:
-        steps += removal_steps(desired, observed)
+    steps += reconfigure(desired, observed)
+    steps += removal_steps(desired, observed)
     return Plan.of(steps)

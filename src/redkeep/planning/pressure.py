@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from redkeep.model.checkup import number
 from redkeep.model.sizes import human
-from redkeep.model.topology import HostFacts, NodeView, Observed
+from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.placing.placement import host_of
 
 #: Fraction of ``maxmemory`` at which a warning is shown.
@@ -15,7 +15,7 @@ NEARLY_FULL = 0.9
 
 
 class Pressure(NamedTuple):
-    """``refused``: writes are refused now."""
+    """A warning for the user. ``refused``: writes are already refused."""
 
     refused: bool
     text: str
@@ -25,8 +25,11 @@ def pressures(observed: Observed) -> Iterator[Pressure]:
     for name, view in observed.views.items():
         if view.role == "primary":
             yield from _of_server(name, view)
-    for name, facts in observed.facts.items():
-        yield from _of_host(name, facts, observed)
+    for host, facts in observed.facts.items():
+        data = sum(v.memory for n, v in observed.views.items() if host_of(n) == host)
+        if facts.disk_free < data:
+            text = f"{host}: {human(facts.disk_free)} of disk are free, and a snapshot may need {human(data)}"
+            yield Pressure(False, text)
 
 
 def _of_server(name: str, view: NodeView) -> Iterator[Pressure]:
@@ -46,14 +49,6 @@ def _of_server(name: str, view: NodeView) -> Iterator[Pressure]:
     stops = saves and view.config.get("stop-writes-on-bgsave-error", "yes") == "yes"
     if info.get("aof_last_write_status") == "err" or (info.get("rdb_last_bgsave_status") == "err" and stops):
         yield Pressure(True, f"{name} refuses writes: it cannot save to its disk. For details: redkeep check")
-
-
-def _of_host(name: str, facts: HostFacts, observed: Observed) -> Iterator[Pressure]:
-    data = sum(v.memory for n, v in observed.views.items() if host_of(n) == name)
-    if facts.disk_free < data:
-        yield Pressure(
-            False, f"{name}: {human(facts.disk_free)} of disk are free, and a snapshot may need {human(data)}"
-        )
 
 
 def limit_of(view: NodeView) -> int:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 from redkeep.model.files import RemoteFile
 from redkeep.model.plan import Step
 from redkeep.model.topology import HostFacts, Observed, Unreachable
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
 from redkeep.planning.hostfiles.units import KERNEL_WANTED, SOMAXCONN
+from redkeep.planning.upgrade import awaits_engine
 
 #: File name -> its description in plans. All other files are shown as "system files".
 _CONTENTS = {
@@ -32,12 +33,10 @@ UP = frozenset({"active", "activating", "reloading"})
 
 
 def provision(
-    desired: Desired, observed: Observed, awaits: Callable[[DesiredNode], bool] = lambda _: False
+    desired: Desired,
+    observed: Observed,
 ) -> Iterator[Step]:
-    """Yields the steps that set up the software, folders, files and processes on every host.
-
-    ``awaits``: whether writing a node's files is deferred until its restart.
-    """
+    """Yields the steps that set up the software, folders, files and processes on every host."""
     for host in desired.hosts.values():
         facts = observed.facts.get(host.name)
         if not desired.on(host.name):
@@ -45,21 +44,15 @@ def provision(
             rules = tuple(f for f in host.files if f.path == host.layout.firewall)
             if facts and facts.identity and changed_files(rules, facts):
                 yield Step("host", "prepare-host", host.name, why="the firewall lets new nodes in")
-            continue  # no node stays on this host
+            continue
         if host.engine is None:
             yield Step("engine", "install-engine", host.name, why=f"{host.engine_request} is not installed")
         final_files = desired.final.hosts[host.name].files if desired.final else ()
         if reasons := _host_reasons(host, desired.on(host.name), facts, final_files):
             yield Step("host", "prepare-host", host.name, why="; ".join(reasons))
         for node in desired.on(host.name):
-            if node.name in observed.adopted:
-                continue  # see planning/takeover.py
-            after = desired.final.node(node.name).files if desired.final else ()
-            yield from _node(node, host, facts, after, with_restart=awaits(node))
-            view = observed.nodes.get(node.name)
-            if facts and running(node, host, facts) and isinstance(view, Unreachable) and locked_out(view):
-                why = "it runs with old passwords or an old CA: its files are restored, and it is restarted"
-                yield node.step("start", "start-anew", why)
+            if node.name not in observed.adopted:  # otherwise see planning/takeover.py
+                yield from _node_steps(desired, observed, node)
 
 
 def locked_out(view: Unreachable) -> bool:
@@ -68,26 +61,20 @@ def locked_out(view: Unreachable) -> bool:
     return refused or "CERTIFICATE_VERIFY_FAILED" in view.reason
 
 
-def _node(
-    node: DesiredNode,
-    host: DesiredHost,
-    facts: HostFacts | None,
-    final_files: tuple[RemoteFile, ...],
-    *,
-    with_restart: bool,
-) -> Iterator[Step]:
+def _node_steps(desired: Desired, observed: Observed, node: DesiredNode) -> Iterator[Step]:
+    host, facts, view = desired.hosts[node.host], observed.facts.get(node.host), observed.nodes.get(node.name)
     new = facts is None or node.paths.own_config not in facts.existing_paths
-    changed = changed_files(node.files, facts, final_files)
-    if (new or changed) and not with_restart:
+    changed = changed_files(node.files, facts, desired.final.node(node.name).files if desired.final else ())
+    if (new or changed) and not awaits_engine(desired, observed, node):
         yield node.step("files", "write-files", "the node is new" if new else _contents(changed))
     if facts is None or not running(node, host, facts):
+        disabled = facts is not None and started(node, host, facts)
+        why = "it would not start after a reboot" if disabled else "it is not running"
         # Sentinels start after the servers, so that they discover all of them immediately.
-        why = (
-            "it would not start after a reboot"
-            if facts and started(node, host, facts)
-            else "it is not running"
-        )
         yield node.step("monitor" if node.sentinel else "start", "start", why)
+    elif isinstance(view, Unreachable) and locked_out(view):
+        why = "it runs with old passwords or an old CA: its files are restored, and it is restarted"
+        yield node.step("start", "start-anew", why)
 
 
 def running(node: DesiredNode, host: DesiredHost, facts: HostFacts) -> bool:
@@ -106,11 +93,11 @@ def changed_files(
     files: tuple[RemoteFile, ...], facts: HostFacts | None, final_files: tuple[RemoteFile, ...] = ()
 ) -> tuple[RemoteFile, ...]:
     """Returns the files that differ or are missing on the host. A file that matches ``final_files`` counts as unchanged."""
-    also = {f.path: f.digest for f in final_files}
+    final = {f.path: f.digest for f in final_files}
     return tuple(
         f
         for f in files
-        if facts is None or facts.digests.get(f.path, "") not in (f.digest, also.get(f.path, f.digest))
+        if facts is None or facts.digests.get(f.path, "") not in (f.digest, final.get(f.path, f.digest))
     )
 
 
@@ -145,11 +132,11 @@ def _host_reasons(
         reasons.append("folders of new nodes")
     if host.systemd:
         reasons += kernel_reasons(facts)
-    guarded = host.layout.firewall in {f.path for f in host.files}
+    wanted = host.layout.firewall in {f.path for f in host.files}
     loaded = facts.services.get(host.layout.firewall_unit) == "active"
-    if guarded and not loaded:
+    if wanted and not loaded:
         reasons.append("the firewall is not loaded")
-    if not guarded and (loaded or host.layout.firewall in facts.digests):
+    if not wanted and (loaded or host.layout.firewall in facts.digests):
         reasons.append("the firewall is no longer wanted")
     return reasons
 
@@ -162,10 +149,10 @@ def kernel_reasons(facts: HostFacts) -> list[str]:
 
 def kernel_deviations(facts: HostFacts) -> Iterator[tuple[str, str, str]]:
     """Yields name, value and required value of each unsuitable kernel setting. Skips settings that were not read."""
-    for name, fine in KERNEL_WANTED.items():
+    for name, accepted in KERNEL_WANTED.items():
         value = facts.kernel.get(name)
-        if value is not None and value not in fine:
-            yield name, value, fine[0]
+        if value is not None and value not in accepted:
+            yield name, value, accepted[0]
     backlog = facts.kernel.get("net.core.somaxconn", "")
     if backlog.isdigit() and int(backlog) < SOMAXCONN:
         yield "net.core.somaxconn", backlog, str(SOMAXCONN)

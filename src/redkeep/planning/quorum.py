@@ -25,34 +25,30 @@ def epoch_of(entry: SentinelEntry) -> int:
 
 
 def vote_faults(desired: Desired, views: Mapping[str, NodeView | Unreachable]) -> Iterator[tuple[str, str]]:
-    """Yields each condition for a failover, with the problem and its fix. The second text is empty if it holds."""
+    """Yields each condition for a failover, and the problem with its fix. The problem is empty if there is none."""
     entries = desired.sentinel_entries(views).values()
     unknown = {a: None for e in entries for a in e.sentinels if desired.at(a) is None}
     if any(not node.network.announce for node in desired.sentinels):
         unknown = {}  # an unknown address may belong to an unreachable host with no recorded address
-    yield (
-        "only this deployment's Sentinels vote",
+    problem = (
         f"unknown Sentinel {', '.join(map(str, unknown))} counts as a voter: if it is gone, redkeep apply removes it. "
         "Otherwise find out which deployment it belongs to"
-        if unknown
-        else "",
     )
-    unable = {
-        f"{up} of {count} Sentinels answer, and {needed} must agree": None
+    yield "only this deployment's Sentinels vote", problem if unknown else ""
+
+    too_few = dict.fromkeys(
+        f"{up} of {count} Sentinels answer, and {needed} must agree"
         for up, count, needed in map(votes, entries)
         if up < needed
-    }
-    yield (
-        "enough Sentinels answer for a failover",
-        f"{'; '.join(unable)}. redkeep apply starts Sentinels that are down, and removes those that are gone"
-        if unable
-        else "",
     )
-    epoch = max((epoch_of(entry) for entry in entries), default=0)
-    yield (
-        "the Sentinels' epoch is plausible",
+    problem = (
+        f"{'; '.join(too_few)}. redkeep apply starts Sentinels that are down, and removes those that are gone"
+    )
+    yield "enough Sentinels answer for a failover", problem if too_few else ""
+
+    epoch = max(map(epoch_of, entries), default=0)
+    problem = (
         f"epoch {epoch} did not come from failovers, and can prevent the next failover. To reset the epoch: "
         "redkeep explain sentinel-epoch"
-        if epoch > HIGHEST_EPOCH
-        else "",
     )
+    yield "the Sentinels' epoch is plausible", problem if epoch > HIGHEST_EPOCH else ""

@@ -1,4 +1,7 @@
-"""Plans changes of settings: at run time if the engine allows it, otherwise with a rolling restart."""
+"""Plans changes of settings on running servers: at run time if the engine allows it, otherwise with a rolling restart.
+
+hostfiles/redisconf.py computes the settings and writes them to the configuration file.
+"""
 
 from __future__ import annotations
 
@@ -14,8 +17,10 @@ from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, creation_setti
 from redkeep.planning.rolling import rolling_restart
 from redkeep.planning.upgrade import upgrade_reason
 
+_AFTER_CREATION = "the short timeouts were needed only during creation"
 
-def settings(desired: Desired, observed: Observed) -> Iterator[Step]:
+
+def reconfigure(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields the steps that update settings, users and certificates of every reachable node.
 
     During Cluster creation, also plans restoring the normal timeouts on nodes that are not up yet.
@@ -27,8 +32,7 @@ def settings(desired: Desired, observed: Observed) -> Iterator[Step]:
         temporary = sorted(creation_settings(node.settings, len(desired.servers))) if creating else []
         if view is None:
             if temporary:
-                why = "the short timeouts were needed only during creation"
-                yield node.step("settings", "set", why, settings=tuple(temporary))
+                yield node.step("settings", "set", _AFTER_CREATION, settings=tuple(temporary))
             continue
         if reason := upgrade_reason(desired.hosts[node.host], node, view):
             restarts[node.name] = reason
@@ -39,33 +43,30 @@ def settings(desired: Desired, observed: Observed) -> Iterator[Step]:
         outdated = bool(certificate and view.certificate and view.certificate != certificate)
         if outdated and not node.sentinel:
             yield node.step("certificates", "reload-tls", "it still presents an older certificate")
-        live, fixed = differences(node, view)
-        if live or temporary:
-            why = (
-                _changes(node, view, live) if live else "the short timeouts were needed only during creation"
-            )
-            yield node.step("settings", "set", why, settings=tuple(sorted({*live, *temporary})))
-        reason = f"{', '.join(fixed)} can only change with a restart" if fixed else ""
+        at_run_time, at_restart = differences(node, view)
+        if at_run_time or temporary:
+            why = _changes(node, view, at_run_time) if at_run_time else _AFTER_CREATION
+            yield node.step("settings", "set", why, settings=tuple(sorted({*at_run_time, *temporary})))
         if outdated and node.sentinel:
-            reason = (
+            restarts[node.name] = (
                 "it still presents an older certificate, and a Sentinel loads certificates only at startup"
             )
-        if not reason and desired.to_restart.get(node.name) == view.run_id:
-            reason = "requested"
-        if reason:
-            restarts[node.name] = reason
+        elif at_restart:
+            restarts[node.name] = f"{', '.join(at_restart)} can only change with a restart"
+        elif desired.to_restart.get(node.name) == view.run_id:
+            restarts[node.name] = "requested"
     yield from rolling_restart(desired, observed, restarts)
 
 
 def differences(node: DesiredNode, view: NodeView) -> tuple[list[str], list[str]]:
     """Returns the names of differing settings: those that CONFIG SET can change, and those that need a restart."""
-    fixed_names = immutable_settings(view.engine)
+    immutable = immutable_settings(view.engine)
     changed = sorted(
         k
         for k, wanted in node.settings.items()
         if k in view.config and not same_value(k, wanted, view.config[k])
     )
-    return [k for k in changed if k not in fixed_names], [k for k in changed if k in fixed_names]
+    return [k for k in changed if k not in immutable], [k for k in changed if k in immutable]
 
 
 def _changes(node: DesiredNode, view: NodeView, names: list[str]) -> str:

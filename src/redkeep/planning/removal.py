@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping
 
 from redkeep.errors import RefusedError
 from redkeep.model.plan import Step
-from redkeep.model.topology import ClusterView, NodeView, Observed, Unreachable
-from redkeep.planning.cluster import lines_at, primaries_of, views_of
+from redkeep.model.topology import ClusterView, Observed, Unreachable
+from redkeep.planning.cluster import forget_step, lines_at, primaries_of, views_of
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.provision import changed_files, is_removed
 from redkeep.planning.replication import current_primary
@@ -20,6 +20,8 @@ from redkeep.planning.switchover import switchover_step
 
 def removal_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields the steps that remove the leaving nodes, and the final steps of any membership change."""
+    if (final := desired.final) is None:
+        return
     for name, successor in successors(desired, observed).items():
         yield switchover_step(
             desired, name, successor.name, f"it is being removed, and {successor.name} stays"
@@ -33,9 +35,13 @@ def removal_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     yield from _reset_steps(desired, observed)
     for host in desired.hosts.values():
         facts = observed.facts.get(host.name)
-        if facts and facts.identity and desired.final and not desired.on(host.name):
+        if facts and facts.identity and not desired.on(host.name):
             yield Step("clean", "clean-host", host.name, why="the host has no nodes of this deployment left")
-    yield from _tidy_steps(desired, observed)
+    for host in final.hosts.values():
+        files = (*host.files, *(f for n in final.on(host.name) for f in n.files))
+        if final.on(host.name) and changed_files(files, observed.facts.get(host.name)):
+            why = "the change is complete: remove the names of removed nodes"
+            yield Step("tidy", "tidy", host.name, why=why)
 
 
 def successors(desired: Desired, observed: Observed) -> dict[str, DesiredNode]:
@@ -52,20 +58,15 @@ def successors(desired: Desired, observed: Observed) -> dict[str, DesiredNode]:
         primaries = {0: current_primary(desired, observed).name}
     leaving = {n.name for n in desired.leaving}
     for shard, name in primaries.items():
-        others = [n for n in desired.servers if n.shard == shard and n.name != name]
-        before = observed.views.get(name)
-
-        def rank(node: DesiredNode, before: NodeView | None = before) -> tuple[bool, bool]:
-            view = observed.views.get(node.name)
-            other_engine = bool(view and before and view.engine != before.engine)
-            return other_engine, node.initial_role != "primary"
-
-        successor = min(others, key=rank, default=None)
-        if name not in leaving or successor is None or shard in desired.joining:
+        view = observed.views.get(name)
+        # An unreachable primary was already refused, or a failover is about to replace it.
+        if name not in leaving or shard in desired.joining or view is None:
             continue
-        if before is None:
-            continue  # already refused, or a failover is about to replace it
-        chosen[name] = successor
+        if candidates := [n for n in desired.servers if n.shard == shard]:
+            other_engine = {node for node, v in observed.views.items() if v.engine != view.engine}
+            chosen[name] = min(
+                candidates, key=lambda n: (n.name in other_engine, n.initial_role != "primary")
+            )
     return chosen
 
 
@@ -79,32 +80,18 @@ def _forget_steps(desired: Desired, views: Mapping[str, ClusterView]) -> Iterato
             if name not in leaving:
                 ids |= {line.id for line in lines_at(node, view)}
         for node_id in sorted(ids - current):
-            args = {"id": node_id}
-            yield Step("forget", "forget", "", node.name, why="other nodes still list it", args=args)
+            yield forget_step(node_id, "other nodes still list it", node.name)
 
 
 def _reset_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """Plans SENTINEL RESET, since a Sentinel never forgets a node. Each rediscovers its peers before the next is
-    reset.
-    """
+    """Plans SENTINEL RESET, one Sentinel after the other. Without it, a Sentinel never forgets a node."""
     leaving = {n.announced for n in desired.leaving}
     still_there = any(not is_removed(n, observed) for n in desired.leaving)
     entries = desired.sentinel_entries(observed.nodes)
     for node in desired.sentinels if desired.leaving else ():
         entry = entries.get(node.name)
         if still_there or (entry and leaving & {*entry.replicas, *entry.sentinels}):
-            why = "it still lists nodes that are gone"
-            yield node.step("reset", "reset-sentinel", why)
-
-
-def _tidy_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
-    final = desired.final
-    for host in final.hosts.values() if final else ():
-        nodes = final.on(host.name) if final else ()
-        files = (*host.files, *(f for n in nodes for f in n.files))
-        if nodes and changed_files(files, observed.facts.get(host.name)):
-            why = "the change is complete: remove the names of removed nodes"
-            yield Step("tidy", "tidy", host.name, why=why)
+            yield node.step("reset", "reset-sentinel", "it still lists nodes that are gone")
 
 
 def check_leaving_nodes(desired: Desired, observed: Observed) -> None:

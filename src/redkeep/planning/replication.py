@@ -1,6 +1,6 @@
 """Plans replication and Sentinel monitoring outside Cluster mode.
 
-A server's initial role is in its seed file, so a new deployment needs no step here. Afterwards the servers and
+A server's initial role is in its first node.conf, so a new deployment needs no step here. Afterwards the servers and
 Sentinels decide the roles, and only servers without a primary are corrected. This module also repairs the results of
 an interrupted switchover: no primary at all, or a role that a restart would undo. (Cluster nodes save every role
 change in nodes.conf themselves.)
@@ -25,11 +25,11 @@ def current_primary(desired: Desired, observed: Observed) -> DesiredNode:
     """
     if node := _last_copy(desired, observed):
         return node
-    views = [(n, v) for n in desired.all_servers if (v := observed.views.get(n.name))]
+    views = desired.answering_servers(observed)
     for entry in desired.sentinel_entries(observed.nodes).values():
         if node := desired.at(entry.address):
             return node
-    placed = next(n for n in desired.servers if n.initial_role == "primary")
+    planned = next(n for n in desired.servers if n.initial_role == "primary")
     primaries = [(n, v) for n, v in views if v.role == "primary"]
     addresses = (v.primary for _, v in views if v.primary)
     followed = {node.name for a in addresses if (node := desired.at(a))}
@@ -46,7 +46,7 @@ def current_primary(desired: Desired, observed: Observed) -> DesiredNode:
         )
     if not candidates and len(followed) == 1:
         return desired.node(*followed)  # unreachable now, but all others replicate from it
-    return placed if placed in candidates or not candidates else candidates[0]
+    return planned if planned in candidates or not candidates else candidates[0]
 
 
 def replication(desired: Desired, observed: Observed) -> Iterator[Step]:
@@ -81,11 +81,12 @@ def replication(desired: Desired, observed: Observed) -> Iterator[Step]:
 
 
 def _unreachable_copies(desired: Desired, observed: Observed) -> list[DesiredNode]:
-    """Returns the unreachable servers that may have data, if hosts are permanently lost and no reachable server has
-    any. In that case a new, empty server must not become the primary.
+    """Returns the unreachable servers that may have data, if hosts are lost and no reachable server has any.
+
+    In that case a new, empty server must not become the primary.
     """
-    views = [v for n in desired.all_servers if (v := observed.views.get(n.name))]
-    if not desired.lost_hosts or any(view.keys or view.role == "primary" for view in views):
+    views = desired.answering_servers(observed)
+    if not desired.lost_hosts or any(view.keys or view.role == "primary" for _, view in views):
         return []
     return [
         node
@@ -101,8 +102,8 @@ def _last_copy(desired: Desired, observed: Observed) -> DesiredNode | None:
     down = _unreachable_copies(desired, observed)
     if not desired.sentinels or len(down) != 1:
         return None
-    follows = observed.facts[down[0].host].saved_primaries.get(down[0].paths.name)
-    return down[0] if follows == "" else None
+    saved_primary = observed.facts[down[0].host].saved_primaries.get(down[0].paths.name)
+    return down[0] if saved_primary == "" else None
 
 
 def _unsaved_role(node: DesiredNode, view: NodeView, observed: Observed) -> Iterator[Step]:
@@ -111,8 +112,8 @@ def _unsaved_role(node: DesiredNode, view: NodeView, observed: Observed) -> Iter
     saved = facts.saved_primaries.get(node.paths.name) if facts else None
     role = f"{view.primary.host} {view.primary.port}" if view.primary else ""
     if saved is not None and saved != role:
-        then = f"a replica of {saved.replace(' ', ':')}" if saved else "a primary"
-        why = f"after a restart it would be {then}, which is not its current role"
+        saved_role = f"a replica of {saved.replace(' ', ':')}" if saved else "a primary"
+        why = f"after a restart it would be {saved_role}, which is not its current role"
         yield node.step("replicate", "save-role", why)
 
 
@@ -144,8 +145,9 @@ def sentinel_address_steps(desired: Desired, observed: Observed) -> Iterator[Ste
 
 
 def _has_valid_source(desired: Desired, observed: Observed, view: NodeView, primary: DesiredNode) -> bool:
-    """Whether the server replicates from the primary, or from another server that stays. That other server must be
-    reachable, unless there are Sentinels, which repair this themselves.
+    """Whether the server replicates from the primary, or from another server that stays.
+
+    That other server must be reachable, unless there are Sentinels, which repair this themselves.
     """
     source = desired.at(view.primary)
     if source is None or source == primary:
@@ -168,8 +170,6 @@ def monitoring(desired: Desired, observed: Observed) -> Iterator[Step]:
         if node.peer_password != view.peer_password:
             why = "its login password differs from the deployment's"
             yield node.step("monitor", "set-sentinel-password", why)
-        differing = {k: v for k, v in wanted.items() if not same_value(k, v, entry.settings.get(k, v))}
-        if differing:
-            changes = ", ".join(f"{k} {entry.settings.get(k)} -> {v}" for k, v in sorted(differing.items()))
-            names = tuple(sorted(differing))
-            yield node.step("monitor", "set-sentinel", changes, settings=names)
+        if names := sorted(k for k, v in wanted.items() if not same_value(k, v, entry.settings.get(k, v))):
+            changes = ", ".join(f"{k} {entry.settings.get(k)} -> {wanted[k]}" for k in names)
+            yield node.step("monitor", "set-sentinel", changes, settings=tuple(names))

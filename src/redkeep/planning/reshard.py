@@ -10,9 +10,9 @@ which matters because each atomic migration has a fixed cost.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import field
-from types import MappingProxyType
 from typing import Literal
 
 from redkeep.model.engine import Capability
@@ -46,11 +46,21 @@ class Shard(Value):
     slots: tuple[SlotRange, ...]
     keys: int = 0
     memory: int = 0
-    sizes: Mapping[int, float] = field(default_factory=lambda: MappingProxyType({}))
+    sizes: Mapping[int, float] = field(default_factory=dict)
 
     @property
     def count(self) -> int:
         return sum(r.size for r in self.slots)
+
+    def size(self, by: BalanceBy) -> int:
+        return {"slots": self.count, "keys": self.keys, "memory": self.memory}[by]
+
+    def slot_size(self, slot: int, by: BalanceBy) -> float:
+        if by == "slots":
+            return 1.0
+        if self.sizes:
+            return self.size(by) * self.sizes.get(slot, 0.0) / (sum(self.sizes.values()) or 1.0)
+        return self.size(by) / max(self.count, 1)
 
 
 class SlotMove(Value):
@@ -67,12 +77,11 @@ class SlotMove(Value):
 
 def shards(desired: Desired, observed: Observed) -> tuple[Shard, ...]:
     """Returns a shard for every reachable primary, with or without slots, in placement order."""
-    result = []
-    for node in desired.all_servers:
-        view = observed.views.get(node.name)
-        if view is not None and view.cluster is not None and view.cluster.me.is_primary:
-            result.append(Shard(node.name, view.cluster.me.slots, view.keys, data_bytes(view.info)))
-    return tuple(result)
+    return tuple(
+        Shard(node.name, view.cluster.me.slots, view.keys, data_bytes(view.info))
+        for node, view in desired.answering_servers(observed)
+        if view.cluster and view.cluster.me.is_primary
+    )
 
 
 def data_bytes(info: Mapping[str, str]) -> int:
@@ -83,19 +92,19 @@ def data_bytes(info: Mapping[str, str]) -> int:
 def rebalance(
     current: Sequence[Shard], *, by: BalanceBy = "slots", weights: Mapping[str, float] | None = None
 ) -> tuple[SlotMove, ...]:
-    """Returns the fewest slot moves that size the shards in proportion to their weights (default 1; 0 empties a
-    shard).
+    """Returns the fewest slot moves that size the shards in proportion to their weights.
 
-    A second run moves nothing: slot counts are integers, and keys and memory have a tolerance.
+    The default weight is 1, and 0 empties a shard. A second run moves nothing: slot counts are integers, and keys and
+    memory have a tolerance.
     """
     weight = {s.name: (weights or {}).get(s.name, 1.0) for s in current}
     if sum(weight.values()) <= 0:
         raise ValueError("all weights are 0")
-    if by == "slots" or not sum(_size(s, by) for s in current):
+    if by == "slots" or not sum(s.size(by) for s in current):
         # whole slots; the remainder stays where it is
         total = sum(s.count for s in current)
         shares = _apportion(total, weight, {s.name: s.count for s in current}, bound=False)
-        return distribute(current, {name: float(count) for name, count in shares.items()})
+        return distribute(current, shares)
     return distribute(current, _shares(current, weight, by), by=by)
 
 
@@ -105,11 +114,11 @@ def drain_shard(current: Sequence[Shard], name: str) -> tuple[SlotMove, ...]:
     source = next(s for s in current if s.name == name)
     if not others:
         raise ValueError("the only shard cannot be emptied")
-    want = {name: 0.0, **{s.name: float(s.count) for s in others}}
+    wanted = {name: 0} | {s.name: s.count for s in others}
     for _ in range(source.count):
-        smallest = min(others, key=lambda s: want[s.name])
-        want[smallest.name] += 1
-    return distribute(current, want)
+        smallest = min(others, key=lambda s: wanted[s.name])
+        wanted[smallest.name] += 1
+    return distribute(current, wanted)
 
 
 def take_slots(
@@ -125,7 +134,8 @@ def take_slots(
         raise ValueError(f"--from and --to are the same shard, that of {target}")
     if count > total:
         raise ValueError(f"cannot move {count} slots: the sources have only {total} slots")
-    taken = _apportion(count, {s.name: float(s.count) for s in donors}, {s.name: s.count for s in donors})
+    counts = {s.name: s.count for s in donors}
+    taken = _apportion(count, counts, counts)
     return tuple(
         SlotMove(s.name, target, to_ranges(in_ranges(s.slots)[-taken[s.name] :]))
         for s in donors
@@ -146,11 +156,11 @@ def remaining_moves(current: Sequence[Shard], wanted: Mapping[str, Iterable[int]
 
 def emptied_shards(current: Iterable[Shard], moves: Iterable[SlotMove]) -> tuple[str, ...]:
     """Returns the shards that have no slots left after the moves."""
-    change: dict[str, int] = {}
+    change: Counter[str] = Counter()
     for move in moves:
-        change[move.source] = change.get(move.source, 0) - move.count
-        change[move.target] = change.get(move.target, 0) + move.count
-    return tuple(s.name for s in current if s.count and s.count + change.get(s.name, 0) <= 0)
+        change[move.source] -= move.count
+        change[move.target] += move.count
+    return tuple(s.name for s in current if s.count and s.count + change[s.name] <= 0)
 
 
 def probe_slots(current: Sequence[Shard], plan: Plan) -> list[int]:
@@ -193,8 +203,10 @@ def settle_steps(desired: Desired, observed: Observed, also: Iterable[int] = ())
 
 
 def unsettled_slots(views: Mapping[str, ClusterView]) -> tuple[int, ...]:
-    """Returns the slots that are marked as migrating or importing, claimed by several primaries, or assigned to a
-    primary that does not claim them.
+    """Returns the slots of interrupted moves.
+
+    Such a slot is marked as migrating or importing, claimed by several primaries, or assigned to a primary that does
+    not claim it.
     """
     primaries = [v for v in views.values() if v.me.is_primary]
     slots: set[int] = set()
@@ -204,8 +216,8 @@ def unsettled_slots(views: Mapping[str, ClusterView]) -> tuple[int, ...]:
         slots |= {*view.me.migrating, *view.me.importing} | (claimed & own)
         claimed |= own
     ids = {v.my_id for v in primaries}
-    given = {ranges for v in primaries for n in v.nodes if n.id in ids for ranges in n.slots}
-    return tuple(sorted(slots | (set(in_ranges(given)) - claimed)))
+    assigned = {ranges for v in primaries for n in v.nodes if n.id in ids for ranges in n.slots}
+    return tuple(sorted(slots | (set(in_ranges(assigned)) - claimed)))
 
 
 def primary_of_node(name: str, desired: Desired, observed: Observed) -> DesiredNode | None:
@@ -225,17 +237,16 @@ def move_method(observed: Observed, source: str, target: str, max_pause: float |
     """
     views = [observed.views.get(name) for name in (source, target)]
     supported = any(all(v and v.engine.supports(c) for v in views) for c in _ATOMIC)
-    several = any(v and int(v.config.get("cluster-databases", "1")) > 1 for v in views)
+    several_databases = any(v and int(v.config.get("cluster-databases", "1")) > 1 for v in views)
     return (
-        "atomic" if supported and (max_pause is None or max_pause >= ATOMIC_PAUSE or several) else "migrate"
+        "atomic"
+        if supported and (max_pause is None or max_pause >= ATOMIC_PAUSE or several_databases)
+        else "migrate"
     )
 
 
-# Shares ---------------------------------------------------------------------------------------------------------------
-
-
 def _apportion(
-    count: int, weight: Mapping[str, float], has: Mapping[str, int], *, bound: bool = True
+    count: int, weight: Mapping[str, float], slots_now: Mapping[str, int], *, bound: bool = True
 ) -> dict[str, int]:
     """Splits ``count`` into integers in proportion to the weights. ``bound``: no shard gives more than it has."""
     total = sum(weight.values()) or 1.0
@@ -245,50 +256,46 @@ def _apportion(
     # The rest goes to the largest remainders. But a shard already above its rounded share keeps its extra slot.
     order = sorted(
         (n for n in weight if weight[n] > 0),
-        key=lambda n: (bound or has[n] <= shares[n], shares[n] - exact[n]),
+        key=lambda n: (bound or slots_now[n] <= shares[n], shares[n] - exact[n]),
     )
     while left:
         for name in order:
-            if left and (not bound or shares[name] < has[name]):
+            if left and (not bound or shares[name] < slots_now[name]):
                 shares[name] += 1
                 left -= 1
     return shares
 
 
-def _shares(current: Sequence[Shard], weight: Mapping[str, float], by: BalanceBy) -> dict[str, float]:
-    total, all_weights = sum(_size(s, by) for s in current), sum(weight.values())
+def _shares(current: Sequence[Shard], weight: Mapping[str, float], by: BalanceBy) -> Mapping[str, float]:
+    """Returns the size that each shard should have. Keeps the current sizes if all are within the tolerance."""
+    total, all_weights = sum(s.size(by) for s in current), sum(weight.values())
     wanted = {s.name: total * weight[s.name] / all_weights for s in current}
-    near = {
-        s.name: _size(s, by)
+    close_enough = {
+        s.name: s.size(by)
         for s in current
         if (weight[s.name] > 0 or not s.count)
-        and abs(_size(s, by) - wanted[s.name]) <= TOLERANCE * max(wanted[s.name], 1.0)
+        and abs(s.size(by) - wanted[s.name]) <= TOLERANCE * max(wanted[s.name], 1.0)
     }
-    return wanted if len(near) < len(current) else near
-
-
-def _size(shard: Shard, by: BalanceBy | None) -> float:
-    if by is None or by == "slots":
-        return float(shard.count)
-    return float(shard.keys if by == "keys" else shard.memory)
+    return wanted if len(close_enough) < len(current) else close_enough
 
 
 def distribute(
-    current: Sequence[Shard], want: Mapping[str, float], *, by: BalanceBy = "slots"
+    current: Sequence[Shard], wanted: Mapping[str, float], *, by: BalanceBy = "slots"
 ) -> tuple[SlotMove, ...]:
-    """Moves slots from shards above their share to shards below it. The order is fixed, so a resumed change has the
-    same result as an uninterrupted one.
+    """Moves slots from shards above their ``wanted`` size to shards below it.
+
+    The order is fixed, so a resumed change has the same result as an uninterrupted one.
     """
-    surplus = {s.name: _size(s, by) - want[s.name] for s in current}
+    surplus = {s.name: s.size(by) - wanted[s.name] for s in current}
     left = {s.name: in_ranges(s.slots) for s in current}
     by_name = {s.name: s for s in current}
     moves: dict[tuple[str, str], list[int]] = {}
-    for source in [n for n in surplus if surplus[n] > 0 or (want[n] == 0 and left[n])]:
-        empties = want[source] == 0
+    for source in [n for n in surplus if surplus[n] > 0 or (wanted[n] == 0 and left[n])]:
+        empties = wanted[source] == 0
         for target in [n for n in surplus if surplus[n] < 0]:
             while left[source] and surplus[target] < 0 and (empties or surplus[source] > 0):
                 slot = left[source].pop()
-                size = _slot_size(by_name[source], slot, by)
+                size = by_name[source].slot_size(slot, by)
                 # Keep a slot if moving it would overshoot by more than it helps.
                 if not empties and size >= -2 * surplus[target]:
                     left[source].append(slot)
@@ -299,16 +306,7 @@ def distribute(
                 surplus[source] -= size
                 surplus[target] += size
         if empties and left[source]:
-            last = min((n for n in surplus if want[n] > 0), key=lambda n: surplus[n])
+            last = min((n for n in surplus if wanted[n] > 0), key=lambda n: surplus[n])
             moves.setdefault((source, last), []).extend(left[source])
             left[source] = []
     return tuple(SlotMove(a, b, to_ranges(slots)) for (a, b), slots in moves.items())
-
-
-def _slot_size(shard: Shard, slot: int, by: BalanceBy) -> float:
-    if by == "slots":
-        return 1.0
-    if shard.sizes:
-        total = sum(shard.sizes.values()) or 1.0
-        return _size(shard, by) * shard.sizes.get(slot, 0.0) / total
-    return _size(shard, by) / max(shard.count, 1)

@@ -66,7 +66,7 @@ def moves(desired: Desired, observed: Observed) -> tuple[SlotMove, ...]:
     for number, name in sorted(primaries_of(desired, views).items()):
         view = views.get(name)
         current.append(Shard(name, view.me.slots if view and view.me.is_primary else ()))
-        wanted[name] = float(shares.get(number, 0))
+        wanted[name] = shares.get(number, 0)
     # Slots are missing while the Cluster is being created or a primary is unreachable.
     return distribute(current, wanted) if sum(s.count for s in current) == SLOTS else ()
 
@@ -86,8 +86,8 @@ def move_size(observed: Observed, move: SlotMove) -> TransferSize:
 
 def total_move_size(desired: Desired, observed: Observed) -> TransferSize:
     """Estimates the total size of all moves between shards."""
-    each = (move_size(observed, move) for move in moves(desired, observed))
-    return sum(each, TransferSize(0, 0, 0))
+    sizes = (move_size(observed, move) for move in moves(desired, observed))
+    return sum(sizes, TransferSize(0, 0, 0))
 
 
 def sync_size(desired: Desired, observed: Observed, plan: Plan) -> TransferSize:

@@ -40,7 +40,7 @@ class PrimaryChange(Value):
 
 
 def switchover_step(desired: Desired, primary: str, replica: str, why: str) -> Step:
-    """The step for ``run/steps/switchover.py``."""
+    """Returns the step that ``run/steps/switchover.py`` runs."""
     node = desired.node(primary)
     return Step(
         "switchover", "switchover", node.host, primary, why=why, args={"from": primary, "to": replica}
@@ -63,23 +63,17 @@ def replica_to_promote(desired: Desired, observed: Observed) -> DesiredNode | No
     declared lost, or may be a foreign server that still sends data. Exception: the old primary of an interrupted
     switchover is returned if its candidate is unreachable.
     """
-    # the primary may be leaving
-    views = [(n, v) for n in desired.all_servers if (v := observed.views.get(n.name))]
+    views = desired.answering_servers(observed)
     if any(view.primary is None for _, view in views):
         return None
+    all_answer = len(views) == len(desired.all_servers)
     for node, view in views:
-        assert view.primary
         source = desired.at(view.primary)
-        if view.primary == NOWHERE or (
-            source and (observed.views.get(source.name) or source.host in desired.lost_hosts)
-        ):
+        if view.primary == NOWHERE:
             continue
-        if (
-            not source
-            and not view.link_up
-            and not desired.sentinels
-            and len(views) == len(desired.all_servers)
-        ):
+        if source and (source.name in observed.views or source.host in desired.lost_hosts):
+            continue
+        if not source and not view.link_up and not desired.sentinels and all_answer:
             continue  # a dead address that cannot be our primary, since all our servers answer
         return node if source and _was_in_switchover(desired, observed, node, view) else None
     return max(views, key=lambda pair: pair[1].offset)[0] if views else None
@@ -103,7 +97,7 @@ def is_primary(observed: Observed, node: DesiredNode) -> bool:
 
 def writable(desired: Desired, observed: Observed) -> bool:
     """Whether applications can write all keys, according to the servers."""
-    primaries = [v for n in desired.all_servers if (v := observed.views.get(n.name)) and v.role == "primary"]
+    primaries = [v for _, v in desired.answering_servers(observed) if v.role == "primary"]
     if desired.spec.mode != "cluster":
         return bool(primaries)
     return sum(v.cluster.me.slot_count for v in primaries if v.cluster and v.cluster.state_ok) >= SLOTS
@@ -133,11 +127,8 @@ def _replicates_from(desired: Desired, observed: Observed, node: DesiredNode, pr
     if view is None or view.role != "replica":
         return False
     if view.cluster is not None:
-        return (
-            primary_view is not None
-            and primary_view.cluster is not None
-            and view.cluster.me.primary_id == primary_view.cluster.my_id
-        )
+        primary_cluster = primary_view.cluster if primary_view else None
+        return primary_cluster is not None and view.cluster.me.primary_id == primary_cluster.my_id
     return desired.at(view.primary) == primary
 
 
@@ -178,7 +169,7 @@ def choose_candidate(
             f"no replica can take over from {primary.name}: {what}", where=shard, next="see redkeep status"
         )
     problems = {
-        n.name: obstacles(desired, observed, primary, n, named=to is not None, one_way=one_way)
+        n.name: list(obstacles(desired, observed, primary, n, named=to is not None, one_way=one_way))
         for n in replicas
     }
     eligible = [n for n in replicas if not problems[n.name]]
@@ -189,7 +180,13 @@ def choose_candidate(
             where=shard,
             next="fix that or wait, then run the command again",
         )
-    return min(eligible, key=lambda n: _preference(desired, observed, primary, n))
+    other_primaries = [n for n in desired.servers if n != primary and is_primary(observed, n)]
+
+    def rank(replica: DesiredNode) -> tuple[int, tuple[int, int], int, str]:
+        lag = observed.views[primary.name].offset - observed.views[replica.name].offset
+        return max(0, lag) // _LAG_UNIT, primaries_near(desired, replica, other_primaries), lag, replica.name
+
+    return min(eligible, key=rank)
 
 
 def obstacles(
@@ -200,22 +197,18 @@ def obstacles(
     *,
     named: bool = False,
     one_way: bool = False,
-) -> tuple[str, ...]:
-    """Returns the reasons why this replica cannot be promoted, as phrases that follow its name.
+) -> Iterator[str]:
+    """Yields the reasons why this replica cannot be promoted, as phrases that follow its name.
 
     ``named``: the user asked for this replica. This overrides settings that only apply to automatic failovers.
     """
     view, primary_view = observed.views.get(replica.name), observed.views.get(primary.name)
     if view is None:
-        return ("does not answer",)
+        yield "does not answer"
+        return
     if primary_view is None or not _replicates_from(desired, observed, replica, primary):
-        return (f"does not follow {primary.name}",)
-    return tuple(_obstacles(desired, view, primary_view, named=named, one_way=one_way))
-
-
-def _obstacles(
-    desired: Desired, view: NodeView, primary_view: NodeView, *, named: bool, one_way: bool
-) -> Iterator[str]:
+        yield f"does not follow {primary.name}"
+        return
     if view.info.get("loading") == "1":
         yield "is still loading its data"
     if view.syncing:
@@ -236,11 +229,8 @@ def _obstacles(
         yield f"runs {view.engine}, and {primary_view.engine} cannot load its data afterwards"
     if view.cluster is not None:
         voters = [n for n in view.cluster.nodes if n.is_primary and n.slots]
-        up = [
-            n
-            for n in voters
-            if n.id == view.cluster.me.primary_id or (n.link_up and not n.flags & {"fail", "fail?"})
-        ]
+        old_primary = view.cluster.me.primary_id
+        up = [n for n in voters if n.id == old_primary or (n.link_up and not n.flags & {"fail", "fail?"})]
         if len(up) < majority(len(voters)):
             yield f"sees {len(up)} of {len(voters)} primaries, and a majority has to vote"
 
@@ -259,24 +249,16 @@ def _shard_obstacles(desired: Desired, observed: Observed, primary: DesiredNode)
         yield f"{view.engine} cannot pause only writes"
     if not desired.sentinels:
         return
-    watching = [n for n in desired.sentinels if observed.views.get(n.name)]
-    if len(watching) < majority(len(desired.sentinels)):
-        yield f"{len(watching)} of {len(desired.sentinels)} Sentinels answer, which is not a majority"
+    answering = [n for n in desired.sentinels if observed.views.get(n.name)]
+    if len(answering) < majority(len(desired.sentinels)):
+        yield f"{len(answering)} of {len(desired.sentinels)} Sentinels answer, which is not a majority"
 
 
-def _preference(
-    desired: Desired, observed: Observed, primary: DesiredNode, replica: DesiredNode
-) -> tuple[int, int, int, int, str]:
-    """Sort key, lowest first: rounded lag, other primaries on its host, other primaries in its zone, exact lag."""
-    primary_view, view = observed.views.get(primary.name), observed.views.get(replica.name)
-    assert primary_view is not None
-    assert view is not None
-    others = [n for n in desired.servers if n != primary and is_primary(observed, n)]
+def primaries_near(desired: Desired, node: DesiredNode, primaries: Sequence[DesiredNode]) -> tuple[int, int]:
+    """Returns the number of ``primaries`` on the node's host, and in its zone."""
     zones = desired.spec.zones
-    lag = max(0, primary_view.offset - view.offset) // _LAG_UNIT
-    on_host = sum(n.host == replica.host for n in others)
-    in_zone = Counter(zones.get(n.host, n.host) for n in others)[zones.get(replica.host, replica.host)]
-    return lag, on_host, in_zone, -view.offset, replica.name
+    on_host = sum(n.host == node.host for n in primaries)
+    return on_host, sum(zones.get(n.host) == zones.get(node.host) for n in primaries)
 
 
 # Where primaries should be -------------------------------------------------------------------------------------------
@@ -316,8 +298,10 @@ def nodes_exist(desired: Desired, move: PrimaryChange) -> bool:
 
 
 def needs_new_approval(desired: Desired, observed: Observed, move: PrimaryChange) -> bool:
-    """Whether an interrupted switchover needs new approval. In standalone mode applications use the primary's
-    address, so if the old primary still has its role, only the user may change that.
+    """Whether an interrupted switchover needs new approval.
+
+    In standalone mode, applications use the primary's address. So if the old primary still has its role, only the user
+    may change that.
     """
     return desired.spec.mode == "standalone" and not is_primary(observed, desired.node(move.replica))
 

@@ -29,20 +29,8 @@ from redkeep.planning.switchover import PrimaryChange, is_primary, switchover_st
 _SETTINGS = ("masteruser", "masterauth", "replica-announce-ip", "replica-announce-port")
 #: Commands in INFO commandstats that come from replicas, Sentinels and operators, not from applications.
 _ADMIN_COMMANDS = frozenset(
-    (
-        "acl",
-        "config",
-        "replconf",
-        "psync",
-        "sync",
-        "slaveof",
-        "replicaof",
-        "shutdown",
-        "debug",
-        "monitor",
-        "failover",
-    )
-)
+    ("acl", "config", "replconf", "psync", "sync", "slaveof", "replicaof", "shutdown", "debug", "monitor", "failover")
+)  # fmt: skip
 
 #: Commands that ``redkeep init`` and ``check`` send (``wire/examine.py``). Up to 6.2, statistics omit subcommands.
 _REDKEEP_COMMANDS = frozenset(
@@ -71,19 +59,19 @@ def takeover(desired: Desired, observed: Observed) -> Iterator[Step]:
         yield Step(
             "settings", "add-users", "", why="old and new servers must be able to log in to each other"
         )
-    why = {
+    reasons = {
         name: f"Redkeep's service replaces {process.supervisor}" for name, process in observed.adopted.items()
     }
-    yield from (n.step("restart", "take-over", why[n.name]) for n in desired.sentinels if n.name in why)
+    yield from (
+        n.step("restart", "take-over", reasons[n.name]) for n in desired.sentinels if n.name in reasons
+    )
     back = None
-    for step in rolling_restart(
-        desired, observed, {n.name: why[n.name] for n in desired.servers if n.name in why}
-    ):
+    servers = {n.name: reasons[n.name] for n in desired.servers if n.name in reasons}
+    for step in rolling_restart(desired, observed, servers):
         yield replace(step, action="take-over") if step.action == "restart" else step
         if step.action == "switchover":
-            back = switchover_step(
-                desired, step.args["to"], step.args["from"], "the original primary gets its role back"
-            )
+            reason = "the original primary gets its role back"
+            back = switchover_step(desired, step.args["to"], step.args["from"], reason)
     if back:  # runs as a pending switchover: see final_switchover
         yield replace(back, stage="restart")
 
@@ -150,7 +138,7 @@ def check_takeover(desired: Desired, observed: Observed) -> None:
             )
         if why := "; ".join(_obstacles(spec, node, view, observed.adopted[node.name].supervisor)):
             raise _refused(why, node.name, "change that, and run the command again")
-    if undecided := [name for name, open_ in _exposed_commands(desired, observed).items() if open_]:
+    if undecided := [name for name, missing in _exposed_commands(desired, observed).items() if missing]:
         names = ", ".join(undecided)
         raise _refused(
             f"rename-command hides {names.upper()}, and Redkeep's servers have these commands",
@@ -175,13 +163,9 @@ def _obstacles(spec: Spec, node: DesiredNode, view: NodeView, supervisor: str) -
     if not view.acl or not (node.sentinel or view.config):
         yield "this login may not run ACL and CONFIG, or rename-command hides them"
         return
-    ours = {line.split()[1]: line for line in node.acl}
-    for name, line in ((line.split()[1], line) for line in view.acl):
-        if (
-            name != APP
-            and name in ours
-            and not {w for w in ours[name].split() if w[0] == "#"} & set(line.split())
-        ):
+    our_passwords = {line.split()[1]: {w for w in line.split() if w[0] == "#"} for line in node.acl}
+    for _, name, *rules in map(str.split, view.acl):
+        if name != APP and name in our_passwords and our_passwords[name].isdisjoint(rules):
             yield f"it has a user {name}, and Redkeep needs that name"
     if node.sentinel:
         if [e.name for e in view.monitored] != [spec.name]:
@@ -190,10 +174,9 @@ def _obstacles(spec: Spec, node: DesiredNode, view: NodeView, supervisor: str) -
     elif open_to_all(APP, view.acl) != (spec.auth == "none"):
         yield "applications send no password: write auth: none and allow_from:, or set a password first"
     databases = int(node.settings.get("databases", "16"))
-    if used := [
-        key for key in view.info if key[:2] == "db" and key[2:].isdigit() and int(key[2:]) >= databases
-    ]:
-        yield f"it has keys in {used[-1]}: write settings: {{databases: {int(used[-1][2:]) + 1}}}"
+    used = [int(key[2:]) for key in view.info if key[:2] == "db" and key[2:].isdigit()]
+    if used and max(used) >= databases:
+        yield f"it has keys in db{max(used)}: write settings: {{databases: {max(used) + 1}}}"
     if any(key.startswith("module:") for key in view.info) or "module" in view.info:
         yield "it has modules"
     if view.info.get("rdb_last_bgsave_status", "ok") != "ok":
@@ -210,13 +193,12 @@ def application_notes(desired: Desired, observed: Observed) -> Iterator[str]:
     for node, _ in old:
         if is_primary(observed, node):
             yield from _downtime_notes(desired, observed, node)
-    refused = _refused_commands(desired, old)
-    if refused:
+    if refused := _refused_commands(desired, old):
         yield (
             f"these commands were used since the servers started, and will be refused: {', '.join(sorted(refused))}"
         )
-    if more := sorted(word for word in refused if not alternative_to(word)):
-        yield f"to allow such a command, add to the deployment file: application: {{allow: [{', '.join(more)}]}}"
+    if allowable := sorted(word for word in refused if not alternative_to(word)):
+        yield f"to allow such a command, add to the deployment file: application: {{allow: [{', '.join(allowable)}]}}"
     if hidden := _exposed_commands(desired, observed):
         yield f"applications can use {', '.join(hidden).upper()} from now on, which rename-command hid"
     yield "CONFIG, SLOWLOG and other admin commands will be refused, also in scripts and monitoring"
@@ -234,8 +216,9 @@ def _refused_commands(desired: Desired, old: Iterable[tuple[DesiredNode, NodeVie
 
 
 def _exposed_commands(desired: Desired, observed: Observed) -> dict[str, bool]:
-    """Returns the commands that ``rename-command`` hides now and that applications can use after the takeover. The
-    value is true if the deployment file could deny the command but does not mention it.
+    """Returns the commands that ``rename-command`` hides now and that applications can use after the takeover.
+
+    A command's value is true if the deployment file could deny the command, but does not mention it.
     """
     exposed = {}
     application = desired.spec.application
@@ -244,11 +227,11 @@ def _exposed_commands(desired: Desired, observed: Observed) -> dict[str, bool]:
         if process is None or view is None:
             continue
         rights = allowed(application.rules(view.engine), view.engine)
-        undecided = view.engine.supports(Capability.ACL_SUBCOMMANDS)
+        can_deny = view.engine.supports(Capability.ACL_SUBCOMMANDS)
         for line in (process.settings or {}).get("rename-command", ()):
             name = line.lower().partition(" ")[0]
             if commands_in(name, view.engine) & rights:
-                exposed[name] = undecided and name not in application.allow
+                exposed[name] = can_deny and name not in application.allow
     return exposed
 
 

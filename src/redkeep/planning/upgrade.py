@@ -14,6 +14,7 @@ from redkeep.errors import RefusedError
 from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
+from redkeep.planning.placing.placement import host_of
 
 
 def retained_engines(
@@ -24,7 +25,7 @@ def retained_engines(
         return {}
     engines = {}
     for name, view in observed.views.items():
-        package = installed.get(name.rpartition(":")[0])
+        package = installed.get(host_of(name))
         if package and view.engine.flavor == package.engine.flavor:
             engines[name] = view.engine
     return engines
@@ -33,24 +34,22 @@ def retained_engines(
 def upgrade_reason(host: DesiredHost, node: DesiredNode, view: NodeView) -> str:
     """Returns why the server needs a restart for an installed or planned engine. Empty if it needs none."""
     running, request = view.engine, host.engine_request
-    if host.engine is not None:
-        if not _same(node.engine, running):
-            return f"it runs {running}, and {node.engine} is wanted"
-        path = view.info.get("executable", "")
-        if path and path != node.command[0]:
-            return f"it runs {path}, and {node.command[0]} is wanted"
-        return ""
-    if running.flavor != request.flavor:
+    if host.engine is None and running.flavor != request.flavor:
         return f"it runs {running}, and {request} is wanted"
-    if request.source in ("bundled", "tarball"):
-        return "" if _same(node.engine, running) else f"it runs {running}, and {node.engine} is wanted"
-    pinned = re.search(r"\d+(\.\d+)+", (request.version or "").rpartition(":")[2])
-    if pinned is None or f"{running.version}.".startswith(f"{pinned[0]}."):
-        return ""
-    return f"it runs {running}, and {request} is wanted"
+    if host.engine is None and request.source not in ("bundled", "tarball"):
+        # The exact version is unknown until the package is installed.
+        pinned = re.search(r"\d+(\.\d+)+", (request.version or "").rpartition(":")[2])
+        fits = pinned is None or f"{running.version}.".startswith(f"{pinned[0]}.")
+        return "" if fits else f"it runs {running}, and {request} is wanted"
+    if not _same_version(node.engine, running):
+        return f"it runs {running}, and {node.engine} is wanted"
+    path = view.info.get("executable", "")
+    if host.engine is not None and path and path != node.command[0]:
+        return f"it runs {path}, and {node.command[0]} is wanted"
+    return ""
 
 
-def _same(engine: Engine, other: Engine) -> bool:
+def _same_version(engine: Engine, other: Engine) -> bool:
     return (engine.flavor, engine.version) == (other.flavor, other.version)
 
 
@@ -68,9 +67,9 @@ def suggested_restarts(desired: Desired, observed: Observed) -> Iterator[str]:
     outdated: dict[str, list[str]] = {}
     for node in desired.nodes:
         view, engine = observed.views.get(node.name), desired.hosts[node.host].engine
-        if view is None or engine is None or not _same(node.engine, view.engine):
+        if view is None or engine is None or not _same_version(node.engine, view.engine):
             continue
-        if not _same(view.engine, engine):
+        if not _same_version(view.engine, engine):
             outdated.setdefault(f"{view.engine} runs, and {engine} is installed", []).append(node.name)
     for what, names in outdated.items():
         yield f"{what}: {', '.join(names)}. To use the installed version, one server at a time: redkeep restart"
@@ -83,7 +82,7 @@ def check_upgrade(desired: Desired, observed: Observed) -> None:
     """
     for node in desired.servers:
         view = observed.views.get(node.name)
-        if view is None or _same(view.engine, node.engine) or node.engine.loads_from(view.engine):
+        if view is None or _same_version(view.engine, node.engine) or node.engine.loads_from(view.engine):
             continue
         raise RefusedError(
             f"{node.engine} cannot load the data of {view.engine}: it reads snapshots up to RDB version "

@@ -171,7 +171,7 @@ def test_each_primary_of_a_cluster_has_its_own_replica() -> None:
         assert choose_candidate(desired, observed, primary) == replica
         other = primary_of_shard(desired, observed, (shard + 1) % 3)
         assert other is not None
-        assert obstacles(desired, observed, other, replica) == (f"does not follow {other.name}",)
+        assert list(obstacles(desired, observed, other, replica)) == [f"does not follow {other.name}"]
         with pytest.raises(RefusedError, match="is not its replica"):
             choose_candidate(desired, observed, other, to=replica.name)
 

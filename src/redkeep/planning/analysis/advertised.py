@@ -53,18 +53,15 @@ def _live_addresses(checkup: Checkup) -> tuple[AdvertisedAddress, ...]:
     may_report_down |= {
         n.name for line, nodes in reported_lines(checkup) if line.flags & _DOWN for n in nodes
     }
+    if not may_report_down:
+        return advertised_addresses(checkup)
     live = []
-    for advertised in advertised_addresses(checkup) if may_report_down else ():
-        by = tuple(
-            n
-            for n in advertised.advertisers
-            if n.name not in may_report_down or not _known_down(n, advertised)
-        )
-        if len(by) == len(advertised.advertisers):
-            live.append(advertised)
-        elif by:
-            live.append(replace(advertised, advertisers=by))
-    return tuple(live) if may_report_down else advertised_addresses(checkup)
+    for advertised in advertised_addresses(checkup):
+        nodes = advertised.advertisers
+        kept = tuple(n for n in nodes if n.name not in may_report_down or not _known_down(n, advertised))
+        if kept:
+            live.append(advertised if len(kept) == len(nodes) else replace(advertised, advertisers=kept))
+    return tuple(live)
 
 
 def _known_down(node: Node, advertised: AdvertisedAddress) -> bool:
@@ -73,8 +70,8 @@ def _known_down(node: Node, advertised: AdvertisedAddress) -> bool:
         return False
     if view.cluster:
         return advertised.identity in view.cluster.down
-    peers = [w for e in view.monitored for w in (*e.replica_details, *e.sentinel_details)]
-    return any(w.address == advertised.address and w.flags & _DOWN for w in peers)
+    peers = [peer for e in view.monitored for peer in (*e.replica_details, *e.sentinel_details)]
+    return any(peer.address == advertised.address and peer.flags & _DOWN for peer in peers)
 
 
 def advertised_by(answering: Sequence[tuple[Node, NodeView]]) -> Iterator[AdvertisedAddress]:
@@ -97,7 +94,9 @@ def _advertised_by(
                 yield AdvertisedAddress(
                     hello.address, (node,), source, "sentinels", hello.sentinel_id, sentinel=True
                 )
-    yield from _by_cluster(cluster_members(answering), lines)
+    members = cluster_members(answering)
+    yield from _in_cluster_slots(members)
+    yield from _in_cluster_nodes(members, lines)
 
 
 def _by_sentinel(node: Node, view: NodeView) -> Iterator[AdvertisedAddress]:
@@ -105,13 +104,8 @@ def _by_sentinel(node: Node, view: NodeView) -> Iterator[AdvertisedAddress]:
         for address in view.monitored_addresses.values():
             yield AdvertisedAddress(address, (node,), "INFO sentinel", "clients")
     for entry in view.monitored:
-        yield AdvertisedAddress(
-            entry.address,
-            (node,),
-            f"SENTINEL GET-MASTER-ADDR-BY-NAME {entry.name}",
-            "clients",
-            entry.settings.get("runid", ""),
-        )
+        source = f"SENTINEL GET-MASTER-ADDR-BY-NAME {entry.name}"
+        yield AdvertisedAddress(entry.address, (node,), source, "clients", entry.settings.get("runid", ""))
         source = f"SENTINEL REPLICAS {entry.name}"
         for replica in entry.replica_details:
             yield AdvertisedAddress(replica.address, (node,), source, "clients", replica.run_id)
@@ -120,38 +114,35 @@ def _by_sentinel(node: Node, view: NodeView) -> Iterator[AdvertisedAddress]:
             yield AdvertisedAddress(peer.address, (node,), source, "clients", peer.run_id, sentinel=True)
 
 
-def _by_cluster(
-    members: Sequence[tuple[Node, ClusterView]], lines: Iterable[ReportedLine]
-) -> Iterator[AdvertisedAddress]:
+def _in_cluster_slots(members: Sequence[tuple[Node, ClusterView]]) -> Iterator[AdvertisedAddress]:
     """N nodes advertise N addresses each. Identical entries are one object (``cluster_node``) and are yielded once."""
     ids = {node.name: view.my_id for node, view in members}
-    shown: dict[int, SlotOwner] = {}
-    by: dict[int, list[Node]] = defaultdict(list)
+    owners: dict[int, SlotOwner] = {}
+    reporters: dict[int, list[Node]] = defaultdict(list)
     for node, _ in members:
         for owner in node.details.slot_owners:
-            shown[id(owner)] = owner
-            by[id(owner)].append(node)
-    for key, owner in shown.items():
+            owners[id(owner)] = owner
+            reporters[id(owner)].append(node)
+    for key, owner in owners.items():
         # With an empty address, clients reuse the address that they connected to.
-        nodes = [n for n in by[key] if owner.address.host or ids[n.name] != owner.node_id]
+        nodes = [n for n in reporters[key] if owner.address.host or ids[n.name] != owner.node_id]
         if nodes and not owner.unnamed:
             yield AdvertisedAddress(owner.address, tuple(nodes), "CLUSTER SLOTS", "clients", owner.node_id)
-    yield from _by_lines(members, lines)
 
 
-def _by_lines(
+def _in_cluster_nodes(
     members: Sequence[tuple[Node, ClusterView]], lines: Iterable[ReportedLine]
 ) -> Iterator[AdvertisedAddress]:
     """A line of CLUSTER NODES is for clients only if CLUSTER SLOTS omits its node. Otherwise it is for servers."""
     slot_owners = {n.name: frozenset(o.node_id for o in n.details.slot_owners) for n, _ in members}
-    by_all = frozenset.intersection(*slot_owners.values()) if slot_owners else frozenset()
+    listed_by_all = frozenset.intersection(*slot_owners.values()) if slot_owners else frozenset()
     for line, nodes in lines:
         # before the first handshake a node does not know its own address
         if line.flags & _NO_ADDRESS or ("myself" in line.flags and not line.address.host):
             continue
-        shown = nodes if line.id in by_all else [n for n in nodes if line.id in slot_owners[n.name]]
-        if shown:
-            yield AdvertisedAddress(line.address, tuple(shown), "CLUSTER NODES", "servers", line.id)
-        if len(shown) < len(nodes):
-            hidden = tuple(n for n in nodes if line.id not in slot_owners[n.name])
-            yield AdvertisedAddress(line.address, hidden, "CLUSTER NODES", "clients", line.id)
+        listing = nodes if line.id in listed_by_all else [n for n in nodes if line.id in slot_owners[n.name]]
+        if listing:
+            yield AdvertisedAddress(line.address, tuple(listing), "CLUSTER NODES", "servers", line.id)
+        if len(listing) < len(nodes):
+            omitting = tuple(n for n in nodes if line.id not in slot_owners[n.name])
+            yield AdvertisedAddress(line.address, omitting, "CLUSTER NODES", "clients", line.id)

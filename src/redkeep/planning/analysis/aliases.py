@@ -26,7 +26,7 @@ def merge_aliases(checkup: Checkup, named: Collection[Address]) -> Checkup:
 def aliases(checkup: Checkup) -> Mapping[Address, str]:
     """Returns address -> node name, for addresses at which no node was observed."""
     reachable = replace(checkup, nodes=tuple(n for n in checkup.nodes if n.live_view), aliases={})
-    asked = {n.address for n in reachable.nodes}
+    answering = {n.address for n in reachable.nodes}
     owners: dict[Address, set[str]] = defaultdict(set)
     for advertised in advertised_addresses(reachable):
         owner = reachable.by_id(advertised.identity) if advertised.identity else None
@@ -41,7 +41,7 @@ def aliases(checkup: Checkup) -> Mapping[Address, str]:
     return {
         address: next(iter(names))
         for address, names in owners.items()
-        if len(names) == 1 and address not in asked and not is_loopback(address.host)
+        if len(names) == 1 and address not in answering and not is_loopback(address.host)
     }
 
 
@@ -53,21 +53,12 @@ def listed_address(checkup: Checkup, primary: Node, replica: Node) -> Address | 
     port = replica.setting("replica-announce-port") or "0"
     port = port if port != "0" else view.info.get("tcp_port", "")
     lines = {line.address for line in primary_view.replicas if str(line.address.port) == port}
-    listed = _listed(checkup)
-    matches = {replica.address, *{a for a, i in listed if i == view.run_id}} & lines
+    entries = [entry for _, sentinel in checkup.sentinels for entry in sentinel.monitored]
+    listed = {(peer.address, peer.run_id) for entry in entries for peer in entry.replica_details}
+    matches = {replica.address, *{a for a, run_id in listed if run_id == view.run_id}} & lines
     if len(matches) == 1:
         return matches.pop()
     # The replica's link is up, so one of these lines must belong to it.
-    others = {a for a, i in listed if i and i != view.run_id}
+    others = {a for a, run_id in listed if run_id and run_id != view.run_id}
     left = {a for a in lines - others if checkup.at(a) in (None, replica)}
     return left.pop() if len(left) == 1 else None
-
-
-def _listed(checkup: Checkup) -> set[tuple[Address, str]]:
-    """Returns the address and run ID of each replica that a Sentinel lists."""
-    return {
-        (replica.address, replica.run_id)
-        for _, view in checkup.sentinels
-        for entry in view.monitored
-        for replica in entry.replica_details
-    }

@@ -13,15 +13,14 @@ from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, same_value
 _NOT_COMPARED = frozenset(
     {"user", "loadmodule", "rename-command", "replicaof", "sentinel", "daemonize", "supervised", "maxclients"}
 )
-
-
 #: Maximum number of characters shown of a value.
 _MAX_CHARS = 60
 
 
 class Difference(Value):
-    """``file`` and ``wanted`` are ``None`` if unknown or equal to ``running``. ``by_server``: the server wrote the
-    line.
+    """A setting whose ``running`` value differs from the configuration ``file``, or from the ``wanted`` value.
+
+    Those two are ``None`` if they are unknown or equal to ``running``. ``by_server``: the server wrote the file's line.
     """
 
     name: str
@@ -33,8 +32,8 @@ class Difference(Value):
     def describe(self, file: str) -> str:
         """Describes the difference for users, without secrets."""
         if self.name in SECRET_SETTINGS:
-            parts = [*(["its file"] if self.file is not None else [])]
-            parts += ["the deployment file"] if self.wanted is not None else []
+            sources = {"its file": self.file, "the deployment file": self.wanted}
+            parts = [source for source, value in sources.items() if value is not None]
             return f"{self.name} differs from the value in {' and in '.join(parts)}"
         text = f"{self.name} is {_shorten(self.running)} (CONFIG GET)"
         if self.file is not None:
@@ -59,17 +58,13 @@ def differences(node: Node) -> Iterator[Difference]:
         file = in_file.get(name) if name not in skipped else None
         if name == "dir" and file and not file.startswith("/"):
             file = None  # the server reports the absolute path
-        other_file = file is not None and not same_value(name, file, running)
-        other_wanted = name in wanted and not same_value(name, wanted[name], running)
-        if other_file or other_wanted:
-            by_server = process is not None and name in process.rewritten
-            yield Difference(
-                name,
-                running,
-                file if other_file else None,
-                wanted[name] if other_wanted else None,
-                by_server,
-            )
+        if file is not None and same_value(name, file, running):
+            file = None
+        desired = wanted.get(name)
+        if desired is not None and same_value(name, desired, running):
+            desired = None
+        if file is not None or desired is not None:
+            yield Difference(name, running, file, desired, process is not None and name in process.rewritten)
 
 
 def _in_file(settings: Mapping[str, tuple[str, ...]]) -> dict[str, str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 
 #: Shorter passwords can be brute-forced: a server checks several hundred thousand per second.
-SHORTEST = 12
+_MIN_LENGTH = 12
 
 #: From lists of leaked passwords, tutorials, images and honeypots of Redis.
 _COMMON = """
@@ -30,7 +30,7 @@ def weakness(password: str) -> str:
     """Returns why the password is weak, as the end of a sentence. Empty if no weakness is known."""
     if password.lower() in COMMON:
         return "very common"
-    if len(password) < SHORTEST:
+    if len(password) < _MIN_LENGTH:
         return f"only {len(password)} characters long"
     if len(set(password)) < 5:
         return "made of very few different characters"

@@ -34,17 +34,16 @@ def write_rate(primary: Node, view: NodeView) -> float:
 
 def input_rate(view: NodeView) -> float:
     """Returns the bytes per second that the server receives. Stands in for the write rate if no replica is connected."""
-    try:
-        return float(view.info.get("instantaneous_input_kbps", "0")) * 1024
-    except ValueError:
-        return 0.0
+    return _bytes_per_second(view.info.get("instantaneous_input_kbps", "0"))
 
 
 def _average(view: NodeView) -> float:
     sent = view.info.get("instantaneous_output_repl_kbps")
-    shares = max(1, len(view.replicas)) if sent is not None else 1
+    return input_rate(view) if sent is None else _bytes_per_second(sent) / max(1, len(view.replicas))
+
+
+def _bytes_per_second(kbps: str) -> float:
     try:
-        average = float(sent if sent is not None else view.info.get("instantaneous_input_kbps", "0"))
+        return float(kbps) * 1024
     except ValueError:
         return 0.0
-    return average * 1024 / shares

@@ -10,6 +10,8 @@ from redkeep.model.checkup import ServerLog
 from redkeep.model.values import Value
 
 Groups = tuple[str, ...]
+#: Returns the commands that repair a cause, given the groups of its log pattern.
+Fix = Callable[[ServerLog, Groups], tuple[str, ...]]
 #: Log text that is safe to put into a command.
 _SAFE = re.compile(r"[\w./:*-]*", re.ASCII)
 
@@ -28,41 +30,22 @@ def start_failure(log: ServerLog) -> StartFailure:
         unmask = f"systemctl unmask {shlex.quote(log.unit)}"
         return StartFailure("it is masked, so systemd does not start it", "start it:", (unmask, restart(log)))
     if log.properties.get("ActiveState") == "inactive" and log.properties.get("Result") == "success":
-        auto_restart = (f"{log.container} update --restart unless-stopped {shlex.quote(log.unit)}",)
-        no_restart = log.container and log.properties.get("Restart") == "no"
-        return StartFailure(
-            "it was stopped, and did not fail",
-            "start it:",
-            (restart(log), *(auto_restart if no_restart else ())),
-        )
+        commands = [restart(log)]
+        if log.container and log.properties.get("Restart") == "no":
+            commands.append(f"{log.container} update --restart unless-stopped {shlex.quote(log.unit)}")
+        return StartFailure("it was stopped, and did not fail", "start it:", tuple(commands))
     for text in ("\n".join(log.journal), "\n".join(log.lines)):
         matches = [(m, advice, fix) for pattern, advice, fix in _CAUSES for m in re.finditer(pattern, text)]
         if matches:
             # The last match is the cause; earlier ones may be warnings.
-            match, advice, fix = max(matches, key=lambda item: item[0].end())
-            if fix is _comment_out and log.container and not log.config_file:
-                return StartFailure(
-                    _one_line(match[0]),
-                    "correct this option in docker-compose.yml, or after the image's name in docker run, and create the "
-                    "container again. Its volume keeps the data",
-                )
-            groups = tuple(group or "" for group in match.groups())
-            if not all(map(_SAFE.fullmatch, groups)):  # applications can write any text into the log
-                return StartFailure(
-                    _one_line(match[0]), "read the end of its log:", (_log_command(log), restart(log))
-                )
-            return StartFailure(_one_line(match[0]), advice, (*fix(log, groups), restart(log)))
-    status, result = log.properties.get("ExecMainStatus", ""), log.properties.get("Result", "")
+            return _from_log_line(log, *max(matches, key=lambda item: item[0].end()))
+    result = log.properties.get("Result", "")
     if result == "oom-kill":
-        return StartFailure(
-            "the kernel killed it: the host had no memory left",
-            "start it again, then set a lower maxmemory (redkeep explain maxmemory-unset)",
-            (restart(log),),
-        )
-    if status == "203":
-        return StartFailure(
-            "its program is missing", "install the server's package again, then:", (restart(log),)
-        )
+        advice = "start it again, then set a lower maxmemory (redkeep explain maxmemory-unset)"
+        return StartFailure("the kernel killed it: the host had no memory left", advice, (restart(log),))
+    if log.properties.get("ExecMainStatus") == "203":  # systemd's EXIT_EXEC
+        advice = "install the server's package again, then:"
+        return StartFailure("its program is missing", advice, (restart(log),))
     if result == "timeout" and log.properties.get("Type") == "notify":
         return StartFailure(
             "it did not notify systemd that it is ready (Type=notify, and supervised is not systemd)",
@@ -70,11 +53,22 @@ def start_failure(log: ServerLog) -> StartFailure:
             (f"echo 'supervised systemd' >> {shlex.quote(log.config_file)}", restart(log)),
         )
     last = next((line for line in reversed((*log.lines, *log.journal)) if line.strip()), "its log is empty")
-    return StartFailure(
-        _one_line(last),
-        "read the end of its log, fix the cause, and start it again:",
-        (_log_command(log), restart(log)),
-    )
+    advice = "read the end of its log, fix the cause, and start it again:"
+    return StartFailure(_one_line(last), advice, (_log_command(log), restart(log)))
+
+
+def _from_log_line(log: ServerLog, match: re.Match[str], advice: str, fix: Fix | None) -> StartFailure:
+    line = _one_line(match[0])
+    if fix is _comment_out and log.container and not log.config_file:
+        return StartFailure(
+            line,
+            "correct this option in docker-compose.yml, or after the image's name in docker run, and create the "
+            "container again. Its volume keeps the data",
+        )
+    groups = match.groups(default="")
+    if not all(map(_SAFE.fullmatch, groups)):  # applications can write any text into the log
+        return StartFailure(line, "read the end of its log:", (_log_command(log), restart(log)))
+    return StartFailure(line, advice, (*(fix(log, groups) if fix else ()), restart(log)))
 
 
 def restart(log: ServerLog) -> str:
@@ -113,9 +107,11 @@ DEFAULT_DATA_DIR = "/var/lib/redis"
 
 def is_dedicated_folder(path: str) -> bool:
     """Whether the folder may safely be given to the server's user, unlike ``/``, ``/root`` or ``/etc``."""
+    if ".." in path or re.match(r"/etc/+(?!redis|valkey|keydb)", path):
+        return False
     return bool(
-        re.fullmatch(r"/(?:var/lib|var/log|srv|data|opt|mnt|home/[^/]+|etc)/+[\w][^/]*(?:/+[^/]+)*/*", path)
-    ) and (".." not in path and not re.match(r"/etc/+(?!redis|valkey|keydb)", path))
+        re.fullmatch(r"/(?:var/lib|var/log|srv|data|opt|mnt|home/[^/]+|etc)/+\w[^/]*(?:/+[^/]+)*/*", path)
+    )
 
 
 def _chown(log: ServerLog, path: str, *, make: bool = False) -> tuple[str, ...]:
@@ -130,8 +126,8 @@ def _label(folder: str) -> tuple[str, ...]:
     """Returns the command that sets the SELinux label for server data, which a custom disk or folder lacks."""
     if not is_dedicated_folder(folder):
         return ()
-    name, below = shlex.quote(folder), shlex.quote(f"{folder.rstrip('/')}(/.*)?")
-    labelled = f"semanage fcontext -a -t redis_var_lib_t {below}; restorecon -R {name}"
+    name, pattern = shlex.quote(folder), shlex.quote(f"{folder.rstrip('/')}(/.*)?")
+    labelled = f"semanage fcontext -a -t redis_var_lib_t {pattern}; restorecon -R {name}"
     return (f"if selinuxenabled 2>/dev/null; then {labelled}; fi",)
 
 
@@ -150,9 +146,9 @@ def _comment_out(log: ServerLog, groups: Groups) -> tuple[str, ...]:
 
 def allow_write_command(unit: str, folder: str) -> str:
     """Returns the commands that let a unit write to a folder despite ProtectSystem or ReadOnlyDirectories."""
-    place = shlex.quote(f"/etc/systemd/system/{unit}.d")
+    drop_in = shlex.quote(f"/etc/systemd/system/{unit}.d")
     line = shlex.quote(f"[Service]\nReadWritePaths=-{folder}\n")
-    return f"mkdir -p {place} && printf {line} > {place}/data.conf && systemctl daemon-reload"
+    return f"mkdir -p {drop_in} && printf {line} > {drop_in}/data.conf && systemctl daemon-reload"
 
 
 def _let_write(log: ServerLog, groups: Groups) -> tuple[str, ...]:
@@ -176,13 +172,13 @@ def _log_file(log: ServerLog, groups: Groups) -> tuple[str, ...]:
 def _repair_aof(log: ServerLog, groups: Groups) -> tuple[str, ...]:
     """Since 7.0 the append-only file is a folder with a manifest."""
     folder = _folder(log).rstrip("/")
-    several = ".aof." in groups[0]
+    multipart = ".aof." in groups[0]
     name = log.settings.get("appendfilename", "appendonly.aof")
-    below = log.settings.get("appenddirname", "appendonlydir") if several else name
-    path = shlex.quote(f"{folder}/{below}")
-    file = shlex.quote(f"{folder}/{below}/{name}.manifest") if several else path
+    entry = log.settings.get("appenddirname", "appendonlydir") if multipart else name
+    path = shlex.quote(f"{folder}/{entry}")
+    file = shlex.quote(f"{folder}/{entry}/{name}.manifest") if multipart else path
     if log.container:
-        return _repair_in_container(log, f"{below}/{name}.manifest" if several else name)
+        return _repair_in_container(log, f"{entry}/{name}.manifest" if multipart else name)
     tool = "valkey-check-aof" if "valkey" in log.properties.get("ExecStart", "") else "redis-check-aof"
     return (f"cp -a {path} {path}.damaged-$(date +%s) && yes | {tool} --fix {file}",)
 
@@ -197,8 +193,10 @@ def _repair_in_container(log: ServerLog, file: str) -> tuple[str, ...]:
 
 
 def _repair_nodes(log: ServerLog, groups: Groups) -> tuple[str, ...]:
-    """Keeps the intact node lines and resets the epochs, which the server learns again. Drops shard IDs, which may
-    conflict (github.com/valkey-io/valkey/issues/2171). If its own line is lost, the server starts as a new node.
+    """Keeps the intact node lines and resets the epochs, which the server learns again.
+
+    Drops shard IDs, which may conflict (github.com/valkey-io/valkey/issues/2171). If its own line is lost, the server
+    starts as a new node.
     """
     file = shlex.quote(f"{_folder(log)}/{log.settings.get('cluster-config-file', 'nodes.conf')}")
     return (
@@ -213,12 +211,13 @@ def _bind(log: ServerLog, groups: Groups) -> tuple[str, ...]:
     return (f"sed -i -E '/^ *bind /s/(^| )({address})( |$)/\\1-\\2\\3/' {shlex.quote(log.config_file)}",)
 
 
-_CAUSES: tuple[tuple[str, str, Callable[[ServerLog, Groups], tuple[str, ...]]], ...] = (
+#: Log pattern, advice, and commands to run before the restart.
+_CAUSES: tuple[tuple[str, str, Fix | None], ...] = (
     (
         r"most hosts do not answer, and may have elected another primary",  # planning/hostfiles/hooks/gate.sh
         "start the other hosts, and this server starts by itself. If they are lost for good, redkeep status shows the "
         "command to run. To retry now:",
-        lambda log, groups: (),
+        None,
     ),
     (
         r"Can't open the log file: .*",
@@ -254,7 +253,7 @@ _CAUSES: tuple[tuple[str, str, Callable[[ServerLog, Groups], tuple[str, ...]]], 
     (
         r".*No space left on device.*",
         "its disk is full. Make room (df -h; du -xah / | sort -h | tail), then:",
-        lambda log, groups: (),
+        None,
     ),
     (
         r".*: Read-only file system.*",
@@ -299,13 +298,13 @@ _CAUSES: tuple[tuple[str, str, Callable[[ServerLog, Groups], tuple[str, ...]]], 
     (
         r"Can't handle RDB format version \d+",
         "its data was written by a newer server. Install that version again, then:",
-        lambda log, groups: (),
+        None,
     ),
     (
         r"(?:Wrong signature|Short read or OOM|Internal error in RDB|Fatal error) .*(?:DB|RDB).*",
         "its snapshot is damaged. Promote a replica if there is one. Otherwise see what can be saved: redkeep explain "
         "start-failed",
-        lambda log, groups: (),
+        None,
     ),
     (
         r"Can't load module from (\S+?):.*",

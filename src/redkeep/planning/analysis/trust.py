@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterable
-from dataclasses import field
 from functools import lru_cache
 
 from redkeep.model.values import Value
@@ -36,9 +35,9 @@ class Peer(Value):
 
 
 class PasswordPolicy(Value):
-    """``named``: the IP addresses that the user named."""
+    """Decides which peers get the password. ``named``: the IP addresses that the user named."""
 
-    named: frozenset[str] = field(default_factory=frozenset)
+    named: frozenset[str] = frozenset()
     trust_discovered: bool = False
     allow_clear_text: bool = False
 

@@ -23,6 +23,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field, replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from redkeep.model.commands import allowed, commands_in
@@ -103,12 +104,9 @@ _DISCOVERY = (
     "+sentinel|get-master-addr-by-name +sentinel|masters +sentinel|master +sentinel|replicas +sentinel|slaves "
     "+sentinel|sentinels +sentinel|ckquorum +sentinel|myid"
 )
-_DISCOVERY_SETINFO = "+client|setinfo"
-_DISCOVERY_PRIMARY = "+sentinel|get-primary-addr-by-name +sentinel|primaries +sentinel|primary"
 
 #: From sentinel.c: vote requests, and the hello messages that Sentinels also send to each other.
 _SENTINEL_PEER = "+ping +hello +auth +publish +client|setname +sentinel|is-master-down-by-addr"
-_SENTINEL_PEER_PRIMARY = "+sentinel|is-primary-down-by-addr"
 
 
 def server_users(
@@ -120,27 +118,34 @@ def server_users(
     application: Application | None = None,
 ) -> tuple[str, ...]:
     """Returns the lines of a server's aclfile. ``gate_rules``: the start gate's commands (``+role +cluster|nodes``)."""
-    user = _Users(engine, secrets)
     from redkeep.model.application import Application  # imports pydantic, which redkeep watch avoids
 
     rules = (application or Application()).rules(engine)
-    words, channels = " ".join(rules), "&*"
+    app_rules, channels = " ".join(rules), "&*"
     if mode == "sentinel" and engine.supports(Capability.ACL_SELECTORS):
         if "publish" in allowed(rules, engine):
-            words += f" -publish (resetchannels {_NOT_HELLO} -@all +publish)"
+            app_rules += f" -publish (resetchannels {_NOT_HELLO} -@all +publish)"
     elif mode == "sentinel":
         channels = f"resetchannels {_NOT_HELLO} {_EVENTS}"
-    watching = _SENTINEL_ON_SERVER
+    sentinel_rules = _SENTINEL_ON_SERVER
     if engine.supports(Capability.SENTINEL_COORDINATED):
-        # SENTINEL FAILOVER name COORDINATED has the primary do the switchover (seen in the ACL LOG of Valkey 9.1)
-        watching += " +client|pause +failover"
+        # With SENTINEL FAILOVER name COORDINATED, the primary does the switchover (seen in the ACL LOG of Valkey 9.1).
+        sentinel_rules += " +client|pause +failover"
+    user = partial(_user_line, engine, secrets)
+    if mode == "cluster" and engine.supports(Capability.ATOMIC_MIGRATION_SOURCE):
+        # Valkey's CLUSTER MIGRATESLOTS logs in as this user, and every key that it imports is checked (measured).
+        replication = user(REPLICATION, "+@all", keys="~*", channels="&*")
+    elif mode == "cluster" and engine.supports(Capability.ATOMIC_MIGRATION_TARGET):
+        replication = user(REPLICATION, f"{_REPLICATION} +cluster|syncslots")
+    else:
+        replication = user(REPLICATION, _REPLICATION)
     return (
-        user.line(APP, "app", words, keys="~*", channels=channels),
-        user.line(ADMIN, "admin", "+@all", keys="~*", channels="&*"),
-        _replication(engine, user, mode == "cluster"),
-        user.line(SENTINEL, "sentinel", watching, channels="&*"),
-        user.line(GATE, "gate", gate_rules),
-        user.line(WATCH, "watch", _WATCH, keys=f"~{PROBE}*"),
+        user(APP, app_rules, keys="~*", channels=channels),
+        user(ADMIN, "+@all", keys="~*", channels="&*"),
+        replication,
+        user(SENTINEL, sentinel_rules, channels="&*"),
+        user(GATE, gate_rules),
+        user(WATCH, _WATCH, keys=f"~{PROBE}*"),
     )
 
 
@@ -166,18 +171,18 @@ def sentinel_users(
     """Returns the lines of a Sentinel's aclfile. Empty for Redis 6.0, whose Sentinel only has ``requirepass``."""
     if not engine.supports(Capability.SENTINEL_ACL):
         return ()
-    discovery, peer = [_DISCOVERY], [_SENTINEL_PEER]
+    discovery, peer = _DISCOVERY, _SENTINEL_PEER
     if engine.supports(Capability.CLIENT_SETINFO):
-        discovery.append(_DISCOVERY_SETINFO)
+        discovery += " +client|setinfo"
     if engine.supports(Capability.PRIMARY_NAMES):
-        discovery.append(_DISCOVERY_PRIMARY)
-        peer.append(_SENTINEL_PEER_PRIMARY)
-    user = _Users(engine, replace(secrets, app=None) if open_to_all else secrets)
+        discovery += " +sentinel|get-primary-addr-by-name +sentinel|primaries +sentinel|primary"
+        peer += " +sentinel|is-primary-down-by-addr"
+    user = partial(_user_line, engine, replace(secrets, app=None) if open_to_all else secrets)
     return (
-        user.line(APP, "app", " ".join(discovery), channels="&*"),
-        user.line(ADMIN, "admin", "+@all", keys="~*", channels="&*"),
-        user.line(SENTINEL, "sentinel", " ".join(peer), channels="&*"),
-        user.line(GATE, "gate", gate_rules),
+        user(APP, discovery, channels="&*"),
+        user(ADMIN, "+@all", keys="~*", channels="&*"),
+        user(SENTINEL, peer, channels="&*"),
+        user(GATE, gate_rules),
     )
 
 
@@ -186,36 +191,24 @@ def aclfile(lines: Iterable[str]) -> str:
     return "".join(line + "\n" for line in lines)
 
 
-def _replication(engine: Engine, user: _Users, cluster: bool) -> str:
-    if cluster and engine.supports(Capability.ATOMIC_MIGRATION_SOURCE):
-        # Valkey's CLUSTER MIGRATESLOTS logs in as this user, and every key that it imports is checked (measured).
-        return user.line(REPLICATION, "replication", "+@all", keys="~*", channels="&*")
-    rules = _REPLICATION
-    if cluster and engine.supports(Capability.ATOMIC_MIGRATION_TARGET):
-        rules += " +cluster|syncslots"
-    return user.line(REPLICATION, "replication", rules)
-
-
-class _Users(Value):
-    engine: Engine
-    secrets: Secrets
-
-    def line(
-        self, name: str, role: str, rules: str, *, keys: str = "", channels: str = "resetchannels"
-    ) -> str:
-        words = ["user", name, "reset", "on", *self._passwords(role)]
-        if keys:
-            words.append(keys)
-        if self.engine.supports(Capability.PUBSUB_ACL):
-            words += channels.split()
-        return " ".join([*words, *(acl_word(rule) for rule in rules.split())])
-
-    def _passwords(self, role: str) -> list[str]:
-        current: str | None = getattr(self.secrets, role)
-        if current is None:
-            return ["nopass"]
-        previous = self.secrets.previous.get(role)
-        return [f"#{digest(password)}" for password in dict.fromkeys((current, previous)) if password]
+def _user_line(
+    engine: Engine,
+    secrets: Secrets,
+    name: str,
+    rules: str,
+    *,
+    keys: str = "",
+    channels: str = "resetchannels",
+) -> str:
+    role = {APP: "app", ADMIN: "admin"}.get(name, name)
+    current: str | None = getattr(secrets, role)
+    passwords = dict.fromkeys((current, secrets.previous.get(role)))
+    words = ["user", name, "reset", "on"]
+    words += ["nopass"] if current is None else [f"#{digest(password)}" for password in passwords if password]
+    words += keys.split()
+    if engine.supports(Capability.PUBSUB_ACL):
+        words += channels.split()
+    return " ".join([*words, *map(acl_word, rules.split())])
 
 
 def digest(password: str) -> str:
@@ -227,11 +220,11 @@ def digest(password: str) -> str:
 
 
 def acl_changes(wanted: Iterable[str], listed: Iterable[str], engine: Engine) -> tuple[str, ...]:
-    """Returns the ACL SETUSER arguments that give a server the ``wanted`` users. ``listed`` is its ACL LIST. Other
-    users are kept: see ``unmanaged_users``.
+    """Returns the ACL SETUSER arguments that give a server the ``wanted`` users. ``listed`` is its ACL LIST.
 
-    We avoid ACL LOAD, which up to Redis 7.0 closes all connections except those of ``default``: replication links,
-    Sentinels and our own (measured on 6.0.20, 6.2.14 and 7.0.15; 8.0 and Valkey keep them).
+    Other users are kept: see ``unmanaged_users``. We avoid ACL LOAD, which up to Redis 7.0 closes all connections except
+    those of ``default``: replication links, Sentinels and our own (measured on 6.0.20, 6.2.14 and 7.0.15; 8.0 and Valkey
+    keep them).
     """
     wanted_users = {line.split()[1]: line for line in wanted}
     listed_users = {line.split()[1]: line for line in listed}
@@ -249,8 +242,9 @@ def acl_changes(wanted: Iterable[str], listed: Iterable[str], engine: Engine) ->
 
 
 def revoked_rights(user: str, wanted: Iterable[str], listed: Iterable[str], engine: Engine) -> frozenset[str]:
-    """Returns what the user has in ``listed`` (ACL LIST) but not in ``wanted``: passwords (``#...``, ``nopass``),
-    keys, channels and command names. Up to 6.2 it returns rules instead of command names, including new rules that
+    """Returns the passwords (``#...``, ``nopass``), keys, channels and commands that the user would lose.
+
+    ``listed`` is the server's ACL LIST. Up to 6.2 this returns rules instead of command names, including new rules that
     deny something (``-keys``).
     """
     exact = engine if engine.supports(Capability.ACL_SUBCOMMANDS) else None
@@ -264,8 +258,8 @@ def revoked_rights(user: str, wanted: Iterable[str], listed: Iterable[str], engi
         )
         for lines in (wanted, listed)
     )
-    given = {word for word in before - after if not word.startswith("-") and word not in ("on", "off")}
-    return frozenset(given | {word for word in after - before if word.startswith("-")})
+    lost = {word for word in before - after if not word.startswith("-") and word not in ("on", "off")}
+    return frozenset(lost | {word for word in after - before if word.startswith("-")})
 
 
 def open_to_all(user: str, lines: Iterable[str]) -> bool:
@@ -287,7 +281,7 @@ def unmanaged_users(listed: Iterable[str], saved: Iterable[str] = ()) -> tuple[s
 
 
 #: Words that state a default, or that only some versions print (``alldbs``: Valkey 9.1.0, not 9.1.2).
-_NOISE = frozenset(("reset", "resetchannels", "resetkeys", "sanitize-payload", "alldbs", "-@all"))
+_IGNORED_WORDS = frozenset(("reset", "resetchannels", "resetkeys", "sanitize-payload", "alldbs", "-@all"))
 _SPELLINGS = {"allkeys": "~*", "allchannels": "&*", "allcommands": "+@all", "nocommands": "-@all"}
 
 
@@ -312,7 +306,7 @@ def _rights(words: list[str], engine: Engine | None) -> tuple[tuple[str, ...], f
     Older servers print single commands in hash table order, which changes at every start.
     """
     spelled = [_SPELLINGS.get(word, word) for word in words]
-    rules = [word for word in spelled if word not in _NOISE]
+    rules = [word for word in spelled if word not in _IGNORED_WORDS]
     if any(rule.startswith("+sentinel|") for rule in rules):
         return (), _sentinel_commands(rules)
     if engine:
@@ -324,14 +318,14 @@ def _rights(words: list[str], engine: Engine | None) -> tuple[tuple[str, ...], f
 
 def _sentinel_commands(rules: list[str]) -> frozenset[str]:
     """Applies the rules of a Sentinel user in order, and returns the commands that they allow."""
-    left: set[str] = set()
+    permitted: set[str] = set()
     for rule in rules:
         names = _SENTINEL_CATEGORIES.get(rule[1:], (rule[1:],))
         if rule.startswith("-"):
-            left = {word for word in left if word[1:].split("|")[0] not in names}
+            permitted = {word for word in permitted if word[1:].split("|")[0] not in names}
         else:
-            left |= {rule[0] + name for name in names}
-    return frozenset(left)
+            permitted |= {rule[0] + name for name in names}
+    return frozenset(permitted)
 
 
 def users_to_keep(
@@ -339,8 +333,9 @@ def users_to_keep(
     hosts: Mapping[str, HostFacts | Unreachable],
     views: Mapping[str, NodeView | Unreachable],
 ) -> dict[str, tuple[str, ...]]:
-    """Returns node -> its unmanaged users, read from the running server or else from its aclfile. A new node gets the
-    users of an existing node of the same kind.
+    """Returns node -> its unmanaged users, read from the running server or else from its aclfile.
+
+    A new node gets the users of an existing node of the same kind.
     """
     kept: dict[str, tuple[str, ...]] = {}
     new = []
