@@ -1,9 +1,10 @@
-# ---------------------------------------------------------------- settings, and talking to servers
-# Part of every hook. SELF is the hook's file, NODE the node's folder.
+# ---------------------------------------------------------------- client.sh: queries to servers, and gate.env
+# Included in every script that sends commands to servers. SELF is that script's file, NODE the node's folder.
+# Addresses are written HOST,PORT, because IPv6 addresses contain colons.
 
 SELF=${BASH_SOURCE[0]}
 
-# Appends one command in RESP format to REQUESTS.
+# append_request COMMAND...: appends the command in RESP format to REQUESTS.
 append_request() {
     local word text
     printf -v text '*%d\r\n' $#
@@ -75,30 +76,35 @@ field() {
     [ "$rest" = "$2" ] || printf '%s' "${rest%%$'\n'*}"
 }
 
-is_self() { # HOST PORT
+# is_self HOST PORT: true for any address of this node.
+is_self() {
     local name
     [ "$2" = "$PORT" ] || return 1
     for name in "$ADDRESS" $ALIASES; do [ "$name" != "$1" ] || return 0; done
     return 1
 }
 
-has_slots() { # FIELDS OF A LINE OF CLUSTER NODES
+# replicates_from_self INFO: true if the server that sent this INFO is a replica of this node.
+replicates_from_self() { is_self "$(field master_host "$1")" "$(field master_port "$1")"; }
+
+# has_slots WORD...: true if the node in this line of CLUSTER NODES owns hash slots.
+has_slots() {
     shift 8 2>/dev/null || return 1
     local slot
     for slot; do [[ $slot == \[* ]] || return 0; done
     return 1
 }
 
-# may_be_replica_of ID FIELDS OF A LINE OF NODES.CONF: true for a replica of the primary ID. Also true for a primary without
-# slots, since nodes.conf may still list one of our replicas that way.
+# may_be_replica_of ID WORD...: true if this line of nodes.conf is a replica of the primary ID. Also true for a
+# primary without slots, since nodes.conf may still list one of our replicas that way.
 may_be_replica_of() {
     [ "${5-}" != "$1" ] || return 0
     [[ ,${4-}, == *,master,* && ,${4-}, != *,myself,* ]] && ! has_slots "${@:2}"
 }
 
-# open_settings WORD...: reads N/conf/gate.env, which the service user may be unable to open. So root only opens the
+# load_settings WORD...: reads N/conf/gate.env, which the service user may be unable to open. So root only opens the
 # file, and then runs the hook again as that user, with the same WORDs and the open file.
-open_settings() {
+load_settings() {
     local owner group text=
     if [ -z "${GATE_SETTINGS_OPEN-}" ]; then
         exec 3<"$NODE/conf/gate.env" || exit 1

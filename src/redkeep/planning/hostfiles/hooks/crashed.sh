@@ -27,15 +27,16 @@ skip_failover() {
 # Writes are blocked until this script ends, and starting a process is slow on a busy host. So the script prefers
 # shell builtins, sends requests in parallel, and reads the log meanwhile. Every wait has a time limit.
 
-# value NAME TEXT: sets VALUE to a field of INFO.
-value() {
+# read_field NAME TEXT: sets VALUE to a field of INFO.
+read_field() {
     VALUE=${2#*$'\n'"$1":}
     if [ "$VALUE" = "$2" ]; then VALUE=; else VALUE=${VALUE%%$'\n'*}; fi
 }
 
-number() { [[ ${1-} =~ ^[0-9]+$ ]] && NUMBER=$1 || NUMBER=0; }
+# read_number TEXT: sets NUMBER to TEXT, or to 0 if it is not a number.
+read_number() { [[ ${1-} =~ ^[0-9]+$ ]] && NUMBER=$1 || NUMBER=0; }
 
-# fast_query_all COMMAND...: sends the command to all TARGETS in parallel. Sets REPLIES, in the same order.
+# fast_query_all COMMAND...: like query_all, but without TLS it does not start the command-line client.
 fast_query_all() {
     local target fd i fds=() pids=() text
     REPLIES=()
@@ -88,8 +89,8 @@ promoted_recently() {
     line=${line%$'\n'} line=${line##*$'\n'}
     [ -n "$line" ] || return 1
     printf -v now '%(%s)T' -1
-    number ''
-    [ ! -r "${NODE%/*}/drill-until" ] || number "$(<"${NODE%/*}/drill-until")"
+    read_number ''
+    [ ! -r "${NODE%/*}/drill-until" ] || read_number "$(<"${NODE%/*}/drill-until")"
     [ "$now" -ge "$NUMBER" ] || return 1
     # 1234:M 24 Nov 2026 21:02:19.123 * ...
     read -r _ day month year clock _ <<<"$line"
@@ -105,21 +106,21 @@ best_replica() {
     BEST=
     fast_query_all INFO replication
     for i in "${!TARGETS[@]}"; do
-        value role "${REPLIES[i]}"
+        read_field role "${REPLIES[i]}"
         [ "$VALUE" = slave ] || continue
-        value master_host "${REPLIES[i]}"
+        read_field master_host "${REPLIES[i]}"
         host=$VALUE
-        value master_port "${REPLIES[i]}"
+        read_field master_port "${REPLIES[i]}"
         is_self "$host" "$VALUE" || continue
-        value master_sync_in_progress "${REPLIES[i]}"
+        read_field master_sync_in_progress "${REPLIES[i]}"
         [ "$VALUE" = 0 ] || continue
-        value master_link_status "${REPLIES[i]}"
+        read_field master_link_status "${REPLIES[i]}"
         if [ "$VALUE" != up ]; then
-            value master_link_down_since_seconds "${REPLIES[i]}"
+            read_field master_link_down_since_seconds "${REPLIES[i]}"
             [[ $VALUE =~ ^[0-9]+$ ]] && [ "$VALUE" -le 3 ] || continue
         fi
-        value slave_repl_offset "${REPLIES[i]}"
-        number "$VALUE"
+        read_field slave_repl_offset "${REPLIES[i]}"
+        read_number "$VALUE"
         if [ "$NUMBER" -gt "$furthest" ]; then furthest=$NUMBER BEST=${TARGETS[i]}; fi
     done
 }
@@ -130,7 +131,7 @@ wait_for_promotion() {
     while [ "$SECONDS" -lt 3 ]; do
         fast_query_all INFO replication
         for i in "${!TARGETS[@]}"; do
-            value role "${REPLIES[i]}"
+            read_field role "${REPLIES[i]}"
             if [ "$VALUE" = master ]; then
                 log "${TARGETS[i]/,/:} is the primary now"
                 return
@@ -173,17 +174,16 @@ crashed_cluster() {
 # reporting the old primary until all replicas are reconfigured (in SENTINEL MASTERS, which redis-py uses). The others
 # report the new primary as soon as they learn of it.
 crashed_sentinel() {
-    local sentinel every=($SENTINELS) i
+    local sentinel sentinels=($SENTINELS) i
     search_log "MASTER MODE enabled"
     ! promoted_recently || skip_failover "this node was promoted less than ten minutes ago"
-    for ((i = ${#every[@]} - 1; i >= 0; i--)); do
-        sentinel=${every[i]}
+    for ((i = ${#sentinels[@]} - 1; i >= 0; i--)); do
+        sentinel=${sentinels[i]}
         TARGETS=("$sentinel")
         fast_query_all SENTINEL CKQUORUM "$PRIMARY_NAME"
         [[ ${REPLIES[0]} == *"OK "* && ${REPLIES[0]} != *NOQUORUM* ]] || continue
-        # The fourth and sixth lines of the reply are the primary's address and port.
         fast_query_all SENTINEL MASTER "$PRIMARY_NAME"
-        is_named_by "${REPLIES[0]}" || exit 0
+        names_self_as_primary "${REPLIES[0]}" || exit 0
         log "asking the Sentinel ${sentinel/,/:} to fail over"
         send "$sentinel" SENTINEL FAILOVER "$PRIMARY_NAME"
         TARGETS=($PEERS)
@@ -193,8 +193,8 @@ crashed_sentinel() {
     skip_failover "no Sentinel has a quorum"
 }
 
-# is_named_by TEXT: true if this reply to SENTINEL MASTER names this node as the primary.
-is_named_by() {
+# names_self_as_primary TEXT: true if this reply to SENTINEL MASTER names this node as the primary.
+names_self_as_primary() {
     local line lines=() i host='' port='' protocol='^([$*][0-9]+$|[-+][A-Z]|AUTH failed)'
     while IFS= read -r line; do [[ $line =~ $protocol ]] || lines+=("$line"); done <<<"$1"
     for ((i = 0; i + 1 < ${#lines[@]}; i += 2)); do
@@ -226,7 +226,7 @@ if [ -n "${SERVICE_RESULT-}" ]; then
 fi
 [ -r "$NODE/conf/gate.env" ] || [ -n "${GATE_SETTINGS_OPEN-}" ] || exit 0
 [[ $SELF == /* ]] || SELF=$HERE/$SELF
-open_settings
+load_settings
 [ "$CRASH_FAILOVER" = yes ] || exit 0
 trap "" PIPE # a closed connection must not kill this script
 # Watchdog: kills this script if anything hangs, so that the restart can continue.

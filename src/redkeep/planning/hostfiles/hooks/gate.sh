@@ -12,8 +12,12 @@
 # (FAILOVER FORCE; never TAKEOVER). With Sentinels it waits for their election and accepts the result. In standalone
 # mode the node copies the newer writes from its replica, and then becomes the primary again.
 #
-# Needs bash >= 4.4, coreutils, grep and sed. Settings are in N/conf/gate.env, the gate's state in N/data/gate.boot.
-# `touch N/data/start-anyway` lets a waiting node start once, even if that loses data.
+# Needs bash >= 4.4, coreutils, grep and sed. Settings are in N/conf/gate.env. Files in N/data:
+#   gate.boot     boot ID, persistence mode and log size at the last start
+#   gate.waits    exists while the gate waits for a majority of hosts
+#   gate.returns  the replica whose newer writes this node copies before it is the primary again (take_back)
+#   gate.fences   the servers that must not accept writes when they come back (fence_others)
+#   start-anyway  created by the operator: lets a waiting node start once, even if that loses data
 set -u
 export LC_ALL=C # lengths in bytes; messages in English
 
@@ -21,9 +25,9 @@ export LC_ALL=C # lengths in bytes; messages in English
 
 # ---------------------------------------------------------------- data on this node's disk
 
-# aux NAME: prints a header field of dump.rdb, whose first bytes are in RDB_HEAD as hex digits. The name has a length
+# rdb_field NAME: prints a header field of dump.rdb, whose first bytes are in RDB_HEAD as hex digits. The name has a length
 # prefix. The value is an integer of 1, 2 or 4 bytes (c0, c1, c2), or a string with a length prefix.
-aux() {
+rdb_field() {
     local name size i out=
     name=$(printf '%02x' ${#1})$(printf '%s' "$1" | od -An -v -tx1 | tr -d ' \n')
     local rest=${RDB_HEAD#*"$name"}
@@ -64,9 +68,9 @@ read_disk() {
     elif [ -s dump.rdb ]; then
         EMPTY=false
         RDB_HEAD=$(head -c 512 dump.rdb | od -An -v -tx1 | tr -d ' \n')
-        NEWEST=$(aux ctime)
-        DISK_REPLID=$(aux repl-id)
-        DISK_OFFSET=$(aux repl-offset)
+        NEWEST=$(rdb_field ctime)
+        DISK_REPLID=$(rdb_field repl-id)
+        DISK_OFFSET=$(rdb_field repl-offset)
         : "${NEWEST:=0}" "${DISK_OFFSET:=0}"
     fi
 }
@@ -115,7 +119,7 @@ awaits_maybe_ahead() { [ -n "$MAYBE_AHEAD" ] && [ $((SECONDS - MAYBE_AHEAD_AT)) 
 
 # is_ahead ADDRESS INFO: true if this replica has, or may have, writes that our disk lacks.
 is_ahead() {
-    local who=$1 down now
+    local replica=$1 down now
     shift
     [ "$(field role "$1")" = slave ] || return 1
     if $EMPTY; then
@@ -133,7 +137,7 @@ is_ahead() {
         return
     fi
     if [ "$(field loading "$1")" = 1 ]; then
-        is_maybe_ahead "$who"
+        is_maybe_ahead "$replica"
         return
     fi
     if [ -n "$DISK_REPLID" ] && [ "$(field master_replid "$1")" = "$DISK_REPLID" ]; then
@@ -143,7 +147,7 @@ is_ahead() {
     # -1, or the time since 1970 (Redis 6.0), means no link since the replica started. It then came up together with
     # this node, and its data is no newer than a snapshot either.
     if [ "$down" -lt 0 ] || [ "$down" -ge 1000000000 ]; then
-        is_maybe_ahead "$who" || return 1
+        is_maybe_ahead "$replica" || return 1
         down=0
     fi
     # Otherwise compare times. A replica that lost its link before our newest write is behind, and promoting it would
@@ -254,7 +258,8 @@ delay_start() {
     fi
 }
 
-in_time() { [ "$SECONDS" -lt "$WAIT_PEERS" ]; }
+# may_wait_longer: true during the first WAIT_PEERS seconds.
+may_wait_longer() { [ "$SECONDS" -lt "$WAIT_PEERS" ]; }
 
 # read_peers: reads INFO from all TARGETS. Sets AHEAD (the replica that is furthest ahead, or empty), AHEAD_OFFSET,
 # NEW_PRIMARY (a peer that is an active primary), FOLLOWED_BY_PEER (a primary that only its replica can reach) and
@@ -266,7 +271,7 @@ read_peers() {
     query_all INFO
     for i in "${!TARGETS[@]}"; do
         info=${REPLIES[i]}
-        if is_self "$(field master_host "$info")" "$(field master_port "$info")"; then
+        if replicates_from_self "$info"; then
             INFORMED_HOSTS+=" ${TARGETS[i]%,*} "
         elif is_fenced "${TARGETS[i]}"; then
             [ "$(field role "$info")" = master ] || continue
@@ -286,7 +291,7 @@ read_peers() {
             # A node that was just added is a primary too, but it is empty and has no replica.
             if has_keys "$info" || [ "$(field connected_slaves "$info")" != 0 ]; then NEW_PRIMARY=${TARGETS[i]}; fi
         elif [ "$MODE,$(field master_link_status "$info")" = standalone,up ] &&
-            ! is_self "$(field master_host "$info")" "$(field master_port "$info")"; then
+            ! replicates_from_self "$info"; then
             FOLLOWED_BY_PEER=$(field master_host "$info"),$(field master_port "$info")
         elif is_ahead "${TARGETS[i]}" "$info"; then
             mark_maybe_ahead "${TARGETS[i]}"
@@ -324,7 +329,7 @@ was_promoted() {
     local info
     while :; do
         info=$(query "$FOLLOWED" INFO replication)
-        [ "$(field role "$info")" = slave ] && is_self "$(field master_host "$info")" "$(field master_port "$info")" || return
+        [ "$(field role "$info")" = slave ] && replicates_from_self "$info" || return
         case $(field master_failover_state "$info") in
             no-failover) return ;;
             failover-in-progress) query "$FOLLOWED" FAILOVER ABORT >/dev/null ;;
@@ -340,14 +345,14 @@ was_promoted() {
 # If no other replica is left, the former primary, which has every write, gets its role back.
 # tests/unit/planning/test_role_change_model.py checks this.
 wait_for_switchover() {
-    local info i others again=''
+    local info i others restored_at=''
     while :; do
         info=$(query "$FOLLOWED" INFO replication)
         case $(field role "$info") in
             slave) ;;
             master)
                 # Sentinels that still see it as a replica would promote us as well. They refresh every ten seconds.
-                [ -n "$again" ] && [ $((SECONDS - again)) -lt 30 ] && read_sentinels && [[ $FLAGS == *slave* ]] || return
+                [ -n "$restored_at" ] && [ $((SECONDS - restored_at)) -lt 30 ] && read_sentinels && [[ $FLAGS == *slave* ]] || return
                 delay_start 0.2 "the Sentinels do not report yet that ${FOLLOWED/,/:} is the primary again"
                 continue
                 ;;
@@ -375,9 +380,8 @@ wait_for_switchover() {
         done
         if [ "$others" = 1 ] && [[ $FLAGS != *failover_in_progress* ]]; then
             log "a switchover was interrupted: ${FOLLOWED/,/:} is the primary again"
-            query "$FOLLOWED" REPLICAOF NO ONE >/dev/null
-            query "$FOLLOWED" CONFIG REWRITE >/dev/null
-            again=$SECONDS
+            set_primary "$FOLLOWED" NO ONE
+            restored_at=$SECONDS
         fi
         delay_start 0.2 "a switchover was interrupted, and the Sentinels are about to promote another replica"
     done
@@ -388,11 +392,11 @@ wait_for_switchover() {
 #   ELECTED_HOST, ELECTED_PORT  the primary with the highest config epoch
 #   FLAGS                       that primary's flags and last reported role, from all Sentinels
 #   INFORMED_HOSTS              hosts that would report a new primary, for lacks_majority
-#   WATCHED                     the local Sentinel has seen our server run
+#   LOCALLY_MONITORED           the local Sentinel has seen our server run
 read_sentinels() {
     local sentinel line lines i epoch=-1 protocol='^([$*][0-9]+$|[-+][A-Z]|AUTH failed)'
     local -A entry
-    ANSWERING=0 ELECTED_HOST='' ELECTED_PORT='' FLAGS='' INFORMED_HOSTS=" $ADDRESS " WATCHED=false
+    ANSWERING=0 ELECTED_HOST='' ELECTED_PORT='' FLAGS='' INFORMED_HOSTS=" $ADDRESS " LOCALLY_MONITORED=false
     TARGETS=($SENTINELS)
     [ ${#TARGETS[@]} -gt 0 ] || return
     query_all SENTINEL MASTER "$PRIMARY_NAME"
@@ -405,7 +409,7 @@ read_sentinels() {
         [[ -n ${entry[ip]-} && ${entry[port]-} =~ ^[0-9]+$ && ${entry[config-epoch]-} =~ ^[0-9]+$ ]] || continue
         ((ANSWERING++))
         INFORMED_HOSTS+=" ${TARGETS[sentinel]%,*} "
-        [ "${TARGETS[sentinel]%,*}" != "$ADDRESS" ] || [ -z "${entry[runid]-}" ] || WATCHED=true
+        [ "${TARGETS[sentinel]%,*}" != "$ADDRESS" ] || [ -z "${entry[runid]-}" ] || LOCALLY_MONITORED=true
         FLAGS+=,${entry[flags]-},${entry[role-reported]-}
         if [ "${entry[config-epoch]}" -gt "$epoch" ]; then
             epoch=${entry[config-epoch]} ELECTED_HOST=${entry[ip]} ELECTED_PORT=${entry[port]}
@@ -413,7 +417,7 @@ read_sentinels() {
     done
 }
 
-# lacks_majority: true if most Sentinel hosts are unreachable, so they may have elected another primary. A host counts as
+# lacks_majority: true if most Sentinel hosts are unreachable, so they may have elected another primary. A host is in
 # INFORMED_HOSTS if its Sentinel answers or its server replicates from this node.
 lacks_majority() {
     local sentinel count=0
@@ -422,19 +426,21 @@ lacks_majority() {
     done
     [ "$count" -gt 0 ]
 }
-wait_for_hosts() { # WHY
+
+# wait_for_hosts WHY: delays the start until more hosts answer.
+wait_for_hosts() {
     echo majority >gate.waits # for hosts/facts.py
     delay_start 0.2 "$1; start the other hosts, or say which are lost for good (redkeep apply --lost HOST), $ANYWAY"
     [ "$SECONDS" -lt 60 ] || exit 1 # the gate is started again, and reads the settings that redkeep apply may have written
 }
 
 gate_replication() {
-    local sentinels=($SENTINELS) word
+    local sentinels=($SENTINELS) answering_text
     while :; do
         read_sentinels
-        word="$ANSWERING of ${#sentinels[@]} Sentinels answer"
-        if [ ${#sentinels[@]} -gt 0 ] && [ $((ANSWERING * 2)) -le ${#sentinels[@]} ] && in_time; then
-            delay_start 0.2 "$word (limit: $WAIT_PEERS s)"
+        answering_text="$ANSWERING of ${#sentinels[@]} Sentinels answer"
+        if [ ${#sentinels[@]} -gt 0 ] && [ $((ANSWERING * 2)) -le ${#sentinels[@]} ] && may_wait_longer; then
+            delay_start 0.2 "$answering_text (limit: $WAIT_PEERS s)"
             continue
         fi
         if [ "$ANSWERING" -gt 0 ] && ! is_self "$ELECTED_HOST" "$ELECTED_PORT"; then
@@ -445,7 +451,7 @@ gate_replication() {
                 wait_for_hosts "${FOLLOWED/,/:} is the primary according to the Sentinels, and does not answer; it has newer writes"
                 continue
             fi
-            follow "${FOLLOWED%,*}" "${FOLLOWED##*,}" "is the primary according to the Sentinels ($word)"
+            follow "${FOLLOWED%,*}" "${FOLLOWED##*,}" "is the primary according to the Sentinels ($answering_text)"
         fi
         TARGETS=($PEERS) BAD_CERTIFICATES=''
         read_peers
@@ -458,9 +464,9 @@ gate_replication() {
             delay_start 0.1 "the Sentinels are electing a primary"
         elif [ -n "$AHEAD" ] && [ ${#sentinels[@]} -gt 0 ]; then
             delay_start 0.2 "the replica ${AHEAD/,/:} holds writes that are lost if this node starts as its primary; the Sentinels" \
-                "will promote it ($word); if they do not, promote it (REPLICAOF NO ONE and CONFIG REWRITE there), $ANYWAY"
+                "will promote it ($answering_text); if they do not, promote it (REPLICAOF NO ONE and CONFIG REWRITE there), $ANYWAY"
         elif [ -n "$AHEAD" ]; then
-            if [ -n "$SILENT" ] && in_time; then
+            if [ -n "$SILENT" ] && may_wait_longer; then
                 delay_start 0.2 "no answer from $SILENT (limit: $WAIT_PEERS s)"
                 continue
             fi
@@ -474,20 +480,20 @@ gate_replication() {
         elif [ -n "$NEW_PRIMARY" ]; then
             # The operator promoted that server. If this node starts as primary, Sentinels overwrite it with our data.
             delay_start 0.2 "${NEW_PRIMARY/,/:} accepts writes, which are lost if this node starts as the primary;" \
-                "the Sentinels will switch to it ($word); if not, check their quorum and its replica-priority, $ANYWAY"
-        elif [[ $FLAGS == *_down* ]] && in_time; then
+                "the Sentinels will switch to it ($answering_text); if not, check their quorum and its replica-priority, $ANYWAY"
+        elif [[ $FLAGS == *_down* ]] && may_wait_longer; then
             # Sentinels finish an election even if the primary comes back. That primary then stays writable for about
             # 10 s.
             delay_start 0.1 "the Sentinels may be about to elect a primary (limit: $WAIT_PEERS s)"
         elif [ -n "$BAD_CERTIFICATES" ]; then
             wait_for_certificates
-        elif lacks_majority && ! { $DISK_COMPLETE && $WATCHED; }; then
+        elif lacks_majority && ! { $DISK_COMPLETE && $LOCALLY_MONITORED; }; then
             # The exception: only our process died, no write is missing, and the local Sentinel was monitoring all the
             # time. A restart is then no worse than if the process had kept running.
             wait_for_hosts "most hosts do not answer, and may have elected another primary, which has newer writes"
         elif awaits_maybe_ahead; then
             delay_start 0.2 "no answer from replicas that were ahead:${MAYBE_AHEAD//,/:}"
-        elif [ -n "$SILENT" ] && in_time; then
+        elif [ -n "$SILENT" ] && may_wait_longer; then
             delay_start 0.2 "no answer from $SILENT (limit: $WAIT_PEERS s)"
         else
             allow_start "no replica is ahead of this primary${SILENT:+ (no answer from $SILENT)}"
@@ -503,8 +509,7 @@ watch_elections() {
         read_sentinels
         if [ "$ANSWERING" -gt 0 ] && ! is_self "$ELECTED_HOST" "$ELECTED_PORT"; then
             log "$ELECTED_HOST:$ELECTED_PORT was elected during our start: following it"
-            query "127.0.0.1,$PORT" REPLICAOF "$ELECTED_HOST" "$ELECTED_PORT" >/dev/null
-            query "127.0.0.1,$PORT" CONFIG REWRITE >/dev/null
+            set_primary "127.0.0.1,$PORT" "$ELECTED_HOST" "$ELECTED_PORT"
             return
         fi
         sleep_for 0.1
@@ -519,27 +524,27 @@ watch_elections() {
 # 4. When this node has every byte, it becomes the primary, and the other server its replica.
 # tests/unit/planning/test_role_change_model.py checks this.
 take_back() {
-    local me=127.0.0.1,$PORT other mine theirs fenced=''
+    local me=127.0.0.1,$PORT other own_info other_info fenced=''
     exec 4<gate.returns
     flock 4 # a take_back from before the last restart may still run
     while [ -e gate.returns ]; do
         read_replicas
-        mine=$(query "$me" INFO)
-        case $(field role "$mine") in
+        own_info=$(query "$me" INFO)
+        case $(field role "$own_info") in
             master) become_primary && return ;; # become_primary was interrupted, or redkeep apply was faster
             slave) ;;
-            *) is_silent "$mine" || [ "$SECONDS" -lt 10 ] || return ;; # the server stopped; resume after its next start
+            *) is_silent "$own_info" || [ "$SECONDS" -lt 10 ] || return ;; # the server stopped; resume after its next start
         esac
-        case $(field role "$mine"),$(field role "$theirs"),$(field master_host "$theirs"),$(field master_port "$theirs") in
+        case $(field role "$own_info"),$(field role "$other_info"),$(field master_host "$other_info"),$(field master_port "$other_info") in
             slave,master,*)
-                if [ "$(field master_link_status "$mine")" = up ]; then
+                if [ "$(field master_link_status "$own_info")" = up ]; then
                     fenced=$SECONDS
                     query "$other" REPLICAOF 127.0.0.1 1 >/dev/null
                     continue
                 fi
                 ;;
             slave,slave,127.0.0.1,1)
-                if has_all_writes "$mine" "$theirs"; then
+                if has_all_writes "$own_info" "$other_info"; then
                     become_primary
                 elif [ "$other" != "$FURTHEST" ]; then # the other server has restarted with an older copy
                     echo "$FURTHEST" >gate.returns
@@ -549,23 +554,23 @@ take_back() {
                     query "$other" REPLICAOF NO ONE >/dev/null
                 fi
                 ;;
-            slave,slave,*) [ "$(field master_link_status "$theirs")" = up ] || set_primary "$other" 127.0.0.1 1 ;;
+            slave,slave,*) [ "$(field master_link_status "$other_info")" = up ] || set_primary "$other" 127.0.0.1 1 ;;
         esac
         sleep_for 0.1
     done
 }
 
-# read_replicas: sets `other` and `theirs` (the server that we copy from, and its INFO), and FURTHEST. If a third
+# read_replicas: sets `other` and `other_info` (the server that we copy from, and its INFO), and FURTHEST. If a third
 # server is already the primary, makes this node its replica permanently and exits.
 read_replicas() {
     local i offset best
-    other=$(<gate.returns) theirs='' FURTHEST=$other
+    other=$(<gate.returns) other_info='' FURTHEST=$other
     TARGETS=($PEERS)
     query_all INFO
-    for i in "${!TARGETS[@]}"; do [ "${TARGETS[i]}" != "$other" ] || theirs=${REPLIES[i]}; done
-    best=$(field slave_repl_offset "$theirs")
+    for i in "${!TARGETS[@]}"; do [ "${TARGETS[i]}" != "$other" ] || other_info=${REPLIES[i]}; done
+    best=$(field slave_repl_offset "$other_info")
     # An append-only file has every write, but not the offset, which is 1 after a restart.
-    if [ "${best:-0}" -le 1 ] && { has_keys "$theirs" || [ "$(field loading "$theirs")" = 1 ]; }; then best=$((2 ** 62)); fi
+    if [ "${best:-0}" -le 1 ] && { has_keys "$other_info" || [ "$(field loading "$other_info")" = 1 ]; }; then best=$((2 ** 62)); fi
     for i in "${!TARGETS[@]}"; do
         [ "${TARGETS[i]}" != "$other" ] || continue
         if [ "$(field role "${REPLIES[i]}")" = master ]; then
@@ -591,12 +596,13 @@ become_primary() {
     log "this node has the newer writes, and is the primary again"
 }
 
-set_primary() { # SERVER_HOST,PORT PRIMARY_HOST PRIMARY_PORT: runs REPLICAOF there and saves the role
+# set_primary HOST,PORT PRIMARY_HOST PRIMARY_PORT: runs REPLICAOF on that server, and saves its role.
+set_primary() {
     query "$1" REPLICAOF "$2" "$3" >/dev/null
     query "$1" CONFIG REWRITE >/dev/null
 }
 
-# has_all_writes MINE THEIRS: true if the two INFO replies show that we have every write of the other server. With the same
+# has_all_writes OWN_INFO OTHER_INFO: true if the two INFO replies show that we have every write of the other server. With the same
 # replication ID, compare offsets: it may have restarted with an older snapshot than ours. With another ID it has
 # restarted and sends nothing more, so it is enough that we have synced once since our start.
 has_all_writes() {
@@ -636,28 +642,28 @@ abort_stuck_failover() {
 # unused address. It keeps its data until redkeep apply attaches it to this node, which ends the fence. gate.fences
 # lists the unreachable servers, so that later starts of this node also treat their data as older.
 fence_others() {
-    local i left=1 away='' mine
+    local i left=1 unreachable='' own_info
     if [ ! -e gate.fences ]; then
         TARGETS=($PEERS)
         query_all INFO replication
-        for i in "${!TARGETS[@]}"; do [ "$(field role "${REPLIES[i]}")" = slave ] || away+=" ${TARGETS[i]}"; done
-        [ -n "$away" ] || return
-        echo "$away" >gate.fences
+        for i in "${!TARGETS[@]}"; do [ "$(field role "${REPLIES[i]}")" = slave ] || unreachable+=" ${TARGETS[i]}"; done
+        [ -n "$unreachable" ] || return
+        echo "$unreachable" >gate.fences
     fi
     while [ "$left" -gt 0 ]; do
         TARGETS=($(<gate.fences)) left=0
         query_all INFO replication
         # Check our own role last: in a switchover, this node becomes a replica before another becomes the primary.
-        mine=$(query "127.0.0.1,$PORT" INFO replication)
-        case $(field role "$mine") in
+        own_info=$(query "127.0.0.1,$PORT" INFO replication)
+        case $(field role "$own_info") in
             master) touch -c gate.fences ;; # for read_peers: when this node was last the primary
             slave) rm -f gate.fences && return ;;
-            *) is_silent "$mine" || [ "$SECONDS" -lt 10 ] || return ;; # the server stopped; resume after its next start
+            *) is_silent "$own_info" || [ "$SECONDS" -lt 10 ] || return ;; # the server stopped; resume after its next start
         esac
         for i in "${!TARGETS[@]}"; do
-            is_self "$(field master_host "${REPLIES[i]}")" "$(field master_port "${REPLIES[i]}")" && continue
+            replicates_from_self "${REPLIES[i]}" && continue
             ((left++))
-            [ "$(field role "${REPLIES[i]}"),$(field role "$mine")" != master,master ] || set_primary "${TARGETS[i]}" 127.0.0.1 1
+            [ "$(field role "${REPLIES[i]}"),$(field role "$own_info")" != master,master ] || set_primary "${TARGETS[i]}" 127.0.0.1 1
         done
         sleep_for 1
     done
@@ -667,19 +673,19 @@ is_fenced() { [ -e gate.fences ] && [[ " $(<gate.fences) " == *" $1 "* ]]; }
 
 # ---------------------------------------------------------------- Cluster
 
-# read_own_node: sets ME, MY_EPOCH, MY_SLOT (one of our slots) and REPLICA_IDS (our replicas) from nodes.conf. Fails unless this
+# read_own_node: sets MY_ID, MY_EPOCH, MY_SLOT (one of our slots) and REPLICA_IDS (our replicas) from nodes.conf. Fails unless this
 # node is a primary with slots. For up to a second after a promotion (measured), the file lists the old primary as a
 # primary without slots. Such a node counts as our replica, too.
 read_own_node() {
     local line
-    ME='' REPLICA_IDS=''
+    MY_ID='' REPLICA_IDS=''
     while read -r -a line; do
         if [[ ${line[2]-} == *myself,master* ]] && has_slots "${line[@]}"; then
-            ME=${line[0]} MY_EPOCH=${line[6]} MY_SLOT=${line[8]%-*}
+            MY_ID=${line[0]} MY_EPOCH=${line[6]} MY_SLOT=${line[8]%-*}
         fi
     done <nodes.conf
-    [ -n "$ME" ] || return 1
-    while read -r -a line; do ! may_be_replica_of "$ME" "${line[@]}" || REPLICA_IDS+=" ${line[0]}"; done <nodes.conf
+    [ -n "$MY_ID" ] || return 1
+    while read -r -a line; do ! may_be_replica_of "$MY_ID" "${line[@]}" || REPLICA_IDS+=" ${line[0]}"; done <nodes.conf
 }
 
 # read_view ADDRESS TEXT: parses a peer's CLUSTER NODES. Adds the peer to ANSWERING_IDS, VOTERS and REPLICAS by its own line.
@@ -691,7 +697,7 @@ read_view() {
         flags=,${line[2]},
         if [[ $flags == *,master,* ]] && has_slots "${line[@]}"; then
             ((size++))
-            [ "${line[0]}" != "$ME" ] || my_slots=1
+            [ "${line[0]}" != "$MY_ID" ] || my_slots=1
             for slot in "${line[@]:8}"; do
                 [[ $slot == \[* ]] && continue
                 [ "${slot%-*}" -le "$MY_SLOT" ] && [ "$MY_SLOT" -le "${slot#*-}" ] && owner_epoch=${line[6]}
@@ -702,10 +708,10 @@ read_view() {
     [ -n "$myself" ] || return
     read -r -a line <<<"$myself"
     ANSWERING_IDS+=" ${line[0]}"
-    ((size <= SIZE)) || SIZE=$size
+    ((size <= PRIMARIES)) || PRIMARIES=$size
     if [[ ${line[2]} == *master* ]]; then
         ! has_slots "${line[@]}" || ((VOTERS++))
-    elif [ "${line[3]}" = "$ME" ]; then
+    elif [ "${line[3]}" = "$MY_ID" ]; then
         if [[ ${line[2]} == *nofailover* ]]; then NO_FAILOVER+=("$1"); else REPLICAS+=("$1"); fi
     fi
     # Only a higher epoch can take our slots. A view that gives them to a lower epoch is outdated.
@@ -715,30 +721,30 @@ read_view() {
 # read_cluster sets:
 #   REPLACED               another primary has our slots
 #   ANSWERING_IDS          the IDs of the peers that answer
-#   SIZE, VOTERS           the number of primaries with slots, and of those that answer
+#   PRIMARIES, VOTERS      the number of primaries with slots, and of those that answer
 #   REPLICAS, NO_FAILOVER  our replicas that may be promoted, and those that must not
 #   MISSING                one of our replicas may be running but does not answer, or no peer answers
 read_cluster() {
-    local i id quiet=false
-    REPLACED=false MISSING=false BAD_CERTIFICATES='' ANSWERING_IDS='' SIZE=0 VOTERS=0 REPLICAS=() NO_FAILOVER=()
+    local i id any_silent=false
+    REPLACED=false MISSING=false BAD_CERTIFICATES='' ANSWERING_IDS='' PRIMARIES=0 VOTERS=0 REPLICAS=() NO_FAILOVER=()
     TARGETS=($PEERS)
     query_all CLUSTER NODES
     ! password_is_refused || wait_for_password
     for i in "${!TARGETS[@]}"; do
-        ! is_silent "${REPLIES[i]}" || quiet=true
+        ! is_silent "${REPLIES[i]}" || any_silent=true
         note_bad_certificate "${TARGETS[i]}" "${REPLIES[i]}"
         read_view "${TARGETS[i]}" "${REPLIES[i]}"
     done
-    for id in $REPLICA_IDS; do [[ " $ANSWERING_IDS " == *" $id "* ]] || MISSING=$quiet; done
+    for id in $REPLICA_IDS; do [[ " $ANSWERING_IDS " == *" $id "* ]] || MISSING=$any_silent; done
     [ -n "$ANSWERING_IDS" ] || MISSING=true
 }
 
 # The voter is a temporary server with this node's ID, without data and closed to clients. If the running primaries
 # are not a majority, the gates of the others would wait for each other's votes forever. A voter can vote, but no
 # replica can copy its empty data set, since only the gates can authenticate.
-VOTER=0
+VOTER_PID=0
 start_voter() {
-    [ "$VOTER" != 0 ] && kill -0 "$VOTER" 2>/dev/null && return
+    [ "$VOTER_PID" != 0 ] && kill -0 "$VOTER_PID" 2>/dev/null && return
     local hash=nopass
     [ -z "$GATE_PASSWORD" ] || { hash=$(printf '%s' "$GATE_PASSWORD" | sha256sum) && hash="#${hash%% *}"; }
     {
@@ -757,16 +763,16 @@ daemonize no
 supervised no
 CONF
     env -u NOTIFY_SOCKET "$SERVER" "$PWD/voter.conf" </dev/null >>voter.log 2>&1 &
-    VOTER=$!
-    echo "$VOTER" >voter.pid
+    VOTER_PID=$!
+    echo "$VOTER_PID" >voter.pid
     ROUNDS_TO_WAIT=8
 }
 
 stop_voter() {
-    [ "$VOTER" != 0 ] || return
-    kill -KILL "$VOTER" 2>/dev/null
-    wait "$VOTER" 2>/dev/null # its lock on nodes.conf ends with it
-    VOTER=0
+    [ "$VOTER_PID" != 0 ] || return
+    kill -KILL "$VOTER_PID" 2>/dev/null
+    wait "$VOTER_PID" 2>/dev/null # its lock on nodes.conf ends with it
+    VOTER_PID=0
     rm -f voter.pid voter.acl voter.conf voter.rdb
 }
 
@@ -785,8 +791,8 @@ stop_old_voter() {
 LAST_FORCE=-10
 ROUNDS_TO_WAIT=0
 request_election() {
-    local needed=$((SIZE / 2 + 1)) votes=$VOTERS pause=0.05 ms
-    local why="the replica ${AHEAD/,/:} holds writes that this node lacks; its election needs $needed of $SIZE primaries"
+    local needed=$((PRIMARIES / 2 + 1)) votes=$VOTERS pause=0.05 ms
+    local why="the replica ${AHEAD/,/:} holds writes that this node lacks; its election needs $needed of $PRIMARIES primaries"
     if [ "$votes" -lt $needed ]; then
         start_voter
         ((votes++))
@@ -800,7 +806,7 @@ request_election() {
         pause=0.2
     elif [ $((SECONDS - LAST_FORCE)) -ge 5 ]; then # the engine abandons a failover after 5 s (CLUSTER_MF_TIMEOUT)
         # Simultaneous elections compete for the votes of one epoch, so each shard uses a different delay.
-        if [ $((VOTERS + 1)) -lt "$SIZE" ] || [ "$VOTER" != 0 ]; then
+        if [ $((VOTERS + 1)) -lt "$PRIMARIES" ] || [ "$VOTER_PID" != 0 ]; then
             ms=$((MY_SLOT * 1500 / 16384))
             sleep_for "$((ms / 1000)).$(printf %03d $((ms % 1000)))"
         fi
@@ -813,11 +819,11 @@ request_election() {
 # clear_slot_marks: removes the migrating and importing marks from nodes.conf. A former primary that completes a move takes a
 # new config epoch (SETSLOT NODE; Valkey does it by itself once the source releases the slot). That epoch is higher
 # than the promoted replica's, so this node would take the shard back with its old data.
-MARKS=' \[[0-9]+-[<>]-[0-9a-f]+\]'
-has_slot_marks() { grep -Eq "$MARKS" nodes.conf; }
+SLOT_MARKS=' \[[0-9]+-[<>]-[0-9a-f]+\]'
+has_slot_marks() { grep -Eq "$SLOT_MARKS" nodes.conf; }
 clear_slot_marks() {
     has_slot_marks || return 0
-    cp -p nodes.conf nodes.conf.new && sed -E "s/$MARKS//g" nodes.conf >nodes.conf.new && sync nodes.conf.new &&
+    cp -p nodes.conf nodes.conf.new && sed -E "s/$SLOT_MARKS//g" nodes.conf >nodes.conf.new && sync nodes.conf.new &&
         mv -f nodes.conf.new nodes.conf && log "removed the marks of unfinished slot moves from nodes.conf"
 }
 
@@ -856,7 +862,7 @@ gate_cluster() {
             wait_for_certificates
         elif awaits_maybe_ahead; then
             delay_start 0.2 "no answer from replicas that may be ahead:${MAYBE_AHEAD//,/:}"
-        elif $MISSING && in_time; then
+        elif $MISSING && may_wait_longer; then
             delay_start 0.2 "peers do not answer (limit: $WAIT_PEERS s)"
         else
             allow_start "no replica is ahead of this primary"
@@ -872,7 +878,7 @@ NODE=${1:?usage: gate [--after | --failover | --fence] NODE_FOLDER}
 [[ ${NODE##*/} != sentinel-* ]] || exit 0
 NODE=$(cd "$NODE" && pwd) || exit 1
 
-open_settings $OPTION
+load_settings $OPTION
 
 cd "$NODE/data" || exit 1
 umask 077

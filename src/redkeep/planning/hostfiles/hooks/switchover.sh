@@ -19,7 +19,7 @@ skip_switchover() {
     exit 0
 }
 
-in_time() { [ "$SECONDS" -lt "$SWITCHOVER_SECONDS" ]; }
+has_time_left() { [ "$SECONDS" -lt "$SWITCHOVER_SECONDS" ]; }
 
 # succeeded REPLY: true if the reply has an OK and no error. An OK alone could be the reply to AUTH.
 succeeded() {
@@ -27,12 +27,12 @@ succeeded() {
     [[ $1 == *OK* && ! $1 =~ $refused ]]
 }
 
-number() { [[ ${1-} =~ ^[0-9]+$ ]] && printf '%s' "$1" || printf 0; }
+number_or_zero() { [[ ${1-} =~ ^[0-9]+$ ]] && printf '%s' "$1" || printf 0; }
 
-# am_primary: true if this node's server reports being the primary.
-am_primary() {
-    MINE=$(query "$ME" INFO replication)
-    [ "$(field role "$MINE")" = master ]
+# is_primary: true if this node's server reports being the primary.
+is_primary() {
+    OWN_INFO=$(query "$LOCAL_SERVER" INFO replication)
+    [ "$(field role "$OWN_INFO")" = master ]
 }
 
 # find_candidates: sets CANDIDATES to our connected replicas among TARGETS, highest offset first. Also sets REPLIES.
@@ -44,8 +44,8 @@ find_candidates() {
         [ "$(field role "${REPLIES[i]}")" = slave ] || continue
         [ "$(field master_link_status "${REPLIES[i]}")" = up ] || continue
         [ "$(field slave_priority "${REPLIES[i]}")" != 0 ] || [ "$MODE" = cluster ] || continue
-        [ "$MODE" = cluster ] || is_self "$(field master_host "${REPLIES[i]}")" "$(field master_port "${REPLIES[i]}")" || continue
-        offset=$(number "$(field slave_repl_offset "${REPLIES[i]}")")
+        [ "$MODE" = cluster ] || replicates_from_self "${REPLIES[i]}" || continue
+        offset=$(number_or_zero "$(field slave_repl_offset "${REPLIES[i]}")")
         if [ "$offset" -gt "$best" ]; then
             best=$offset
             CANDIDATES=("${TARGETS[i]}" "${CANDIDATES[@]}")
@@ -57,19 +57,19 @@ find_candidates() {
 
 # ---------------------------------------------------------------- Cluster
 
-# read_nodes: parses our CLUSTER NODES. Sets TARGETS (our healthy replicas that may be promoted), SIZE (number of
+# read_nodes: parses our CLUSTER NODES. Sets TARGETS (our healthy replicas that may be promoted), PRIMARIES (number of
 # primaries with slots) and VOTERS (number of those that are healthy).
 read_nodes() {
     local -a line
     local id='' flags address nodes
-    SIZE=0 VOTERS=0 TARGETS=()
-    nodes=$(query "$ME" CLUSTER NODES)
+    PRIMARIES=0 VOTERS=0 TARGETS=()
+    nodes=$(query "$LOCAL_SERVER" CLUSTER NODES)
     while read -r -a line; do [[ ,${line[2]-}, != *,myself,* ]] || id=${line[0]}; done <<<"$nodes"
     while read -r -a line; do
         [ ${#line[@]} -ge 8 ] || continue
         flags=,${line[2]},
         if [[ $flags == *,master,* ]] && has_slots "${line[@]}"; then
-            ((SIZE++))
+            ((PRIMARIES++))
             [[ $flags == *,fail* || ($flags != *,myself,* && ${line[7]} != connected) ]] || ((VOTERS++))
         elif [ "${line[3]}" = "$id" ] && [[ $flags != *fail* && ${line[7]} = connected ]]; then
             address=${line[1]%%@*}
@@ -81,13 +81,13 @@ read_nodes() {
 switchover_cluster() {
     read_nodes
     [ ${#TARGETS[@]} -gt 0 ] || skip_switchover "it has no healthy replica"
-    [ $((VOTERS * 2)) -gt "$SIZE" ] || skip_switchover "$VOTERS of $SIZE primaries are healthy, and a majority has to vote"
+    [ $((VOTERS * 2)) -gt "$PRIMARIES" ] || skip_switchover "$VOTERS of $PRIMARIES primaries are healthy, and a majority has to vote"
     find_candidates
     [ ${#CANDIDATES[@]} -gt 0 ] || skip_switchover "none of its replicas has a link"
     log "switching over to ${CANDIDATES[0]/,/:}"
     query "${CANDIDATES[0]}" CLUSTER FAILOVER >/dev/null
-    while in_time; do
-        am_primary || { log "switched over" && exit 0; }
+    while has_time_left; do
+        is_primary || { log "switched over" && exit 0; }
         sleep 0.02
     done
     skip_switchover "the election did not finish in time"
@@ -122,21 +122,21 @@ find_sentinel() {
 
 # caught_up: true if every replica in CANDIDATES has caught up with this node.
 caught_up() {
-    local i mine
-    mine=$(number "$(field master_repl_offset "$(query "$ME" INFO replication)")")
+    local i own_offset
+    own_offset=$(number_or_zero "$(field master_repl_offset "$(query "$LOCAL_SERVER" INFO replication)")")
     TARGETS=("${CANDIDATES[@]}")
     query_all INFO replication
     for i in "${!TARGETS[@]}"; do
-        [ "$(number "$(field slave_repl_offset "${REPLIES[i]}")")" -ge "$mine" ] || return 1
+        [ "$(number_or_zero "$(field slave_repl_offset "${REPLIES[i]}")")" -ge "$own_offset" ] || return 1
     done
-    [ "$mine" -gt 0 ]
+    [ "$own_offset" -gt 0 ]
 }
 
-resume_writes() { query "$ME" CLIENT UNPAUSE >/dev/null; }
+resume_writes() { query "$LOCAL_SERVER" CLIENT UNPAUSE >/dev/null; }
 
 # follow HOST,PORT: makes our own server a replica, also after a restart.
 follow() {
-    succeeded "$(query "$ME" REPLICAOF "${1%,*}" "${1##*,}")" && query "$ME" CONFIG REWRITE >/dev/null
+    succeeded "$(query "$LOCAL_SERVER" REPLICAOF "${1%,*}" "${1##*,}")" && query "$LOCAL_SERVER" CONFIG REWRITE >/dev/null
 }
 
 # The same steps as in run/steps/sentinelswitchover.py, which explains their order.
@@ -149,25 +149,25 @@ switchover_sentinel() {
     [ -n "$SENTINEL" ] || skip_switchover "no Sentinel has a quorum"
     log "writes are paused until ${#CANDIDATES[@]} replicas have them"
     # If this script is killed here, writes resume after 1.5 s.
-    succeeded "$(query "$ME" CLIENT PAUSE 1500 WRITE)" || skip_switchover "writes cannot be paused"
+    succeeded "$(query "$LOCAL_SERVER" CLIENT PAUSE 1500 WRITE)" || skip_switchover "writes cannot be paused"
     trap resume_writes EXIT
     until caught_up; do
-        ((tries++ < 12)) && in_time || skip_switchover "the replicas did not catch up in time"
+        ((tries++ < 12)) && has_time_left || skip_switchover "the replicas did not catch up in time"
         sleep 0.02
     done
     # A replica of an unused address accepts no writes. So even if this script dies, no other server is promoted while
     # this one still accepts writes. This step is never undone.
-    query "$ME" CLIENT PAUSE 3000 WRITE >/dev/null
+    query "$LOCAL_SERVER" CLIENT PAUSE 3000 WRITE >/dev/null
     follow 127.0.0.1,1 || skip_switchover "it cannot be made a replica"
     trap - EXIT
     until caught_up; do
-        in_time || skip_switchover "the replicas did not catch up; the Sentinels promote one of them by themselves"
+        has_time_left || skip_switchover "the replicas did not catch up; the Sentinels promote one of them by themselves"
     done
     follow "${CANDIDATES[0]}"
     succeeded "$(query "$SENTINEL" SENTINEL FAILOVER "$PRIMARY_NAME")" || skip_switchover "the Sentinels refuse to promote a replica now"
     TARGETS=("${CANDIDATES[@]}")
     while [ -z "$new" ]; do
-        in_time || skip_switchover "the Sentinels have not promoted a replica yet; they keep trying, and writes are refused until then"
+        has_time_left || skip_switchover "the Sentinels have not promoted a replica yet; they keep trying, and writes are refused until then"
         query_all INFO replication
         for i in "${!TARGETS[@]}"; do
             [ "$(field role "${REPLIES[i]}")" != master ] || new=${TARGETS[i]}
@@ -195,14 +195,14 @@ if [ -z "${UNDER_TIMEOUT-}" ]; then
     UNDER_TIMEOUT=yes SWITCHOVER_SECONDS=$SWITCHOVER_SECONDS timeout -k 1 "$((SWITCHOVER_SECONDS + 2))" "$BASH" "$SELF" "$NODE"
     exit 0
 fi
-open_settings
+load_settings
 [ "$MODE" != standalone ] || exit 0
 [ -n "$PEERS" ] || exit 0
 QUERY_SECONDS=1
-ME=127.0.0.1,$PORT
-if ! am_primary; then
+LOCAL_SERVER=127.0.0.1,$PORT
+if ! is_primary; then
     # A role change reconnects all replication links, and each would fail the certificate check.
-    [[ $MINE != *"certificate verify failed"* ]] || skip_switchover "certificates are not accepted; redkeep apply renews them"
+    [[ $OWN_INFO != *"certificate verify failed"* ]] || skip_switchover "certificates are not accepted; redkeep apply renews them"
     exit 0
 fi
 case $MODE in
