@@ -27,7 +27,7 @@ _DEFAULT = (
 )
 
 #: Redis 6.2 and older cannot deny a single subcommand, so the allowed subcommands are listed.
-_DEFAULT_6 = (
+_DEFAULT_BEFORE_7 = (
     "+@all -@admin -migrate -restore-asking "
     "+client|setname +client|getname +client|id +client|info +client|setinfo +client|reply +client|tracking "
     "+client|trackinginfo +client|caching +client|getredir +client|no-touch +client|help +client|list "
@@ -50,14 +50,13 @@ def _acl_name(word: str) -> str:
     """Validates a command or category and returns its ACL spelling: ``CLIENT KILL`` becomes ``client|kill``."""
     name = "|".join(word.lower().split())
     if not commands_in(name):
-        categories = {f"@{c}" for of in commands().values() for c in of}
-        raise BadValue(
-            f"not a command: {word[:80]}", did_you_mean(name, categories if "@" in name else commands())
-        )
+        categories = {f"@{category}" for row in commands().values() for category in row}
+        hint = did_you_mean(name, categories if "@" in name else commands())
+        raise BadValue(f"not a command: {word[:80]}", hint)
     return name
 
 
-Rights = Annotated[tuple[Annotated[StrictStr, AfterValidator(_acl_name)], ...], Field(default=())]
+Rights = tuple[Annotated[StrictStr, AfterValidator(_acl_name)], ...]
 
 
 class Application(SpecModel):
@@ -69,7 +68,7 @@ class Application(SpecModel):
     deny: Rights = Field(default=(), description='Commands or categories to deny: flushdb, "@scripting".')
 
     @model_validator(mode="after")
-    def _safe(self) -> Application:
+    def _check(self) -> Application:
         if problems := [*self._problems()]:
             raise Conflicts(problems)
         return self
@@ -86,30 +85,29 @@ class Application(SpecModel):
                     "stop the server, or copy its data"
                 )
                 yield Problem(where, what, alternative_to(word))
-        if lost := sorted(_TEST_COMMANDS - allowed([*_DEFAULT.split(), *self._own()])):
-            yield Problem(
-                ("deny",),
-                f"Redkeep needs {', '.join(lost)} to test whether applications can work",
-                f"add to allow: {', '.join(lost)}",
-            )
+        if denied := ", ".join(sorted(_TEST_COMMANDS - allowed([*_DEFAULT.split(), *self._extra_rules()]))):
+            what = f"Redkeep needs {denied} to test whether applications can work"
+            yield Problem(("deny",), what, f"add to allow: {denied}")
 
-    def _own(self) -> list[str]:
+    def _extra_rules(self) -> list[str]:
+        """Returns ``deny`` and ``allow`` as ACL rules: categories first and subcommands last, as later rules win."""
         rules = [*(f"-{word}" for word in self.deny), *(f"+{word}" for word in self.allow)]
         return sorted(rules, key=lambda rule: (rule[1] != "@", "|" in rule))
 
     def rules(self, engine: Engine) -> tuple[str, ...]:
-        """Returns the ACL rules in order. Skips commands that this version lacks, because the server would reject
-        them.
-        """
+        """Returns the ACL rules in order. Skips commands that this version lacks: the server would reject them."""
         if engine.supports(Capability.ACL_SUBCOMMANDS):
-            return (*_DEFAULT.split(), *(rule for rule in self._own() if commands_in(rule[1:], engine)))
+            return (
+                *_DEFAULT.split(),
+                *(rule for rule in self._extra_rules() if commands_in(rule[1:], engine)),
+            )
         if self.allow or self.deny:
             raise UsageError(
                 f"{engine.name} cannot limit single commands well enough",
                 where="application",
                 next="remove the key, or use Redis 7.0 or later",
             )
-        return tuple(_DEFAULT_6.split())
+        return tuple(_DEFAULT_BEFORE_7.split())
 
 
 @cache

@@ -14,7 +14,7 @@ from redkeep.model.engine import Engine, Version
 
 @cache
 def _lines() -> tuple[tuple[str, str, frozenset[str]], ...]:
-    """Name, versions and categories."""
+    """Returns each command's name, the first versions that have it, and its categories."""
     text = files("redkeep.model").joinpath("commands.txt").read_text(encoding="ascii")
     rows = [line.split() for line in text.splitlines() if not line.startswith("#")]
     return tuple((name, since, frozenset(categories)) for name, since, *categories in rows)
@@ -47,10 +47,10 @@ def commands_in(word: str, engine: Engine | None = None) -> frozenset[str]:
 
 def allowed(rules: Iterable[str], engine: Engine | None = None) -> frozenset[str]:
     """Returns the commands that the rules allow, applied in order. Ignores other rules, such as ``~*``."""
-    left: frozenset[str] = frozenset()
+    permitted: frozenset[str] = frozenset()
     for rule in rules:
         if rule[:1] == "+":
-            left |= commands_in(rule[1:], engine)
+            permitted |= commands_in(rule[1:], engine)
         elif rule[:1] == "-":
-            left -= commands_in(rule[1:], engine)
-    return left
+            permitted -= commands_in(rule[1:], engine)
+    return permitted

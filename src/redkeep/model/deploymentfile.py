@@ -14,15 +14,15 @@ from redkeep.model.specproblems import problems_of
 from redkeep.model.specyaml import Problem, read
 
 
-def _known_keys(part: Any, place: str = "") -> Iterator[tuple[str, list[str]]]:
+def _known_keys(annotation: Any, path: str = "") -> Iterator[tuple[str, list[str]]]:
     """Yields each path without indexes (``hosts``, ``backup.keep``; empty for the root) and the keys valid there."""
-    if not (isinstance(part, type) and issubclass(part, BaseModel)):
-        for inner in get_args(part):  # of ``tuple[HostSpec, ...]`` or ``BackupSpec | None``
-            yield from _known_keys(inner, place)
+    if not (isinstance(annotation, type) and issubclass(annotation, BaseModel)):
+        for inner in get_args(annotation):  # of ``tuple[HostSpec, ...]`` or ``BackupSpec | None``
+            yield from _known_keys(inner, path)
         return
-    yield place, list(part.model_fields)
-    for name, field in part.model_fields.items():
-        yield from _known_keys(field.annotation, f"{place}.{name}".strip("."))
+    yield path, list(annotation.model_fields)
+    for name, field in annotation.model_fields.items():
+        yield from _known_keys(field.annotation, f"{path}.{name}".strip("."))
 
 
 def load(text: str, filename: str = "redkeep.yaml") -> Spec:

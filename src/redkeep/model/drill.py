@@ -70,11 +70,13 @@ class NodeEvent(Value):
 
 
 class ShardImpact(Value):
-    """Measurements of one shard's writer. ``series`` has, for each time slice: its start, the number of acknowledged
-    writes, their highest latency in milliseconds, and the number of errors.
+    """Measurements of one shard's writer.
 
-    To verify the counts: ``sent`` keys were written, named ``keys`` followed by 0, 1, 2, ... All except
-    ``unacknowledged`` were acknowledged.
+    ``series`` has, for each time slice: its start, the number of acknowledged writes, their highest latency in
+    milliseconds, and the number of errors.
+
+    To verify the counts: the writer sent ``sent`` keys, whose names are the prefix ``keys`` followed by 0, 1, 2, ...
+    ``unacknowledged`` lists the numbers that were not acknowledged.
     """
 
     shard: str
@@ -108,8 +110,10 @@ class ClientImpact(Value):
 
 
 class DrillRun(Value):
-    """One fault and its recovery. ``window_ms``: the longest outage of an affected shard. ``voted_ms``: time until a
-    replica reported the primary role (``None``: never). ``redundant_again_ms``: time until all nodes were healthy.
+    """One fault and its recovery.
+
+    ``window_ms``: the longest outage of an affected shard. ``voted_ms``: time until a replica reported the primary role
+    (``None``: never). ``redundant_again_ms``: time until all nodes were healthy.
     """
 
     fault: FaultKind
@@ -126,20 +130,23 @@ class DrillRun(Value):
 
     @property
     def acknowledged(self) -> int:
-        return sum(f.acknowledged for f in self.impacts)
+        return sum(impact.acknowledged for impact in self.impacts)
 
     @property
     def lost(self) -> int:
-        return sum(f.lost for f in self.impacts)
+        return sum(impact.lost for impact in self.impacts)
 
     @property
     def errors(self) -> int:
-        return sum(f.errors for f in self.impacts)
+        return sum(impact.errors for impact in self.impacts)
 
     def as_json(self) -> dict[str, Any]:
         counts = self.as_dict("acknowledged", "lost", "stale_reads", "reordered", "reads", "errors")
         times = self.as_dict("window_ms", "voted_ms", "redundant_again_ms")
-        shards, events = [f.as_json() for f in self.impacts], [h.as_json() for h in self.events]
+        shards, events = (
+            [impact.as_json() for impact in self.impacts],
+            [event.as_json() for event in self.events],
+        )
         return (
             self.as_dict("fault", "subject", "client") | times | counts | {"shards": shards, "events": events}
         )
@@ -159,7 +166,6 @@ class Drill(Value):
 
     @property
     def median_window_ms(self) -> float:
-
         return float(median(r.window_ms for r in self.runs)) if self.runs else 0.0
 
     @property

@@ -16,6 +16,7 @@ from redkeep.errors import EngineError
 from redkeep.model.values import Value
 
 Flavor = Literal["redis", "valkey"]
+Source = Literal["bundled", "package", "tarball", "binary"]
 
 
 @total_ordering
@@ -41,18 +42,14 @@ class Version(Value):
 
 
 class Capability(Enum):
-    """A feature that depends on the version: first Redis version, first Valkey version (``None``: none), description."""
+    """A feature: the first Redis and Valkey version that has it (``None``: no version), and a description."""
 
     ACL_SUBCOMMANDS = (7, 0), (7, 2), "ACL rules may forbid one subcommand (-config|set)"
     ACL_SELECTORS = (7, 0), (7, 2), "ACL rules may hold selectors"
     CLIENT_SETINFO = (7, 2), (7, 2), "CLIENT SETINFO"
     ATOMIC_MIGRATION_SOURCE = None, (9, 0), "CLUSTER MIGRATESLOTS on the source"
     ATOMIC_MIGRATION_TARGET = (8, 4), None, "CLUSTER MIGRATION IMPORT on the destination"
-    CLIENT_ADDRESS = (
-        None,
-        (8, 1),
-        "cluster-announce-client-ipv4: another address for clients than for the bus",
-    )
+    CLIENT_ADDRESS = None, (8, 1), "cluster-announce-client-ipv4: a separate address for clients"
     SENTINEL_HOSTNAMES = (6, 2), (7, 2), "sentinel resolve-hostnames"
     SENTINEL_ACL = (6, 2), (7, 2), "a Sentinel has users of its own"
     PUBSUB_ACL = (6, 2), (7, 2), "ACL rules may hold channel patterns (&*)"
@@ -64,14 +61,18 @@ class Capability(Enum):
     SENTINEL_COORDINATED = None, (9, 0), "SENTINEL FAILOVER name COORDINATED"
     SETSLOT_REPLICATED = None, (8, 0), "CLUSTER SETSLOT waits for the replicas"
     REPLICA_NAMES = (5, 0), (7, 2), "REPLICAOF, min-replicas-to-write: older ones say slave"
-    PAUSE_WRITES = (6, 2), (7, 2), "CLIENT PAUSE WRITE: reads and administration go on"
+    PAUSE_WRITES = (6, 2), (7, 2), "CLIENT PAUSE WRITE: reads and administration continue"
     SANITIZE = (6, 2), (7, 2), "sanitize-dump-payload: loaded data is validated as untrusted"
-    RELAXED_RDB = None, (8, 1), "rdb-version-check relaxed: loads later formats that hold nothing new"
+    RELAXED_RDB = (
+        None,
+        (8, 1),
+        "rdb-version-check relaxed: loads newer formats if they contain no new data types",
+    )
     FIELD_TTL = (7, 4), (9, 0), "HPEXPIREAT: a hash's fields expire one by one"
     SET_AT = (6, 2), (7, 2), "SET with PXAT, which newer versions send to their replicas"
     EXPIRETIME = (7, 0), (7, 2), "PEXPIRETIME, and SET with PXAT: expiry as a point in time"
     # Valkey pull requests 1305 and 1356. Tested on 9.1; we assume that older versions wait.
-    VOTES_AT_ONCE = None, (9, 1), "a Cluster's primaries vote again at once for a replica of the same primary"
+    VOTES_AT_ONCE = None, (9, 1), "a Cluster's primaries can vote again at once in the same shard"
     # Source: the log of 9.1 ("can initiate the election immediately"). We assume that older versions wait.
     ELECTS_AT_ONCE = None, (9, 1), "a Cluster's best replica asks for votes without the random wait"
 
@@ -124,13 +125,11 @@ class Engine(Value):
 
     def refusal(self, *, from_source: bool) -> str | None:
         """Why Redkeep does not deploy this version, or ``None``. Redis 6.0 is deployed from a tarball only."""
-        oldest = _OLDEST[self.flavor]
-        if from_source and self.flavor == "redis":
-            oldest = _OLDEST_FROM_SOURCE
+        oldest = _OLDEST_FROM_SOURCE if from_source and self.flavor == "redis" else _OLDEST[self.flavor]
         if self.version >= oldest:
             return None
         return (
-            f"{self.flavor} {self.version} is older than {oldest}: it lacks the replication, ACL and announce settings "
+            f"{self} is older than {oldest}: it lacks the replication, ACL and announce settings "
             f"that a safe deployment needs, and gets no security fixes"
         )
 
@@ -146,8 +145,7 @@ class Engine(Value):
 
         A server loads its own and older formats, not newer ones. Valkey 9 starts its own numbering at 80.
         """
-        table = _RDB_VERSIONS[self.flavor]
-        return next(number for since, number in table if self.version >= since)
+        return next(number for since, number in _RDB_VERSIONS[self.flavor] if self.version >= since)
 
     def loads_from(self, other: Engine) -> bool:
         """Whether this engine can do a full sync from ``other``. Tested: Redis 7.0 cannot from Valkey 9 or Redis 7.2."""
@@ -180,7 +178,7 @@ def oldest_that_reads(flavor: Flavor, rdb_version: int) -> Version | None:
     return known[-1] if known else None
 
 
-#: CONFIG SET refuses these (config.c of 6.2 to 9.1: IMMUTABLE_CONFIG, or no such command in the older ones).
+#: CONFIG SET refuses these (IMMUTABLE_CONFIG in config.c of 6.2 to 9.1).
 _IMMUTABLE = frozenset(
     {
         "aclfile", "appenddirname", "appendfilename", "cluster-config-file", "cluster-enabled", "daemonize", "databases",
@@ -226,7 +224,7 @@ class EngineRequest(Value):
     """
 
     flavor: Flavor
-    source: Literal["bundled", "package", "tarball", "binary"]
+    source: Source
     version: str | None = None
     path: str | None = None
     in_place: bool = False
@@ -237,7 +235,7 @@ class EngineRequest(Value):
 
 
 class Installed(Value):
-    """Server software on a host. ``server`` and ``cli`` are absolute paths. ``engine.tls`` is the result of a test."""
+    """Server software on a host. ``server`` and ``cli`` are absolute paths. ``engine.tls`` was tested there."""
 
     server: str
     cli: str | None

@@ -11,8 +11,8 @@ from redkeep.model.values import Value
 
 Status = Literal["done", "failed"]
 
-#: ``--yes`` answers only ``ordinary``. The others need an interactive answer, a specific option, or a line in the
-#: deployment file. ``applications``: applications lose access unless they are changed; see ``question``.
+#: Kinds of questions. ``--yes`` answers only ``ordinary`` ones. The others need an interactive answer, a specific
+#: option, or a line in the deployment file. ``applications``: applications lose access unless they are changed.
 Kind = Literal["ordinary", "host-key", "risk", "clear-text", "applications"]
 
 
@@ -28,8 +28,6 @@ class StepStarted(Value):
 
 
 class StepDone(Value):
-    """A step ended. ``seconds``: how long it took."""
-
     step: Step
     seconds: float
     status: Status = "done"
@@ -81,9 +79,9 @@ def steps_of(count: int) -> str:
     return "this step" if count == 1 else f"these {count} steps"
 
 
-async def confirm(approve: Approve, asked: Approval, *, next: str, where: str = "") -> None:
+async def confirm(approve: Approve, approval: Approval, *, next: str, where: str = "") -> None:
     """Raises ``RefusedError`` if the answer is no."""
-    if not await approve(asked):
+    if not await approve(approval):
         raise RefusedError("nothing was changed: not confirmed", where=where, next=next)
 
 

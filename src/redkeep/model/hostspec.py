@@ -1,4 +1,4 @@
-"""A host in the deployment file."""
+"""A host in the deployment file, and the value types that all sections of the file share."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class SpecModel(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True)
 
 
-def safe_name(value: str) -> str:
+def _safe_name(value: str) -> str:
     """Validates a name that is used in paths, unit names and server names."""
     if not _NAME.fullmatch(value):
         raise BadValue(
@@ -38,8 +38,8 @@ def safe_name(value: str) -> str:
     return value
 
 
-def address(value: str) -> str:
-    """The canonical spelling of an IPv4 or IPv6 address."""
+def _ip_address(value: str) -> str:
+    """Validates a host's IPv4 or IPv6 address, and returns its canonical spelling."""
     try:
         parsed = ipaddress.ip_address(value)
     except ValueError:
@@ -56,7 +56,7 @@ def address(value: str) -> str:
     return str(parsed)
 
 
-def ssh_target(value: str) -> str:
+def _ssh_target(value: str) -> str:
     match = _SSH.fullmatch(value)
     if not match:
         raise BadValue(
@@ -81,16 +81,16 @@ def _matching(pattern: str, what: str, example: str) -> AfterValidator:
     return AfterValidator(check)
 
 
-def _text(value: Any) -> Any:
+def _number_to_text(value: Any) -> Any:
     """Converts a number to text, so that ``zone: 1`` is valid."""
     return str(value) if isinstance(value, int) and not isinstance(value, bool) else value
 
 
 Name = Annotated[
-    StrictStr, AfterValidator(safe_name), Field(json_schema_extra={"pattern": f"^{_NAME.pattern}$"})
+    StrictStr, AfterValidator(_safe_name), Field(json_schema_extra={"pattern": f"^{_NAME.pattern}$"})
 ]
-Text = Annotated[StrictStr, BeforeValidator(_text)]
-IpAddress = Annotated[StrictStr, AfterValidator(address)]
+Text = Annotated[StrictStr, BeforeValidator(_number_to_text)]
+IpAddress = Annotated[StrictStr, AfterValidator(_ip_address)]
 Zone = Annotated[
     Text, _matching(r"[\w.-]+(/[\w.-]+)?", "a zone", "aliyun/sz-a: cloud or region, then the zone in it")
 ]
@@ -108,7 +108,7 @@ class HostSpec(SpecModel):
     """A machine that runs servers. Write ``local`` for this machine."""
 
     name: Name = Field(description="Name of the host in plans, logs and other keys.")
-    ssh: Annotated[StrictStr, AfterValidator(ssh_target)] = Field(
+    ssh: Annotated[StrictStr, AfterValidator(_ssh_target)] = Field(
         default="",
         description="Where to log in: user@host, user@host:port, or a name from ~/.ssh/config. Default: the host's name.",
     )

@@ -9,7 +9,7 @@ from redkeep.model.specproblems import BadValue, Conflicts
 from redkeep.model.specyaml import Problem
 
 #: Setting that Redkeep writes -> key of the deployment file that controls it (empty: derived from the plan).
-OWNED: dict[str, str] = {
+_OWNED: dict[str, str] = {
     "port": "port",
     "requirepass": "auth",
     "masterauth": "passwords",
@@ -30,7 +30,7 @@ OWNED: dict[str, str] = {
     "",
 )  # fmt: skip
 #: The same, by prefix.
-OWNED_PREFIXES: dict[str, str] = {
+_OWNED_PREFIXES: dict[str, str] = {
     "cluster-": "mode, failover and clients",
     "tls-": "tls",
     "replica-announce": "clients",
@@ -40,7 +40,7 @@ OWNED_PREFIXES: dict[str, str] = {
 
 #: Old name -> new name; all supported servers accept both. We convert to the new name, or else one setting could
 #: appear twice: with our value and with the user's.
-OLD_NAMES = {
+_OLD_NAMES = {
     "slave-priority": "replica-priority",
     "slave-read-only": "replica-read-only",
     "slave-serve-stale-data": "replica-serve-stale-data",
@@ -53,45 +53,30 @@ OLD_NAMES = {
 _KEY = re.compile(r"[a-z][a-z0-9-]{0,63}", re.ASCII)
 
 
-def owner(setting: str) -> str | None:
-    """Returns the key that controls a setting, ``""`` if it is derived from the plan, or ``None`` if users may set
-    it.
-    """
-    if setting in OWNED:
-        return OWNED[setting]
-    return next((key for prefix, key in OWNED_PREFIXES.items() if setting.startswith(prefix)), None)
-
-
 def validate(value: Any) -> dict[str, str]:
     """Validates the mapping; numbers become text."""
     if not isinstance(value, dict):
         raise BadValue("not a mapping (key: value)", "write settings as key: value, such as hz: 20")
     problems = [problem for name, text in value.items() if (problem := _problem(str(name), text))]
-    for old, new in OLD_NAMES.items():
+    for old, new in _OLD_NAMES.items():
         if old in value and new in value:
-            problems.append(
-                Problem((old,), f"{old} is an old name of {new}, which is also set", "remove one of them")
-            )
+            what = f"{old} is an old name of {new}, which is also set"
+            problems.append(Problem((old,), what, "remove one of them"))
     if problems:
         raise Conflicts(problems)
-    return {OLD_NAMES.get(str(name), str(name)): str(text) for name, text in value.items()}
+    return {_OLD_NAMES.get(str(name), str(name)): str(text) for name, text in value.items()}
 
 
 def _problem(name: str, value: Any) -> Problem | None:
     if not _KEY.fullmatch(name):
+        what = f"not the name of a server setting: {name[:80]}"
+        return Problem((name,), what, "write it as in redis.conf, in lower case")
+    by_prefix = next((key for prefix, key in _OWNED_PREFIXES.items() if name.startswith(prefix)), None)
+    if (key := _OWNED.get(name, by_prefix)) is not None:
+        derived = "remove the setting: Redkeep derives it from the rest of the file"
         return Problem(
-            (name,),
-            f"not the name of a server setting: {name[:80]}",
-            "write it as in redis.conf, in lower case",
+            (name,), f"{name} is written by Redkeep", f"use the key {key} instead" if key else derived
         )
-    key = owner(name)
-    if key is not None:
-        hint = (
-            f"use the key {key} instead"
-            if key
-            else "remove the setting: Redkeep derives it from the rest of the file"
-        )
-        return Problem((name,), f"{name} is written by Redkeep", hint)
     if name == "save" and len(str(value).split()) % 2:
         return Problem((name,), f"not pairs of seconds and changes: {value}", "write it like 3600 1 300 100")
     if isinstance(value, bool):

@@ -1,14 +1,13 @@
-"""A plan: what would be done, in stages, each step with its reason. Values only.
+"""A plan: the steps of a change, each with its reason, grouped into stages.
 
-Steps of one stage do not depend on each other and run at the same time; a stage starts when the one before
-it has ended and the deployment was observed again.
+The steps of one stage do not depend on each other, and most run at the same time. The next stage starts after the
+deployment has been observed again.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import field
-from types import MappingProxyType
 from typing import Any
 
 from redkeep.model.values import Value
@@ -48,7 +47,7 @@ class Step(Value):
     node: str = ""
     why: str = ""
     destructive: bool = False
-    args: Mapping[str, Any] = field(default_factory=lambda: MappingProxyType({}))
+    args: Mapping[str, Any] = field(default_factory=dict)
 
     @property
     def id(self) -> str:

@@ -23,7 +23,7 @@ class LogEvent(NamedTuple):
         }
 
 
-#: Begins a line of a server's log: process ID, role, local time, level.
+#: A line of a server's log: process ID, role, local time, level, text.
 _LINE = re.compile(r"\d+:[A-Z] (\d+ \w{3} \d{4} \d\d:\d\d:\d\d\.\d{3}) \S (.*)", re.ASCII)
 #: A line of the journal with ``-o short-unix``: seconds since 1970, host, program and its process ID, text.
 _JOURNAL = re.compile(r"(\d+\.\d+) \S+ [^:]+: (?:\S+-(sentinel-)?(\d+)\.service: )?(.*)", re.ASCII)
@@ -52,7 +52,6 @@ _SERVER_MESSAGES = {
     r"Bad directive|FATAL CONFIG FILE ERROR|Fatal error, can't open config": "does not start: {line}",
     r"Bad file format reading the append only file": "does not start: {line}",
 }
-_SERVER_PATTERNS = [(re.compile(pattern), text) for pattern, text in _SERVER_MESSAGES.items()]
 #: The same for systemd's messages about a unit.
 _UNIT_MESSAGES = {
     r"Main process exited, code=killed, status=9": "was killed (SIGKILL)",
@@ -60,7 +59,6 @@ _UNIT_MESSAGES = {
     r"killed by the OOM killer|Failed with result 'oom-kill'": "was killed: the host had no memory left",
     r"Start request repeated too quickly": "does not start any more: it failed too often",
 }
-_UNIT_PATTERNS = [(re.compile(pattern), text) for pattern, text in _UNIT_MESSAGES.items()]
 
 #: Filter for ``grep -E`` on the host, to transfer fewer irrelevant lines.
 GREP_PATTERN = (
@@ -77,8 +75,8 @@ def server_events(subject: str, text: str, offset: str) -> Iterator[LogEvent]:
         if not (match := _LINE.match(line)):
             continue
         message = match[2]
-        for pattern, meaning in _SERVER_PATTERNS:
-            if hit := pattern.search(message):
+        for pattern, meaning in _SERVER_MESSAGES.items():
+            if hit := re.search(pattern, message):
                 groups = [g for g in hit.groups() if g]
                 try:
                     summary = meaning.format(*groups, line=message)
@@ -101,8 +99,8 @@ def unit_events(host: str, text: str) -> Iterator[LogEvent]:
         if match := _JOURNAL.match(line):
             for event in server_events(host, match[4], "+0000"):
                 yield event._replace(time=datetime.fromtimestamp(float(match[1]), UTC))
-            for pattern, meaning in _UNIT_PATTERNS:
-                if pattern.search(match[4]):
+            for pattern, meaning in _UNIT_MESSAGES.items():
+                if re.search(pattern, match[4]):
                     subject = f"{host}:{match[3]}" if match[3] else host
                     yield LogEvent(datetime.fromtimestamp(float(match[1]), UTC), subject, meaning)
                     break

@@ -26,12 +26,9 @@ def key_slot(key: bytes) -> int:
 
 def pattern_slot(pattern: str) -> int | None:
     """Returns the slot of all matching keys if the pattern is a literal key or has a fixed hash tag, else ``None``."""
-    begin = re.split(r"[*?[\\]", pattern, maxsplit=1)[0]
-    return (
-        key_slot(begin.encode())
-        if begin and (begin == pattern or re.match(r"[^{]*\{[^}]+\}", begin))
-        else None
-    )
+    prefix = re.split(r"[*?[\\]", pattern, maxsplit=1)[0]
+    fixed = prefix == pattern or re.match(r"[^{]*\{[^}]+\}", prefix)
+    return key_slot(prefix.encode()) if prefix and fixed else None
 
 
 def hash_tag(slot: int | None, salt: str = "") -> str:

@@ -1,6 +1,6 @@
 """The keys of the deployment file, with every default filled in. ``deploymentfile.load`` reads one.
 
-Defaults of keys that the file leaves out depend on ``mode`` and ``hosts`` only.
+specparts.py and hostspec.py have the nested sections. specchecks.py checks keys against each other.
 """
 
 from __future__ import annotations
@@ -165,7 +165,7 @@ class Spec(SpecModel):
 
     @property
     def is_local(self) -> bool:
-        """All nodes run on this machine."""
+        """Whether all nodes run on this machine."""
         return self.hosts[0].is_local
 
     @property
@@ -175,12 +175,12 @@ class Spec(SpecModel):
 
     @property
     def nodes_total(self) -> int:
-        """Data nodes: primaries and replicas, without Sentinels."""
+        """The number of primaries and replicas, without Sentinels."""
         return self.shards * (1 + self.replicas)
 
     @property
     def quorum(self) -> int:
-        """How many Sentinels must agree that the primary is down: a majority. 0 without Sentinels."""
+        """The number of Sentinels that must agree that the primary is down: a majority. 0 without Sentinels."""
         return self.sentinels // 2 + 1 if self.sentinels else 0
 
     @property
@@ -218,7 +218,11 @@ def _with_defaults(data: dict[str, Any]) -> dict[str, Any]:
     local = isinstance(hosts, tuple | list) and any(map(_is_local, hosts))
     engine = filled.setdefault("engine", {})
     if isinstance(engine, dict):
-        filled["engine"] = _engine_defaults(engine, local)
+        engine = filled["engine"] = {key: value for key, value in engine.items() if value is not None}
+        engine.setdefault(
+            "source", "bundled" if local and engine.get("flavor", "valkey") == "valkey" else "package"
+        )
+        engine.setdefault("flavor", "valkey" if engine["source"] == "bundled" else "redis")
     mode = filled.get("mode")
     cluster, sentinel = mode == "cluster", mode == "sentinel"
     filled.setdefault("shards", 3 if cluster else 1)
@@ -239,11 +243,3 @@ def _is_local(host: Any) -> bool:
     if isinstance(host, HostSpec):
         return host.is_local
     return bool(host == LOCAL or (isinstance(host, dict) and (host.get("ssh") or host.get("name")) == LOCAL))
-
-
-def _engine_defaults(engine: dict[str, Any], local: bool) -> dict[str, Any]:
-    filled = {key: value for key, value in engine.items() if value is not None}
-    bundled = filled.get("source") == "bundled" or (local and filled.get("flavor", "valkey") == "valkey")
-    filled.setdefault("source", "bundled" if bundled else "package")
-    filled.setdefault("flavor", "valkey" if filled["source"] == "bundled" else "redis")
-    return filled

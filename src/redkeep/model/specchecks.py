@@ -6,9 +6,8 @@ import ipaddress
 from collections.abc import Iterator
 from itertools import combinations
 from math import ceil
-from typing import Any
 
-from redkeep.model.hostspec import HostSpec
+from redkeep.model.hostspec import HostSpec, merge_cidrs
 from redkeep.model.spec import Spec
 from redkeep.model.specyaml import KeyPath, Problem
 from redkeep.model.topology import BUS_OFFSET
@@ -34,29 +33,16 @@ def conflicts(spec: Spec) -> Iterator[Problem]:
 
 
 def _engine(spec: Spec) -> Iterator[Problem]:
-    engine = spec.engine
-    if engine.source in ("tarball", "binary") and not engine.path:
-        yield Problem(
-            ("engine",),
-            f"source: {engine.source} needs a path",
-            "add path: with the location, relative to this file",
-        )
-    if (
-        engine.source == "binary"
-        and engine.path
-        and not (engine.path.startswith("/") or (spec.hosts and spec.is_local))
-    ):
-        yield Problem(
-            ("engine", "path"),
-            f"not the absolute path of a server on the hosts: {engine.path}",
-            "write its path on the hosts, such as /usr/local/bin/redis-server",
-        )
-    if engine.source in ("bundled", "package") and engine.path:
-        yield Problem(
-            ("engine", "path"),
-            f"source: {engine.source} takes no path",
-            "remove it, or write source: tarball or binary",
-        )
+    source, path = spec.engine.source, spec.engine.path
+    if source in ("tarball", "binary") and not path:
+        hint = "add path: with the location, relative to this file"
+        yield Problem(("engine",), f"source: {source} needs a path", hint)
+    if source == "binary" and path and not path.startswith("/") and not (spec.hosts and spec.is_local):
+        hint = "write its path on the hosts, such as /usr/local/bin/redis-server"
+        yield Problem(("engine", "path"), f"not the absolute path of a server on the hosts: {path}", hint)
+    if source in ("bundled", "package") and path:
+        hint = "remove it, or write source: tarball or binary"
+        yield Problem(("engine", "path"), f"source: {source} takes no path", hint)
 
 
 def _counts(spec: Spec) -> Iterator[Problem]:
@@ -83,40 +69,30 @@ def _counts(spec: Spec) -> Iterator[Problem]:
         yield Problem(("sentinels",), "mode: sentinel needs Sentinels", "write 3, or mode: standalone")
     if spec.is_local:
         return
+    there_are = "there is 1" if hosts == 1 else f"there are {hosts}"
     if spec.replicas >= hosts:
-        what = f"too few hosts: a primary and its replicas need {spec.replicas + 1} hosts, but {_there_are(hosts)}"
+        what = f"too few hosts: a primary and its replicas need {spec.replicas + 1} hosts, but {there_are}"
         yield Problem(("hosts",), what, f"add hosts, or write replicas: {hosts - 1}")
     if spec.sentinels > hosts:
-        what = f"too few hosts: {spec.sentinels} Sentinels need one host each, but {_there_are(hosts)}"
+        what = f"too few hosts: {spec.sentinels} Sentinels need one host each, but {there_are}"
         fewer = f"write sentinels: {hosts}"
         if hosts < 3 and not spec.accept_risk:  # two Sentinels have no majority if one is lost
             fewer += " and accept_risk: true (when a host is lost, no replica is promoted)"
         yield Problem(("hosts",), what, f"add hosts, or {fewer}")
 
 
-def _there_are(hosts: int) -> str:
-    return "there is 1" if hosts == 1 else f"there are {hosts}"
-
-
 def _hosts(spec: Spec) -> Iterator[Problem]:
-    if len(spec.hosts) > 1:
-        for index, host in enumerate(spec.hosts):
-            if host.is_local:
-                yield Problem(
-                    ("hosts", index),
-                    "local cannot be combined with other hosts",
-                    "deploy on local alone, or on hosts by SSH",
-                )
+    for index, host in enumerate(spec.hosts):
+        if host.is_local and len(spec.hosts) > 1:
+            hint = "deploy on local alone, or on hosts by SSH"
+            yield Problem(("hosts", index), "local cannot be combined with other hosts", hint)
     for key in ("name", "ssh", "private", "public"):
         yield from _duplicates(spec, key)
     for index, host in enumerate(spec.hosts):
         if spec.clients == "public" and not host.public:
             what = f"clients: public needs a public address, and {host.name} has none"
-            yield Problem(
-                ("hosts", index),
-                what,
-                "add public: with the address that clients connect to, or write clients: private",
-            )
+            hint = "add public: with the address that clients connect to, or write clients: private"
+            yield Problem(("hosts", index), what, hint)
         for key, value in (("private", host.private), ("public", host.public)):
             if value and not host.is_local and (value.startswith("127.") or value == "::1"):
                 what = f"no other host reaches {host.name} at {value}"
@@ -134,24 +110,19 @@ def _machine(host: HostSpec) -> str:
 
 
 def _duplicates(spec: Spec, key: str) -> Iterator[Problem]:
-    first: dict[tuple[str, str], int] = {}
+    first_index: dict[tuple[str, str], int] = {}
+    hint = (
+        "one host can run several nodes; list it once" if key == "ssh" else "give each host a different value"
+    )
     for index, host in enumerate(spec.hosts):
-        value = getattr(host, key)
-        if not value:
+        if not (value := getattr(host, key)):
             continue
-        written = value
-        value = _machine(host) if key == "ssh" else value
         # different networks may use the same private address
         scope = host.network_name if key == "private" and (host.network or host.zone) else ""
-        earlier = first.setdefault((scope, value), index)
+        earlier = first_index.setdefault((scope, _machine(host) if key == "ssh" else value), index)
         if earlier != index:
-            hint = (
-                "give each host a different value"
-                if key != "ssh"
-                else "one host can run several nodes; list it once"
-            )
             yield Problem(
-                ("hosts", index, key), f"{written} is already the {key} value of hosts[{earlier}]", hint
+                ("hosts", index, key), f"{value} is already the {key} value of hosts[{earlier}]", hint
             )
 
 
@@ -163,14 +134,16 @@ def _ports(spec: Spec) -> Iterator[Problem]:
         bus = spec.port + BUS_OFFSET
         ranges.append(("the cluster bus (port + 10000)", ("port",), range(bus, bus + nodes)))
     if spec.mode == "sentinel":
-        each = ceil(spec.sentinels / len(spec.hosts))
+        sentinels = ceil(spec.sentinels / len(spec.hosts))
         ranges.append(
-            ("sentinel_port", ("sentinel_port",), range(spec.sentinel_port, spec.sentinel_port + each))
+            ("sentinel_port", ("sentinel_port",), range(spec.sentinel_port, spec.sentinel_port + sentinels))
         )
-    for (one, _, first), (other, path, second) in combinations(ranges, 2):
+    for (first_name, _, first), (second_name, path, second) in combinations(ranges, 2):
         if shared := range(max(first.start, second.start), min(first.stop, second.stop)):
-            what = f"two servers on port {shared.start}: {one} takes {_span(first)}, {other} takes {_span(second)}"
-            yield Problem(path, what, "write ports that are further apart")
+            users = f"{first_name} takes {_span(first)}, {second_name} takes {_span(second)}"
+            yield Problem(
+                path, f"two servers on port {shared.start}: {users}", "write ports that are further apart"
+            )
     for name, path, taken in ranges:
         if taken.stop > 65_536:
             yield Problem(path, f"{name} takes {_span(taken)}, and ports end at 65535", "write a lower port")
@@ -189,9 +162,7 @@ def _access(spec: Spec) -> Iterator[Problem]:
             "auth: none is refused with clients: public",
             "write auth: password, or clients: private",
         )
-    networks: list[Any] = [ipaddress.ip_network(entry) for entry in spec.allow_from]
-    merged = (n for v in (4, 6) for n in ipaddress.collapse_addresses(n for n in networks if n.version == v))
-    if not networks or any(n.prefixlen == 0 for n in merged):
+    if not spec.allow_from or any(network.endswith("/0") for network in merge_cidrs(spec.allow_from)):
         what = "auth: none accepts every client that allow_from does not exclude"
         yield Problem(
             ("auth",), what, "write auth: password, or allow_from: with the applications' addresses"

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import ipaddress
 import re
+from contextlib import suppress
 from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field, StrictInt, StrictStr, model_validator
 
-from redkeep.model.engine import Flavor
+from redkeep.model.engine import Flavor, Source
 from redkeep.model.hostspec import SpecModel, Text
 from redkeep.model.sizes import parse_size
 from redkeep.model.specproblems import BadValue, shorten
 from redkeep.model.timing import DETECTION_MS
-
-Source = Literal["bundled", "package", "tarball", "binary"]
 
 #: Bytes. No server starts with less, so a smaller value probably lacks its unit.
 _MIN_MEMORY = 1024**2
@@ -53,26 +52,20 @@ def failover(value: Any) -> Any:
 
 
 def network(value: str) -> str:
-    """An address or a range, in its canonical spelling."""
+    """Validates an address or a range, and returns its canonical spelling."""
     try:
         parsed = ipaddress.ip_network(value) if "/" in value else ipaddress.ip_address(value)
-        if "%" in value:
-            raise ValueError
-        if isinstance(parsed, ipaddress.IPv4Address | ipaddress.IPv6Address) and parsed.is_unspecified:
-            raise BadValue(
-                f"no host has this address: {value}",
-                f"write {value}/0 for all addresses, or leave allow_from out",
-            )
-        return str(parsed)
-    except BadValue:
-        raise
     except ValueError:
+        parsed = None
+    if parsed is None or "%" in value:
         hint = "write an address or a range, such as 198.51.100.7 or 10.0.0.0/16"
-        try:
+        with suppress(ValueError):
             hint = f"write {ipaddress.ip_network(value, strict=False)}"
-        except ValueError:
-            pass
-        raise BadValue(f"not an IP address or range: {value}", hint) from None
+        raise BadValue(f"not an IP address or range: {value}", hint)
+    if "/" not in value and parsed.is_unspecified:
+        hint = f"write {value}/0 for all addresses, or leave allow_from out"
+        raise BadValue(f"no host has this address: {value}", hint)
+    return str(parsed)
 
 
 def _variable(value: str) -> str:
@@ -81,6 +74,9 @@ def _variable(value: str) -> str:
             "not the name of an environment variable", "write a name such as SHOP_REDIS_PASSWORD, without $"
         )
     return value
+
+
+Variable = Annotated[StrictStr, AfterValidator(_variable)]
 
 
 def _package_version(value: str) -> str:
@@ -113,7 +109,7 @@ class EngineSpec(SpecModel):
 class SecretSource(SpecModel):
     """The source of a password: either env or command."""
 
-    env: Annotated[StrictStr, AfterValidator(_variable)] | None = Field(
+    env: Variable | None = Field(
         default=None, description="The environment variable that holds the password."
     )
     command: Annotated[StrictStr, Field(min_length=1)] | None = Field(
@@ -123,7 +119,7 @@ class SecretSource(SpecModel):
 
     @model_validator(mode="before")
     @classmethod
-    def _one(cls, data: Any) -> Any:
+    def _exactly_one(cls, data: Any) -> Any:
         if isinstance(data, dict) and (data.get("env") is None) != (data.get("command") is None):
             return data
         if isinstance(data, dict) and set(data) - {"env", "command"}:
@@ -165,13 +161,13 @@ def _store(value: str) -> str:
     )
 
 
-_INTERVAL = {"m": 60, "h": 3600, "d": 86400}
+_UNIT_SECONDS = {"m": 60, "h": 3600, "d": 86400}
 
 
 def _interval(value: Any) -> Any:
     """Parses an interval such as ``1h`` into seconds."""
     match = re.fullmatch(r"([1-9]\d{0,3})([mhd])", str(value), re.ASCII)
-    seconds = int(match[1]) * _INTERVAL[match[2]] if match else 0
+    seconds = int(match[1]) * _UNIT_SECONDS[match[2]] if match else 0
     if not 600 <= seconds <= 7 * 86400:
         raise BadValue(f"not a valid backup interval: {shorten(value)}", "write 10m to 7d, such as 1h")
     return seconds
@@ -199,7 +195,7 @@ class BackupSpec(SpecModel):
         description="Interval of scheduled backups, 10m to 7d. Default: none; use redkeep backup now.",
     )
     keep: Keep = Field(default=Keep(), description="Which scheduled backups to keep.")
-    environment: tuple[Annotated[StrictStr, AfterValidator(_variable)], ...] = Field(
+    environment: tuple[Variable, ...] = Field(
         default=(),
         description="Environment variables with the store's credentials, such as AWS_ACCESS_KEY_ID. Their values are "
         "stored on the hosts, readable by root only.",
@@ -209,13 +205,11 @@ class BackupSpec(SpecModel):
 class AlertUrl(SpecModel):
     """Where messages go."""
 
-    env: Annotated[StrictStr, AfterValidator(_variable)] = Field(
-        description="The environment variable that holds the URL."
-    )
+    env: Variable = Field(description="The environment variable that holds the URL.")
 
     @model_validator(mode="before")
     @classmethod
-    def _hidden(cls, data: Any) -> Any:
+    def _refuse_plain_url(cls, data: Any) -> Any:
         if isinstance(data, str):
             raise BadValue("a URL with a token must not be written in this file", "write {env: NAME}")
         return data

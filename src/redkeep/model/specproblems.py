@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from typing import Any, get_args
 
+from redkeep.model.engine import Flavor, Source
 from redkeep.model.specyaml import KeyPath, Problem
 
-#: Below these keys a value may be a secret by mistake, and is never repeated in a message.
-_SECRET = ("passwords",)
+#: A value below this key may be a password that was written by mistake, so messages never show it.
+_SECRET_KEY = "passwords"
 
 #: Maximum number of known keys that a message lists.
 _MAX_LISTED = 8
@@ -18,9 +19,7 @@ _MAX_LISTED = 8
 _NUMBER = re.compile(r"0*(\d[\d_]{0,18})(?:\.0*)?", re.ASCII)
 _WORD = re.compile(r"[\w.:@/-]{1,60}", re.ASCII)
 #: Value that users write directly after ``engine:`` -> the key that it belongs under.
-_ENGINES = dict.fromkeys(("redis", "valkey"), "flavor") | dict.fromkeys(
-    ("bundled", "package", "tarball", "binary"), "source"
-)
+_ENGINES = dict.fromkeys(get_args(Flavor), "flavor") | dict.fromkeys(get_args(Source), "source")
 
 _TYPES = {
     "int_type": "a whole number",
@@ -67,7 +66,7 @@ def problems_of(
 
 def _problem(path: KeyPath, error: Mapping[str, Any], keys_of: Mapping[str, Iterable[str]]) -> Problem:
     kind, ctx, name = error["type"], error.get("ctx") or {}, str(path[-1]) if path else ""
-    value = "" if path and path[0] in _SECRET else f": {shorten(error['input'])}"
+    value = "" if path and path[0] == _SECRET_KEY else f": {shorten(error['input'])}"
     if kind == "extra_forbidden":
         known = keys_of.get(".".join(p for p in path[:-1] if isinstance(p, str)), ())
         return Problem(path, f"unknown key: {name}", did_you_mean(name, known))
@@ -90,7 +89,7 @@ def _problem(path: KeyPath, error: Mapping[str, Any], keys_of: Mapping[str, Iter
 
 def _suggestion(path: KeyPath, kind: str, value: Any) -> str:
     """Returns the correct spelling of a value if it can be guessed, or else the expected type."""
-    if path and path[0] not in _SECRET and isinstance(value, str):
+    if path and path[0] != _SECRET_KEY and isinstance(value, str):
         if kind == "int_type" and (number := _NUMBER.fullmatch(value)):
             return f"{number[1].replace('_', '')} as a plain number, without quotes"
         if kind == "bool_type" and value in ("true", "false"):
@@ -107,14 +106,11 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
     import difflib  # needed only for errors
 
     words = list(known)
-    near = difflib.get_close_matches(word.lower(), words, n=1, cutoff=0.6)
-    if near:
-        return f"did you mean {near[0]}?"
-    return (
-        f"valid here: {', '.join(words)}"
-        if len(words) <= _MAX_LISTED
-        else "remove it; redkeep schema lists the valid keys"
-    )
+    if closest := difflib.get_close_matches(word.lower(), words, n=1):
+        return f"did you mean {closest[0]}?"
+    if len(words) <= _MAX_LISTED:
+        return f"valid here: {', '.join(words)}"
+    return "remove it; redkeep schema lists the valid keys"
 
 
 def shorten(value: Any) -> str:

@@ -17,11 +17,11 @@ from redkeep.model.values import Value
 
 KeyPath = tuple[str | int, ...]
 
-#: Parsed by C where PyYAML has it: ten times as fast.
+#: PyYAML's C parser is ten times as fast, but not always installed.
 _LOADER: Any = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
 #: Limits in characters and nesting levels. They protect memory and stack if the wrong file is given.
 _MAX_TEXT, _MAX_DEPTH = 1_000_000, 20
-
+#: Maximum number of characters of one message.
 _MAX_MESSAGE = 300
 
 _INT = re.compile(r"[-+]?(0|[1-9][0-9]{0,18})")
@@ -55,7 +55,8 @@ class Document:
     def where(self, path: KeyPath, line: int | None = None) -> str:
         """``redkeep.yaml:12: hosts[2].private``; a missing key is shown at the mapping that lacks it."""
         place = f"{self.filename}:{line or self.line(path)}"
-        return f"{place}: {_one_line(format_path(path))}" if path else place
+        keys = "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in path)
+        return f"{place}: {_one_line(keys.removeprefix('.'))}" if path else place
 
     def line(self, path: KeyPath) -> int:
         while path and path not in self.lines:
@@ -71,12 +72,6 @@ class Document:
         return SpecError(what, where=where, next="\n".join(filter(None, (next, *further))))
 
 
-def format_path(path: KeyPath) -> str:
-    """``hosts[2].private``"""
-    text = "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in path)
-    return text.removeprefix(".")
-
-
 def _one_line(text: str) -> str:
     """Makes text from the file safe for a message: replaces control characters and limits the length."""
     clean = "".join(char if char.isprintable() else "?" for char in text)
@@ -90,8 +85,15 @@ def read(text: str, filename: str) -> Document:
         raise SpecError(
             "too long for a deployment file", where=filename, next="name the deployment file with -f FILE"
         )
-    _refuse_deep(text, filename)
     try:
+        # Check the depth with the event parser first, because the composer could overflow the C stack.
+        depth = 0
+        for event in yaml.parse(text, Loader=_LOADER):
+            depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
+            if depth > _MAX_DEPTH:
+                line = event.start_mark.line + 1 if event.start_mark else 1
+                hint = "compare it with the file that redkeep init writes"
+                raise SpecError("nested too deeply", where=f"{filename}:{line}", next=hint)
         root = yaml.compose(text, Loader=_LOADER)
     except yaml.YAMLError as error:
         raise _syntax_error(error, text, filename) from None
@@ -99,23 +101,6 @@ def read(text: str, filename: str) -> Document:
         document.lines[()] = root.start_mark.line + 1
         document.data = _Builder(document).value(root, ())
     return document
-
-
-def _refuse_deep(text: str, filename: str) -> None:
-    """Checks the nesting depth with the event parser, because the composer could overflow the C stack."""
-    depth = 0
-    try:
-        for event in yaml.parse(text, Loader=_LOADER):
-            depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
-            if depth > _MAX_DEPTH:
-                line = event.start_mark.line + 1 if event.start_mark else 1
-                raise SpecError(
-                    "nested too deeply",
-                    where=f"{filename}:{line}",
-                    next="compare it with the file that redkeep init writes",
-                )
-    except yaml.YAMLError as error:
-        raise _syntax_error(error, text, filename) from None
 
 
 def _syntax_error(error: yaml.YAMLError, text: str, filename: str) -> SpecError:
@@ -128,12 +113,9 @@ def _syntax_error(error: yaml.YAMLError, text: str, filename: str) -> SpecError:
         what = getattr(error, "reason", "") or "the file contains a character that YAML does not allow"
     lines = text.splitlines() or [""]
     line = min(line, len(lines))  # an unclosed quote or bracket is reported past the last line
-    shown = lines[line - 1]
-    hint = (
-        "indent with spaces, not with tabs"
-        if "\t" in shown
-        else "check indentation, quotes and brackets on and above this line"
-    )
+    hint = "check indentation, quotes and brackets on and above this line"
+    if "\t" in lines[line - 1]:
+        hint = "indent with spaces, not with tabs"
     return SpecError(f"not valid YAML: {what}", where=f"{filename}:{line}", next=hint)
 
 
@@ -142,13 +124,13 @@ class _Builder:
 
     def __init__(self, document: Document) -> None:
         self.document = document
-        self.seen: set[int] = set()
+        self.visited: set[int] = set()
 
     def value(self, node: Any, path: KeyPath) -> Any:
-        if id(node) in self.seen:
+        if id(node) in self.visited:
             self.problem(path, "YAML aliases (*name) are not supported", "write the value out")
             return None
-        self.seen.add(id(node))
+        self.visited.add(id(node))
         if node.tag not in _PLAIN_TAGS:
             self.problem(path, f"YAML tags are not supported: {node.tag}", "remove the tag")
         if isinstance(node, yaml.MappingNode):
@@ -177,7 +159,7 @@ class _Builder:
                 )
                 continue
             # a scalar may be on a line below its key; an alias has the position of its anchor
-            below = isinstance(child, yaml.ScalarNode) and child.value and id(child) not in self.seen
+            below = isinstance(child, yaml.ScalarNode) and child.value and id(child) not in self.visited
             self.document.lines[inner] = child.start_mark.line + 1 if below else line
             values[name] = self.value(child, inner)
         return values

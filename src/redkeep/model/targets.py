@@ -11,14 +11,8 @@ from redkeep.errors import UsageError
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
 
-_SCHEMES = {
-    "redis": False,
-    "rediss": True,
-    "valkey": False,
-    "valkeys": True,
-    "sentinel": False,
-    "sentinels": True,
-}
+_SCHEMES = ("redis", "valkey", "sentinel")
+_TLS_SCHEMES = ("rediss", "valkeys", "sentinels")
 _PORT, _SENTINEL_PORT = 6379, 26379
 _WHERE = "redkeep check TARGET"
 _ESCAPE = "write / as %2F, # as %23, ? as %3F, @ as %40 and % as %25 in the password, or use REDKEEP_PASSWORD"
@@ -69,9 +63,9 @@ class Access(Value):
 
 
 def parse_target(text: str) -> Target:
-    """Raises ``UsageError``, which never shows the password."""
+    """Parses a URL or ``host:port``. Raises ``UsageError``, which never shows the password."""
     scheme, separator, _ = text.partition("://")
-    if separator and scheme not in _SCHEMES:
+    if separator and scheme not in _SCHEMES + _TLS_SCHEMES:
         raise UsageError(f"not a target: {scheme[:20]}://", where=_WHERE, next=_HINT)
     try:
         parts = urlsplit(text if separator else f"redis://{text}")
@@ -88,7 +82,7 @@ def parse_target(text: str) -> Target:
     sentinel = parts.scheme.startswith("sentinel")
     return Target(
         Address(host, port or (_SENTINEL_PORT if sentinel else _PORT)),
-        tls=_SCHEMES[parts.scheme],
+        tls=parts.scheme in _TLS_SCHEMES,
         sentinel=sentinel,
         user=unquote(parts.username or ""),
         password=unquote(parts.password or ""),

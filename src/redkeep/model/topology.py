@@ -39,7 +39,7 @@ class Address(NamedTuple):
 
 
 class Unreachable(Value):
-    """A host or a server that could not be asked, and why.
+    """A host or a server that did not answer, and why.
 
     ``refused``: the connection was refused, so the process is known to be down.
     """
@@ -136,7 +136,7 @@ class SentinelEntry(Value):
     @property
     def down_sentinels(self) -> list[Address]:
         """The other Sentinels that do not answer this one."""
-        return [w.address for w in self.sentinel_details if w.flags & {"s_down", "o_down"}]
+        return [peer.address for peer in self.sentinel_details if peer.flags & {"s_down", "o_down"}]
 
 
 class NodeView(Value):
@@ -216,10 +216,9 @@ class HostFacts(Value):
     # our units (without systemd: node folders) -> active | inactive | activating | failed
     services: Mapping[str, str]
     enabled_units: frozenset[str]  # our units that start at boot
-    identity: str = ""  # the deployment that the base folder belongs to
-    lock_holder: str = (
-        ""  # the operator that changes the deployment now: "USER@COMPUTER since TIME (COMMAND)"
-    )
+    identity: str = ""  # the text of BASE/identity: see planning/identity.py
+    #: the operator that changes the deployment now: "USER@COMPUTER since TIME (COMMAND)"
+    lock_holder: str = ""
     # node folders below the base (6379, sentinel-26379) that have been started
     started_folders: frozenset[str] = frozenset()
     #: node folder -> "ADDRESS PORT" that its server replicates from after the next start; empty for a primary

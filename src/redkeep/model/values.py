@@ -19,7 +19,7 @@ _SETUP_LOCK = threading.RLock()
 class Value:
     """``class Point(Value)`` is like ``@dataclass(frozen=True) class Point``."""
 
-    _parts: ClassVar[Any]
+    _compared_values: ClassVar[Any]
 
     def __init_subclass__(cls) -> None:
         cls.__init__ = _lazy_init  # type: ignore[method-assign]
@@ -27,10 +27,10 @@ class Value:
     def __eq__(self, other: object) -> bool:
         if type(other) is not type(self):
             return NotImplemented
-        return bool(self._parts(self) == self._parts(other))
+        return bool(self._compared_values(self) == self._compared_values(other))
 
     def __hash__(self) -> int:
-        return hash(self._parts(self))
+        return hash(self._compared_values(self))
 
     def __repr__(self) -> str:
         shown: tuple[Field[Any], ...] = fields(self)  # type: ignore[arg-type]  # its subclasses have them
@@ -68,26 +68,26 @@ def _lazy_init(self: Any, *args: Any, **kwargs: Any) -> None:
     type(self).__init__(self, *args, **kwargs)
 
 
-def _set_up(kind: Any) -> None:
-    kind.__doc__ = kind.__doc__ or kind.__name__  # without a docstring, dataclass computes the signature
-    dataclass(init=False, repr=False, eq=False)(kind)
-    all_fields = fields(kind)
-    kind._parts = attrgetter(*(f.name for f in all_fields if f.compare))
-    kind.__init__ = _compile_init(all_fields)  # set last, so other threads see a complete class
+def _set_up(cls: Any) -> None:
+    cls.__doc__ = cls.__doc__ or cls.__name__  # without a docstring, dataclass computes the signature
+    dataclass(init=False, repr=False, eq=False)(cls)
+    all_fields = fields(cls)
+    cls._compared_values = attrgetter(*(f.name for f in all_fields if f.compare))
+    cls.__init__ = _compile_init(all_fields)  # set last, so other threads see a complete class
 
 
 def _compile_init(all_fields: tuple[Field[Any], ...]) -> Any:
     """Compiles an ``__init__`` that takes the fields by position or by name, like that of a dataclass."""
-    names: dict[str, Any] = {"_put": object.__setattr__, "_MISSING": MISSING}
+    namespace: dict[str, Any] = {"_put": object.__setattr__, "_MISSING": MISSING}
     parameters, body = ["self"], []
     for f in all_fields:
         value = f.name
         if f.default_factory is not MISSING:
-            names[f"new_{f.name}"] = f.default_factory
-            value = f"new_{f.name}() if {f.name} is _MISSING else {f.name}"
-        names[f"or_{f.name}"] = f.default
+            namespace[f"factory_{f.name}"] = f.default_factory
+            value = f"factory_{f.name}() if {f.name} is _MISSING else {f.name}"
+        namespace[f"default_{f.name}"] = f.default
         optional = f.default is not MISSING or f.default_factory is not MISSING
-        parameters.append(f"{f.name}=or_{f.name}" if optional else f.name)
+        parameters.append(f"{f.name}=default_{f.name}" if optional else f.name)
         body.append(f"_put(self, {f.name!r}, {value})")
-    exec(f"def __init__({', '.join(parameters)}):\n {'; '.join(body)}", names)  # noqa: S102  names of fields only
-    return names["__init__"]
+    exec(f"def __init__({', '.join(parameters)}):\n {'; '.join(body)}", namespace)  # noqa: S102  names of fields only
+    return namespace["__init__"]
