@@ -48,7 +48,7 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
         (shard, (node, _)), *_ = (await measure.primaries(deployment, state)).items()
         question = Approval(
             "ordinary",
-            f"hold all writes to {shard} of {spec.name} for {_PAUSE:.0f} s?",
+            f"pause all writes to {shard} of {spec.name} for {_PAUSE:.0f} s?",
             "Clients wait meanwhile.",
         )
         if not await approve(question):
@@ -56,9 +56,7 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
         began = now()
         await deployment.fleet.call(node, "CLIENT", "PAUSE", int(_PAUSE * 1000), "WRITE")
         emit(
-            Note(
-                f"{node.name} holds writes for {_PAUSE:.0f} s; the second message comes once the deployment is stable again"
-            )
+            Note(f"{node.name} pauses writes for {_PAUSE:.0f} s; the second message comes after the recovery")
         )
     missing = recipients = [to.env for to in spec.alerts.to]
     while now() - began < _TIMEOUT:

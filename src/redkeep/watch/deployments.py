@@ -45,57 +45,44 @@ class Alerts(Value):
 
 
 class WatchedDeployment(Value):
-    """``arguments``: the command-line arguments that select this deployment."""
+    """A managed deployment was created by Redkeep, and has a ``description``. An external one has ``targets``."""
 
     name: str
     file: Path
     alerts: Alerts = Alerts()
+    #: the command-line arguments that select this deployment
     arguments: Sequence[str] = ()
-
-    @property
-    def environment(self) -> dict[str, str]:
-        """The variables that other commands need in addition to ``arguments``."""
-        return {}
-
-    @property
-    def check_command(self) -> str:
-        """The only command that messages suggest for an external deployment. Empty for a managed deployment."""
-        return ""
-
-
-class ExternalDeployment(WatchedDeployment):
-    """A deployment that Redkeep did not create."""
-
     targets: tuple[Target, ...] = ()
     access: Access = field(default_factory=Access)
-
-    @property
-    def environment(self) -> dict[str, str]:
-        return {"REDKEEP_PASSWORD": self.access.password}
-
-    @property
-    def check_command(self) -> str:
-        return f"redkeep check {' '.join(self.arguments)}"
-
-
-class ManagedDeployment(WatchedDeployment):
-    """A deployment that Redkeep created."""
-
     #: the result of ``describe``
     description: Mapping[str, Any] = field(default_factory=dict, repr=False)
     #: ``Changes.version`` just before the description was made, if known
     version: str = ""
 
-    @classmethod
-    def of(cls, file: Path, description: Mapping[str, Any], version: str = "") -> ManagedDeployment:
-        alerts = Alerts(**description["alerts"])
-        return cls(description["name"], file, alerts, ("-f", str(file.resolve())), description, version)
+    @property
+    def environment(self) -> dict[str, str]:
+        """The variables that other commands need in addition to ``arguments``."""
+        return {"REDKEEP_PASSWORD": self.access.password} if self.targets else {}
 
-    @classmethod
-    async def read(cls, file: Path, version: str = "") -> ManagedDeployment | None:
-        """Runs ``describe`` in a subprocess. Returns ``None`` if Redkeep did not create the deployment."""
-        description = await run_redkeep("watch", "--describe", "-f", str(file), interactive=True)
-        return cls.of(file, description, version) if description else None
+    @property
+    def check_command(self) -> str:
+        """The only command that messages suggest for an external deployment. Empty for a managed deployment."""
+        return f"redkeep check {' '.join(self.arguments)}" if self.targets else ""
+
+
+def managed(file: Path, description: Mapping[str, Any], version: str = "") -> WatchedDeployment:
+    name, alerts, arguments = (
+        description["name"],
+        Alerts(**description["alerts"]),
+        ("-f", str(file.resolve())),
+    )
+    return WatchedDeployment(name, file, alerts, arguments, description=description, version=version)
+
+
+async def read_managed(file: Path, version: str = "") -> WatchedDeployment | None:
+    """Runs ``describe`` in a subprocess. Returns ``None`` if Redkeep did not create the deployment."""
+    description = await run_redkeep("watch", "--describe", "-f", str(file), interactive=True)
+    return managed(file, description, version) if description else None
 
 
 async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:

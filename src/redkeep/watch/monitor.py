@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from redkeep.errors import RedkeepError
 from redkeep.watch import clock, notify, service
-from redkeep.watch.deployments import ManagedDeployment, WatchedDeployment, run_redkeep
+from redkeep.watch.deployments import WatchedDeployment, read_managed, run_redkeep
 from redkeep.watch.forecast import until_full
 from redkeep.watch.history import GAP, RETENTION, History, minutes, path, read_raw, watch_lock
 from redkeep.watch.incidents import Incident, IncidentEvent, Incidents, Outage
@@ -51,7 +51,7 @@ class Watch:
     ) -> None:
         self.deployment, self.page, self._print = deployment, page, output
         self.file, self.name = deployment.file, deployment.name
-        self._managed = isinstance(deployment, ManagedDeployment)
+        self._managed = bool(deployment.description)
         self._urls = notify.urls(deployment.alerts)
         self._history = History(self.file, self.name)
         self._incidents = Incidents()
@@ -193,7 +193,7 @@ class Watch:
         """Reads the changed deployment. The probes continue with the old nodes until that succeeds."""
         while self._managed:
             try:
-                self.deployment = await ManagedDeployment.read(self.file, version) or self.deployment
+                self.deployment = await read_managed(self.file, version) or self.deployment
                 self._report_error("", topic="file")
                 return
             except RedkeepError as error:

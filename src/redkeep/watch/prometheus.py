@@ -15,7 +15,7 @@ from redkeep.errors import UsageError
 from redkeep.model.events import Approve
 from redkeep.model.spec import Spec
 from redkeep.usecases.url import url
-from redkeep.watch.deployments import ExternalDeployment
+from redkeep.watch.deployments import WatchedDeployment
 from redkeep.watch.page import PORT
 from redkeep.watch.probe import Probe
 from redkeep.watch.source import run_probes
@@ -69,7 +69,7 @@ _PANELS = (
 
 
 async def write(
-    spec: Spec, file: Path, folder: Path, page: int, *, approve: Approve, external: ExternalDeployment | None
+    spec: Spec, file: Path, folder: Path, page: int, *, approve: Approve, external: WatchedDeployment | None
 ) -> dict[Path, str]:
     """Writes the files, and returns path -> purpose. Raises ``UsageError`` if the folder is not writable."""
     if external:

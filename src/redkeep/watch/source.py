@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime
@@ -25,14 +25,13 @@ from redkeep.planning.hostfiles.acl import WATCH
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.run.vault import Vault
 from redkeep.watch import clock
-from redkeep.watch.deployments import RESUMABLE, ExternalDeployment, ManagedDeployment, WatchedDeployment
+from redkeep.watch.deployments import RESUMABLE, WatchedDeployment
 from redkeep.watch.probe import FIRST_TIMEOUT, INTERVAL, Probe
 from redkeep.watch.reconnect import ReconnectingSession, first_connection
 from redkeep.wire.client import Client, Login, direct
 from redkeep.wire.tls import client_context
 
 if TYPE_CHECKING:
-    from redkeep.hosts.base import Host
     from redkeep.hosts.ssh import SshHost
     from redkeep.model.checkup import Checkup
     from redkeep.observe.visits import Visitor
@@ -79,63 +78,28 @@ def run_probes(
     deployment: WatchedDeployment, probes: dict[int, Probe]
 ) -> AbstractAsyncContextManager[WatchSource]:
     """Probes every shard while the block runs. Adds missing probes to ``probes``."""
-    if isinstance(deployment, ExternalDeployment):
+    if deployment.targets:
         return _probe_external(deployment.targets, deployment.access, probes)
-    assert isinstance(deployment, ManagedDeployment)
     return _probe_managed(deployment, probes)
 
 
 @asynccontextmanager
 async def _probe_managed(
-    deployment: ManagedDeployment, probes: dict[int, Probe]
+    deployment: WatchedDeployment, probes: dict[int, Probe]
 ) -> AsyncIterator[WatchSource]:
-    described = deployment.description
-    layout, login, ca = Layout(**described["layout"]), Login(WATCH, described["password"]), described["ca"]
-    nodes = {name: address for shard in described["shards"] for name, address in shard.items()}
-    keys, bastions = HostKeys(Vault(deployment.file, deployment.name).root / "known_hosts"), dict[str, Any]()
-    # as in run/deployment.py: trust the certificates stored on each host, or else the deployment's CA
-    host_tls = {
-        h: client_context((ca + pem).encode(), names=True) for h, pem in described["certificates"].items()
-    }
-    tls = client_context(ca.encode()) if ca else None
-
-    def ssh_host(name: str) -> SshHost:
-        from redkeep.hosts.ssh import SshHost  # needs 14 MB
-
-        destination, fingerprint = described["hosts"][name]
-        return SshHost(name, destination, keys, fingerprint=fingerprint, bastions=bastions)
-
-    sessions = {
-        n: ReconnectingSession(partial(ssh_host, n))
-        for n, (ssh, _) in described["hosts"].items()
-        if ssh != "local"
-    }
-    local = LocalHost(sudo=False, server_user=layout.user)
-
-    def host(name: str) -> Host:
-        return sessions[name].host if name in sessions else local
-
-    async def connect(node: str) -> Client:
-        name, port = nodes[node]
-        opener = (
-            partial(sessions[name].connect, port)
-            if name in sessions
-            else partial(local.connect, "127.0.0.1", port, timeout=FIRST_TIMEOUT)
-        )
-        return await Client.open(opener, where=node, login=login, tls=host_tls.get(name, tls), name=name)
-
-    poller = _HostPoller(deployment, layout, described["hosts"], host)
+    hosts, described = _ManagedHosts(deployment), deployment.description
     source = WatchSource(
-        described["engine"], described["mode"], poller.changes, described["sentinels"], poller.free_disk
+        described["engine"], described["mode"], hosts.changes, described["sentinels"], hosts.free_disk
     )
+    sessions = hosts.sessions.values()
     try:
         with suppress(TimeoutError):  # the probes report unreachable hosts
             async with asyncio.timeout(FIRST_TIMEOUT):
-                await asyncio.gather(*(s.host.open() for s in sessions.values()), return_exceptions=True)
-        async with _probing(probes, [list(shard) for shard in described["shards"]], source, connect):
+                await asyncio.gather(*(s.host.open() for s in sessions), return_exceptions=True)
+        async with _probing(probes, [list(shard) for shard in described["shards"]], source, hosts.connect):
             yield source
     finally:
-        await asyncio.gather(*(s.host.close() for s in sessions.values()), return_exceptions=True)
+        await asyncio.gather(*(s.host.close() for s in sessions), return_exceptions=True)
 
 
 @asynccontextmanager
@@ -240,16 +204,27 @@ async def _probing(
                 task.cancel()
 
 
-class _HostPoller:
-    """Asks the hosts about commands that change the deployment, and about their disks."""
+class _ManagedHosts:
+    """Connects to the servers through their hosts, and asks the hosts about changes and free disk space."""
 
-    def __init__(
-        self,
-        deployment: ManagedDeployment,
-        layout: Layout,
-        names: Collection[str],
-        host: Callable[[str], Host],
-    ) -> None:
+    def __init__(self, deployment: WatchedDeployment) -> None:
+        described = self._described = deployment.description
+        layout, ca = Layout(**described["layout"]), described["ca"]
+        self._base, self._names = layout.base, list(described["hosts"])
+        self._nodes = {name: address for shard in described["shards"] for name, address in shard.items()}
+        # As in run/deployment.py: trust the certificates stored on each host, or else the deployment's CA.
+        self._host_tls = {
+            h: client_context((ca + pem).encode(), names=True) for h, pem in described["certificates"].items()
+        }
+        self._tls = client_context(ca.encode()) if ca else None
+        self._keys = HostKeys(Vault(deployment.file, deployment.name).root / "known_hosts")
+        self._bastions: dict[str, Any] = {}
+        self._local = LocalHost(sudo=False, server_user=layout.user)
+        remote = [name for name, (ssh, _) in described["hosts"].items() if ssh != "local"]
+        self.sessions = {name: ReconnectingSession(partial(self._ssh_host, name)) for name in remote}
+        self._version = deployment.version
+        #: the unfinished command that is not running, and since when
+        self._pending, self._since = "", 0.0
         lock = quote(f"{layout.base}/{OPERATOR_LOCK}")
         # Prints the seconds since the lock was released (-1: it is held, see ``hosts/facts.py``), its last holder,
         # the unfinished commands, and a digest of the host's records.
@@ -259,19 +234,34 @@ for f in /proc/[0-9]*/fd/9; do [ "$f" -ef {lock} ] && age=-1; done
 request=$(grep -oE '"({"|".join(RESUMABLE)})"' {quote(layout.unfinished)} 2>/dev/null)
 echo "$age|$(cat {lock})|$request|$(cat {quote(layout.unfinished)} {quote(layout.secrets)} 2>/dev/null | sha256sum)"
 """
-        self._base, self._names, self._host = layout.base, list(names), host
-        self._version, self._unfinished = deployment.version, deployment.description["unfinished"]
-        self._pending, self._since = "", 0.0
+
+    def _ssh_host(self, name: str) -> SshHost:
+        from redkeep.hosts.ssh import SshHost  # needs 14 MB
+
+        destination, fingerprint = self._described["hosts"][name]
+        return SshHost(name, destination, self._keys, fingerprint=fingerprint, bastions=self._bastions)
+
+    async def _run(self, name: str, script: str) -> str:
+        host = self.sessions[name].host if name in self.sessions else self._local
+        return (await host.run(script, timeout=5)).stdout
+
+    async def connect(self, node: str) -> Client:
+        name, port = self._nodes[node]
+        if name in self.sessions:
+            opener = partial(self.sessions[name].connect, port)
+        else:
+            opener = partial(self._local.connect, "127.0.0.1", port, timeout=FIRST_TIMEOUT)
+        login, tls = Login(WATCH, self._described["password"]), self._host_tls.get(name, self._tls)
+        return await Client.open(opener, where=node, login=login, tls=tls, name=name)
 
     async def changes(self) -> Changes:
         for name in list(self._names):
             try:
-                output = (await self._host(name).run(self._script, timeout=5)).stdout
-                age, holder, request, digest = output.split("|", 3)
+                age, holder, request, digest = (await self._run(name, self._script)).split("|", 3)
                 running = float(age) < 0
                 version = "running" if running else digest
                 self._version = self._version or version
-                pending = self._unfinished if request and not running else ""
+                pending = self._described["unfinished"] if request and not running else ""
                 if pending != self._pending:
                     self._pending, self._since = pending, clock.now()
                 known = not running and (not pending or clock.now() - self._since > _INTERRUPTED_AFTER)
@@ -294,5 +284,5 @@ echo "$age|$(cat {lock})|$request|$(cat {quote(layout.unfinished)} {quote(layout
         for name in list(self._names):
             with suppress(RedkeepError, ValueError):
                 script = f"df -Pk {quote(self._base)} | awk 'NR == 2 {{print $4}}'"
-                free[name] = int((await self._host(name).run(script, timeout=5)).stdout) * 1024
+                free[name] = int(await self._run(name, script)) * 1024
         return free

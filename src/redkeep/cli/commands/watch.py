@@ -19,7 +19,7 @@ from redkeep.errors import RedkeepError
 if TYPE_CHECKING:
     from redkeep.model.spec import Spec
     from redkeep.model.targets import Access
-    from redkeep.watch.deployments import ExternalDeployment, WatchedDeployment
+    from redkeep.watch.deployments import WatchedDeployment
     from redkeep.watch.page import StatusPage
 
 
@@ -62,7 +62,7 @@ def watch(
     Example: redkeep watch --install
     """
     from redkeep.watch import deployments
-    from redkeep.watch.deployments import Alerts, ManagedDeployment, WatchedDeployment
+    from redkeep.watch.deployments import Alerts, WatchedDeployment
 
     def status_page(name: str) -> StatusPage | None:
         from redkeep.watch.page import LOOPBACK, PORT, StatusPage
@@ -71,7 +71,8 @@ def watch(
         return StatusPage(name, file, page or PORT, listen, page_cert, page_key) if wanted else None
 
     if not (describe or test or prometheus or install or once or json):
-        managed = None if target else run(lambda approve, emit: ManagedDeployment.read(file))
+        # A subprocess reads the file, so that the running watch does not import pydantic.
+        managed = None if target else run(lambda approve, emit: deployments.read_managed(file))
         watched = managed or _external(target, load_deployment(target, file), file, access)
         _warn_without_alerts(watched, target)
         _watch_until_stopped(watched, status_page(watched.name))
@@ -110,7 +111,7 @@ def watch(
         return 0
     from redkeep.watch.once import check_once
 
-    deployment = external or ManagedDeployment.of(
+    deployment = external or deployments.managed(
         file, run(lambda approve, emit: deployments.describe(spec, file, approve))
     )
     result = run(lambda approve, emit: check_once(deployment))
@@ -145,11 +146,11 @@ def _watch_until_stopped(deployment: WatchedDeployment, page: StatusPage | None)
         run(lambda approve, emit: Watch(deployment, output, page).run())
 
 
-def _external(target: str, spec: Spec, file: Path, access: Access) -> ExternalDeployment:
+def _external(target: str, spec: Spec, file: Path, access: Access) -> WatchedDeployment:
     """Returns the connection settings for a deployment that Redkeep did not create."""
     from redkeep.doctor.check import targets_in
     from redkeep.model.targets import parse_target
-    from redkeep.watch.deployments import Alerts, ExternalDeployment
+    from redkeep.watch.deployments import Alerts, WatchedDeployment
 
     targets = (parse_target(target),) if target else targets_in(spec)
     access = replace(
@@ -162,7 +163,7 @@ def _external(target: str, spec: Spec, file: Path, access: Access) -> ExternalDe
         arguments += ["--ca", str(access.ca.resolve())]
     flags = {"--trust-discovered": access.trust_discovered, "--allow-clear-text": access.allow_clear_text}
     arguments += [name for name, given in flags.items() if given]
-    return ExternalDeployment(spec.name, file, Alerts.of(spec), arguments, targets, access)
+    return WatchedDeployment(spec.name, file, Alerts.of(spec), arguments, targets, access)
 
 
 def _warn_without_alerts(deployment: WatchedDeployment, target: str) -> None:
