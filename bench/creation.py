@@ -32,10 +32,10 @@ from redkeep.model.events import Event, StageStarted
 from redkeep.model.plan import Plan
 from redkeep.model.slots import SLOTS, even_shares, key_slot
 from redkeep.model.topology import NodeView, Observed
-from redkeep.planning.cluster import cluster
+from redkeep.planning.cluster import cluster_steps
 from redkeep.planning.desired import Desired
 from redkeep.planning.hostfiles.acl import ADMIN
-from redkeep.planning.reconfigure import reconfigure
+from redkeep.planning.reconfigure import reconfigure_steps
 from redkeep.run.converge import Round, converge
 from redkeep.run.deployment import Deployment
 from redkeep.run.journal import Journal
@@ -98,9 +98,11 @@ def ours(log: Callable[[Event], None]) -> Create:
     async def create(deployment: Deployment, desired: Desired) -> None:
         async def look(after: str) -> Round[Context]:
             observed = Observed({}, await deployment.fleet.views(desired.nodes))
-            steps = list(cluster(desired, observed))
+            steps = list(cluster_steps(desired, observed))
             known = {step.id for step in steps}
-            steps += [s for s in reconfigure(desired, observed) if s.id not in known and s.action == "set"]
+            steps += [
+                s for s in reconfigure_steps(desired, observed) if s.id not in known and s.action == "set"
+            ]
             context = Context(deployment.fleet, desired, observed, _yes, log)
             return Round(Plan.of(steps), context)
 

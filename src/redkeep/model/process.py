@@ -27,30 +27,23 @@ class Package(Value):
 
 
 class ProcessFacts(Value):
-    """A server's process and files on its host. Unreadable values are empty or ``None``.
-
-    ``settings``: directives of its configuration file, includes resolved; a directive may have several values.
-    ``rewritten``: directives that the server wrote itself. ``file_changed``: Unix time by the host's clock.
-    ``options``: settings that are also on the command line. ``supervisor``: the unit or container of the process.
-    ``restart``, ``restart_seconds``: the supervisor's restart policy and delay.
-    ``gate``: Redkeep's start gate, if it runs before every start.
-    ``swapped``: bytes in swap. ``huge_pages``: whether the kernel may give the process huge pages.
-    """
+    """A server's process and files on its host. Unreadable values are empty or ``None``."""
 
     pid: int = 0
     config_file: str = ""
+    #: directives of the configuration file, includes resolved; a directive may have several values
     settings: Mapping[str, tuple[str, ...]] | None = field(default=None, repr=False)
     open_files: int | None = None
-    supervisor: str = ""
-    restart: str = ""
+    supervisor: str = ""  # the unit or container of the process
+    restart: str = ""  # the supervisor's restart policy
     starts_at_boot: bool | None = None
-    restart_seconds: float | None = None
-    gate: str = ""
-    rewritten: frozenset[str] = frozenset()
-    file_changed: float | None = None
-    options: frozenset[str] = frozenset()
-    swapped: int | None = None
-    huge_pages: bool | None = None
+    restart_seconds: float | None = None  # the supervisor's delay before a restart
+    gate: str = ""  # Redkeep's start gate, if it runs before every start
+    rewritten: frozenset[str] = frozenset()  # directives that the server wrote itself
+    file_changed: float | None = None  # Unix time, by the host's clock
+    options: frozenset[str] = frozenset()  # settings that are also on the command line
+    swapped: int | None = None  # bytes in swap
+    huge_pages: bool | None = None  # whether the kernel may give the process huge pages
     disk: Disk | None = None
     package: Package | None = None
     #: seconds since the OOM killer killed a server in the same control group (unit, container)

@@ -8,7 +8,7 @@ from redkeep.model.plan import Plan
 from redkeep.model.topology import Address, Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.acl import APP, open_to_all, revoked_rights
-from redkeep.planning.hostfiles.redisconf import events
+from redkeep.planning.hostfiles.redisconf import event_flags
 from redkeep.planning.identity import recorded_addresses
 from redkeep.planning.switchover import is_primary
 from redkeep.planning.takeover import application_notes
@@ -99,5 +99,5 @@ def _lost_settings(desired: Desired, observed: Observed) -> Iterator[str]:
             yield f"{node.name} closes port {port}"
         name = "notify-keyspace-events"
         before, after = view.config.get(name, ""), node.settings[name]
-        if events(before) - events(after):
+        if event_flags(before) - event_flags(after):
             yield f"{node.name} sends fewer keyspace events ({name} {before} -> {after or '(empty)'})"

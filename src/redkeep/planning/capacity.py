@@ -16,7 +16,7 @@ from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired
 from redkeep.planning.reshard import SlotMove
-from redkeep.planning.scaling import move_size, moves
+from redkeep.planning.scaling import move_size, scaling_moves
 
 #: Hash table overhead per key in bytes, which ``used_memory_dataset`` does not include.
 _KEY_OVERHEAD = 72
@@ -50,7 +50,7 @@ def memory_overflows(
     """
     applying = wanted is None
     if wanted is None:
-        estimates = ((move, move_size(observed, move)) for move in moves(desired, observed))
+        estimates = ((move, move_size(observed, move)) for move in scaling_moves(desired, observed))
         wanted = ((move, estimate.keys, estimate.bytes) for move, estimate in estimates)
     incoming: Counter[str] = Counter()
     for move, keys, size in wanted:

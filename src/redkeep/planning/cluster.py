@@ -20,7 +20,7 @@ from redkeep.planning.provision import is_removed
 FULL_MESH = 30
 
 
-def cluster(desired: Desired, observed: Observed) -> Iterator[Step]:
+def cluster_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields the steps that join running nodes into a Cluster. Yields nothing if the Cluster is complete."""
     views, down = views_of(desired, observed), _down_members(desired, observed)
     if all(n.name in views or is_removed(n, observed) for n in desired.leaving):

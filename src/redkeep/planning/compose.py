@@ -17,9 +17,9 @@ from redkeep.planning.hostfiles.gate import GateSettings, gate_acl_rules, gate_e
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.identity import Identity
 from redkeep.planning.placing.addresses import AddressPlan, removed_host_addresses
+from redkeep.planning.placing.firewall import firewall
 from redkeep.planning.placing.membership import Membership
 from redkeep.planning.placing.placement import PlacedNode, Placement
-from redkeep.planning.placing.secgroup import firewall
 
 
 class HostCertificate(Value):
@@ -204,7 +204,7 @@ def _node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
         files=tuple(files),
         initial_config=RemoteFile(paths.own_config, initial_config.encode(), 0o600, owner),
         acl=users,
-        command=units.command(installed.server, paths),
+        command=units.start_command(installed.server, paths),
         peer_password=acl.digest(secrets.sentinel) if sentinel and users else "",
     )
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 from redkeep.model.plan import Plan, Step
 from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.clientlimit import close_connection_steps
-from redkeep.planning.cluster import cluster
+from redkeep.planning.cluster import cluster_steps
 from redkeep.planning.desired import Desired
-from redkeep.planning.provision import locked_out, provision
-from redkeep.planning.reconfigure import reconfigure
+from redkeep.planning.provision import locked_out, provision_steps
+from redkeep.planning.reconfigure import reconfigure_steps
 from redkeep.planning.removal import removal_steps
-from redkeep.planning.replication import monitoring, replication, sentinel_address_steps
+from redkeep.planning.replication import monitoring_steps, replication_steps, sentinel_address_steps
 from redkeep.planning.reshard import settle_steps
 from redkeep.planning.scaling import scaling_steps
-from redkeep.planning.takeover import takeover
+from redkeep.planning.takeover import takeover_steps
 
 
 def steps_left(desired: Desired, observed: Observed) -> tuple[Step, ...]:
@@ -30,19 +30,19 @@ def steps_left(desired: Desired, observed: Observed) -> tuple[Step, ...]:
 def plan(desired: Desired, observed: Observed) -> Plan:
     """Returns the remaining steps. After any prefix of them has run, planning again returns the rest."""
     steps = [*close_connection_steps(desired, observed)]
-    steps += provision(desired, observed)
+    steps += provision_steps(desired, observed)
     if observed.adopted:  # the rest is planned after the takeover
-        return Plan.of([*steps, *takeover(desired, observed)])
+        return Plan.of([*steps, *takeover_steps(desired, observed)])
     if desired.spec.mode == "cluster":
-        steps += cluster(desired, observed)
+        steps += cluster_steps(desired, observed)
         if desired.final:  # repair interrupted moves only as part of this membership change
             steps += settle_steps(desired, observed)
         steps += scaling_steps(desired, observed)
     else:
-        steps += replication(desired, observed)
+        steps += replication_steps(desired, observed)
     if desired.spec.mode == "sentinel":
-        steps += monitoring(desired, observed)
+        steps += monitoring_steps(desired, observed)
         steps += sentinel_address_steps(desired, observed)
-    steps += reconfigure(desired, observed)
+    steps += reconfigure_steps(desired, observed)
     steps += removal_steps(desired, observed)
     return Plan.of(steps)

@@ -32,7 +32,7 @@ _CONTENTS = {
 UP = frozenset({"active", "activating", "reloading"})
 
 
-def provision(
+def provision_steps(
     desired: Desired,
     observed: Observed,
 ) -> Iterator[Step]:

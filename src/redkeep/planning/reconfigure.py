@@ -20,7 +20,7 @@ from redkeep.planning.upgrade import upgrade_reason
 _AFTER_CREATION = "the short timeouts were needed only during creation"
 
 
-def reconfigure(desired: Desired, observed: Observed) -> Iterator[Step]:
+def reconfigure_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields the steps that update settings, users and certificates of every reachable node.
 
     During Cluster creation, also plans restoring the normal timeouts on nodes that are not up yet.

@@ -49,7 +49,7 @@ def current_primary(desired: Desired, observed: Observed) -> DesiredNode:
     return planned if planned in candidates or not candidates else candidates[0]
 
 
-def replication(desired: Desired, observed: Observed) -> Iterator[Step]:
+def replication_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Attaches servers that have no primary, or a foreign one, to the current primary."""
     if down := _unreachable_copies(desired, observed):
         action = "start-anyway" if _last_copy(desired, observed) else "start"
@@ -155,7 +155,7 @@ def _has_valid_source(desired: Desired, observed: Observed, view: NodeView, prim
     return source not in desired.leaving and bool(desired.sentinels or observed.views.get(source.name))
 
 
-def monitoring(desired: Desired, observed: Observed) -> Iterator[Step]:
+def monitoring_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields steps for Sentinels that do not monitor the primary yet, or that have different settings."""
     wanted, entries = sentinel_settings(desired.spec), desired.sentinel_entries(observed.nodes)
     for node in desired.sentinels:

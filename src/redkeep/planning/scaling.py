@@ -47,7 +47,7 @@ class TransferSize(Value):
 def scaling_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields the steps that move slots into new shards and out of removed shards."""
     removed = _removed_shards(desired)
-    for move in moves(desired, observed):
+    for move in scaling_moves(desired, observed):
         size = move_size(observed, move)
         target = "a new shard" if desired.node(move.target).shard in desired.joining else "the others"
         source = desired.node(move.source)
@@ -56,7 +56,7 @@ def scaling_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         yield from move_steps(desired, [move], why=f"{why}; {size}")
 
 
-def moves(desired: Desired, observed: Observed) -> tuple[SlotMove, ...]:
+def scaling_moves(desired: Desired, observed: Observed) -> tuple[SlotMove, ...]:
     """Returns the moves that a changed number of shards requires."""
     if desired.spec.mode != "cluster" or not (desired.joining or _removed_shards(desired)):
         return ()
@@ -86,7 +86,7 @@ def move_size(observed: Observed, move: SlotMove) -> TransferSize:
 
 def total_move_size(desired: Desired, observed: Observed) -> TransferSize:
     """Estimates the total size of all moves between shards."""
-    sizes = (move_size(observed, move) for move in moves(desired, observed))
+    sizes = (move_size(observed, move) for move in scaling_moves(desired, observed))
     return sum(sizes, TransferSize(0, 0, 0))
 
 

@@ -276,18 +276,21 @@ def restoring_switchovers(desired: Desired, observed: Observed) -> tuple[Primary
     return tuple(moves)
 
 
-def primary_imbalance(desired: Desired, observed: Observed) -> str:
+def _primary_imbalance(desired: Desired, observed: Observed) -> str:
     """Returns a note if a host or zone has more primaries than planned. Otherwise empty."""
-    moves = restoring_switchovers(desired, observed)
-    if not moves:
+    if not restoring_switchovers(desired, observed):
         return ""
     now = [n for n in desired.servers if is_primary(observed, n)]
     planned = [n for n in desired.servers if n.initial_role == "primary"]
-    zones = {h.name: h.zone or "" for h in desired.spec.hosts}
-    for kind, place in (("host", {h: h for h in zones}), ("zone", zones)):
-        have, wanted = (Counter(place[n.host] for n in group if place[n.host]) for group in (now, planned))
-        for name, count in have.most_common(1):
-            if count > max(wanted.values(), default=0):
+    hosts = desired.spec.hosts
+    for kind, group_of in (
+        ("host", {h.name: h.name for h in hosts}),
+        ("zone", {h.name: h.zone for h in hosts}),
+    ):
+        counts = Counter(group_of[n.host] for n in now if group_of[n.host])
+        planned_counts = Counter(group_of[n.host] for n in planned if group_of[n.host])
+        for name, count in counts.most_common(1):
+            if count > max(planned_counts.values(), default=0):
                 return f"{kind} {name} has {count} of {len(now)} primaries"
     return ""
 
@@ -332,7 +335,7 @@ def suggestions(
         for move in unfinished
         if nodes_exist(desired, move)
     ]
-    if reason := primary_imbalance(desired, observed):
+    if reason := _primary_imbalance(desired, observed):
         moves = "; ".join(map(str, restoring_switchovers(desired, observed)))
         hints.append(f"{reason}; redkeep switchover --restore spreads the primaries again ({moves})")
     return tuple(hints)

@@ -53,7 +53,7 @@ def existing_members(
     return StoredMembership(nodes)
 
 
-def takeover(desired: Desired, observed: Observed) -> Iterator[Step]:
+def takeover_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields the remaining steps until Redkeep manages all nodes."""
     if len(desired.nodes) > 1 and any(preparation_commands(desired, observed, n) for n in desired.nodes):
         yield Step(

@@ -23,7 +23,7 @@ from redkeep.planning.placing.safety import (
     one_way_failover,
     vulnerable_engine,
 )
-from redkeep.planning.placing.survival import refusal
+from redkeep.planning.placing.survival import placement_risk
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.switchover import replica_to_promote
 from redkeep.planning.takeover import final_switchover
@@ -385,7 +385,7 @@ async def _confirm_plan(
     spec = deployment.spec
     check_passwordless(spec, state.addresses)
     for risk in (
-        refusal(spec, deployment.placement),
+        placement_risk(spec, deployment.placement),
         vulnerable_engine(spec, deployment.expected_engine, tls=state.tls.on),
         evictions(memory_overflows(state.desired, state.observed)),
     ):

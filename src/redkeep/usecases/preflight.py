@@ -8,7 +8,7 @@ from redkeep.errors import EngineError, RefusedError
 from redkeep.model.finding import Finding, listed
 from redkeep.model.plan import Plan
 from redkeep.observe.reachability import probe
-from redkeep.planning.placing.preflight import memory, preflight
+from redkeep.planning.placing.preflight import memory_findings, preflight
 from redkeep.planning.placing.probes import wanted_probes
 from redkeep.planning.provision import started
 from redkeep.run.deployment import Deployment, State
@@ -27,7 +27,7 @@ async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> lis
     starting = {s.node for s in plan if s.action == "start"} - up
     if not starting:
         growing = {s.host for s in plan if "maxmemory" in s.args.get("settings", ())}
-        return memory(deployment.spec, deployment.placement, state.observed.hosts, growing)
+        return memory_findings(deployment.spec, deployment.placement, state.observed.hosts, growing)
     wanted = tuple(
         w
         for w in wanted_probes(deployment.spec, deployment.placement, state.addresses)

@@ -23,7 +23,7 @@ from tests.unit.planning.simulate import (
 from redkeep.model.slots import SLOTS, SlotRange, in_ranges
 from redkeep.model.spec import Spec
 from redkeep.model.topology import Address, Observed, Unreachable
-from redkeep.planning.cluster import FULL_MESH, cluster, forget_rejoined, in_creation, introductions
+from redkeep.planning.cluster import FULL_MESH, cluster_steps, forget_rejoined, in_creation, introductions
 
 
 def setup_of(**keys: Any) -> Setup:
@@ -39,7 +39,7 @@ REPLICAS = {n.shard: n.name for n in SETUP.placement.servers if n.initial_role =
 
 def ids(world: World, observed: Observed | None = None) -> set[str]:
     desired = desired_of(SETUP, world)
-    return {s.id for s in cluster(desired, observed or observe(SETUP, world))}
+    return {s.id for s in cluster_steps(desired, observed or observe(SETUP, world))}
 
 
 def replica_of(name: str) -> str:
@@ -235,7 +235,7 @@ def test_shares_cover_all_slots_once() -> None:
     for shards in (3, 4, 7, 16):
         setup = setup_of(shards=shards, replicas=0, accept_risk=True)
         taken: list[int] = []
-        for step in cluster(desired_of(setup, bare(setup)), observe(setup, bare(setup))):
+        for step in cluster_steps(desired_of(setup, bare(setup)), observe(setup, bare(setup))):
             if step.action == "assign-slots":
                 taken += in_ranges(step.args["slots"])
         assert sorted(taken) == list(range(SLOTS))

@@ -16,13 +16,13 @@ from redkeep.model.engine import Engine, Version
 from redkeep.model.hostspec import merge_cidrs
 from redkeep.model.spec import Spec
 from redkeep.planning.placing.addresses import addresses
-from redkeep.planning.placing.placement import place
-from redkeep.planning.placing.secgroup import (
+from redkeep.planning.placing.firewall import (
     InboundRule,
     firewall,
     open_ports_warning,
     security_group_rules,
 )
+from redkeep.planning.placing.placement import place
 
 REDIS = Engine("redis", Version(7, 0, 15))
 VALKEY = Engine("valkey", Version(8, 1, 1))

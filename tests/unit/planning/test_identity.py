@@ -26,7 +26,7 @@ from redkeep.planning.identity import (
 from redkeep.planning.placing.addresses import addresses
 from redkeep.planning.placing.membership import Membership, StoredMembership, plan_membership
 from redkeep.planning.placing.placement import place
-from redkeep.planning.placing.survival import refusal
+from redkeep.planning.placing.survival import placement_risk
 
 HOSTS = [{"name": f"h{i}", "private": f"10.0.0.{i}"} for i in range(1, 5)]
 
@@ -181,7 +181,7 @@ def test_each_of_three_hosts_can_be_replaced(gone: int) -> None:
     rest = [h for i, h in enumerate(HOSTS[:3]) if i != gone]
     for hosts in ([*rest, HOSTS[3]], [HOSTS[3], *rest]):
         spec = spec_of(hosts=hosts, shards=3)
-        assert refusal(spec, plan_membership(spec, StoredMembership(places)).placement) is None
+        assert placement_risk(spec, plan_membership(spec, StoredMembership(places)).placement) is None
 
 
 def test_an_address_that_no_server_announces_may_move() -> None:

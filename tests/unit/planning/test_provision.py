@@ -11,7 +11,7 @@ from tests.unit.planning.simulate import Setup, apply_all, bare, desired_of, obs
 from redkeep.model.plan import Step
 from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Observed, Unreachable
-from redkeep.planning.provision import kernel_reasons, provision
+from redkeep.planning.provision import kernel_reasons, provision_steps
 
 HOSTS = [{"name": f"h{i}", "private": f"10.0.0.{i}"} for i in range(1, 4)]
 
@@ -36,12 +36,12 @@ def steps(**changes: Any) -> list[Step]:
     """Returns the planned steps when the first host's facts differ."""
     observed = observe(SETUP, UP)
     hosts = {**observed.hosts, "h1": replace(facts_of(observed), **changes)}
-    return list(provision(DESIRED, replace(observed, hosts=hosts)))
+    return list(provision_steps(DESIRED, replace(observed, hosts=hosts)))
 
 
 def test_a_bare_host() -> None:
     world = bare(SETUP)
-    found = [s for s in provision(desired_of(SETUP, world), observe(SETUP, world)) if s.host == "h1"]
+    found = [s for s in provision_steps(desired_of(SETUP, world), observe(SETUP, world)) if s.host == "h1"]
     assert [(s.stage, s.id) for s in found] == [
         ("engine", "install-engine:h1"),
         ("host", "prepare-host:h1"),
@@ -56,7 +56,7 @@ def test_a_bare_host() -> None:
 
 def test_a_host_of_which_nothing_is_known_yet() -> None:
     observed = Observed({"h1": Unreachable("no route")}, {})
-    found = {s.id: s.why for s in provision(DESIRED, observed) if s.host == "h1"}
+    found = {s.id: s.why for s in provision_steps(DESIRED, observed) if s.host == "h1"}
     assert found["prepare-host:h1"] == "its state is not known yet"
     assert {"write-files:h1:6379", "start:h1:6379"} <= set(found)
 

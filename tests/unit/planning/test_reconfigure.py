@@ -12,7 +12,7 @@ from tests.unit.planning.simulate import Setup, World, apply_all, bare, desired_
 from redkeep.model.engine import Engine, Version
 from redkeep.model.plan import Step
 from redkeep.model.spec import Spec
-from redkeep.planning.reconfigure import reconfigure
+from redkeep.planning.reconfigure import reconfigure_steps
 
 HOSTS = [{"name": f"h{i}", "private": f"10.0.0.{i}", "public": f"203.0.113.{i}"} for i in range(1, 4)]
 
@@ -30,7 +30,7 @@ NAME = "h1:6379"
 
 
 def steps(setup: Setup, world: World) -> list[Step]:
-    return list(reconfigure(desired_of(setup, world), observe(setup, world)))
+    return list(reconfigure_steps(desired_of(setup, world), observe(setup, world)))
 
 
 def running(setup: Setup, config: Mapping[str, str]) -> World:

@@ -21,7 +21,7 @@ from tests.unit.planning.simulate import (
 from redkeep.errors import RefusedError
 from redkeep.model.spec import Spec
 from redkeep.model.topology import Address, NodeView, Observed, Unreachable
-from redkeep.planning.replication import current_primary, monitoring, replication
+from redkeep.planning.replication import current_primary, monitoring_steps, replication_steps
 from redkeep.planning.switchover import NOWHERE
 
 
@@ -71,7 +71,7 @@ def test_the_sentinels_decide() -> None:
     """A former primary returns and reports itself as primary, but the Sentinels name another one."""
     world = fail_over(WATCHED, WATCHED_UP, ONE).with_server(ONE, primary=None)
     assert primary(WATCHED, world) != ONE
-    assert list(replication(desired_of(WATCHED, world), observe(WATCHED, world))) == []
+    assert list(replication_steps(desired_of(WATCHED, world), observe(WATCHED, world))) == []
 
 
 def test_two_primaries_with_data_are_refused() -> None:
@@ -118,7 +118,7 @@ def test_of_two_primaries_the_one_with_data_counts() -> None:
 def test_replica_that_follows_no_server_or_an_unknown_one(
     changes: dict[str, Any], expected: set[str], why: str
 ) -> None:
-    steps = list(replication(desired_of(PLAIN, PLAIN_UP), observation(PLAIN, PLAIN_UP, two=changes)))
+    steps = list(replication_steps(desired_of(PLAIN, PLAIN_UP), observation(PLAIN, PLAIN_UP, two=changes)))
     assert {s.id for s in steps} == {e.format(TWO, ONE) for e in expected}
     assert all(why in s.why for s in steps)
 
@@ -129,7 +129,7 @@ def test_nothing_to_do_means_that_a_restart_changes_no_role(setup: Setup) -> Non
     observed = observation(
         setup, up, one={"role": "replica", "primary": Address("10.0.0.2", 6379)}, two=LEADS
     )
-    assert f"save-role:{ONE}" in {s.id for s in replication(desired_of(setup, up), observed)}
+    assert f"save-role:{ONE}" in {s.id for s in replication_steps(desired_of(setup, up), observed)}
 
 
 @pytest.mark.parametrize(
@@ -142,7 +142,7 @@ def test_nothing_to_do_means_that_a_restart_changes_no_role(setup: Setup) -> Non
 )
 def test_replica_is_promoted_if_there_is_no_primary(followed: Address, expected: set[str]) -> None:
     observed = observation(PLAIN, PLAIN_UP, one={"role": "replica", "primary": followed}, two={"offset": 9})
-    steps = replication(desired_of(PLAIN, PLAIN_UP), observed)
+    steps = replication_steps(desired_of(PLAIN, PLAIN_UP), observed)
     assert {s.id for s in steps if s.action == "promote"} == expected
 
 
@@ -162,7 +162,7 @@ def test_an_empty_server_does_not_replace_one_that_may_have_data(
     desired = replace(desired_of(setup, world), lost_hosts=frozenset({"h1"}))
     observed = observation(setup, world, three={"keys": 0})
     observed = replace(observed, nodes={**observed.nodes, TWO: Unreachable("connection refused")})
-    assert [s.id for s in replication(desired, observed)] == [f"{expected}:{TWO}"]
+    assert [s.id for s in replication_steps(desired, observed)] == [f"{expected}:{TWO}"]
 
 
 def test_primary_on_a_removed_host_still_counts() -> None:
@@ -175,7 +175,7 @@ def test_primary_on_a_removed_host_still_counts() -> None:
 
 def test_unreachable_primary_is_not_replaced() -> None:
     world = stop(PLAIN_UP, ONE)
-    assert list(replication(desired_of(PLAIN, world), observe(PLAIN, world))) == []
+    assert list(replication_steps(desired_of(PLAIN, world), observe(PLAIN, world))) == []
 
 
 def test_sentinels_that_watch_nothing() -> None:
@@ -187,7 +187,7 @@ def test_sentinels_that_watch_nothing() -> None:
 def test_sentinels_with_other_settings() -> None:
     told = {**WATCHED_UP.servers[SENTINELS[0]].watch_settings, "quorum": "1", "failover-timeout": "180000"}
     world = WATCHED_UP.with_server(SENTINELS[0], watch_settings=told)
-    (step,) = monitoring(desired_of(WATCHED, world), observe(WATCHED, world))
+    (step,) = monitoring_steps(desired_of(WATCHED, world), observe(WATCHED, world))
     assert step.id == f"set-sentinel:{SENTINELS[0]}:settings=failover-timeout quorum"
     assert "quorum 1 -> 2" in step.why
 

@@ -26,7 +26,7 @@ from tests.unit.planning.test_replication import setup_of
 from redkeep.errors import RefusedError
 from redkeep.model.topology import Address, HostFacts, NodeView, Observed, Unreachable
 from redkeep.planning.desired import Desired
-from redkeep.planning.replication import replication
+from redkeep.planning.replication import replication_steps
 from redkeep.planning.switchover import NOWHERE
 
 OLD, CANDIDATE, THIRD = SERVERS = range(3)
@@ -465,7 +465,7 @@ def planned_steps(
         views[node.name] = replace(view, monitored=(replace(view.monitored[0], address=addresses[named]),))
     numbers = {n.name: i for i, n in enumerate(nodes)}
     try:
-        steps = list(replication(desired, Observed(hosts, views)))
+        steps = list(replication_steps(desired, Observed(hosts, views)))
     except RefusedError:
         return ()
     return tuple(

@@ -85,10 +85,10 @@ def test_requested_restart_is_done_once_the_process_is_new() -> None:
     desired = desired_of(setup, world)
     observed = observe(setup, world)
     name = setup.placement.servers[1].name
-    from redkeep.planning.reconfigure import reconfigure
+    from redkeep.planning.reconfigure import reconfigure_steps
 
     def steps(run_id: str) -> list[str]:
-        return [s.id for s in reconfigure(replace(desired, to_restart={name: run_id}), observed)]
+        return [s.id for s in reconfigure_steps(replace(desired, to_restart={name: run_id}), observed)]
 
     assert steps(world.servers[name].id) == [f"restart:{name}"]
     assert steps("another") == []

@@ -10,9 +10,9 @@ from redkeep.errors import RefusedError
 from redkeep.model.engine import Engine, Version
 from redkeep.model.spec import Spec
 from redkeep.planning.placing.addresses import addresses
+from redkeep.planning.placing.firewall import firewall
 from redkeep.planning.placing.placement import place
 from redkeep.planning.placing.safety import check_passwordless, vulnerable_engine
-from redkeep.planning.placing.secgroup import firewall
 
 BUNDLED = Engine("valkey", Version(9, 1, 2), tls=False)
 

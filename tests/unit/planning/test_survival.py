@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from redkeep.model.spec import Spec
 from redkeep.model.topology import Role
 from redkeep.planning.placing.placement import PlacedNode, Placement, place
-from redkeep.planning.placing.survival import refusal, survives
+from redkeep.planning.placing.survival import placement_risk, survives
 
 
 def spec_of(mode: str, hosts: int, zones: str = "", **keys: Any) -> Spec:
@@ -209,13 +209,13 @@ def test_deployments_that_are_too_fragile_are_refused(
     mode: str, hosts: int, keys: dict[str, Any], words: str
 ) -> None:
     spec = spec_of(mode, hosts, **keys)
-    found = refusal(spec, place(spec))
+    found = placement_risk(spec, place(spec))
     assert found is not None
     assert words in found.what
     assert found.where
     assert "accept_risk: true" in found.next
     accepted = spec_of(mode, hosts, accept_risk=True, **keys)
-    assert refusal(accepted, place(accepted)) is None
+    assert placement_risk(accepted, place(accepted)) is None
 
 
 @pytest.mark.parametrize(
@@ -232,20 +232,20 @@ def test_deployments_that_are_too_fragile_are_refused(
 )
 def test_deployments_that_are_accepted(mode: str, hosts: int, keys: dict[str, Any]) -> None:
     spec = spec_of(mode, hosts, **keys)
-    assert refusal(spec, place(spec)) is None
+    assert placement_risk(spec, place(spec)) is None
 
 
 def test_sentinels_and_copies_together_on_one_host_are_refused() -> None:
     spec = spec_of("sentinel", 3)
     servers = (server("h0", 6379, 0, "primary"), server("h1", 6379, 0, "replica"))
     crowded = Placement((*servers, sentinel("h0"), sentinel("h0", 26380), sentinel("h1")))
-    assert "3 Sentinels on 2 hosts" in str(refusal(spec, crowded))
+    assert "3 Sentinels on 2 hosts" in str(placement_risk(spec, crowded))
     alone = Placement((server("h0", 6379, 0, "primary"), server("h0", 6380, 0, "replica")))
     assert "a primary and all its replicas are on one host" in str(
-        refusal(spec_of("standalone", 2, replicas=1), alone)
+        placement_risk(spec_of("standalone", 2, replicas=1), alone)
     )
 
 
 def test_this_machine_alone_is_for_development() -> None:
     spec = Spec.model_validate({"mode": "cluster", "hosts": ("local",)})
-    assert refusal(spec, place(spec)) is None
+    assert placement_risk(spec, place(spec)) is None

@@ -15,7 +15,7 @@ from redkeep.model.finding import Command, listed
 from redkeep.model.process import ProcessFacts
 from redkeep.model.sizes import duration
 from redkeep.model.topology import NodeView
-from redkeep.planning.analysis.startfailures import restart, start_failure
+from redkeep.planning.analysis.startfailures import restart_command, start_failure
 
 #: Time allowed for a failover after the failure is detected. A later restart is safe.
 _ELECTION_S = 5.0
@@ -147,7 +147,7 @@ def start_failed(checkup: Checkup) -> Iterator[Issue]:
         if node.live_view or node.log is None or not node.log.unit:
             continue
         failure, state = start_failure(node.log), node.log.properties
-        commands = [c for c in failure.commands if checkup.spec is None or c != restart(node.log)]
+        commands = [c for c in failure.commands if checkup.spec is None or c != restart_command(node.log)]
         lines = [on_host(checkup, node, line) for line in commands]
         if checkup.spec:  # apply also rewrites the unit file
             lines = [*([] if state.get("LoadState") == "masked" else lines), Command("redkeep apply")]

@@ -1,1 +1,1 @@
-"""Facts derived from what servers report, for use by doctor rules and repairs. Pure."""
+"""Conclusions from what servers report, mostly for doctor rules and repairs. Pure."""

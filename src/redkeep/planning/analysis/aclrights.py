@@ -40,22 +40,22 @@ def _users(lines: tuple[str, ...]) -> tuple[AclUser, ...]:
 
 
 def _user(words: list[str]) -> AclUser:
-    sets: list[list[str]] = [[]]
-    inside = False
+    rule_sets: list[list[str]] = [[]]
+    in_selector = False
     for word in words[2:]:
         if word.startswith("("):
-            sets.append([])
-            inside = True
-        (sets[-1] if inside else sets[0]).append(word.strip("()") if inside else word)
-        inside = inside and not word.endswith(")")
-    rules = sets[0]
+            rule_sets.append([])
+            in_selector = True
+        (rule_sets[-1] if in_selector else rule_sets[0]).append(word.strip("()") if in_selector else word)
+        in_selector = in_selector and not word.endswith(")")
+    rules = rule_sets[0]
     return AclUser(
         words[1],
         "on" in rules,
         "nopass" in rules,
         tuple(w[1:] for w in rules if w.startswith("#")),
         _commands(rules),
-        tuple(map(_commands, sets[1:])),
+        tuple(map(_commands, rule_sets[1:])),
     )
 
 

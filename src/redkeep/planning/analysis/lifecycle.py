@@ -14,7 +14,7 @@ from redkeep.model.engine import Engine, Flavor
 from redkeep.model.process import Package
 from redkeep.model.values import Value
 
-#: major, minor
+#: A release line: major and minor version.
 Line = tuple[int, int]
 
 #: The last day on which a release line gets fixes; ``None``: not known yet.
@@ -43,8 +43,10 @@ _ENDS: dict[Flavor, dict[Line, date | None]] = {
 
 
 class Vulnerability(Value):
-    """``fixed``: release line -> the patch release with the fix. Newer lines are not affected; other unlisted lines
-    have no fix. ``tls``: affects only servers with a TLS port. ``pre_auth``: can be exploited without a password.
+    """A remote vulnerability.
+
+    ``fixed``: release line -> the patch release with the fix. Newer lines are not affected; other unlisted lines have no
+    fix. ``tls``: affects only servers with a TLS port. ``pre_auth``: can be exploited without a password.
     """
 
     id: str

@@ -28,9 +28,11 @@ def start_failure(log: ServerLog) -> StartFailure:
     """Returns the diagnosis. Checks the journal first: a server that cannot read its configuration writes no log."""
     if log.properties.get("LoadState") == "masked":
         unmask = f"systemctl unmask {shlex.quote(log.unit)}"
-        return StartFailure("it is masked, so systemd does not start it", "start it:", (unmask, restart(log)))
+        return StartFailure(
+            "it is masked, so systemd does not start it", "start it:", (unmask, restart_command(log))
+        )
     if log.properties.get("ActiveState") == "inactive" and log.properties.get("Result") == "success":
-        commands = [restart(log)]
+        commands = [restart_command(log)]
         if log.container and log.properties.get("Restart") == "no":
             commands.append(f"{log.container} update --restart unless-stopped {shlex.quote(log.unit)}")
         return StartFailure("it was stopped, and did not fail", "start it:", tuple(commands))
@@ -42,19 +44,21 @@ def start_failure(log: ServerLog) -> StartFailure:
     result = log.properties.get("Result", "")
     if result == "oom-kill":
         advice = "start it again, then set a lower maxmemory (redkeep explain maxmemory-unset)"
-        return StartFailure("the kernel killed it: the host had no memory left", advice, (restart(log),))
+        return StartFailure(
+            "the kernel killed it: the host had no memory left", advice, (restart_command(log),)
+        )
     if log.properties.get("ExecMainStatus") == "203":  # systemd's EXIT_EXEC
         advice = "install the server's package again, then:"
-        return StartFailure("its program is missing", advice, (restart(log),))
+        return StartFailure("its program is missing", advice, (restart_command(log),))
     if result == "timeout" and log.properties.get("Type") == "notify":
         return StartFailure(
             "it did not notify systemd that it is ready (Type=notify, and supervised is not systemd)",
             "make the server notify systemd:",
-            (f"echo 'supervised systemd' >> {shlex.quote(log.config_file)}", restart(log)),
+            (f"echo 'supervised systemd' >> {shlex.quote(log.config_file)}", restart_command(log)),
         )
     last = next((line for line in reversed((*log.lines, *log.journal)) if line.strip()), "its log is empty")
     advice = "read the end of its log, fix the cause, and start it again:"
-    return StartFailure(_one_line(last), advice, (_log_command(log), restart(log)))
+    return StartFailure(_one_line(last), advice, (_log_command(log), restart_command(log)))
 
 
 def _from_log_line(log: ServerLog, match: re.Match[str], advice: str, fix: Fix | None) -> StartFailure:
@@ -67,11 +71,11 @@ def _from_log_line(log: ServerLog, match: re.Match[str], advice: str, fix: Fix |
         )
     groups = match.groups(default="")
     if not all(map(_SAFE.fullmatch, groups)):  # applications can write any text into the log
-        return StartFailure(line, "read the end of its log:", (_log_command(log), restart(log)))
-    return StartFailure(line, advice, (*(fix(log, groups) if fix else ()), restart(log)))
+        return StartFailure(line, "read the end of its log:", (_log_command(log), restart_command(log)))
+    return StartFailure(line, advice, (*(fix(log, groups) if fix else ()), restart_command(log)))
 
 
-def restart(log: ServerLog) -> str:
+def restart_command(log: ServerLog) -> str:
     """Returns the command that restarts the server. It also resets systemd's count of failed starts."""
     unit = shlex.quote(log.unit.removesuffix(".service"))
     if log.container:

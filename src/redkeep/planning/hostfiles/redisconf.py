@@ -232,7 +232,7 @@ def same_value(key: str, wanted: str, running: str) -> bool:
     if key == "bind":
         return wanted.split() == running.split()
     if key == "notify-keyspace-events":
-        return events(wanted) == events(running)
+        return event_flags(wanted) == event_flags(running)
     if key == "client-output-buffer-limit":
         shown = _buffer_limits(running)
         return all(shown.get(kind) == limits for kind, limits in _buffer_limits(wanted).items())
@@ -245,7 +245,7 @@ def same_value(key: str, wanted: str, running: str) -> bool:
     return wanted.lower().split() == running.lower().split()
 
 
-def events(flags: str) -> set[str]:
+def event_flags(flags: str) -> set[str]:
     """Returns the flags of ``notify-keyspace-events`` as a set. The server reorders them and abbreviates "all" as A."""
     return set(flags.replace("A", "g$lshzxetd"))
 

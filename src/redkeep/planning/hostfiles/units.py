@@ -53,7 +53,7 @@ KERNEL_WANTED = {
 }
 
 
-def command(server: str, paths: NodePaths) -> tuple[str, ...]:
+def start_command(server: str, paths: NodePaths) -> tuple[str, ...]:
     """Returns the command line that starts the node."""
     return (server, paths.own_config, *(("--sentinel",) if paths.sentinel else ("--include", paths.managed)))
 
@@ -83,7 +83,7 @@ User={layout.user}
 Group={layout.user}
 UMask=0077
 WorkingDirectory={paths.data}
-{before_start}ExecStart={" ".join(command(server, paths))}
+{before_start}ExecStart={" ".join(start_command(server, paths))}
 {after_start}Restart=always
 RestartSec=1
 # The start gate may wait for other servers, and loading the data may take long.

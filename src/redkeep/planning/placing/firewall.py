@@ -114,11 +114,9 @@ def firewall(
     sources. The Cluster bus has no password, and an attacker's MEET can take all slots (measured). So without TLS the
     bus is open only to the deployment's hosts, and closed to other users of these hosts.
 
-    ``user``: the system user of the servers. ``former``: addresses of hosts that were removed while unreachable. A
-    former primary there keeps accepting writes until its Sentinel can reach the new primary and demotes it
-    (measured).
-
-    ``nft``: the host supports nftables. Without TLS it then always gets a table.
+    ``nft``: the host supports nftables. Without TLS it then always gets a table. ``user``: the system user of the servers.
+    ``former``: addresses of hosts that were removed while unreachable. They may connect, because a former primary there
+    accepts writes until its Sentinel reaches the new primary and demotes it (measured).
     """
     nodes = placement.on(host)
     filters_sources = bool(spec.allow_from) or (spec.mode == "cluster" and not tls)

@@ -60,7 +60,7 @@ def preflight(
     return findings
 
 
-def memory(
+def memory_findings(
     spec: Spec, placement: Placement, facts: Mapping[str, HostFacts | Unreachable], hosts: Collection[str]
 ) -> list[Finding]:
     """Checks the memory of ``hosts``, whose servers already run and are about to get a higher limit."""

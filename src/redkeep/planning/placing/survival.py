@@ -149,7 +149,7 @@ class _LossModel:
         return f"shard {numbers}" if len(shards) == 1 else f"shards {numbers}"
 
 
-def refusal(spec: Spec, placement: Placement) -> RefusedError | None:
+def placement_risk(spec: Spec, placement: Placement) -> RefusedError | None:
     """Returns an error if an ordinary failure would stop the deployment, otherwise ``None``.
 
     Local deployments, which are for development, and files with ``accept_risk`` are never refused.
