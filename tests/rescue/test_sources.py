@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import RedkeepError, UnreadableData, UsageError
-from redkeep.rescue.disk.source import OldDisk, is_inside, open_disk
+from redkeep.rescue.disk.source import OldDisk, open_disk
 from redkeep.rescue.disk.tree import read_all, walk
+from redkeep.rescue.output import is_inside
 from tests.cli import Redkeep
 from tests.rescue import disks
 from tests.rescue.disks import MIB, mounted

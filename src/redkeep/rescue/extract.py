@@ -17,7 +17,7 @@ from redkeep.errors import RedkeepError, UsageError
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.bundle import MANIFEST, MARKER, NOT_TAKEN, Bundle, ManifestEntry
 from redkeep.rescue.disk.helperhost import absolute
-from redkeep.rescue.disk.source import OldDisk, open_disk, refuse_inside, require_space
+from redkeep.rescue.disk.source import OldDisk, open_disk
 from redkeep.rescue.disk.tree import (
     MAX_HOLE_BYTES,
     Skipped,
@@ -30,7 +30,7 @@ from redkeep.rescue.disk.tree import (
     text_of,
     walk,
 )
-from redkeep.rescue.output import open_private, write_json
+from redkeep.rescue.output import open_private, refuse_inside, require_space, write_json
 from redkeep.rescue.skipped import LEFT_OUT, NOT_ENTERED, not_taken
 from redkeep.rescue.survey import survey
 from redkeep.run.progress import ProgressMeter

@@ -1,16 +1,17 @@
-"""Writes files that only their owner can read, and locks an output directory for one rescue command."""
+"""Checks and locks the output directory of a rescue, and writes files that only their owner can read."""
 
 from __future__ import annotations
 
 import fcntl
 import json
 import os
+import shutil
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Any
 
-from redkeep.errors import LockedError, RedkeepError, RefusedError
+from redkeep.errors import LockedError, RedkeepError, RefusedError, UsageError
 
 _STATE = "state.json"
 
@@ -81,3 +82,32 @@ def require_same(file: Path, identity: Mapping[str, Any], hint: str) -> None:
     if differ:
         what = f"the directory belongs to another rescue ({', '.join(differ)})"
         raise RefusedError(what, where=str(file.parent), next=f"{hint}, or remove that one")
+
+
+def refuse_inside(source: Path, output: Path, what: str) -> None:
+    """Raises ``RefusedError`` if the output is inside the old disk, and ``UsageError`` if it is not a directory."""
+    if source.is_dir() and is_inside(output, source):
+        hint = "choose a directory on another disk"
+        raise RefusedError(
+            f"the {what} would be on the disk that is being rescued", where=str(output), next=hint
+        )
+    if output.exists() and not output.is_dir():
+        raise UsageError(f"the {what} is not a directory", where=str(output), next="choose a new directory")
+
+
+def require_space(where: Path, needed: int, hint: str) -> None:
+    """Raises ``RefusedError`` if fewer than ``needed`` bytes are free."""
+    free = shutil.disk_usage(where).free
+    if needed > free:
+        what = f"not enough disk space: it needs {(needed >> 20) + 1} MiB, and {free >> 20} MiB are free"
+        raise RefusedError(what, where=str(where), next=hint)
+
+
+def is_inside(inner: Path, outer: Path) -> bool:
+    """Whether a path, which need not exist yet, is inside a directory after resolving links."""
+    inner, outer = inner.resolve(), outer.resolve()
+    for parent in (inner, *inner.parents):
+        with suppress(OSError):
+            if parent == outer or parent.samefile(outer):  # the same directory may be mounted twice
+                return True
+    return False

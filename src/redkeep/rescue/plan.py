@@ -10,10 +10,9 @@ from typing import Any
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.model.events import Emit
 from redkeep.rescue.disk.helperhost import absolute
-from redkeep.rescue.disk.source import refuse_inside
 from redkeep.rescue.disk.tree import raw_of
 from redkeep.rescue.isolation import run_isolated
-from redkeep.rescue.output import write_atomic
+from redkeep.rescue.output import refuse_inside, write_atomic
 from redkeep.rescue.rebuild.deployments import deployments
 from redkeep.rescue.rebuild.document import RebuildPaths, rebuild, redis_settings
 from redkeep.rescue.runbook import SECURITY_GROUPS, security_group

@@ -28,12 +28,12 @@ from redkeep.rescue.databases.datadir import DataDirectory
 from redkeep.rescue.databases.result import DumpResult, display_name
 from redkeep.rescue.databases.server import DatabaseServer, ServerError
 from redkeep.rescue.disk.helperhost import absolute
-from redkeep.rescue.disk.source import OldDisk, open_disk, refuse_inside, require_space
+from redkeep.rescue.disk.source import OldDisk, open_disk
 from redkeep.rescue.disk.tree import text_of
 from redkeep.rescue.inspection.databases import binlog_command
 from redkeep.rescue.inspection.diskscan import DiskScan, Index, index
 from redkeep.rescue.intrusion.traces import NOTE_NAME
-from redkeep.rescue.output import lock_output, write_atomic, write_json
+from redkeep.rescue.output import lock_output, refuse_inside, require_space, write_atomic, write_json
 
 #: Kind of database -> its server, and the function that dumps it.
 KINDS: dict[str, tuple[type[DatabaseServer], Any]] = {

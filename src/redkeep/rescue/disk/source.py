@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from shlex import quote
@@ -240,32 +239,3 @@ def _root_score(files: Files, partition: Partition) -> int:
     except OSError:
         return 0
     return sum(name in top for name in (b"etc", b"usr", b"var", b"bin", b"sbin", b"root", b"home"))
-
-
-def refuse_inside(source: Path, output: Path, what: str) -> None:
-    """Raises ``RefusedError`` if the output is inside the old disk, and ``UsageError`` if it is not a directory."""
-    if source.is_dir() and is_inside(output, source):
-        hint = "choose a directory on another disk"
-        raise RefusedError(
-            f"the {what} would be on the disk that is being rescued", where=str(output), next=hint
-        )
-    if output.exists() and not output.is_dir():
-        raise UsageError(f"the {what} is not a directory", where=str(output), next="choose a new directory")
-
-
-def require_space(where: Path, needed: int, hint: str) -> None:
-    """Raises ``RefusedError`` if fewer than ``needed`` bytes are free."""
-    free = shutil.disk_usage(where).free
-    if needed > free:
-        what = f"not enough disk space: it needs {(needed >> 20) + 1} MiB, and {free >> 20} MiB are free"
-        raise RefusedError(what, where=str(where), next=hint)
-
-
-def is_inside(inner: Path, outer: Path) -> bool:
-    """Whether a path, which need not exist yet, is inside a directory after resolving links."""
-    inner, outer = inner.resolve(), outer.resolve()
-    for parent in (inner, *inner.parents):
-        with suppress(OSError):
-            if parent == outer or parent.samefile(outer):  # the same directory may be mounted twice
-                return True
-    return False

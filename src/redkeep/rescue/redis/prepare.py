@@ -21,11 +21,11 @@ from typing import IO, Any
 
 from redkeep.errors import RedkeepError, UnreadableData, UsageError
 from redkeep.model.events import Emit, Note
-from redkeep.rescue.disk.source import OldDisk, open_disk, refuse_inside, require_space
+from redkeep.rescue.disk.source import OldDisk, open_disk
 from redkeep.rescue.disk.tree import Content, chunks, raw_of, reason, text_of
 from redkeep.rescue.inspection.diskscan import DiskScan, index
 from redkeep.rescue.inspection.redis import redis_data, saved_for_intruder
-from redkeep.rescue.output import open_private
+from redkeep.rescue.output import open_private, refuse_inside, require_space
 from redkeep.rescue.redis.aof import AofReader, AofSummary, KeyCounter
 from redkeep.rescue.redis.datasets import DataSet, dataset_at, default_dataset, is_redis_file
 from redkeep.rescue.redis.rdb import DamagedRdb, Rdb, RdbRecord, is_rdb, select_ranges, write_ranges

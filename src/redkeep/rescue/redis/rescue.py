@@ -23,10 +23,9 @@ from redkeep.keys.primaries import Primaries
 from redkeep.model.engine import Capability, Engine, Version, oldest_that_reads
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.helperhost import absolute, parse_remote
-from redkeep.rescue.disk.source import refuse_inside
 from redkeep.rescue.disk.tree import text_of
 from redkeep.rescue.isolation import run_isolated
-from redkeep.rescue.output import lock_output, open_private, require_same, write_atomic
+from redkeep.rescue.output import lock_output, open_private, refuse_inside, require_same, write_atomic
 from redkeep.rescue.redis.datasets import DataSet, is_redis_file
 from redkeep.rescue.redis.payloads import classify_value
 
