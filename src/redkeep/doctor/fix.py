@@ -53,7 +53,7 @@ async def repair(context: RepairContext, step: Step) -> None:
     """Raises ``EngineError`` if a guard does not hold, the server refuses, or the repair has no effect."""
     planned = context.repairs[step.id]
     assert isinstance(planned, Repair)
-    node = context.case.nodes[planned.node]
+    node = context.case.checkup.by_name[planned.node]
     if planned.sensitive and not context.case.trusts(node):
         raise RefusedError(
             "this node is not trusted with a password", where=node.name, next="name it as a target"
@@ -125,7 +125,9 @@ async def _wait_for_effect(context: RepairContext, node: Node, planned: Repair) 
     names, timeout = planned.settled.nodes, min(context.limit, planned.within or context.limit)
     deadline = time.monotonic() + timeout
     while True:
-        answers = await asyncio.gather(*(_view(context, context.case.nodes[name]) for name in names))
+        answers = await asyncio.gather(
+            *(_view(context, context.case.checkup.by_name[name]) for name in names)
+        )
         views = {name: view for name, view in zip(names, answers, strict=True) if view is not None}
         if planned.settled.holds(views):
             return

@@ -6,15 +6,16 @@ unreadable setting is ``None``, and a host that we may not inspect is not in ``h
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 from datetime import datetime
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
+from redkeep.model.finding import by_key
 from redkeep.model.plan import Step
-from redkeep.model.process import ProcessFacts
-from redkeep.model.topology import Address, HostFacts, NodeView, Unreachable
+from redkeep.model.process import Disk, ProcessFacts
+from redkeep.model.topology import Address, ClusterView, HostFacts, NodeView, Role, SentinelEntry, Unreachable
 from redkeep.model.values import Value
 
 if TYPE_CHECKING:
@@ -87,12 +88,11 @@ class Visit(Value):
 
 
 class SlotOwner(Value):
-    """A server in CLUSTER SLOTS. ``unnamed``: it is listed without a host, so clients keep using the address that
-    they connected to (``cluster-preferred-endpoint-type unknown-endpoint``).
-    """
+    """A server in CLUSTER SLOTS."""
 
     address: Address
     node_id: str
+    #: listed without a host, so clients keep their address (``cluster-preferred-endpoint-type unknown-endpoint``)
     unnamed: bool = False
 
 
@@ -209,16 +209,51 @@ class Node(Value):
     def live_view(self) -> NodeView | None:
         return self.view if isinstance(self.view, NodeView) else None
 
+    @property
+    def role(self) -> Role | None:
+        return self.view.role if isinstance(self.view, NodeView) else None
+
+    @property
+    def info(self) -> Mapping[str, str]:
+        """The node's INFO; empty if it did not answer."""
+        return self.view.info if isinstance(self.view, NodeView) else {}
+
+    @property
+    def keys(self) -> int:
+        """The number of keys; 0 if the node did not answer."""
+        return self.view.keys if isinstance(self.view, NodeView) else 0
+
+    @property
+    def cluster(self) -> ClusterView | None:
+        return self.view.cluster if isinstance(self.view, NodeView) else None
+
     def setting(self, name: str) -> str | None:
         """Returns a live setting, or ``None`` if it is unreadable or this version lacks it."""
         return self.view.config.get(name) if isinstance(self.view, NodeView) else None
+
+    @property
+    def disk(self) -> Disk | None:
+        return self.process.disk if self.process else None
+
+    @property
+    def persists(self) -> bool:
+        """Whether the server is known to write snapshots or an append-only file."""
+        return bool(self.setting("save")) or self.setting("appendonly") == "yes"
+
+    def error_count(self, code: str) -> int:
+        """Returns how often the server has replied with this error since its start (INFO errorstats)."""
+        return number(self.info.get(f"errorstat_{code}", "").removeprefix("count="))
+
+    def file_values(self, directive: str) -> tuple[str, ...]:
+        """Returns the value of each such line in the node's configuration file; none if the file is unreadable."""
+        return self.process.settings.get(directive, ()) if self.process and self.process.settings else ()
 
     def __str__(self) -> str:
         return self.name
 
 
 class HostView(Value):
-    """A host. ``zone`` is from the deployment file. ``here``: it is this machine, identified only by its addresses.
+    """A host. ``zone`` is from the deployment file. ``here``: the host has an address of this machine.
 
     ``login``: the name of the session used to inspect the host, if the user gave one for this check.
     """
@@ -296,7 +331,7 @@ class Checkup(Value):
     ssh_options: tuple[str, ...] = ()
     #: number of discovered addresses that were not queried
     unqueried: int = 0
-    #: None if the hosts take no scheduled backups
+    #: ``None`` if the hosts take no scheduled backups
     backup: BackupTimes | None = None
     migration: MigrationStatus | None = None
     #: what ``redkeep apply`` would do
@@ -341,6 +376,18 @@ class Checkup(Value):
         return tuple((n, v) for n, v in self.servers if v.role == "replica")
 
     @cached_property
+    def monitored(self) -> tuple[tuple[Node, SentinelEntry], ...]:
+        """Each Sentinel that answered, with each of its entries in SENTINEL MASTERS."""
+        return tuple((node, entry) for node, view in self.sentinels for entry in view.monitored)
+
+    def sentinels_of(self, primary: Node) -> list[tuple[Node, SentinelEntry]]:
+        return [(node, entry) for node, entry in self.monitored if self.at(entry.address) is primary]
+
+    @cached_property
+    def by_name(self) -> Mapping[str, Node]:
+        return {node.name: node for node in self.nodes}
+
+    @cached_property
     def _by_id(self) -> Mapping[str, Node]:
         nodes: dict[str, Node] = {}
         for node, view in self.answering:
@@ -362,11 +409,28 @@ class Checkup(Value):
             if node.address == address:
                 return node
         visit, name = self.visits.get(address), self.aliases.get(address)
-        match = self.by_id(visit.run_id) if visit and visit.run_id else None
+        match = self.by_id(visit.run_id) if visit else None
         return match or next((n for n in self.nodes if n.name == name), None)
 
     def visit(self, node: Node) -> Visit | None:
         return self.visits.get(node.address)
+
+    def nothing_at(self, address: Address) -> bool:
+        """Whether the address was visited, and no connection was made."""
+        return address in self.visits and not self.visits[address].connects
+
+    def error_reply(self, node: Node, *prefixes: str) -> str:
+        """Returns the node's error reply to this check if it starts with one of the prefixes, or else ""."""
+        visit = self.visit(node)
+        replies = (
+            node.view.reason if isinstance(node.view, Unreachable) else "",
+            visit.ping if visit else "",
+        )
+        return next((reply for reply in replies if reply.startswith(prefixes)), "")
+
+    def facts_of(self, node: Node) -> HostFacts | None:
+        """Returns the facts of the node's host, if that host was inspected."""
+        return self.hosts[node.host].live_facts if node.host in self.hosts else None
 
     def ip_of(self, node: Node) -> str:
         """Returns the IP address at which the node was queried, or its host name if the IP address is unknown."""
@@ -389,14 +453,18 @@ class Checkup(Value):
 
     @cached_property
     def _replicas_by_primary(self) -> Mapping[str, list[tuple[Node, NodeView]]]:
-        replicas: dict[str, list[tuple[Node, NodeView]]] = {}
-        for node, view in self.replicas:
-            if primary := self.primary_of(node):
-                replicas.setdefault(primary.name, []).append((node, view))
-        return replicas
+        return by_key((p.name, (node, view)) for node, view in self.replicas if (p := self.primary_of(node)))
 
-    def replicas_of(self, node: Node) -> Iterator[tuple[Node, NodeView]]:
-        return iter(self._replicas_by_primary.get(node.name, ()))
+    def replicas_of(self, node: Node) -> Sequence[tuple[Node, NodeView]]:
+        return self._replicas_by_primary.get(node.name, ())
+
+    def has_replicas(self, primary: Node) -> bool:
+        """Whether the primary lists a replica, or a replica that answered follows it."""
+        return bool((primary.live_view and primary.live_view.replicas) or self.replicas_of(primary))
+
+    def shard_of(self, primary: Node) -> list[Node]:
+        """Returns the primary, followed by its replicas."""
+        return [primary, *(node for node, _ in self.replicas_of(primary))]
 
 
 #: Redis counters have 64 bits; larger numbers are invalid.

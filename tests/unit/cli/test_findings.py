@@ -39,7 +39,7 @@ def test_consequences_are_listed_below_their_cause() -> None:
 
 
 def test_text_from_servers_is_escaped_and_wrapped() -> None:
-    report = Report.of("redis://h:1", [finding("a\x1b[2J\nb", evidence="x " * 200, fix="y" * 90)])
+    report = Report("redis://h:1", (finding("a\x1b[2J\nb", evidence="x " * 200, fix="y" * 90),))
     text = checked_text(CheckResult(report, 1, 0, ((finding("z"), "we know"),)))
     assert "\x1b" not in text
     assert "some-rule  a\\x1b[2J\\x0ab" in text
@@ -51,7 +51,7 @@ def test_a_command_is_one_line_of_its_own() -> None:
     command = Command(f"redis-cli {'x ' * 60}PING 'a\n  reboot'")
     one = finding("a", fix=fix_lines(("first look\n  rm -rf /", command, "then rest")))
     assert one.commands == (f"redis-cli {'x ' * 60}PING 'a\\x0a  reboot'",)
-    lines = checked_text(CheckResult(Report.of("a", [one]), 1, 0)).splitlines()
+    lines = checked_text(CheckResult(Report("a", (one,)), 1, 0)).splitlines()
     begin = lines.index("    fix   first look\\x0a  rm -rf /")
     assert lines[begin + 1 : begin + 3] == [f"{' ' * 10}{one.commands[0]}", f"{' ' * 10}then rest"]
 
@@ -61,7 +61,7 @@ def _found(rule: str, evidence: str, severity: Severity = "warning") -> Finding:
 
 
 def _checked(*findings: Finding) -> CheckResult:
-    return CheckResult(Report.of("a", list(findings)), 1, 0)
+    return CheckResult(Report("a", findings), 1, 0)
 
 
 def test_changed_numbers_are_no_new_findings() -> None:

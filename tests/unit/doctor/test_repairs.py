@@ -12,7 +12,7 @@ import pytest
 from redkeep.doctor.repairs import Repair, RepairInput, Secret, machine_repairs, repairs, steps
 from redkeep.doctor.repairs.base import AddressListed, LinkUp, SentinelReady
 from redkeep.doctor.rulehelpers.logins import ReplicaLogin
-from redkeep.doctor.rules import RULES, run_rules
+from redkeep.doctor.rules import run_rules
 from redkeep.model.checkup import Checkup, Details, HostView, Node, Visit
 from redkeep.model.engine import Engine, Version
 from redkeep.model.finding import Finding
@@ -61,8 +61,7 @@ def case(*nodes: Node, **more: Any) -> RepairInput:
 
 
 def findings(seen: Checkup) -> tuple[Finding, ...]:
-    """Returns the real findings plus one for every rule, so that repairs depend only on the observation."""
-    return (*run_rules(seen).report.findings, *(Finding(rule, "info", "", "", "", "") for rule in RULES))
+    return run_rules(seen).report.findings
 
 
 def planned_repairs(found: RepairInput) -> list[tuple[str, str, str]]:
@@ -334,7 +333,10 @@ class TestAnnouncements:
 
     def test_an_address_that_leads_to_another_server(self) -> None:
         other = {Address("10.0.0.9", 6379): replace(OPEN, run_id="run-10.0.0.1-6379")}
-        (repair,) = repairs(case(*self.replica(**{"replica-announce-ip": "10.0.0.9"}), visits=other))
+        primary, replica = self.replica(**{"replica-announce-ip": "10.0.0.9"})
+        peer = SentinelPeer(Address("10.0.0.9", 6379), "run-10.0.0.2-6379", frozenset({"slave"}), {})
+        sentinels = sentinel_nodes(entry(primary.address, replica_details=(peer,)))
+        (repair,) = repairs(case(primary, replica, *sentinels, visits=other))
         assert repair.rule == "announce-unroutable"
         assert "replica-announce-ip 10.0.0.2" in repair.shown
 
@@ -494,6 +496,13 @@ class TestData:
     )
     def test_no_repair_if_the_file_has_other_differences(self, settings: dict[str, tuple[str, ...]]) -> None:
         assert not planned_repairs(self.replica(**settings))
+
+    def test_only_the_nodes_of_a_finding_are_repaired(self) -> None:
+        """The second replica gets its primary from the command line, so that its file is correct."""
+        primary, replica = self.replica(port=("6379",)).checkup.nodes
+        process = ProcessFacts(1, "/etc/redis.conf", {}, options=frozenset({"replicaof"}))
+        second = replace(node("10.0.0.3", role="replica", primary=primary.address), process=process)
+        assert [repair.node for repair in repairs(case(primary, replica, second))] == [replica.name]
 
     def test_no_replicaof_to_an_unverified_server(self) -> None:
         found = self.replica(port=("6379",))

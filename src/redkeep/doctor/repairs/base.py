@@ -9,7 +9,6 @@ from functools import cached_property
 from typing import Literal, Protocol
 
 from redkeep.doctor.rulehelpers.logins import ReplicaLogin, login_of, sentinel_setting
-from redkeep.doctor.rulehelpers.machines import HostCommand
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Finding
 from redkeep.model.plan import Step
@@ -75,7 +74,7 @@ class Repair(Value):
         return any(isinstance(word, Secret) for command in (*self.commands, *self.undo) for word in command)
 
     def step(self, case: RepairInput) -> Step:
-        host, args = case.nodes[self.node].host, {"rule": self.rule, "commands": self.shown}
+        host, args = case.checkup.by_name[self.node].host, {"rule": self.rule, "commands": self.shown}
         return Step(self.stage, "repair", host, self.node, why=f"{self.rule}: {self.why}", args=args)
 
 
@@ -94,14 +93,6 @@ class RepairInput(Value):
     #: the deployment file has only local hosts, so this machine may be changed
     is_here: bool = False
 
-    @cached_property
-    def rules(self) -> frozenset[str]:
-        return frozenset(f.rule for f in self.findings)
-
-    @cached_property
-    def nodes(self) -> Mapping[str, Node]:
-        return {n.name: n for n in self.checkup.nodes}
-
     def trusts(self, node: Node) -> bool:
         """Whether this node may receive a password: it already accepted the user's, or the policy allows it."""
         visit = self.checkup.visit(node)
@@ -117,26 +108,29 @@ class RepairInput(Value):
         peer = Peer(
             address,
             named=node.address in self.named,
-            from_trusted=node.address in self._vouched,
+            from_trusted=node.address in self._listed_by_named_nodes,
             encrypted=trusted,
             own_ca=self.own_ca,
         )
         return not self.policy.withheld(peer)
 
     @cached_property
-    def _vouched(self) -> frozenset[Address]:
-        """Addresses of nodes that the named nodes list."""
-        announced = [
-            h
-            for h in advertised_addresses(self.checkup)
-            if any(n.address in self.named for n in h.advertisers)
-        ]
-        owners = [n for h in announced if h.identity and (n := self.checkup.by_id(h.identity))]
-        return frozenset({*(h.address for h in announced), *(n.address for n in owners)})
+    def _listed_by_named_nodes(self) -> frozenset[Address]:
+        addresses = set()
+        for advertised in advertised_addresses(self.checkup):
+            if any(node.address in self.named for node in advertised.advertisers):
+                owner = self.checkup.by_id(advertised.identity)
+                addresses |= {advertised.address, owner.address if owner else advertised.address}
+        return frozenset(addresses)
+
+    def given_password_fits(self, server: Node) -> bool:
+        """Whether the server accepted the user's password for ``default``, the user of SENTINEL SET auth-pass."""
+        visit = self.checkup.visit(server)
+        return bool(self.given and not self.given.user and visit and visit.login == "ok")
 
     def resolve(self, secret: Secret) -> str:
         """Returns the password; empty if it is no longer known."""
-        node = self.nodes.get(secret.node)
+        node = self.checkup.by_name.get(secret.node)
         if secret.source == "given":
             return self.given.password if self.given else ""
         if node is None:
@@ -154,13 +148,10 @@ IN_NODES_CONF = "the node keeps it in its nodes.conf"
 def config_set(node: Node, *pairs: tuple[str, Word]) -> tuple[tuple[ServerCommand, ...], str]:
     """Returns the CONFIG SET commands (plus CONFIG REWRITE if there is a file), and a note on how they are persisted."""
     commands: tuple[ServerCommand, ...] = tuple(("CONFIG", "SET", name, value) for name, value in pairs)
-    file = node.live_view.info.get("config_file", "") if node.live_view else ""
-    if file:
+    if file := node.info.get("config_file"):
         return (*commands, ("CONFIG", "REWRITE")), f"CONFIG REWRITE writes it into {file}"
-    return (
-        commands,
-        "until the next restart only: the server has no configuration file, so add the setting to its start command",
-    )
+    keeps = "until the next restart only: the server has no configuration file, so add the setting to its start command"
+    return commands, keeps
 
 
 class AddressListed(Value):
@@ -170,13 +161,13 @@ class AddressListed(Value):
     nodes: tuple[str, ...]
 
     def holds(self, views: Mapping[str, NodeView]) -> bool:
-        return all(name in views and self._by(views[name]) for name in self.nodes)
+        return all(name in views and self._lists_address(views[name]) for name in self.nodes)
 
-    def _by(self, view: NodeView) -> bool:
+    def _lists_address(self, view: NodeView) -> bool:
         if view.cluster:
             return any(line.address == self.address and line.link_up for line in view.cluster.nodes)
         node = Node("", self.address, "", view)
-        return any(h.address == self.address for h in advertised_by([(node, view)]))
+        return any(a.address == self.address for a in advertised_by([(node, view)]))
 
 
 class LinkUp(Value):
@@ -199,14 +190,14 @@ class LinkUp(Value):
         return self.address is None or (
             primary is not None
             and any(line.address == self.address for line in primary.replicas)
-            and all(name in views and self._up_for(views[name]) for name in self.sentinels)
+            and all(name in views and self._reaches_replica(views[name]) for name in self.sentinels)
         )
 
-    def _up_for(self, sentinel: NodeView) -> bool:
+    def _reaches_replica(self, sentinel: NodeView) -> bool:
         return any(
-            watched.address == self.address and not watched.flags & DOWN
+            peer.address == self.address and not peer.flags & DOWN
             for entry in sentinel.monitored
-            for watched in entry.replica_details
+            for peer in entry.replica_details
         )
 
 
@@ -227,7 +218,7 @@ class SentinelReady(Value):
         entry = next((e for e in view.monitored if e.name == self.name), None) if view else None
         if entry is None or entry.flags & DOWN or not entry.settings.get("runid"):
             return False
-        up = [w for w in entry.sentinel_details if not w.flags & DOWN]
+        up = [peer for peer in entry.sentinel_details if not peer.flags & DOWN]
         return len(entry.replica_details) >= self.replicas and len(up) >= self.sentinels
 
 
@@ -255,13 +246,3 @@ class MachineRepair(Value):
     def step(self, case: RepairInput) -> Step:
         args = {"rule": self.rule, "commands": self.shown}
         return Step("host", "repair-machine", self.node, why=f"{self.rule}: {self.why}", args=args)
-
-
-def machine_repairs(case: RepairInput) -> Iterator[MachineRepair]:
-    for finding in case.findings:
-        for command in finding.changes:
-            for machine in command.machines if isinstance(command, HostCommand) else ():
-                if machine.facts.root and (case.is_here or machine.login):
-                    yield MachineRepair(
-                        finding.rule, machine.name, finding.evidence, str(command), machine.login
-                    )

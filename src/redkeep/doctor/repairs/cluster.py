@@ -3,32 +3,26 @@
 from __future__ import annotations
 
 from redkeep.doctor.repairs.base import IN_NODES_CONF, Repair, RepairInput, Repairs, ServerCommand
-from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
+from redkeep.doctor.rulehelpers.clusterviews import Cluster
 from redkeep.doctor.rulehelpers.dataloss import forget_risk
 from redkeep.model.checkup import Node
-from redkeep.model.topology import ClusterView
 
 
-def slots_open(case: RepairInput) -> Repairs:
-    """Cancels a slot move if the target has no key of the slot yet: first on the source, then on the target."""
-    for cluster in clusters(case.checkup):
-        for target, view in cluster.members:
-            for slot, source_id in view.me.importing.items():
-                if target.details.open_slot_keys.get(slot) == 0:
-                    yield from _cancel_move(cluster, slot, source_id, target, view)
-
-
-def _cancel_move(cluster: Cluster, slot: int, source_id: str, target: Node, view: ClusterView) -> Repairs:
-    sources = cluster.ids.get(source_id, [])
-    if len(sources) != 1 or len(cluster.ids[view.my_id]) != 1:
+def cancel_move(cluster: Cluster, target: Node, slot: int, case: RepairInput) -> Repairs:
+    """Cancels the import of a slot if the target has no key of it yet: first on the source, then on the target."""
+    if target.cluster is None or target.details.open_slot_keys.get(slot) != 0:
         return
-    source = sources[0]
-    source_view = source.live_view.cluster if source.live_view else None
-    if source_view is None or not _owns(source_view, source_id, slot) or not _owns(view, source_id, slot):
+    target_id, source_id = target.cluster.my_id, target.cluster.me.importing[slot]
+    if len(cluster.ids.get(source_id, [])) != 1 or len(cluster.ids[target_id]) != 1:
         return
-    goes_to = source_view.me.migrating.get(slot)
-    keys = source.details.open_slot_keys.get(slot)
-    if goes_to is not None and (goes_to != view.my_id or keys is None):
+    source = cluster.ids[source_id][0]
+    if source.cluster is None:
+        return
+    lines = [view.by_id(source_id) for view in (source.cluster, target.cluster)]
+    if not all(line and any(slot in part for part in line.slots) for line in lines):
+        return  # the two nodes do not agree that the source owns the slot
+    goes_to, keys = source.cluster.me.migrating.get(slot), source.details.open_slot_keys.get(slot)
+    if goes_to is not None and (goes_to != target_id or keys is None):
         return
     stable: tuple[ServerCommand, ...] = (("CLUSTER", "SETSLOT", str(slot), "STABLE"),)
     count: ServerCommand = ("CLUSTER", "COUNTKEYSINSLOT", str(slot))
@@ -39,29 +33,18 @@ def _cancel_move(cluster: Cluster, slot: int, source_id: str, target: Node, view
     yield Repair("slots-open", target.name, why, stable, IN_NODES_CONF, guards=((count, "0"),))
 
 
-def _owns(view: ClusterView, node_id: str, slot: int) -> bool:
-    line = view.by_id(node_id)
-    return line is not None and any(slot in part for part in line.slots)
-
-
-def node_stale(case: RepairInput) -> Repairs:
-    """Makes all nodes forget entries without slots that have no address, or that failed and only some nodes list."""
-    for cluster in clusters(case.checkup):
-        # a node that we cannot reach would spread the entry again by gossip
-        if not all(
-            node_id in cluster.ids or all(line.flags & {"handshake", "noaddr", "fail"} for _, line in lines)
-            for node_id, lines in cluster.lines.items()
-        ):
-            continue
-        for node_id, lines in cluster.lines.items():
-            gone = all("noaddr" in line.flags for _, line in lines)
-            partly_listed = len(lines) < len(cluster.members) and all(
-                line.flags & {"noaddr", "fail"} for _, line in lines
-            )
-            in_handshake = any("handshake" in line.flags for _, line in lines)
-            if in_handshake or not (gone or partly_listed) or forget_risk(cluster, node_id):
-                continue
-            for node, _ in lines:
-                command: ServerCommand = ("CLUSTER", "FORGET", node_id)
-                why = f"make all nodes forget {node_id[:12]}, which is gone"
-                yield Repair("node-stale", node.name, why, (command,), IN_NODES_CONF, stage="remove")
+def forget_node(cluster: Cluster, node_id: str, case: RepairInput) -> Repairs:
+    """Makes all nodes forget an entry without slots that has no address, or that failed and only some nodes list."""
+    # a running node that this check cannot reach would spread the entry again by gossip
+    unasked = [line for line in cluster.distinct_lines if line.id not in cluster.ids]
+    if not all(line.flags & {"handshake", "noaddr", "fail"} for line in unasked):
+        return
+    lines = cluster.lines[node_id]
+    gone = {"noaddr", "fail"} if len(lines) < len(cluster.members) else {"noaddr"}
+    if all(line.flags & gone and "handshake" not in line.flags for _, line in lines) and not forget_risk(
+        cluster, node_id
+    ):
+        command: ServerCommand = ("CLUSTER", "FORGET", node_id)
+        why = f"make all nodes forget {node_id[:12]}, which is gone"
+        for node, _ in lines:
+            yield Repair("node-stale", node.name, why, (command,), IN_NODES_CONF, stage="remove")

@@ -7,22 +7,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from redkeep.doctor.rulehelpers.promotion import CLUSTER_MIN_MS, SENTINEL_MIN_MS, SLOW_MS
+from redkeep.doctor.rulehelpers.timeouts import CLUSTER_MIN_MS, SENTINEL_MIN_MS, SLOW_MS
 
 if TYPE_CHECKING:
     from redkeep.model.spec import Spec
-
-
-#: Rules about host settings. ``apply`` does not change these on the local machine.
-_HOST_RULES = (
-    "overcommit",
-    "transparent-huge-pages",
-    "listen-backlog",
-    "swapping",
-    "file-limit",
-    "disk-low",
-    "not-supervised",
-)
 
 
 def accepted_reason(rule: str, spec: Spec | None) -> str:
@@ -55,5 +43,6 @@ def accepted_reason(rule: str, spec: Spec | None) -> str:
         "public-exposure": clear_text,
         "bus-exposed": clear_text,
         "maxmemory-unset": "" if spec.maxmemory else f"{file} sets no maxmemory",
-        **dict.fromkeys(_HOST_RULES, here),
+        **dict.fromkeys(("overcommit", "transparent-huge-pages", "listen-backlog", "swapping"), here),
+        **dict.fromkeys(("file-limit", "disk-low", "not-supervised"), here),
     }.get(rule, "")

@@ -8,64 +8,52 @@ from redkeep.model.checkup import Checkup, Node
 from redkeep.planning.analysis.advertised import advertised_addresses
 from redkeep.planning.analysis.trust import is_loopback
 
+_WILDCARDS = ("*", "0.0.0.0", "::", "::*")
+
 
 def serves_remote(checkup: Checkup) -> bool:
     """Whether any node was reached at, announces, or listens on an address that other machines can use."""
     if any(not is_loopback(checkup.ip_of(n)) for n in checkup.nodes):
         return True
-    if any(h.address.host and not is_loopback(h.address.host) for h in advertised_addresses(checkup)):
+    if any(a.address.host and not is_loopback(a.address.host) for a in advertised_addresses(checkup)):
         return True
-    return any(listens_to_others(n) and accepts_remote(checkup, n) for n, _ in checkup.servers)
+    for node, _ in checkup.servers:
+        visit = checkup.visit(node)
+        # protected mode refuses clients on other hosts only if the server needs no password
+        accepts_remote = (visit and not visit.allows_anonymous) or node.setting("protected-mode") == "no"
+        if accepts_remote and listens_to_others(node):
+            return True
+    return False
 
 
 def listens_to_others(node: Node) -> bool:
-    """Whether ``bind`` includes a non-loopback address. False if unknown."""
-    bind = listen_setting(node, "bind")
-    return bind is not None and any(not is_loopback(a) or _is_wildcard(a) for a in _bind_addresses(bind))
+    return any(address in _WILDCARDS or not is_loopback(address) for address in _bind_addresses(node))
 
 
 def listen_setting(node: Node, name: str) -> str | None:
     """Returns ``bind`` or ``protected-mode``. Sentinels have no CONFIG GET for these, so their file is read."""
-    settings = node.process.settings if node.process else None
-    if node.live_view is None or node.live_view.role != "sentinel" or settings is None:
+    if node.role != "sentinel" or node.process is None or node.process.settings is None:
         return node.setting(name)
-    return settings[name][-1] if settings.get(name) else _SENTINEL_DEFAULTS[name]
-
-
-#: From ``initSentinelConfig``: all addresses, and protected mode off.
-_SENTINEL_DEFAULTS = {"bind": "", "protected-mode": "no"}
+    default = {"bind": "", "protected-mode": "no"}[name]  # initSentinelConfig in sentinel.c
+    return (default, *node.file_values(name))[-1]
 
 
 def listens_to_all(node: Node) -> bool:
-    bind = node.setting("bind")
-    return bind is not None and any(map(_is_wildcard, _bind_addresses(bind)))
+    return any(address in _WILDCARDS for address in _bind_addresses(node))
 
 
-def accepts_remote(checkup: Checkup, node: Node) -> bool:
-    """Protected mode refuses clients of other hosts if the server needs no password."""
-    visit = checkup.visit(node)
-    needs_password = visit is not None and not visit.allows_anonymous
-    return needs_password or node.setting("protected-mode") == "no"
+def _bind_addresses(node: Node) -> list[str]:
+    """Returns the addresses in ``bind``; none if it is unknown. An empty value means all addresses."""
+    bind = listen_setting(node, "bind")
+    return [] if bind is None else [word.removeprefix("-") for word in bind.split()] or ["*"]
 
 
-def _bind_addresses(bind: str) -> list[str]:
-    """Parses ``bind``. An empty value means all addresses."""
-    return [word.removeprefix("-") for word in bind.split()] or ["*"]
-
-
-def _is_wildcard(address: str) -> bool:
-    return address in ("*", "0.0.0.0", "::", "::*")
-
-
-def announcing_peers(checkup: Checkup, node: Node) -> list[str]:
+def announcing_peers(checkup: Checkup, node: Node) -> list[Node]:
     """If this server lacks replica-announce-ip, returns the servers of its shard that have it. Sentinel mode only."""
-    if node.live_view is None or node.live_view.cluster or not checkup.sentinels:
+    if node.cluster or not checkup.sentinels or node.setting("replica-announce-ip") != "":
         return []
-    if node.setting("replica-announce-ip") != "":
-        return []
-    primary = node if node.live_view.role == "primary" else checkup.primary_of(node)
-    group = [primary, *(n for n, _ in checkup.replicas_of(primary))] if primary else []
-    return [n.name for n in group if n.setting("replica-announce-ip")]
+    primary = node if node.role == "primary" else checkup.primary_of(node)
+    return [n for n in checkup.shard_of(primary) if n.setting("replica-announce-ip")] if primary else []
 
 
 def reachable_address(checkup: Checkup, node: Node) -> str:

@@ -2,64 +2,65 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from dataclasses import replace
 
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Finding
 
 #: Findings that an unreachable node causes on other nodes.
-_NODE_DOWN_EFFECTS = frozenset(
-    {
-        "announce-differs",
-        "announce-unroutable",
-        "bus-unreachable",
-        "node-failing",
-        "node-stale",
-        "not-checked",
-        "replication-broken",
-        "sentinel-ghost",
-        "slots-uncovered",
-    }
-)
+_NODE_DOWN = {
+    "announce-differs",
+    "announce-unroutable",
+    "bus-unreachable",
+    "node-failing",
+    "node-stale",
+    "not-checked",
+    "replication-broken",
+    "sentinel-ghost",
+    "slots-uncovered",
+}
+
 #: Findings that a broken replication link causes on the replica and its primary.
-_LINK_DOWN_EFFECTS = frozenset(
-    {"backlog-too-small", "no-eligible-replica", "no-replica", "replication-broken", "replication-lag"}
-)
+_LINK_DOWN = {
+    "backlog-too-small",
+    "no-eligible-replica",
+    "no-replica",
+    "replication-broken",
+    "replication-lag",
+}
 
 #: Rule -> the rules that it triggers for the same node. The first matching cause wins.
 _EFFECTS = {
-    "signs-of-intrusion": frozenset(
-        {"host-down", "not-checked", "replication-broken", "replication-not-persisted", "server-refuses"}
-    ),
-    "start-failed": _NODE_DOWN_EFFECTS | {"host-down"},
-    "deployment-degraded": _NODE_DOWN_EFFECTS
-    | _LINK_DOWN_EFFECTS
+    "signs-of-intrusion": {
+        "host-down",
+        "not-checked",
+        "replication-broken",
+        "replication-not-persisted",
+        "server-refuses",
+    },
+    "start-failed": {*_NODE_DOWN, "host-down"},
+    "deployment-degraded": {*_NODE_DOWN, *_LINK_DOWN}
     | {"address-changed", "config-drift", "replication-not-persisted", "wrong-primary", "replication-auth"},
-    "address-changed": _NODE_DOWN_EFFECTS
-    | {"host-down", "no-replica", "quorum-unreachable", "wrong-primary"},
-    "wrong-primary": frozenset(
-        {"host-down", "no-replica", "not-checked", "replication-broken", "sentinel-ghost"}
-    ),
-    "host-down": _NODE_DOWN_EFFECTS | {"NOREPLICAS"},
-    "slots-uncovered": frozenset({"node-stale"}),
-    "foreign-node": frozenset({"no-replica", "node-failing", "node-stale"}),
-    "maxclients-reached": frozenset({"no-replica", "not-checked"}),
-    "server-refuses": frozenset({"announce-unroutable", "no-replica", "not-checked", "replication-broken"})
+    "address-changed": {*_NODE_DOWN, "host-down", "no-replica", "quorum-unreachable", "wrong-primary"},
+    "wrong-primary": {"host-down", "no-replica", "not-checked", "replication-broken", "sentinel-ghost"},
+    "host-down": {*_NODE_DOWN, "NOREPLICAS"},
+    "slots-uncovered": {"node-stale"},
+    "foreign-node": {"no-replica", "node-failing", "node-stale"},
+    "maxclients-reached": {"no-replica", "not-checked"},
+    "server-refuses": {"announce-unroutable", "no-replica", "not-checked", "replication-broken"}
     | {"bus-unreachable", "node-failing", "slots-uncovered"},
-    "sentinel-monitors-replica": frozenset({"quorum-unreachable", "sentinel-ghost", "sentinels-disagree"}),
-    "sentinels-disagree": frozenset({"sentinel-ghost"}),
-    "cannot-load": _LINK_DOWN_EFFECTS | {"NOREPLICAS"},
-    "resync-loop": _LINK_DOWN_EFFECTS | {"NOREPLICAS"},
-    "replication-auth": _LINK_DOWN_EFFECTS | {"NOREPLICAS", "not-checked"},
+    "sentinel-monitors-replica": {"quorum-unreachable", "sentinel-ghost", "sentinels-disagree"},
+    "sentinels-disagree": {"sentinel-ghost"},
+    "cannot-load": {*_LINK_DOWN, "NOREPLICAS"},
+    "resync-loop": {*_LINK_DOWN, "NOREPLICAS"},
+    "replication-auth": {*_LINK_DOWN, "NOREPLICAS", "not-checked"},
 }
 #: Deployment-wide findings that any node that is down can cause.
-_GLOBAL_EFFECTS = frozenset({"no-eligible-replica", "no-replica", "quorum-unreachable"})
+_GLOBAL_EFFECTS = {"no-eligible-replica", "no-replica", "quorum-unreachable"}
 
 
-def with_causes(checkup: Checkup, findings: Iterable[Finding]) -> list[Finding]:
+def with_causes(checkup: Checkup, findings: list[Finding]) -> list[Finding]:
     """Returns the findings, with ``cause`` set on those that result from another finding."""
-    all_findings = list(findings)
     names = {str(node.address): node.name for node in checkup.nodes}
     names |= {str(address): name for address, name in checkup.aliases.items()}
 
@@ -72,9 +73,9 @@ def with_causes(checkup: Checkup, findings: Iterable[Finding]) -> list[Finding]:
             return "NOREPLICAS"
         return "replication-broken" if finding.evidence.startswith("MASTERDOWN") else finding.rule
 
-    causes = [(f, _EFFECTS[rule], nodes(f)) for rule in _EFFECTS for f in all_findings if kind(f) == rule]
-    down = next((f for rule in ("start-failed", "host-down") for f in all_findings if f.rule == rule), None)
-    down = down or next((f for f in all_findings if f.evidence.startswith("BUSY")), None)
+    causes = [(f, _EFFECTS[rule], nodes(f)) for rule in _EFFECTS for f in findings if kind(f) == rule]
+    down = next((f for rule in ("start-failed", "host-down") for f in findings if f.rule == rule), None)
+    down = down or next((f for f in findings if f.evidence.startswith("BUSY")), None)
 
     def cause_of(finding: Finding) -> Finding | None:
         about = nodes(finding)
@@ -83,10 +84,10 @@ def with_causes(checkup: Checkup, findings: Iterable[Finding]) -> list[Finding]:
                 return cause
         return down if finding.rule in _GLOBAL_EFFECTS else None
 
-    refusals = [(f, cause_of(f)) for f in all_findings if kind(f) == "NOREPLICAS"]
+    refusals = [(f, cause_of(f)) for f in findings if kind(f) == "NOREPLICAS"]
 
     def linked(finding: Finding) -> Finding:
-        """Effects are only named, so the cause has to say that writes are refused, and how to accept them again."""
+        """The report shows only the names of effects. So the cause of NOREPLICAS gets its explanation and its fix."""
         cause, why, fix = cause_of(finding), finding.why, finding.fix
         for refusal in (f for f, its_cause in refusals if its_cause is finding):
             why = f"{refusal.subject} refuses all writes (NOREPLICAS). {why}"
@@ -94,4 +95,4 @@ def with_causes(checkup: Checkup, findings: Iterable[Finding]) -> list[Finding]:
                 fix += "\nto accept writes with fewer copies until then:\n" + refusal.fix.partition("\n")[2]
         return replace(finding, why=why, fix=fix, cause=f"{cause.rule} {cause.subject}" if cause else "")
 
-    return [linked(f) for f in all_findings]
+    return [linked(f) for f in findings]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Iterable
 
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, tls_options, user_option
@@ -23,6 +24,10 @@ def cluster_cli(checkup: Checkup, node: Node, verb: str, *words: str) -> Command
     return Command(f"{cluster_tool(checkup, node)} {shlex.join((verb, str(node.address), *words))}")
 
 
+def forget_everywhere(checkup: Checkup, node: Node, ids: Iterable[str]) -> list[Command]:
+    return [cluster_cli(checkup, node, "call", "CLUSTER", "FORGET", node_id) for node_id in ids]
+
+
 def meet(checkup: Checkup, cluster: Cluster, node: Node, other: str) -> Command:
     """Returns the CLUSTER MEET that introduces ``other`` to ``node``. It uses the IP address that the Cluster lists."""
     peer = cluster.ids[other][0]
@@ -35,7 +40,7 @@ def meet(checkup: Checkup, cluster: Cluster, node: Node, other: str) -> Command:
 
 def orphaned_replicas(cluster: Cluster) -> list[Address]:
     """Returns the replicas that are down and whose primary was forgotten, if some slots have no owner."""
-    if not all("" in slot_map.owners for slot_map in cluster.maps):
+    if not cluster.has_gaps:
         return []
     down = [lines[0][0] for i, lines in cluster.entries.items() if i not in cluster.ids]
     return [n.address for n in down if "slave" in n.flags and n.primary_id not in cluster.entries]
@@ -54,11 +59,7 @@ def cover_fix(checkup: Checkup, cluster: Cluster) -> Fix:
             "If it is meant to be the only node:",
             explain_command("slots-uncovered"),
         )
-    down = [
-        i
-        for i, lines in cluster.lines.items()
-        if i not in cluster.ids and any(n.is_primary for _, n in lines)
-    ]
+    down = [line.id for line in cluster.distinct_lines if line.id not in cluster.ids and line.is_primary]
     if replicas := [n for i in down if (n := newest_replica(cluster, i))]:
         return f"{overwrite_warning(replicas)}. First save that data:", explain_command("host-down")
     if down:
@@ -75,8 +76,7 @@ def cover_fix(checkup: Checkup, cluster: Cluster) -> Fix:
     if holders:
         return (
             f"first save the data of {listed(holders)}: it may contain the keys of these slots, and no "
-            "primary of this Cluster "
-            "has them",
+            "primary of this Cluster has them",
             explain_command("slots-uncovered"),
         )
     advice = "assign each slot to the primary that has its keys:"
@@ -101,7 +101,7 @@ def promote(checkup: Checkup, cluster: Cluster, replica: Node) -> Command:
 def owners_down_fix(
     checkup: Checkup, cluster: Cluster, owners: list[str], addresses: list[Address]
 ) -> tuple[str, ...]:
-    """Returns the fix for primaries that are down. Without the start gate, their replicas are promoted first."""
+    """Returns the fix for primaries that are down. Unless gate.sh protects their replicas, those are promoted first."""
     start = how_to_start(checkup, addresses)
     replicas = [n for owner in owners if (n := newest_replica(cluster, owner))]
     if not replicas:

@@ -5,12 +5,11 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from functools import cached_property
 
 from redkeep.model.checkup import Checkup, Node
-from redkeep.model.finding import by_key, listed
+from redkeep.model.finding import by_key
 from redkeep.model.slots import SLOTS, SlotRange, to_ranges
 from redkeep.model.topology import ClusterNode, ClusterView
 from redkeep.model.values import Value
@@ -48,15 +47,17 @@ class Cluster(Value):
         return {i: sorted(each, key=lambda pair: order[pair[0].name]) for i, each in pairs.items()}
 
     @cached_property
+    def distinct_lines(self) -> list[ClusterNode]:
+        return [line for reports in self.entries.values() for line, _ in reports]
+
+    @cached_property
     def flags(self) -> frozenset[str]:
         """The union of all lines' flags. Lets rules skip the search for an absent flag."""
-        return frozenset[str]().union(
-            *(line.flags for reports in self.entries.values() for line, _ in reports)
-        )
+        return frozenset(flag for line in self.distinct_lines for flag in line.flags)
 
     @cached_property
     def ids(self) -> Mapping[str, list[Node]]:
-        """node ID -> nodes with this ID."""
+        """Node ID -> the members with this ID. An ID that is missing here did not answer."""
         return by_key((view.my_id, node) for node, view in self.members)
 
     @cached_property
@@ -66,21 +67,21 @@ class Cluster(Value):
     @cached_property
     def replicated_ids(self) -> frozenset[str]:
         """IDs of the nodes that have a replica in any view."""
-        return frozenset(line.primary_id for reports in self.entries.values() for line, _ in reports)
+        return frozenset(line.primary_id for line in self.distinct_lines)
 
     @cached_property
     def maps(self) -> list[SlotMap]:
         """The distinct slot maps, the most common first."""
         # compare only ID and slots: a node's own line differs from the others' in the remaining fields
-        shares = {id(line): (line.id, line.slots) for reports in self.entries.values() for line, _ in reports}
-        known: dict[tuple[str, tuple[SlotRange, ...]], int] = {}
-        numbers = {
-            key: known.setdefault(share, len(known)) if share[1] else -1 for key, share in shares.items()
+        claims: dict[tuple[str, tuple[SlotRange, ...]], int] = {}
+        claim_of_line = {  # numbers are faster to compare than slot ranges; -1 stands for no slots
+            id(line): claims.setdefault((line.id, line.slots), len(claims)) if line.slots else -1
+            for line in self.distinct_lines
         }
-        alike: dict[frozenset[int], list[Member]] = defaultdict(list)
-        for node, view in self.members:
-            shares_of = frozenset(map(numbers.__getitem__, map(id, view.nodes))) - {-1}
-            alike[shares_of].append((node, view))
+        alike = by_key(
+            (frozenset(map(claim_of_line.__getitem__, map(id, view.nodes))) - {-1}, (node, view))
+            for node, view in self.members
+        )
         groups = sorted(alike.values(), key=len, reverse=True)
         return [SlotMap(_owners(same[0][1]), tuple(node for node, _ in same)) for same in groups]
 
@@ -88,6 +89,11 @@ class Cluster(Value):
     def voters(self) -> frozenset[str]:
         """IDs of the primaries that own slots."""
         return frozenset(self.maps[0].owners) - {""}
+
+    @cached_property
+    def has_gaps(self) -> bool:
+        """Whether every view has slots without an owner."""
+        return all("" in slot_map.owners for slot_map in self.maps)
 
     @property
     def has_majority(self) -> bool:
@@ -109,6 +115,7 @@ def clusters(checkup: Checkup) -> list[Cluster]:
 
 
 def _find_clusters(checkup: Checkup) -> list[Cluster]:
+    """Joins nodes that list each other, with a union-find structure."""
     members = cluster_members(checkup.servers)
     parent = {view.my_id: view.my_id for _, view in members}
     by_name = {node.name: view.my_id for node, view in members}
@@ -135,15 +142,12 @@ def _find_clusters(checkup: Checkup) -> list[Cluster]:
         Cluster(tuple(part), by_key((entry[0].id, entry) for entry in lines))
         for part, lines in zip(parts.values(), reports, strict=True)
     ]
-    return sorted(result, key=lambda w: -len(w.members))
+    return sorted(result, key=lambda cluster: -len(cluster.members))
 
 
 def is_blank(node: Node) -> bool:
     """Whether this Cluster node has no keys and no slots, and lists no other node."""
-    view = node.live_view
-    return bool(
-        view and view.cluster and len(view.cluster.nodes) == 1 and not view.keys and not view.cluster.me.slots
-    )
+    return bool(node.cluster and len(node.cluster.nodes) == 1 and not node.keys and not node.cluster.me.slots)
 
 
 def _owners(view: ClusterView) -> tuple[str, ...]:
@@ -160,14 +164,3 @@ def slots_text(slots: Iterable[int]) -> str:
     many = sum(r.size for r in ranges) > 1
     more = f" and {len(ranges) - _MAX_RANGES} more ranges" if len(ranges) > _MAX_RANGES else ""
     return f"slot{'s' if many else ''} {', '.join(map(str, ranges[:_MAX_RANGES]))}{more}"
-
-
-def by_group(nodes_by_key: Mapping[str, Sequence[Node]]) -> dict[tuple[str, ...], list[str]]:
-    """Groups keys that have the same nodes: node names -> keys."""
-    return by_key((tuple(n.name for n in nodes), key) for key, nodes in nodes_by_key.items())
-
-
-def nodes_text(nodes: Iterable[Node], total: int) -> str:
-    """Returns ``a, b and 3 more``, or ``all 5 nodes``."""
-    members = list(nodes)
-    return f"all {total} nodes" if len(members) == total > 1 else listed(members)

@@ -5,9 +5,8 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable, Sequence
 
-from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command
-from redkeep.model.topology import NodeView
 
 
 def cli(checkup: Checkup, node: Node, *command: str) -> Command:
@@ -23,13 +22,10 @@ def cli(checkup: Checkup, node: Node, *command: str) -> Command:
 
 
 def new_names(nodes: Iterable[Node]) -> dict[str, str]:
-    """Returns command -> its new name, from the files of these nodes."""
-    lines = [
-        [word.strip("\"'") for word in line.split()]
-        for node in nodes
-        for line in ((node.process and node.process.settings) or {}).get("rename-command", ())
-    ]
-    return {words[0].lower(): words[1] for words in lines if len(words) == 2 and words[1]}
+    """Returns command -> its new name, from the ``rename-command`` lines of these nodes."""
+    lines = [line.split() for node in nodes for line in node.file_values("rename-command")]
+    unquoted = [[word.strip("\"'") for word in words] for words in lines if len(words) == 2]
+    return {old.lower(): new for old, new in unquoted if new}
 
 
 def user_of(checkup: Checkup, node: Node) -> str:
@@ -65,21 +61,28 @@ def explain_command(topic: str) -> Command:
 
 def set_and_save(checkup: Checkup, node: Node, name: str, value: str) -> str:
     """Returns a fix that changes a setting at run time and in the file. In Redkeep deployments, ``apply`` does that."""
-    if node.live_view is not None and not node.live_view.config and "config" not in new_names([node]):
-        if node.live_view.info.get("config_file") and "config" not in (node.details.commands or ("config",)):
+    renamed = "config" in new_names([node])
+    if node.live_view and not node.live_view.config and not renamed:
+        if node.info.get("config_file") and "config" not in (node.details.commands or ("config",)):
             return (
                 f"{node} has no command CONFIG: write {name} {value} into {file_of(node)}, and restart it. A restart "
                 "loses what is not on disk, so first promote a replica, or stop the applications and run SAVE"
             )
         return f"set {name} {value} in this server's configuration (this user may not use CONFIG)"
-    if checkup.spec is not None:
-        return f"redkeep apply sets it again; by hand: {cli(checkup, node, 'CONFIG', 'SET', name, value)}"
-    line = f"{cli(checkup, node, 'CONFIG', 'SET', name, value)} && {cli(checkup, node, 'CONFIG', 'REWRITE')}"
-    if "config" in new_names([node]):
+    change = set_now(checkup, node, name, value)
+    if checkup.spec:
+        return f"redkeep apply sets it again; by hand: {change}"
+    line = f"{change} && {cli(checkup, node, 'CONFIG', 'REWRITE')}"
+    if renamed:
         return Command(line)  # ``check --fix`` uses only the usual name
     setting = SettingCommand(line)
     setting.node, setting.name, setting.value = node, name, value
     return setting
+
+
+def set_now(checkup: Checkup, node: Node, name: str, value: str) -> Command:
+    """Returns a command that changes a setting until the next restart."""
+    return cli(checkup, node, "CONFIG", "SET", name, value)
 
 
 def set_on_each(checkup: Checkup, nodes: Sequence[Node], name: str, value: str) -> tuple[str, ...]:
@@ -87,28 +90,17 @@ def set_on_each(checkup: Checkup, nodes: Sequence[Node], name: str, value: str) 
     return tuple(dict.fromkeys(set_and_save(checkup, node, name, value) for node in nodes))
 
 
-def required_replicas(node: Node) -> int:
-    """Returns min-replicas-to-write. Without CONFIG GET, INFO shows only that it is not 0."""
-    is_set = node.live_view is not None and "min_slaves_good_slaves" in node.live_view.info
-    return number(node.setting("min-replicas-to-write") or node.setting("min-slaves-to-write"), int(is_set))
-
-
-def lacks_replicas(node: Node, view: NodeView) -> bool:
-    """Whether this primary refuses writes with NOREPLICAS."""
-    wanted = required_replicas(node)
-    return number(view.info.get("min_slaves_good_slaves"), wanted) < wanted
-
-
-def fewer_replicas_fix(checkup: Checkup, nodes: Sequence[Node], count: int) -> tuple[str, ...]:
-    """Lowers min-replicas-to-write. In Redkeep deployments, the next ``apply`` restores it."""
-    if checkup.spec:
-        return tuple(cli(checkup, n, "CONFIG", "SET", "min-replicas-to-write", str(count)) for n in nodes)
-    return set_on_each(checkup, nodes, "min-replicas-to-write", str(count))
+#: Shell command that creates a password and shows it.
+NEW_PASSWORD = Command("NEW=$(openssl rand -hex 16); echo $NEW")
 
 
 def save_users(checkup: Checkup, node: Node) -> Command:
     """Saves changes of ACL SETUSER for the next start."""
     return cli(checkup, node, *(("ACL", "SAVE") if node.setting("aclfile") else ("CONFIG", "REWRITE")))
+
+
+def change_user(checkup: Checkup, node: Node, user: str, *rules: str) -> tuple[Command, Command]:
+    return cli(checkup, node, "ACL", "SETUSER", user, *rules), save_users(checkup, node)
 
 
 def on_host(checkup: Checkup, node: Node, command: str) -> Command:
@@ -126,21 +118,15 @@ def on_host(checkup: Checkup, node: Node, command: str) -> Command:
 
 def file_of(node: Node) -> str:
     """Returns the path of the node's configuration file, or a placeholder."""
-    return (
-        node.live_view.info.get("config_file", "") if node.live_view else ""
-    ) or "(the one it is started with)"
+    return node.info.get("config_file") or "(the one it is started with)"
 
 
 RESTART_ORDER = "restart the servers: replicas first, and a primary only after a failover"
 
 
 def save_role(checkup: Checkup, node: Node) -> tuple[Command, ...]:
-    """Makes a REPLICAOF last over a restart, if the server has a configuration file."""
-    return (
-        (cli(checkup, node, "CONFIG", "REWRITE"),)
-        if node.live_view and node.live_view.info.get("config_file")
-        else ()
-    )
+    """Keeps a REPLICAOF over a restart, if the server has a configuration file."""
+    return (cli(checkup, node, "CONFIG", "REWRITE"),) if node.info.get("config_file") else ()
 
 
 def loop_cli(checkup: Checkup, nodes: Sequence[Node]) -> str:

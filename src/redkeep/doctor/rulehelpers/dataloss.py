@@ -1,6 +1,6 @@
 """Whether a command would lose data: CLUSTER FORGET, CLUSTER MEET, REPLICAOF, SENTINEL RESET.
 
-Shared by rules and repairs. Each ``*_risk`` function returns the reason against the command, or "" if it is safe.
+Each ``*_risk`` function returns the reason against the command, or "" if it is safe.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 from redkeep.doctor.rulehelpers.clusterviews import Cluster
 from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.topology import NodeView, SentinelEntry, SentinelPeer
+from redkeep.model.topology import SentinelEntry, SentinelPeer
 
 
 def forget_risk(cluster: Cluster, node_id: str) -> str:
@@ -24,8 +24,7 @@ def forget_risk(cluster: Cluster, node_id: str) -> str:
     if any("" in slot_map.owners for slot_map in cluster.maps):
         return "some slots have no owner, and it may hold their keys"
     for primary_id in {line.primary_id for line in lines} - {""}:
-        primaries = [node.live_view for node in cluster.ids.get(primary_id, []) if node.live_view]
-        if not any(view.role == "primary" and view.keys for view in primaries):
+        if not any(node.role == "primary" and node.keys for node in cluster.ids.get(primary_id, [])):
             return "its primary is down or has no keys, so this may be the last copy"
     return ""
 
@@ -45,45 +44,45 @@ def newest_copy(replicas: Iterable[Node]) -> Node | None:
 
 def replicaof_risk(node: Node, primary: Node) -> str:
     """Returns why ``node`` may lose data if it becomes a replica of ``primary``."""
-    own, other = node.live_view, primary.live_view
-    if own is None or other is None:
+    if node.live_view is None or primary.live_view is None:
         return "the key count of at least one server is unknown"
-    if not own.keys or _includes(other, own):
+    if not node.keys or _has_all_writes(primary, node):
         return ""
-    return f"{node} has {own.keys} keys and {primary} has {other.keys}"
+    return f"{node} has {node.keys} keys and {primary} has {primary.keys}"
 
 
-def _includes(primary: NodeView, view: NodeView) -> bool:
-    """Whether the primary has all writes of ``view``. Compares replication IDs and offsets, as PSYNC does."""
-    offset = number(view.info.get("master_repl_offset"))
-    histories = {view.info.get("master_replid", "")}
-    if offset < number(view.info.get("second_repl_offset")):  # no write since it was promoted
-        histories.add(view.info.get("master_replid2", ""))
-    earlier, until = primary.info.get("master_replid2", ""), number(primary.info.get("second_repl_offset"))
-    known = {primary.info.get("master_replid", "")} | ({earlier} if offset < until else set())
-    return any(replid.strip("0") for replid in histories & known)
+def _has_all_writes(primary: Node, node: Node) -> bool:
+    """Whether the primary has all writes of ``node``. Compares replication IDs and offsets, as PSYNC does."""
+    offset = number(node.info.get("master_repl_offset"))
+
+    def histories(server: Node) -> set[str]:
+        """A promoted server's former ID counts if ``node`` has no write from after the promotion."""
+        former = (
+            server.info.get("master_replid2", "")
+            if offset < number(server.info.get("second_repl_offset"))
+            else ""
+        )
+        return {server.info.get("master_replid", ""), former}
+
+    return any(replid.strip("0") for replid in histories(node) & histories(primary))
 
 
 def meet_risk(node: Node) -> str:
     """Returns why CLUSTER MEET between this node and a Cluster that does not list it is unsafe."""
-    view = node.live_view
-    if view is None or view.cluster is None:
+    if node.cluster is None:
         return "it could not be asked"
-    if others := len(view.cluster.nodes) - 1:
+    if others := len(node.cluster.nodes) - 1:
         return f"it knows {others} other nodes, and both Clusters would become one"
-    return (
-        f"it has {view.keys} keys, and would delete the keys in slots that other nodes own"
-        if view.keys
-        else ""
-    )
+    if node.keys:
+        return f"it has {node.keys} keys, and would delete the keys in slots that other nodes own"
+    return ""
 
 
 def contested_slots(cluster: Cluster, node_id: str) -> int:
     """Counts the slots that this node claims and other views assign to another node. One side will lose those keys."""
-    views = [
-        node.live_view.cluster for node in cluster.ids[node_id] if node.live_view and node.live_view.cluster
-    ]
-    claimed = {slot for view in views for part in view.me.slots for slot in part}
+    claimed = {
+        s for _, view in cluster.members if view.my_id == node_id for part in view.me.slots for s in part
+    }
     return sum(any(m.owners[slot] not in ("", node_id) for m in cluster.maps) for slot in claimed)
 
 
@@ -94,7 +93,7 @@ def reset_risk(checkup: Checkup, entry: SentinelEntry) -> str:
     """
     if entry.flags & {"s_down", "o_down", "failover_in_progress"}:
         return "the primary is down, and its replicas can only be found through it"
-    off = [str(w.address) for w in entry.replica_details if may_come_back(checkup, w)]
+    off = [str(peer.address) for peer in entry.replica_details if may_come_back(checkup, peer)]
     return f"{', '.join(off)} would come back as a second primary" if off else ""
 
 

@@ -2,30 +2,30 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
-from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
+from redkeep.doctor.rulehelpers.sentinelgroups import Entry, sentinel_nodes
 from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.finding import by_key
-from redkeep.model.topology import NodeView, SentinelEntry, Unreachable
+from redkeep.model.topology import NodeView, SentinelPeer, Unreachable
 from redkeep.model.values import Value
 
 #: Older replies do not prove that a node is up: Sentinels ping every second, primaries every ten seconds.
 _RECENT_MS, _RECENT_S = 3000, 10
 
 
-def down_nodes(checkup: Checkup) -> dict[str, list[Node]]:
-    """Returns host -> its nodes that are down, primaries first."""
-    by_host = by_key(
-        (node.host, node) for node in checkup.nodes if checkup.answering and _is_down(checkup, node)
-    )
-    for nodes in by_host.values():
-        nodes.sort(key=lambda n: down_shard(checkup, n) is None)
-    return dict(sorted(by_host.items(), key=lambda item: down_shard(checkup, item[1][0]) is None))
+def down_nodes(checkup: Checkup) -> list[Node]:
+    """Returns the nodes that answer neither this check nor any other node; none if no node answered."""
+    return checkup.cached(_find_down_nodes)
+
+
+def _find_down_nodes(checkup: Checkup) -> list[Node]:
+    return [node for node in checkup.nodes if checkup.answering and _is_down(checkup, node)]
 
 
 def down_replicas(checkup: Checkup, primary: NodeView) -> list[Node]:
     """Returns the servers that are down and would follow this primary, including a former primary."""
-    nodes = [n for same_host in checkup.cached(down_nodes).values() for n in same_host]
+    nodes = down_nodes(checkup)
     if cluster := primary.cluster:
         others = {n.address for n in cluster.nodes if n.primary_id not in ("", cluster.my_id)}
         nodes = [n for n in nodes if n.address not in others]
@@ -33,7 +33,6 @@ def down_replicas(checkup: Checkup, primary: NodeView) -> list[Node]:
 
 
 def _is_down(checkup: Checkup, node: Node) -> bool:
-    """Whether the node answers neither this check nor any other node."""
     if not isinstance(node.view, Unreachable) or node.view.client_counts:
         return False
     visit, host = checkup.visit(node), checkup.hosts.get(node.host)
@@ -47,7 +46,7 @@ def _is_down(checkup: Checkup, node: Node) -> bool:
 
 
 def _peers_reach(checkup: Checkup, node: Node) -> bool:
-    if any(not v.link_up and not v.syncing and checkup.primary_of(n) is node for n, v in checkup.replicas):
+    if any(not view.link_up and not view.syncing for _, view in checkup.replicas_of(node)):
         return False
     for _, view in checkup.answering:
         heard_s = number(view.info.get("master_last_io_seconds_ago"), _RECENT_S)
@@ -55,30 +54,23 @@ def _peers_reach(checkup: Checkup, node: Node) -> bool:
             return True
         if any(r.address == node.address and r.state == "online" and r.lag <= 2 for r in view.replicas):
             return True
-        for entry in view.monitored:
-            lines = [(entry.address, entry.flags, entry.settings)]
-            lines += [
-                (w.address, w.flags, w.fields) for w in (*entry.replica_details, *entry.sentinel_details)
-            ]
-            for address, flags, fields in lines:
-                answered = number(fields.get("last-ok-ping-reply"), _RECENT_MS)
-                if (
-                    address == node.address
-                    and not flags & {"s_down", "disconnected"}
-                    and answered < _RECENT_MS
-                ):
-                    return True
         for line in view.cluster.nodes if view.cluster else ():
             if line.address == node.address and line.link_up and not line.flags & {"fail", "fail?", "myself"}:
+                return True
+    for _, entry in checkup.monitored:
+        primary = SentinelPeer(entry.address, "", entry.flags, entry.settings)
+        for peer in (primary, *entry.replica_details, *entry.sentinel_details):
+            recent = number(peer.fields.get("last-ok-ping-reply"), _RECENT_MS) < _RECENT_MS
+            if peer.address == node.address and recent and not peer.flags & {"s_down", "disconnected"}:
                 return True
     return False
 
 
 class DownShard(Value):
-    """The replicas and Sentinels of a primary that does not answer. ``cluster`` and ``node_id``: in a Cluster."""
+    """The replicas and Sentinels of a primary that does not answer. In a Cluster, ``node_id`` is that primary's ID."""
 
-    replicas: tuple[tuple[Node, NodeView], ...] = ()
-    watching: tuple[tuple[Node, SentinelEntry], ...] = ()
+    replicas: Sequence[Node]
+    sentinels: Sequence[Entry] = ()
     cluster: Cluster | None = None
     node_id: str = ""
 
@@ -91,13 +83,10 @@ def down_shard(checkup: Checkup, node: Node) -> DownShard | None:
             if matching and node_id not in cluster.ids:
                 if not any(line.is_primary and line.slots for line in matching):
                     return None
-                replicas = [
-                    (n, n.live_view) for n, v in cluster.members if v.me.primary_id == node_id and n.live_view
-                ]
-                return DownShard(tuple(replicas), cluster=cluster, node_id=node_id)
-    watching = [(s, e) for s, v in checkup.sentinels for e in v.monitored if checkup.at(e.address) is node]
-    orphans = [(n, v) for n, v in checkup.replicas if checkup.primary_of(n) is node]
+                replicas = [n for n, view in cluster.members if view.me.primary_id == node_id]
+                return DownShard(replicas, cluster=cluster, node_id=node_id)
+    sentinels, replicas = checkup.sentinels_of(node), [n for n, _ in checkup.replicas_of(node)]
     in_info = any(checkup.at(a) is node for _, v in checkup.sentinels for a in v.monitored_addresses.values())
-    if not watching and not in_info and (not orphans or checkup.sentinels):
-        return None  # the Sentinels have promoted another one
-    return DownShard(tuple(orphans), tuple(watching))
+    if not sentinels and not in_info and (not replicas or checkup.sentinels):
+        return None  # the Sentinels have promoted another server
+    return DownShard(replicas, sentinels)

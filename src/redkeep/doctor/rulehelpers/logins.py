@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import field
 from hashlib import sha256
 
-from redkeep.doctor.rulehelpers.commands import user_of
+from redkeep.doctor.rulehelpers.commands import change_user, user_of
 from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.topology import NodeView, SentinelEntry
+from redkeep.model.finding import Command
+from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.analysis.aclrights import AclUser, harmless, permitted, users
 from redkeep.wire.examine import NEEDED_BY_SENTINELS
@@ -32,16 +33,15 @@ class ReplicaLogin(Value):
 
 def login_of(node: Node) -> ReplicaLogin | None:
     """Returns the node's replication login, or ``None`` if its settings could not be read."""
-    password = _setting(node, "masterauth", "primaryauth")
-    return (
-        None
-        if password is None
-        else ReplicaLogin(_setting(node, "masteruser", "primaryuser") or "", password)
-    )
+    config = node.live_view.config if node.live_view else {}
+    password = config.get("masterauth", config.get("primaryauth"))
+    user = config.get("masteruser", config.get("primaryuser", ""))
+    return None if password is None else ReplicaLogin(user, password)
 
 
-def _setting(node: Node, *names: str) -> str | None:
-    return next((value for name in names if (value := node.setting(name)) is not None), None)
+def acl_users(node: Node) -> dict[str, AclUser]:
+    """Returns the users in ACL LIST by name; none if it could not be read."""
+    return {user.name: user for user in users(node.live_view.acl if node.live_view else ())}
 
 
 def refuses_password(checkup: Checkup, node: Node) -> bool:
@@ -50,109 +50,84 @@ def refuses_password(checkup: Checkup, node: Node) -> bool:
     return visit is not None and visit.login_detail.startswith(("WRONGPASS", "ERR invalid password"))
 
 
-def sentinel_users(checkup: Checkup, node: Node) -> frozenset[str]:
-    """Returns the users that Sentinels use on this server; all enabled users if CLIENT LIST was refused."""
-    if "clients" not in node.details.refused or not checkup.sentinels or node.live_view is None:
-        return node.details.sentinel_users
-    return frozenset(user.name for user in users(node.live_view.acl) if user.on)
-
-
-def missing_sentinel_rights(node: Node) -> dict[str, list[str]]:
+def missing_sentinel_rights(node: Node) -> dict[str, Sequence[str]]:
     """Returns the missing permissions of each user that Sentinels use.
 
     Servers report them since 7.0. For older versions, they are computed from ACL LIST.
     """
-    accounts = users(node.live_view.acl) if node.live_view else ()
+    reported = node.details.missing_sentinel_rights
     lacking = {
-        user.name: list(node.details.missing_sentinel_rights[user.name])
-        if user.name in node.details.missing_sentinel_rights
-        else [c for c in NEEDED_BY_SENTINELS if not permitted(user, c)]
-        for user in accounts
-        if user.name in node.details.sentinel_users
+        name: reported.get(name, [c for c in NEEDED_BY_SENTINELS if not permitted(user, c)])
+        for name, user in acl_users(node).items()
+        if name in node.details.sentinel_users
     }
-    return {name: commands for name, commands in lacking.items() if commands}
+    return {name: rights for name, rights in lacking.items() if rights}
+
+
+def grant_fix(checkup: Checkup, node: Node, user: str, rights: Sequence[str]) -> tuple[Command, ...]:
+    """``rights``: commands, and channels with ``&`` in front."""
+    return change_user(checkup, node, user, *(right if right[0] == "&" else f"+{right}" for right in rights))
 
 
 def refusal(node: Node, login: ReplicaLogin) -> str:
     """Returns why the node would refuse this login; empty if it would accept it, or if unknown."""
-    view = node.live_view
-    if view is None:
-        return ""
-    if view.acl:
-        name = login.user or "default"
-        account = next((u for u in users(view.acl) if u.name == name), None)
-        return _acl_refusal(account, login, name)
-    required = node.setting("requirepass")
-    if required is None or login.user not in ("", "default") or required == login.password:
-        return ""
-    if not required:
-        return "no password is set there, so AUTH is an error (CONFIG GET requirepass)"
-    return f"{_password_error(login)} (CONFIG GET requirepass)"
-
-
-def _password_error(login: ReplicaLogin) -> str:
-    return "it expects a different password" if login.password else "it asks for a password"
-
-
-def _acl_refusal(account: AclUser | None, login: ReplicaLogin, name: str) -> str:
+    name = login.user or "default"
+    wrong_password = "it expects a different password" if login.password else "it asks for a password"
+    if not (node.live_view and node.live_view.acl):
+        required = node.setting("requirepass")
+        if required is None or name != "default" or required == login.password:
+            return ""
+        reason = wrong_password if required else "no password is set there, so AUTH is an error"
+        return f"{reason} (CONFIG GET requirepass)"
+    account = acl_users(node).get(name)
     if account is None or not account.on:
-        state = "no" if account is None else "switched off the"
-        return f"it has {state} user {name} (ACL LIST)"
+        return f"it has {'switched off the' if account else 'no'} user {name} (ACL LIST)"
     if account.nopass:
         if login.password and not login.user:
             return "its default user has no password, so AUTH is an error (ACL LIST)"
     elif not login.password or sha256(login.password.encode()).hexdigest() not in account.digests:
-        return f"{_password_error(login)} (ACL LIST)"
+        return f"{wrong_password} (ACL LIST)"
     missing = [command for command in _REPLICA_COMMANDS if not permitted(account, command)]
     return f"its user {name} may not use {', '.join(missing)} (ACL LIST)" if missing else ""
+
+
+class RefusedSentinel(Value):
+    """A Sentinel that cannot log in to a server of the primary ``name``, for ``milliseconds`` now."""
+
+    sentinel: Node
+    name: str
+    server: Node
+    milliseconds: int
 
 
 #: If the last valid PING reply is this much older than the last reply, the server is answering with errors.
 _REFUSED_MS = 1000
 
 
-def refused_sentinels(checkup: Checkup) -> Iterator[tuple[Node, SentinelEntry, Node, int]]:
-    """Yields (Sentinel, monitored entry, server that refuses it, milliseconds since the last valid reply).
-
-    Sentinels do not show their passwords, so a wrong one is inferred from the reply times.
-    """
-    for sentinel, view in checkup.sentinels:
-        for entry in view.monitored:
-            watched = [(entry.address, entry.settings)]
-            watched += [(w.address, w.fields) for w in entry.replica_details]
-            for address, fields in watched:
-                last_ok, server = number(fields.get("last-ok-ping-reply")), checkup.at(address)
-                # a server that cannot save replies MISCONF, which Sentinels also count as invalid
-                if server is None or (
-                    server.live_view and server.live_view.info.get("rdb_last_bgsave_status") == "err"
-                ):
-                    continue
-                if getattr(server.view, "reason", "").startswith("BUSY"):
-                    continue
-                visit = checkup.visit(server)
-                has_password = visit and visit.connects and not visit.allows_anonymous
-                if has_password and last_ok - number(fields.get("last-ping-reply")) > _REFUSED_MS:
-                    yield sentinel, entry, server, last_ok
+def refused_sentinels(checkup: Checkup) -> Iterator[RefusedSentinel]:
+    """Sentinels do not show their passwords, so a wrong one is inferred from the reply times."""
+    for sentinel, entry in checkup.monitored:
+        replicas = [(peer.address, peer.fields) for peer in entry.replica_details]
+        for address, fields in [(entry.address, entry.settings), *replicas]:
+            last_ok, server = number(fields.get("last-ok-ping-reply")), checkup.at(address)
+            # Sentinels also count MISCONF (the server cannot save) and BUSY as invalid replies
+            if server is None or server.info.get("rdb_last_bgsave_status") == "err":
+                continue
+            if isinstance(server.view, Unreachable) and server.view.reason.startswith("BUSY"):
+                continue
+            visit = checkup.visit(server)
+            has_password = visit and visit.connects and not visit.allows_anonymous
+            if has_password and last_ok - number(fields.get("last-ping-reply")) > _REFUSED_MS:
+                yield RefusedSentinel(sentinel, entry.name, server, last_ok)
 
 
 def sentinel_setting(node: Node, directive: str, name: str) -> str | None:
     """Returns a setting for the primary ``name`` from a Sentinel's file; empty if unset, ``None`` if unreadable."""
-    settings = node.process.settings if node.process else None
-    if not settings or "sentinel" not in settings:
-        return None
-    words = [line.split(maxsplit=2) for line in settings["sentinel"]]
-    values = [w[2] for w in words if len(w) == 3 and w[0].lower() == directive and w[1] == name]
+    lines = [line.split(maxsplit=2) for line in node.file_values("sentinel")]
+    values = [w[2] for w in lines if len(w) == 3 and w[0].lower() == directive and w[1] == name]
     value = values[-1] if values else ""
-    if "\\" in value:
-        return None  # only the server parses escapes reliably
-    return value.strip("\"'")
-
-
-def default_user(node: Node) -> AclUser | None:
-    """Returns the user of unauthenticated clients, or ``None`` if ACL LIST could not be read."""
-    return (
-        next((u for u in users(node.live_view.acl) if u.name == "default"), None) if node.live_view else None
-    )
+    # only the server parses escapes reliably
+    return value.strip("\"'") if lines and "\\" not in value else None
 
 
 def locked_by_protected_mode(node: Node) -> bool:
@@ -160,15 +135,8 @@ def locked_by_protected_mode(node: Node) -> bool:
 
     It refuses all users while ``default`` has no password, even if ``default`` is off or limited to health checks.
     """
-    default = default_user(node)
+    default = acl_users(node).get("default")
     return default is not None and default.nopass and (not default.on or harmless(default))
-
-
-def application_users(view: NodeView) -> list[AclUser]:
-    """Returns the users that applications may use: ``default``, or if that is unusable, all users with data access."""
-    on = [u for u in users(view.acl) if u.on]
-    default = [u for u in on if u.name == "default" and not harmless(u)]
-    return default or [u for u in on if permitted(u, "get") or permitted(u, "set")]
 
 
 OTHER_PASSWORD = "it refuses this password (WRONGPASS)"

@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from functools import cache
-from pathlib import Path
+from collections.abc import Callable, Iterator, Sequence
 from typing import Literal
 
+from redkeep.doctor.repairs.base import RepairInput, Repairs
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Severity
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
 
-#: Data that a rule needs in addition to each node's INFO:
-#: ``config`` (CONFIG GET), ``acl`` (ACL LIST), ``cluster`` (CLUSTER NODES), ``sentinel`` (SENTINEL MASTERS),
-#: ``modules`` (MODULE LIST), ``data`` (small values), ``latency`` (LATENCY LATEST), ``vantage`` (connections from
-#: client hosts), ``host`` (host facts), ``process`` (the server's process), ``restart`` (its restart policy), ``file``
-#: (its configuration file).
+#: Data that a rule needs in addition to each node's INFO. ``_NEEDS`` in rules/notchecked.py describes each kind.
 Need = Literal[
     "config",
     "acl",
@@ -34,29 +29,30 @@ Need = Literal[
 
 
 #: Sentences and commands, one per line.
-Fix = str | tuple[str, ...]
+Fix = str | Sequence[str]
 
 
 class Issue(Value):
-    """A problem that a rule yields. It becomes a ``Finding``; ``severity`` and ``rule`` override the rule's defaults.
+    """A problem that a rule yields. It becomes a ``Finding``."""
 
-    ``subject``: a node's name, a shard, a host, or ``deployment``. ``evidence``: the value, and where it was read.
-    ``fix``: each ``Command`` in it must work when pasted, and must not lose data or lock out clients.
-    ``why``: the consequence; by default the first paragraph of "What it means" on the rule's page.
-    ``safe``: ``check --fix`` may run each ``SettingCommand`` and ``HostCommand`` of the fix.
-    ``accepted``: the reason to report this as information only.
-    ``about``: the affected nodes or addresses, if the subject is not a node. ``with_causes`` links findings by them.
-    """
-
+    #: a node's name, a shard, a host, or ``deployment``
     subject: str
+    #: the value, and where it was read
     evidence: str
+    #: each ``Command`` in it must work when pasted, and must not lose data or lock out clients
     fix: Fix
+    #: the consequence; by default the first paragraph of "What it means" on the rule's page
     why: str = ""
+    #: overrides the severity of the rule
     severity: Severity | None = None
+    #: the reason to report this as information only
     accepted: str = ""
-    rule: str = ""
-    about: tuple[Node | Address | str, ...] = ()
+    #: the affected nodes or addresses, if the subject is not a node; ``causes.py`` links findings by them
+    about: Sequence[Node | Address | str] = ()
+    #: ``check --fix`` may run each ``SettingCommand`` and ``HostCommand`` of the fix
     safe: bool = False
+    #: functions from ``doctor/repairs``, for repairs that need more than those commands
+    repairs: Sequence[Callable[[RepairInput], Repairs]] = ()
 
 
 Check = Callable[[Checkup], Iterator[Issue]]
@@ -81,11 +77,3 @@ def rule(identifier: str, severity: Severity, *, needs: tuple[Need, ...] = ()) -
         return check
 
     return register
-
-
-@cache
-def meaning(rule: str) -> str:
-    """Returns the first paragraph of "What it means" on the rule's page."""
-    page = Path(__file__).parents[2] / "pages/en" / f"{rule}.md"
-    paragraph = page.read_text(encoding="utf-8").partition("## What it means\n")[2].partition("\n\n")[0]
-    return " ".join(paragraph.replace("`", "").split())

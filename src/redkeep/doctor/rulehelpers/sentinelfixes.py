@@ -7,12 +7,12 @@ from collections.abc import Iterable
 from functools import partial
 
 from redkeep.doctor.rulehelpers.commands import cli, save_role, user_of
-from redkeep.doctor.rulehelpers.sentinelgroups import SentinelGroup
+from redkeep.doctor.rulehelpers.sentinelgroups import Entry, SentinelGroup
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
 from redkeep.model.topology import SentinelEntry
 
-#: The fix for deployments that Redkeep manages.
+#: The fix for missing Sentinels in deployments that Redkeep manages.
 SENTINELS_BY_APPLY = (
     "this starts Sentinels that are down, and removes those that are gone:",
     Command("redkeep apply"),
@@ -37,23 +37,25 @@ def sentinel_set(checkup: Checkup, nodes: list[Node], name: str, *options: str) 
     return ("redkeep apply sets it again; by hand:", *commands) if checkup.spec else commands
 
 
+#: The settings of a monitored primary that SENTINEL MASTER shows and SENTINEL SET takes.
+ENTRY_SETTINGS = ("down-after-milliseconds", "failover-timeout", "parallel-syncs")
+
 #: Time that a Sentinel needs to rediscover all replicas (INFO every 10 s) and Sentinels (hello every 2 s).
 _DISCOVERY_S = 30
 
 
-def reset_fix(checkup: Checkup, name: str, sentinels: Iterable[str]) -> tuple[str, ...]:
+def reset_fix(checkup: Checkup, name: str, sentinels: Iterable[Node]) -> list[Command]:
     """Resets the Sentinels one at a time, so that the others keep monitoring."""
-    by_name = {n.name: n for n in checkup.nodes}
-    commands = [cli(checkup, by_name[s], "SENTINEL", "RESET", name) for s in dict.fromkeys(sentinels)]
-    wait = Command(f"sleep {_DISCOVERY_S}")
-    return tuple(line for command in commands for line in (command, wait))[:-1]
+    commands = dict.fromkeys(cli(checkup, node, "SENTINEL", "RESET", name) for node in sentinels)
+    return [line for command in commands for line in (command, Command(f"sleep {_DISCOVERY_S}"))][:-1]
 
 
 def monitor_fix(checkup: Checkup, sentinel: Node, entry: SentinelEntry, primary: Node) -> tuple[str, ...]:
     """Returns commands that create a Sentinel's entry again after SENTINEL REMOVE, with its settings."""
     command, visit = partial(cli, checkup, sentinel, "SENTINEL"), checkup.visit(primary)
-    names = ("down-after-milliseconds", "failover-timeout", "parallel-syncs")
-    settings = [word for name in names if name in entry.settings for word in (name, entry.settings[name])]
+    settings = [
+        word for key in ENTRY_SETTINGS if key in entry.settings for word in (key, entry.settings[key])
+    ]
     password = f" {_sentinel_login(checkup, primary)}" if visit and not visit.allows_anonymous else ""
     return (
         command("MONITOR", entry.name, checkup.ip_of(primary), str(primary.address.port), str(entry.quorum)),
@@ -66,20 +68,17 @@ def monitor_fix(checkup: Checkup, sentinel: Node, entry: SentinelEntry, primary:
 
 
 def follow_fix(
-    checkup: Checkup,
-    primary: Node,
-    replicas: Iterable[Node],
-    watching: Iterable[tuple[Node, SentinelEntry]] = (),
-) -> tuple[str, ...]:
+    checkup: Checkup, primary: Node, replicas: Iterable[Node], sentinels: Iterable[Entry] = ()
+) -> list[str]:
     """Returns commands that point these replicas and Sentinels to the primary."""
     lines: list[str] = []
     for node in replicas:
         lines.append(cli(checkup, node, "REPLICAOF", checkup.ip_of(primary), str(primary.address.port)))
         lines += save_role(checkup, node)
-    for node, entry in watching:
+    for node, entry in sentinels:
         lines.append(cli(checkup, node, "SENTINEL", "REMOVE", entry.name))
         lines += monitor_fix(checkup, node, entry, primary)
-    return tuple(lines)
+    return lines
 
 
 def _sentinel_login(checkup: Checkup, server: Node) -> str:
@@ -91,13 +90,11 @@ def _sentinel_login(checkup: Checkup, server: Node) -> str:
 def sentinel_password_fix(
     checkup: Checkup, sentinels: Iterable[Node], name: str, server: Node
 ) -> tuple[str, ...]:
+    commands = dict.fromkeys(cli(checkup, sentinel, "SENTINEL", "SET", name) for sentinel in sentinels)
     return (
         "give the Sentinels the login of this check (the password is read from REDISCLI_AUTH; if they have a user "
         "of their own, set its auth-user and auth-pass instead):",
-        *(
-            Command(f"{cli(checkup, sentinel, 'SENTINEL', 'SET', name)} {_sentinel_login(checkup, server)}")
-            for sentinel in sentinels
-        ),
+        *(Command(f"{command} {_sentinel_login(checkup, server)}") for command in commands),
     )
 
 

@@ -1,11 +1,11 @@
-"""The Sentinels of a checkup, grouped by the primary that they monitor."""
+"""The Sentinels of a checkup, groups by the primary that they monitor."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
 from redkeep.doctor.rulehelpers.addresses import serves_remote
-from redkeep.doctor.rulehelpers.machines import machine
+from redkeep.doctor.rulehelpers.machines import host_name
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import by_key
 from redkeep.model.topology import SentinelEntry, SentinelPeer
@@ -13,6 +13,10 @@ from redkeep.model.values import Value
 from redkeep.planning.analysis.trust import is_loopback
 from redkeep.planning.placing.placement import majority
 
+#: With fewer Sentinels, no majority is left after one of them fails.
+MIN_SENTINELS = 3
+
+#: A Sentinel, and one of its entries in SENTINEL MASTERS.
 Entry = tuple[Node, SentinelEntry]
 
 
@@ -23,8 +27,12 @@ class SentinelGroup(Value):
     """
 
     name: str
-    entries: tuple[tuple[Node, SentinelEntry], ...]
+    entries: tuple[Entry, ...]
     voters: Mapping[str, str]
+
+    @property
+    def sentinels(self) -> list[Node]:
+        return [node for node, _ in self.entries]
 
     @property
     def down(self) -> list[str]:
@@ -37,14 +45,27 @@ class SentinelGroup(Value):
 
 
 def sentinel_groups(checkup: Checkup) -> list[SentinelGroup]:
-    by_name = by_key(
-        (entry.name, (node, entry)) for node, view in checkup.sentinels for entry in view.monitored
-    )
-    return [
-        SentinelGroup(name, tuple(members), _voters(checkup, members))
-        for name, entries in by_name.items()
-        for members in _split_groups(checkup, entries)
-    ]
+    groups = []
+    for name, entries in by_key((entry.name, (node, entry)) for node, entry in checkup.monitored).items():
+        for members in _split_groups(checkup, entries):
+            voters = {node.name: host_name(checkup, node) for node, _ in members}
+            for peer in (peer for _, entry in members for peer in entry.sentinel_details):
+                node = peer_node(checkup, peer)
+                voters[str(node or peer.address)] = host_name(checkup, node) if node else peer.address.host
+            groups.append(SentinelGroup(name, tuple(members), voters))
+    return groups
+
+
+def peer_node(checkup: Checkup, peer: SentinelPeer) -> Node | None:
+    return checkup.by_id(peer.run_id) or checkup.at(peer.address)
+
+
+def stale_peers(checkup: Checkup, entry: SentinelEntry) -> Iterator[tuple[str, SentinelPeer, str]]:
+    """Yields ("replica" or "Sentinel", peer, reason) for each peer that the Sentinel should no longer list."""
+    for kind, peers in (("replica", entry.replica_details), ("Sentinel", entry.sentinel_details)):
+        for peer in peers:
+            if reason := _why_stale(checkup, entry, kind, peer):
+                yield kind, peer, reason
 
 
 def monitored_primaries(checkup: Checkup, group: SentinelGroup) -> list[tuple[Node, list[Entry]]]:
@@ -58,10 +79,10 @@ def _split_groups(checkup: Checkup, entries: list[Entry]) -> list[list[Entry]]:
     parts: list[tuple[set[str], list[Entry]]] = []
     for node, entry in entries:
         # collect the entry's Sentinels and servers, and the primaries of those servers
-        others = [
-            checkup.by_id(w.run_id) or checkup.at(w.address) or w.address for w in entry.sentinel_details
+        others = [peer_node(checkup, peer) or peer.address for peer in entry.sentinel_details]
+        servers = [
+            checkup.at(a) or a for a in (entry.address, *(peer.address for peer in entry.replica_details))
         ]
-        servers = [checkup.at(a) or a for a in (entry.address, *(w.address for w in entry.replica_details))]
         primaries = [p for s in servers if isinstance(s, Node) and (p := checkup.primary_of(s))]
         known, members = {node.name, *map(str, (*others, *servers, *primaries))}, [(node, entry)]
         for part in [p for p in parts if p[0] & known]:
@@ -71,58 +92,28 @@ def _split_groups(checkup: Checkup, entries: list[Entry]) -> list[list[Entry]]:
     return [members for _, members in parts]
 
 
-def _voters(checkup: Checkup, entries: list[tuple[Node, SentinelEntry]]) -> dict[str, str]:
-    voters = {node.name: machine(checkup, node) for node, _ in entries}
-    for _, entry in entries:
-        for watched in entry.sentinel_details:
-            known = checkup.by_id(watched.run_id) or checkup.at(watched.address)
-            if known is not None:
-                voters[known.name] = machine(checkup, known)
-            else:
-                voters[str(watched.address)] = watched.address.host
-    return voters
-
-
-def stale_entries(checkup: Checkup) -> Iterator[tuple[Node, SentinelEntry, str, SentinelPeer, str]]:
-    """Yields (Sentinel, monitored primary, kind, stale entry, reason) for each stale replica or Sentinel entry."""
-    for node, view in checkup.sentinels:
-        for entry in view.monitored:
-            pairs = [("replica", w) for w in entry.replica_details]
-            pairs += [("Sentinel", w) for w in entry.sentinel_details]
-            for kind, watched in pairs:
-                if reason := _why_stale(checkup, entry, kind, watched):
-                    yield node, entry, kind, watched, reason
-
-
-def _why_stale(checkup: Checkup, entry: SentinelEntry, kind: str, watched: SentinelPeer) -> str:
-    """Returns why this entry is stale; empty if it is valid."""
-    if is_loopback(watched.address.host) and serves_remote(checkup):
+def _why_stale(checkup: Checkup, entry: SentinelEntry, kind: str, peer: SentinelPeer) -> str:
+    if is_loopback(peer.address.host) and serves_remote(checkup):
         return "a loopback address"
-    visit = checkup.visits.get(watched.address)
-    if "s_down" in watched.flags and (visit is None or not visit.connects):
+    visit = checkup.visits.get(peer.address)
+    if "s_down" in peer.flags and (visit is None or not visit.connects):
         return f"gone: {visit.detail if visit and visit.detail else 'it does not answer'}"
-    node = checkup.at(watched.address)
-    view = node.live_view if node else None
-    if node is None or view is None:
+    node = checkup.at(peer.address)
+    if node is None or node.live_view is None:
         return ""
-    if (kind == "Sentinel") != (view.role == "sentinel"):
-        return f"it is a {view.role} now"
+    if (kind == "Sentinel") != (node.role == "sentinel"):
+        return f"it is a {node.role} now"
     if kind == "Sentinel":
-        watches = {e.name for e in view.monitored}
-        return "" if entry.name in watches else f"it does not watch {entry.name} any more"
-    primary = checkup.at(entry.address)
-    upstream = checkup.primary_of(node)
-    if primary is None or view.role == "primary" or upstream is None or upstream is primary:
+        monitors = any(e.name == entry.name for e in node.live_view.monitored)
+        return "" if monitors else f"it does not watch {entry.name} any more"
+    primary, upstream = checkup.at(entry.address), checkup.primary_of(node)
+    if primary is None or node.role == "primary" or upstream is None or upstream is primary:
         return ""
     return f"it follows {upstream.name}, which is not the primary of {entry.name}"
 
 
 def sentinel_nodes(checkup: Checkup) -> list[Node]:
     """Returns all Sentinels. Nodes that did not answer count if a Sentinel lists them, or they announced themselves."""
-    addresses = {w.address for _, v in checkup.sentinels for e in v.monitored for w in e.sentinel_details}
+    addresses = {peer.address for _, entry in checkup.monitored for peer in entry.sentinel_details}
     addresses |= {hello.address for node in checkup.nodes for hello in node.details.hellos}
-    return [
-        n
-        for n in checkup.nodes
-        if (n.live_view.role == "sentinel" if n.live_view else n.address in addresses)
-    ]
+    return [n for n in checkup.nodes if (n.role == "sentinel" if n.live_view else n.address in addresses)]

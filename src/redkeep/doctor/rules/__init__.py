@@ -1,4 +1,6 @@
-"""The doctor's rules: pure functions from an observation to findings. One file for each family of rules.
+"""The doctor's rules: pure functions from an observation to findings.
+
+Each file of this folder has the rules on one subject. Code that rules share is in ``doctor/rulehelpers``.
 
 A new rule is a function in any file of this folder, a page ``pages/en/RULE.md`` and a test. Users write its name into their
 deployment files, so it must not change::
@@ -20,7 +22,7 @@ The page says what the finding means: ``Issue`` takes the first paragraph of "Wh
 the deployment file. If something is missing there, add it to the survey (observe/discovery.py,
 wire/examine.py). Rules do no I/O.
 Many nodes with the same problem are one finding, with ``listed(...)``. If the deployment file can accept the risk, add the
-reason to ``context.py``.
+reason to rulehelpers/accepted.py.
 
 Its test (tests/live/doctor/test_rules_*.py) makes the mistake on real servers (tests/live/deployments.py has the usual
 deployments), checks the finding, applies its fix, and checks that the finding is gone::
@@ -34,21 +36,21 @@ deployments), checks the finding, applies its fix, and checks that the finding i
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import replace
 from fnmatch import fnmatchcase
+from functools import cache
 from importlib import import_module
+from pathlib import Path
 from pkgutil import iter_modules
 from typing import TYPE_CHECKING, Any
 
 from redkeep.doctor.rulehelpers.accepted import accepted_reason
 from redkeep.doctor.rulehelpers.causes import with_causes
-from redkeep.doctor.rulehelpers.registry import RULES, Issue, Rule, meaning
+from redkeep.doctor.rulehelpers.registry import RULES, Issue, Rule
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
-from redkeep.doctor.rules.notchecked import NOT_CHECKED, unchecked
+from redkeep.doctor.rules.notchecked import not_checked, skipped_rules
 from redkeep.errors import RedkeepError
 from redkeep.model.checkup import Checkup
-from redkeep.model.finding import Command, Finding, Report, by_key, fix_lines
+from redkeep.model.finding import Command, Finding, Report, fix_lines
 from redkeep.model.values import Value
 
 if TYPE_CHECKING:
@@ -134,21 +136,16 @@ def run_rules(checkup: Checkup, accepts: Spec | None = None) -> CheckResult:
     spec = checkup.spec or accepts
     reshaped = checkup.migration is not None and checkup.migration.reshaped
     rules = [RULES[name] for name in (_DURING_MIGRATION if reshaped else RULES)]
-    findings = [f for rule in rules for f in _findings(rule, checkup)]
-    findings += unchecked(checkup, rules)
+    findings = [finding for rule in rules for finding in _run_rule(rule, checkup)]
     kept, suppressed = [], []
-    for finding in with_causes(checkup, findings):
+    for finding in with_causes(checkup, [*findings, *not_checked(checkup, rules)]):
         named = (s for s in (spec.suppress if spec else ()) if s.rule == finding.rule)
         if accepted := next((s for s in named if fnmatchcase(finding.subject, s.subject)), None):
             suppressed.append((finding, accepted.because))
         else:
             kept.append(finding)
+    report = Report(checkup.target, tuple(sorted(kept, key=_importance)))
     sentinels = len(sentinel_nodes(checkup))
-    report = Report.of(checkup.target, kept, URGENT, PLACEMENT)
-    # within each severity, causes come before their effects
-    by_severity = by_key((f.severity, f) for f in report.findings).values()
-    ordered = [f for same in by_severity for f in sorted(same, key=lambda f: bool(f.cause))]
-    report = replace(report, findings=tuple(ordered))
     servers = len(checkup.nodes) - sentinels
     password = not checkup.spec and any(visit.login == "ok" for visit in checkup.visits.values())
     return CheckResult(
@@ -156,35 +153,48 @@ def run_rules(checkup: Checkup, accepts: Spec | None = None) -> CheckResult:
     )
 
 
-def _run_rule(rule: Rule, checkup: Checkup) -> list[Issue]:
-    """Runs one rule. An unreadable reply is reported as ``not-checked`` and does not stop the other rules."""
+def _importance(finding: Finding) -> tuple[int, bool, int, str, str]:
+    """The sort key of findings. Within each severity, causes come before their effects."""
+    order = (*URGENT, "any other rule", *PLACEMENT)
+    place = order.index(finding.rule) if finding.rule in order else len(URGENT)
+    severity = ("error", "warning", "info").index(finding.severity)
+    return severity, bool(finding.cause), place, finding.rule, finding.subject
+
+
+def _run_rule(rule: Rule, checkup: Checkup) -> list[Finding]:
+    """An unreadable reply is reported as ``not-checked``, and does not stop the other rules."""
     try:
-        return list(rule.check(checkup))
+        issues = list(rule.check(checkup))
     except (ValueError, ArithmeticError, LookupError, TypeError, AttributeError) as error:
         evidence = f"unexpected reply from a server ({type(error).__name__}: {str(error)[:80]})"
-        why = f"These rules were skipped: {rule.id}."
         fix = "if the server is healthy, please report this as a bug in Redkeep"
-        return [Issue("deployment", evidence, fix, why, severity="info", rule=NOT_CHECKED)]
+        return [skipped_rules([rule], ["deployment"], evidence, fix)]
+    return [_finding(rule, issue, checkup.spec) for issue in issues]
 
 
-def _findings(rule: Rule, checkup: Checkup) -> Iterator[Finding]:
-    for issue in _run_rule(rule, checkup):
-        severity = issue.severity or rule.severity
-        parts = (issue.fix,) if isinstance(issue.fix, str) else issue.fix
-        finding = Finding(
-            issue.rule or rule.id,
-            severity,
-            issue.subject,
-            issue.evidence,
-            issue.why or meaning(issue.rule or rule.id),
-            fix_lines(parts),
-            about=frozenset(map(str, issue.about or (issue.subject,))),
-            changes=tuple(p for p in parts if isinstance(p, Command)) if issue.safe else (),
-        )
-        accepted = issue.accepted or accepted_reason(rule.id, checkup.spec)
-        if accepted:
-            finding = replace(finding, severity="info", why=f"Accepted: {accepted}. {finding.why}")
-        yield finding
+def _finding(rule: Rule, issue: Issue, spec: Spec | None) -> Finding:
+    parts = (issue.fix,) if isinstance(issue.fix, str) else issue.fix
+    why = issue.why or _meaning(rule.id)
+    accepted = issue.accepted or accepted_reason(rule.id, spec)
+    return Finding(
+        rule.id,
+        "info" if accepted else issue.severity or rule.severity,
+        issue.subject,
+        issue.evidence,
+        f"Accepted: {accepted}. {why}" if accepted else why,
+        fix_lines(parts),
+        about=frozenset(map(str, issue.about or (issue.subject,))),
+        changes=tuple(p for p in parts if isinstance(p, Command)) if issue.safe else (),
+        repairs=tuple(issue.repairs),
+    )
+
+
+@cache
+def _meaning(rule: str) -> str:
+    """Returns the first paragraph of "What it means" on the rule's page."""
+    page = Path(__file__).parents[2] / "pages/en" / f"{rule}.md"
+    paragraph = page.read_text(encoding="utf-8").partition("## What it means\n")[2].partition("\n\n")[0]
+    return " ".join(paragraph.replace("`", "").split())
 
 
 __all__ = ["RULES", "CheckResult", "Issue", "run_rules"]

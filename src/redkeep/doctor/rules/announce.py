@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import shlex
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable, Iterator
 
+from redkeep.doctor.repairs.announce import repair_cluster_nodes, repair_replicas, repair_sentinels
+from redkeep.doctor.repairs.sentinels import monitor_usable_address
 from redkeep.doctor.rulehelpers.addresses import announcing_peers, reachable_address, serves_remote
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, set_and_save
 from redkeep.doctor.rulehelpers.logins import login_of, refusal
@@ -13,47 +15,63 @@ from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.model.checkup import SILENT, Checkup, Node, Visit, number
 from redkeep.model.finding import Command, by_key, listed
-from redkeep.model.topology import Address
+from redkeep.model.topology import BUS_OFFSET, Address
 from redkeep.planning.analysis.advertised import AdvertisedAddress, advertised_addresses, live_addresses
 from redkeep.planning.analysis.trust import is_loopback
 from redkeep.planning.placing.probes import HERE, THE_HOSTS
 
+#: One wrong address can come from any of these places.
+_REPAIRS = (repair_replicas, repair_sentinels, repair_cluster_nodes, monitor_usable_address)
+
 
 def _sources(announced: Iterable[AdvertisedAddress]) -> str:
-    """``CLUSTER SLOTS of a, b; INFO replication of c``"""
-    by_source = by_key(
-        (advertised.source, node.name) for advertised in announced for node in advertised.advertisers
-    )
-    return "; ".join(f"{source} of {listed(names)}" for source, names in by_source.items())
+    """Returns a text such as ``CLUSTER SLOTS of a, b; INFO replication of c``."""
+    by_source = by_key((a.source, node) for a in announced for node in a.advertisers)
+    return "; ".join(f"{source} of {listed(nodes)}" for source, nodes in by_source.items())
 
 
-def _owner(checkup: Checkup, announced: list[AdvertisedAddress]) -> Node | None:
-    return next((n for h in announced if h.identity and (n := checkup.by_id(h.identity))), None)
+def _owners(checkup: Checkup, announced: Iterable[AdvertisedAddress]) -> list[Node]:
+    """Returns the nodes that are expected at an address."""
+    return [node for a in announced if (node := checkup.by_id(a.identity))]
+
+
+def _announce_fix(checkup: Checkup, rule_id: str, owner: Node | None) -> tuple[str, ...]:
+    """Returns the fix for a wrong announced address. Peers may depend on the old address, so ``check --fix`` changes
+    one node at a time, and reverts the change if they lose contact.
+    """
+    if checkup.spec is not None:
+        return "check private: and public: in the deployment file, then:", Command("redkeep apply")
+    if owner is None or not reachable_address(checkup, owner):
+        advice = (
+            "to fix this automatically, run redkeep check with the address that clients should use. By hand:"
+        )
+        return advice, explain_command(rule_id)
+    vantages = [
+        word for name in checkup.by_vantage if name not in (HERE, THE_HOSTS) for word in ("--from", name)
+    ]
+    command = Command(shlex.join(["redkeep", "check", *checkup.target.split(", "), *vantages, "--fix"]))
+    return "announce a different address. The change is reverted if its peers lose contact:", command
 
 
 @rule("announce-loopback", "error", needs=("cluster", "sentinel"))
 def announce_loopback(checkup: Checkup) -> Iterator[Issue]:
-    if not serves_remote(checkup):
-        return
-    loopback = [
-        h for h in advertised_addresses(checkup) if is_loopback(h.address.host) and h.audience != "servers"
-    ]
-    for address, announced in by_key((h.address, h) for h in loopback).items():
-        owner = _owner(checkup, announced)
-        yield Issue(
-            owner.name if owner else str(address),
-            f"{address} is advertised ({_sources(announced)})",
-            announce_fix(checkup, "announce-loopback", owner),
-        )
+    by_address = by_key((a.address, a) for a in advertised_addresses(checkup) if a.audience != "servers")
+    for address, announced in by_address.items() if serves_remote(checkup) else ():
+        if is_loopback(address.host):
+            owner = next(iter(_owners(checkup, announced)), None)
+            evidence = f"{address} is advertised ({_sources(announced)})"
+            fix = _announce_fix(checkup, "announce-loopback", owner)
+            yield Issue(str(owner or address), evidence, fix, repairs=_REPAIRS)
 
 
 @rule("announce-unroutable", "error", needs=("vantage", "cluster", "sentinel"))
 def announce_unroutable(checkup: Checkup) -> Iterator[Issue]:
-    grouped = by_key((h.address, h) for h in live_addresses(checkup) if h.audience == "clients")
+    by_address = by_key((a.address, a) for a in live_addresses(checkup) if a.audience == "clients")
     for node in checkup.nodes if checkup.spec else ():
-        grouped.setdefault(node.address, [])
-    limited = bool(checkup.spec and checkup.spec.allow_from)
-    for address, announced in grouped.items():
+        by_address.setdefault(node.address, [])
+    limited = checkup.spec and checkup.spec.allow_from
+    accepted = "allow_from limits who may connect, and may exclude this computer" if limited else ""
+    for address, announced in by_address.items():
         problems = by_key(
             ((problem, visit.connects), name)
             for name, vantage in checkup.vantages.items()
@@ -61,73 +79,59 @@ def announce_unroutable(checkup: Checkup) -> Iterator[Issue]:
             and (problem := _address_problem(checkup, address, announced, visit))
         )
         for (problem, connects), places in problems.items():
-            owner = _owner(checkup, announced)
+            owner = next(iter(_owners(checkup, announced)), None)
             # Docker's networks (default-address-pools); clouds use other parts of 172.16.0.0/12
             docker = any(address.host.startswith(f"172.{part}.") for part in range(17, 29))
             inside = ": it exists only inside Docker on that host" if docker else ""
-            accepted = ""
-            if limited and not connects:
-                accepted = "allow_from limits who may connect, and may exclude this computer"
             yield Issue(
-                owner.name if owner else str(address),
+                str(owner or address),
                 f"{address} ({_sources(announced) or 'announced'}), from {listed(places)}: {problem}",
                 _address_fix(checkup, address, owner, connects, SILENT in problem),
-                accepted=accepted,
-                about=(address, *([owner] if owner else [])),
                 why=f"Clients get this address and cannot use it{inside}. They hang or fail when they need this server.",
+                accepted="" if connects else accepted,
+                about=(address, owner or address),
+                repairs=_REPAIRS,
             )
 
 
 def _address_fix(checkup: Checkup, address: Address, owner: Node | None, connects: bool, hangs: bool) -> Fix:
+    open_port = f"open port {address.port} of {address.host} to clients"
     if hangs:
-        return _hang_fix(checkup, address)
-    if owner is None or owner.live_view is None:
-        if not connects and (real := _real_address(checkup, address)):
-            return (
-                f"the server runs (its bus link is up), and its bus port suggests that it listens on {real}. Open port "
-                f"{address.port} to clients, or name the real address to get the fix:",
-                Command(shlex.join(["redkeep", "check", *checkup.target.split(", "), str(real)])),
-            )
-        if not connects:  # the host may only be off, with a correct address
-            return f"{start_advice(checkup, [address])}; if it runs, open port {address.port} of {address.host} to clients"
-        return f"check which server is at {address}, and where the expected server is now", explain_command(
-            "announce-unroutable"
-        )
-    only_port = owner.address.host == address.host and owner.address.port != address.port
-    if only_port and not checkup.spec and owner.setting("cluster-announce-port") == str(address.port):
+        node = checkup.at(address)
         return (
-            f"open port {address.port} of {address.host} to clients, or announce the port that answers:",
-            set_and_save(checkup, owner, "cluster-announce-port", str(owner.address.port)),
+            "check the server process (stopped, swapping, a full disk, one long command)",
+            cli(checkup, node, "PING")
+            if node
+            else Command(f"redis-cli -h {address.host} -p {address.port} PING"),
+            "if it still hangs, promote a replica and then restart this server",
         )
-    return (
-        f"open port {address.port} of {address.host} to clients, or:",
-        *announce_fix(checkup, "announce-unroutable", owner),
-    )
-
-
-#: The default distance between a server's port and its bus port.
-_BUS_OFFSET = 10_000
+    if owner:
+        only_port = owner.address.host == address.host and owner.address.port != address.port
+        if only_port and not checkup.spec and owner.setting("cluster-announce-port") == str(address.port):
+            change = set_and_save(checkup, owner, "cluster-announce-port", str(owner.address.port))
+            return f"{open_port}, or announce the port that answers:", change
+        return f"{open_port}, or:", *_announce_fix(checkup, "announce-unroutable", owner)
+    if connects:
+        advice = f"check which server is at {address}, and where the expected server is now"
+        return advice, explain_command("announce-unroutable")
+    if real := _real_address(checkup, address):
+        return (
+            f"the server runs (its bus link is up), and its bus port suggests that it listens on {real}. Open port "
+            f"{address.port} to clients, or name the real address to get the fix:",
+            Command(shlex.join(["redkeep", "check", *checkup.target.split(", "), str(real)])),
+        )
+    # the address may be correct, and its host switched off
+    return f"{start_advice(checkup, [address])}; if it runs, {open_port}"
 
 
 def _real_address(checkup: Checkup, announced: Address) -> Address | None:
     """Guesses the address of a Cluster node that its peers reach, if its bus port does not match the announced port."""
     for _, view in () if checkup.spec else checkup.servers:
         for line in view.cluster.nodes if view.cluster else ():
-            port = line.bus_port - _BUS_OFFSET
+            port = line.bus_port - BUS_OFFSET
             if line.address == announced and line.link_up and 0 < port != announced.port:
                 return Address(announced.host, port)
     return None
-
-
-def _hang_fix(checkup: Checkup, address: Address) -> Fix:
-    node = checkup.at(address)
-    return (
-        "check the server process (stopped, swapping, a full disk, one long command)",
-        cli(checkup, node, "PING")
-        if node
-        else Command(f"redis-cli -h {address.host} -p {address.port} PING"),
-        "if it still hangs, promote a replica and then restart this server",
-    )
 
 
 def _address_problem(
@@ -141,32 +145,25 @@ def _address_problem(
         return f"it {SILENT}"
     if visit.ping.startswith("DENIED"):
         return "protected mode refuses remote clients"
-    answering = checkup.by_id(visit.run_id) if visit.run_id else None
-    if answering is None or answering.live_view is None:
-        return _unknown_server(checkup, address, announced, visit)
-    view = answering.live_view
-    ids = {view.run_id, answering.details.sentinel_id, view.cluster.my_id if view.cluster else ""}
-    expected = {h.identity for h in announced if h.identity}
-    # before 6.2, a Sentinel does not report its own ID
-    id_unknown = (
-        view.role == "sentinel" and not answering.details.sentinel_id and all(h.sentinel for h in announced)
-    )
-    if not expected or expected & ids or id_unknown:
+    node = checkup.by_id(visit.run_id)
+    if node is None or node.live_view is None:  # the server there is none of the known nodes
+        if visit.run_id and (owners := _owners(checkup, announced)):
+            return f"another server answers there (run ID {visit.run_id[:12]}), not {listed(owners)}"
+        usual = checkup.visits.get(address)
+        if visit.login == "refused" and usual and usual.login == "ok":
+            return f"another server answers there: it refuses the password ({visit.login_detail})"
         return ""
-    return f"another server answers there (run ID {view.run_id[:12]}, {view.role}), not {listed(expected)}"
-
-
-def _unknown_server(
-    checkup: Checkup, address: Address, announced: list[AdvertisedAddress], visit: Visit
-) -> str:
-    """Returns evidence that an unknown server answers at the address; empty if it may be the expected server."""
-    owners = [n for h in announced if h.identity and (n := checkup.by_id(h.identity))]
-    if visit.run_id and owners:
-        return f"another server answers there (run ID {visit.run_id[:12]}), not {listed(owners)}"
-    usual = checkup.visits.get(address)
-    if visit.login == "refused" and usual and usual.login == "ok":
-        return f"another server answers there: it refuses the password ({visit.login_detail})"
-    return ""
+    run_id, sentinel_id = node.live_view.run_id, node.details.sentinel_id
+    expected = {a.identity for a in announced if a.identity}
+    # before 6.2, a Sentinel does not report its own ID
+    id_unknown = node.role == "sentinel" and not sentinel_id and all(a.sentinel for a in announced)
+    if (
+        not expected
+        or id_unknown
+        or expected & {run_id, sentinel_id, node.cluster.my_id if node.cluster else ""}
+    ):
+        return ""
+    return f"another server answers there (run ID {run_id[:12]}, {node.role}), not {listed(expected)}"
 
 
 @rule("announce-differs", "warning", needs=("cluster",))
@@ -190,47 +187,44 @@ def announce_differs(checkup: Checkup) -> Iterator[Issue]:
                 fix,
                 why="The setting has no effect before the next connection to the primary. Until then, Sentinels and clients "
                 "get the old address.",
+                repairs=[repair_replicas],
             )
-    yield from _unannounced(checkup)
-
-
-def _unannounced(checkup: Checkup) -> Iterator[Issue]:
     for node, _ in checkup.servers:
         if announcing := announcing_peers(checkup, node):
             yield Issue(
                 node.name,
                 f"replica-announce-ip is empty here, but set on {listed(announcing)} (CONFIG GET)",
-                announce_fix(checkup, "announce-differs", node),
-                why="As a replica, this server is listed under its NAT address, which can change in a "
-                "failover. Then clients "
-                "and Sentinels are sent to a wrong address.",
+                _announce_fix(checkup, "announce-differs", node),
+                why="As a replica, this server is listed under its NAT address, which can change in a failover. Then "
+                "clients and Sentinels are sent to a wrong address.",
+                repairs=[repair_replicas],
             )
 
 
+#: Since 8.1, Valkey can show clients an address that differs from that of the bus.
 _CLIENT_ADDRESSES = ("cluster-announce-client-ipv4", "cluster-announce-client-ipv6")
 
 
 def _cluster_differs(checkup: Checkup) -> Iterator[Issue]:
-    reported: dict[str, dict[Address, list[str]]] = defaultdict(lambda: defaultdict(list))
-    for advertised in advertised_addresses(checkup):
-        if advertised.source == "CLUSTER NODES" and advertised.address.host:
-            reported[advertised.identity][advertised.address] += [
-                node.name for node in advertised.advertisers
-            ]
-    for node_id, addresses in reported.items():
-        owner = checkup.by_id(node_id)
-        if sum(v.cluster is not None and v.cluster.my_id == node_id for _, v in checkup.servers) > 1:
-            continue  # two servers with one node ID: see foreign-node
-        configured = (owner.setting("cluster-announce-ip") if owner else "") or ""
-        # Valkey may show clients a separate address (cluster-announce-client-ipv4, since 8.1).
-        expected = {configured, *(owner.setting(s) for s in _CLIENT_ADDRESSES)} if owner else {configured}
-        others = [a for a in addresses if configured and a.host not in expected]
-        if len(addresses) < 2 and not others:
+    lines = [a for a in advertised_addresses(checkup) if a.source == "CLUSTER NODES" and a.address.host]
+    servers_with_id = Counter(view.cluster.my_id for _, view in checkup.servers if view.cluster)
+    for node_id, announced in by_key((a.identity, a) for a in lines).items():
+        if servers_with_id[node_id] > 1:
+            continue  # see foreign-node
+        owner, addresses = (
+            checkup.by_id(node_id),
+            by_key((a.address, n) for a in announced for n in a.advertisers),
+        )
+        wanted = ""
+        if owner and (configured := owner.setting("cluster-announce-ip")):
+            expected = {configured, *map(owner.setting, _CLIENT_ADDRESSES)}
+            if any(address.host not in expected for address in addresses):
+                wanted = f"; cluster-announce-ip is {configured}"
+        if len(addresses) < 2 and not wanted:
             continue
-        evidence = "; ".join(f"{address} by {listed(names)}" for address, names in addresses.items())
-        wanted = f"; cluster-announce-ip is {configured}" if others else ""
+        evidence = "; ".join(f"{address} by {listed(nodes)}" for address, nodes in addresses.items())
         yield Issue(
-            owner.name if owner else node_id,
+            str(owner or node_id),
             f"{evidence} (CLUSTER NODES){wanted}",
             (
                 "nodes with an old address cannot reach this node: open its bus port to them. If a node has several "
@@ -245,51 +239,16 @@ def _cluster_differs(checkup: Checkup) -> Iterator[Issue]:
 
 @rule("announce-shared", "error", needs=("cluster", "sentinel"))
 def announce_shared(checkup: Checkup) -> Iterator[Issue]:
-    owners: dict[Address, dict[str, None]] = defaultdict(dict)
-    for advertised in live_addresses(checkup):
-        owner = checkup.by_id(advertised.identity) if advertised.identity else None
-        if owner is not None:
-            owners[advertised.address][owner.name] = None
-    for address, names in owners.items():
-        if len(names) > 1:
-            yield _shared(address, listed(names), "advertised for each of these nodes")
+    fix = (
+        "give each node its own address and port: cluster-announce-ip and -port, replica-announce-ip and -port, or "
+        "sentinel announce-ip and announce-port, as the NAT or the containers publish them"
+    )
+    owners = by_key((a.address, n.name) for a in live_addresses(checkup) if (n := checkup.by_id(a.identity)))
+    shared = [address for address, names in owners.items() if len(set(names)) > 1]
+    for address in shared:
+        yield Issue(listed(owners[address]), f"{address}: advertised for each of these nodes", fix)
     for node, view in checkup.servers:
         for address, count in Counter(line.address for line in view.replicas).items():
-            if count > 1 and len(owners[address]) < 2:
-                yield _shared(
-                    address,
-                    f"{count} replicas of {node.name}",
-                    f"INFO replication of {node.name} lists it twice",
-                )
-
-
-def _shared(address: Address, subject: str, evidence: str) -> Issue:
-    return Issue(
-        subject,
-        f"{address}: {evidence}",
-        "give each node its own address and port: cluster-announce-ip and -port, replica-announce-ip and -port, or "
-        "sentinel announce-ip and announce-port, as the NAT or the containers publish them",
-    )
-
-
-def announce_fix(checkup: Checkup, rule: str, owner: Node | None) -> tuple[str, ...]:
-    """Returns the fix for a wrong announced address. Peers may depend on the old address, so ``check --fix`` changes
-    one node at a time, and reverts the change if they lose contact.
-    """
-    if checkup.spec is not None:
-        return "check private: and public: in the deployment file, then:", Command("redkeep apply")
-    if owner is not None and reachable_address(checkup, owner):
-        return "announce a different address. The change is reverted if its peers lose contact:", fix_command(
-            checkup
-        )
-    return (
-        "to fix this automatically, run redkeep check with the address that clients should use. By hand:"
-    ), explain_command(rule)
-
-
-def fix_command(checkup: Checkup) -> Command:
-    """Returns the ``redkeep check --fix`` command for this deployment."""
-    places = [f"--from {shlex.quote(name)}" for name in checkup.by_vantage if name not in (HERE, THE_HOSTS)]
-    return Command(
-        " ".join(["redkeep check", *map(shlex.quote, checkup.target.split(", ")), *places, "--fix"])
-    )
+            if count > 1 and address not in shared:
+                evidence = f"{address}: INFO replication of {node} lists it twice"
+                yield Issue(f"{count} replicas of {node}", evidence, fix)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from redkeep.doctor.rulehelpers.commands import cli, save_users, set_and_save
+from redkeep.doctor.rulehelpers.commands import change_user, cli, set_and_save, set_now
 from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
 from redkeep.model.checkup import FLUSH, Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
@@ -18,21 +18,22 @@ _MIN_ERRORS = 10
 _MIN_TIMEOUT_S = 60
 #: Cluster-aware clients are rarely redirected; other clients are redirected for most keys.
 _MAX_MOVED_SHARE = 0.1
+#: Maximum age of slow log entries and refused logins that are reported.
+_RECENT_S = 900
 
 
 @rule("application-errors", "warning")
 def application_errors(checkup: Checkup) -> Iterator[Issue]:
     yield from _ignored_redirects(checkup)
     for node, view in checkup.servers:
-        if (count := _errors(view, "CROSSSLOT")) >= _MIN_ERRORS:
-            yield _error_issue(
-                node,
-                f"CROSSSLOT: {count} commands were refused",
-                "In a Cluster, the keys of one command must be in one hash slot.",
+        if (count := node.error_count("CROSSSLOT")) >= _MIN_ERRORS:
+            yield Issue(
+                node.name,
+                f"CROSSSLOT: {count} commands were refused since the server started (INFO errorstats)",
                 "give keys that belong together the same part in braces, such as {user:7}:cart and {user:7}:name",
+                why="In a Cluster, the keys of one command must be in one hash slot.",
             )
-        if cut := number(view.info.get("client_output_buffer_limit_disconnections")):
-            yield from _slow_readers(checkup, node, view, cut)
+        yield from _slow_readers(checkup, node, view)
         yield from _wrong_passwords(node)
         if 0 < (idle := number(node.setting("timeout"))) < _MIN_TIMEOUT_S:
             yield Issue(
@@ -48,9 +49,9 @@ def _ignored_redirects(checkup: Checkup) -> Iterator[Issue]:
     moved = {}
     for (node, view), own in zip(checkup.servers, connections, strict=True):
         # redis-cli -c follows each redirect: it closes its connection here, and opens one to another node
-        ignored = _errors(view, "MOVED") - min(own, sum(connections) - own)
+        ignored = node.error_count("MOVED") - min(own, sum(connections) - own)
         if ignored >= max(_MIN_ERRORS, number(view.info.get("total_commands_processed")) * _MAX_MOVED_SHARE):
-            moved[node.name] = _errors(view, "MOVED")
+            moved[node.name] = node.error_count("MOVED")
     if moved:
         yield Issue(
             listed(moved),
@@ -60,38 +61,21 @@ def _ignored_redirects(checkup: Checkup) -> Iterator[Issue]:
         )
 
 
-def _errors(view: NodeView, code: str) -> int:
-    return number(view.info.get(f"errorstat_{code}", "").removeprefix("count="))
-
-
-def _error_issue(node: Node, evidence: str, why: str, fix: Fix) -> Issue:
-    return Issue(node.name, f"{evidence} since the server started (INFO errorstats)", fix, why=why)
-
-
-def _slow_readers(checkup: Checkup, node: Node, view: NodeView, count: int) -> Iterator[Issue]:
+def _slow_readers(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issue]:
     """Reports clients disconnected by an output buffer limit, unless they may be replicas (see resync-loop)."""
-    if number(view.info.get("sync_full")) > len(view.replicas):
+    count = number(view.info.get("client_output_buffer_limit_disconnections"))
+    words = (node.setting("client-output-buffer-limit") or "").split()
+    limit = next((number(words[i + 1]) for i, word in enumerate(words[:-1]) if word == "pubsub"), 0)
+    if not count or not limit or number(view.info.get("sync_full")) > len(view.replicas):
         return
-    limits = (node.setting("client-output-buffer-limit") or "").split()
-    limit = next((limits[i + 1] for i, word in enumerate(limits[:-1]) if word == "pubsub"), "")
-    if not number(limit):
-        return
-    larger = max(128, number(limit) * 4 // 1024**2)
+    larger = max(128, limit * 4 // 1024**2)
     yield Issue(
         node.name,
-        f"{count} clients were disconnected because they read too slowly "
-        "(client_output_buffer_limit_disconnections of INFO); "
-        f"the limit for subscribers is {number(limit) // 1024**2} MiB",
+        f"{count} clients were disconnected because they read too slowly (client_output_buffer_limit_disconnections "
+        f"of INFO); the limit for subscribers is {limit // 1024**2} MiB",
         (
             "raise the output buffer limit for subscribers, and find out why the application reads slowly:",
-            cli(
-                checkup,
-                node,
-                "CONFIG",
-                "SET",
-                "client-output-buffer-limit",
-                f"pubsub {larger}mb {larger // 4}mb 60",
-            ),
+            set_now(checkup, node, "client-output-buffer-limit", f"pubsub {larger}mb {larger // 4}mb 60"),
             cli(checkup, node, "CONFIG", "REWRITE"),
         ),
         why="Subscribers lose all messages until they are connected again, and no error reports that.",
@@ -99,27 +83,25 @@ def _slow_readers(checkup: Checkup, node: Node, view: NodeView, count: int) -> I
 
 
 def _wrong_passwords(node: Node) -> Iterator[Issue]:
-    refused = [r for r in node.details.acl_log if r.reason == "auth" and r.seconds_ago < _RECENT_S]
-    if sum(login.count for login in refused) < _MIN_ERRORS:
+    logins = [
+        entry for entry in node.details.acl_log if entry.reason == "auth" and entry.seconds_ago < _RECENT_S
+    ]
+    if (count := sum(login.count for login in logins)) < _MIN_ERRORS:
         return
-    last = min(refused, key=lambda login: login.seconds_ago)
+    last = min(logins, key=lambda login: login.seconds_ago)
     fix = f"give the application at {last.host} the password of the user {last.user}"
     why = "An application there has a wrong or an old password, or an attacker tries passwords."
     if last.user in (REPLICATION, SENTINEL, GATE):
         fix = f"nothing, if {last.host} was removed or repaired just now. Otherwise, find out what connects from there"
         why = "A server or Sentinel there has an old password, or an attacker tries passwords."
-    yield Issue(
-        node.name,
-        f"WRONGPASS: {sum(login.count for login in refused)} logins were refused, the last {duration(last.seconds_ago)} "
-        f"ago: user {last.user}, from {listed(login.host for login in refused)} (ACL LOG)",
-        fix,
-        why=why,
+    evidence = (
+        f"WRONGPASS: {count} logins were refused, the last {duration(last.seconds_ago)} ago: user {last.user}, from "
+        f"{listed(login.host for login in logins)} (ACL LOG)"
     )
+    yield Issue(node.name, evidence, fix, why)
 
 
-#: Maximum age of slow log entries and refused logins that are reported.
-_RECENT_S = 900
-#: Minimum total time that a slow command must have blocked the server in that period.
+#: Minimum total time that a slow command must have blocked the server within ``_RECENT_S``.
 _BLOCKED_S = 1.0
 
 #: Alternatives to commands whose run time grows with the number of keys or elements.
@@ -137,17 +119,19 @@ _ALTERNATIVES = {
 def slow_commands(checkup: Checkup) -> Iterator[Issue]:
     for node, _ in checkup.servers:
         by_name = by_key((c.name, c) for c in node.details.slowlog if c.seconds_ago < _RECENT_S)
-        if not by_name:
-            continue
-        name, calls = max(by_name.items(), key=lambda item: sum(c.seconds for c in item[1]))
+        calls = max(by_name.values(), key=lambda calls: sum(c.seconds for c in calls), default=[])
         if (total := sum(c.seconds for c in calls)) < _BLOCKED_S:
             continue
+        name = calls[0].name
+        fix: Fix = f"change the application to use {_ALTERNATIVES.get(name, 'smaller portions of the data')}"
+        if name == "KEYS" and not checkup.spec:
+            fix = f"{fix}. To refuse KEYS until then:", *change_user(checkup, node, "default", "-keys")
         yield Issue(
             node.name,
             f"{name} blocked all other clients for {total:.1f} s in the last {duration(_RECENT_S)}: {len(calls)} "
             f"time{'s' if len(calls) > 1 else ''}, up to {max(c.seconds for c in calls) * 1000:.0f} ms, from "
-            f"{listed(dict.fromkeys(c.host for c in calls))} (SLOWLOG GET)",
-            _slow_command_fix(checkup, node, name),
+            f"{listed(c.host for c in calls)} (SLOWLOG GET)",
+            fix,
         )
 
 
@@ -155,21 +139,16 @@ def slow_commands(checkup: Checkup) -> Iterator[Issue]:
 def data_flushed(checkup: Checkup) -> Iterator[Issue]:
     """An error only if the server is still empty, because most flushes just clear a cache."""
     for node, view in checkup.primaries:
-        details = node.details
-        if not details.flush_count:
+        flushes = [c for c in (*node.details.recent_flushes, *node.details.slowlog) if c.name in FLUSH]
+        last = min(flushes, key=lambda command: command.seconds_ago, default=None)
+        if not node.details.flush_count or (view.keys and (last is None or last.seconds_ago > _RECENT_S)):
             continue
-        known = [c for c in (*details.recent_flushes, *details.slowlog) if c.name in FLUSH]
-        last = min(known, key=lambda command: command.seconds_ago, default=None)
-        if view.keys and (last is None or last.seconds_ago > _RECENT_S):
-            continue
-        by = (
-            f"{last.name} {duration(last.seconds_ago)} ago from {last.host}"
-            if last
-            else "by a client that has disconnected"
-        )
+        by = "by a client that has disconnected"
+        if last:
+            by = f"{last.name} {duration(last.seconds_ago)} ago from {last.host}"
         yield Issue(
             node.name,
-            f"all keys were deleted, {by}; {details.flush_count} times since the server started (INFO "
+            f"all keys were deleted, {by}; {node.details.flush_count} times since the server started (INFO "
             "commandstats, CLIENT LIST, SLOWLOG)",
             _flush_fix(checkup, node),
             severity="info" if view.keys else "error",
@@ -186,17 +165,5 @@ def _flush_fix(checkup: Checkup, node: Node) -> Fix:
     return (
         "if you need the keys, do not restart the server: redkeep explain data-flushed shows how to recover them. "
         "To deny flushes to applications from now on:",
-        cli(checkup, node, "ACL", "SETUSER", "default", "-flushall", "-flushdb"),
-        save_users(checkup, node),
-    )
-
-
-def _slow_command_fix(checkup: Checkup, node: Node, name: str) -> Fix:
-    better = _ALTERNATIVES.get(name, "smaller portions of the data")
-    if name != "KEYS" or checkup.spec:
-        return f"change the application to use {better}"
-    return (
-        f"change the application to use {better}. To refuse {name} until then:",
-        cli(checkup, node, "ACL", "SETUSER", "default", "-keys"),
-        save_users(checkup, node),
+        *change_user(checkup, node, "default", "-flushall", "-flushdb"),
     )

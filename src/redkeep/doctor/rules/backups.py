@@ -22,26 +22,19 @@ def backup_overdue(checkup: Checkup) -> Iterator[Issue]:
     interval = checkup.spec.backup.every if checkup.spec and checkup.spec.backup else None
     if interval is None or checkup.backup is None:
         return
-    now, writes = checkup.time.timestamp(), checkup.backup.writes
-    age = now - checkup.backup.snapshot
-    if age >= 2 * interval:
-        old = f"the newest verified backup is {duration(age)} old"
-        yield Issue(
-            "deployment",
-            f"{old if checkup.backup.snapshot else 'no backup is verified yet'}; the file requires one "
-            f"every {duration(interval)}",
-            (
-                "Take a backup now. If it fails, the command shows why:",
-                Command(f"redkeep backup now -f {shlex.quote(checkup.target)}"),
-            ),
+    now, snapshot, writes = checkup.time.timestamp(), checkup.backup.snapshot, checkup.backup.writes
+    if now - snapshot >= 2 * interval:
+        state = (
+            f"the newest verified backup is {duration(now - snapshot)} old"
+            if snapshot
+            else "no backup is verified yet"
         )
+        command = Command(f"redkeep backup now -f {shlex.quote(checkup.target)}")
+        fix = "Take a backup now. If it fails, the command shows why:", command
+        yield Issue("deployment", f"{state}; the file requires one every {duration(interval)}", fix)
     elif writes is not None and now - writes > _MAX_WRITES_AGE_S:
-        evidence = f"new writes were not stored for {duration(now - writes)}"
-        yield Issue(
-            "deployment",
-            evidence,
-            ("see the log on the hosts:", Command(f"journalctl -u {_unit(checkup)}-writes")),
-        )
+        fix = "see the log on the hosts:", Command(f"journalctl -u {_unit(checkup)}-writes")
+        yield Issue("deployment", f"new writes were not stored for {duration(now - writes)}", fix)
 
 
 @rule("backup-unproven", "warning")
@@ -52,9 +45,8 @@ def backup_unproven(checkup: Checkup) -> Iterator[Issue]:
         yield Issue("deployment", evidence, f"see the log on that host: journalctl -u '{_unit(checkup)}*'")
     elif since is not None and (age := checkup.time.timestamp() - since) > _MAX_UNVERIFIED_S:
         evidence = f"the writes stored in the last {duration(age)} were never verified by loading them"
-        yield Issue(
-            "deployment", evidence, ("see the log on the hosts:", Command(f"journalctl -u {_unit(checkup)}"))
-        )
+        fix = "see the log on the hosts:", Command(f"journalctl -u {_unit(checkup)}")
+        yield Issue("deployment", evidence, fix)
 
 
 def _unit(checkup: Checkup) -> str:

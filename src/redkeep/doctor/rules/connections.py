@@ -17,23 +17,16 @@ def maxclients_reached(checkup: Checkup) -> Iterator[Issue]:
     for node in checkup.nodes:
         if not isinstance(node.view, Unreachable):
             continue
-        visit = checkup.visit(node)
-        reply = (
-            node.view.reason if node.view.reason.startswith(TOO_MANY_CLIENTS) else visit.ping if visit else ""
-        )
-        if not node.view.client_counts and not reply.startswith(TOO_MANY_CLIENTS):
-            continue
-        yield Issue(
-            node.name,
-            describe_top_client(node.view) if node.view.client_counts else reply,
-            ("this closes the connections, and the application reconnects:", Command("redkeep apply"))
-            if checkup.spec
-            else _close_connections_fix(checkup, node),
-        )
+        if node.view.client_counts:
+            yield Issue(node.name, describe_top_client(node.view), _close_connections_fix(checkup, node))
+        elif reply := checkup.error_reply(node, TOO_MANY_CLIENTS):
+            yield Issue(node.name, reply, _close_connections_fix(checkup, node))
 
 
 def _close_connections_fix(checkup: Checkup, node: Node) -> Fix:
     """The server refuses redis-cli too, so the kernel has to close the connections."""
+    if checkup.spec:
+        return "this closes the connections, and the application reconnects:", Command("redkeep apply")
     port = f'"sport = :{node.address.port}"'
     peers = f'ss -Htn {port} | grep -o "[^ ]*:[0-9]* *$" | sed "s/:[0-9]* *$//"'
     top = f'{peers} | sort | uniq -c | sort -n | tail -1 | grep -o "[^ ]*$"'
@@ -50,9 +43,5 @@ def _close_connections_fix(checkup: Checkup, node: Node) -> Fix:
 def keepalive_off(checkup: Checkup) -> Iterator[Issue]:
     for node, _ in checkup.servers:
         if node.setting("tcp-keepalive") == "0":
-            yield Issue(
-                node.name,
-                "tcp-keepalive 0 (CONFIG GET)",
-                set_and_save(checkup, node, "tcp-keepalive", "60"),
-                safe=True,
-            )
+            fix = set_and_save(checkup, node, "tcp-keepalive", "60")
+            yield Issue(node.name, "tcp-keepalive 0 (CONFIG GET)", fix, safe=True)

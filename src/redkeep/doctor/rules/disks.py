@@ -3,40 +3,30 @@
 from __future__ import annotations
 
 import shlex
-from collections import defaultdict
 from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.commands import set_and_save
 from redkeep.doctor.rulehelpers.machines import machines
 from redkeep.doctor.rulehelpers.registry import Issue, rule
-from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.finding import Command, listed
-from redkeep.model.process import Disk
+from redkeep.model.checkup import Checkup, number
+from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.sizes import duration, human
-from redkeep.model.topology import NodeView
 from redkeep.planning.placing.preflight import LEAST_DISK
 
 
 @rule("disk-low", "warning", needs=("process",))
 def disk_low(checkup: Checkup) -> Iterator[Issue]:
     for machine in machines(checkup):
-        disks: dict[str, list[tuple[Node, NodeView, Disk]]] = defaultdict(list)
-        for node in machine.servers:
-            disk = node.process.disk if node.process else None
-            if (
-                node.live_view
-                and disk
-                and (bool(node.setting("save")) or node.setting("appendonly") == "yes")
-            ):
-                disks[disk.id].append((node, node.live_view, disk))
-        for users in disks.values():
-            needed = sum(view.memory for _, view, _ in users) + LEAST_DISK
-            disk = users[0][2]
+        by_disk = by_key(
+            (n.disk.id, (n, view, n.disk)) for n, view in machine.servers if n.disk and n.persists
+        )
+        for servers in by_disk.values():
+            disk, needed = servers[0][2], sum(view.memory for _, view, _ in servers) + LEAST_DISK
             if disk.free < needed:
                 yield Issue(
                     machine.name,
                     f"{human(disk.free)} of {human(disk.size)} are free in {disk.folder}; the next snapshots or "
-                    f"rewrites of {listed(n for n, _, _ in users)} may take {human(needed)}",
+                    f"rewrites of {listed(n for n, _, _ in servers)} may take {human(needed)}",
                     (
                         "use a larger disk, or delete other files (the servers need dump.rdb, appendonlydir and "
                         "nodes.conf). The largest files:",
@@ -46,14 +36,14 @@ def disk_low(checkup: Checkup) -> Iterator[Issue]:
 
 
 #: Delayed fsyncs are reported from this count on, and only at a rate of at least one per hour.
-_MIN_DELAYED, _HOUR = 3, 3600
+_MIN_DELAYED, _HOUR_S = 3, 3600
 
 
 @rule("disk-slow", "warning")
 def disk_slow(checkup: Checkup) -> Iterator[Issue]:
     for node, view in checkup.servers:
         delayed, uptime = (number(view.info.get(k)) for k in ("aof_delayed_fsync", "uptime_in_seconds"))
-        if node.setting("appendfsync") != "everysec" or delayed < max(_MIN_DELAYED, uptime / _HOUR):
+        if node.setting("appendfsync") != "everysec" or delayed < max(_MIN_DELAYED, uptime / _HOUR_S):
             continue
         yield Issue(
             node.name,

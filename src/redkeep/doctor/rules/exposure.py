@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.addresses import at_address, listens_to_all
 from redkeep.doctor.rulehelpers.commands import set_and_save
-from redkeep.doctor.rulehelpers.logins import default_user, locked_by_protected_mode
+from redkeep.doctor.rulehelpers.logins import acl_users, locked_by_protected_mode
 from redkeep.doctor.rulehelpers.registry import Issue, rule
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import by_key, listed
@@ -18,40 +18,33 @@ def protected_mode_off(checkup: Checkup) -> Iterator[Issue]:
     for node, _ in checkup.servers:
         if node.setting("protected-mode") != "no" or locked_by_protected_mode(node):
             continue
-        visit = checkup.visit(node)
-        host = checkup.hosts.get(node.host)
-        addresses = host.live_facts.addresses if host and host.live_facts else ()
-        has_public_address = is_public(checkup.ip_of(node)) or any(map(is_public, addresses))
-        open_to_all = listens_to_all(node) and has_public_address
-        fix: str = set_and_save(checkup, node, "protected-mode", "yes")
-        safe = False
-        default = default_user(node)
+        visit, facts, default = checkup.visit(node), checkup.facts_of(node), acl_users(node).get("default")
         passwordless = default.nopass if default else node.setting("requirepass") == ""
+        fix = set_and_save(checkup, node, "protected-mode", "yes")
         if visit.allows_anonymous if visit and visit.ping else passwordless:
-            evidence = "and no password is set"
             if checkup.spec is None:
                 fix = (
-                    "set a password first (see no-password), then check again. Without a password, protected "
-                    "mode refuses every "
-                    "remote client"
+                    "set a password first (see no-password), then check again. Without a password, protected mode "
+                    "refuses every remote client"
                 )
-        elif open_to_all:
-            evidence = f"bind {node.setting('bind') or '(all)'}, and the host has a public address"
-            safe = visit is not None and bool(visit.ping)  # it asked for a password
-        else:
-            continue
-        yield Issue(node.name, f"protected-mode no (CONFIG GET), {evidence}", fix, safe=safe)
+            yield Issue(node.name, "protected-mode no (CONFIG GET), and no password is set", fix)
+        elif listens_to_all(node) and any(
+            map(is_public, (checkup.ip_of(node), *(facts.addresses if facts else ())))
+        ):
+            bind = node.setting("bind") or "(all)"
+            evidence = f"protected-mode no (CONFIG GET), bind {bind}, and the host has a public address"
+            yield Issue(node.name, evidence, fix, safe=bool(visit and visit.ping))  # it asked for a password
 
 
 @rule("bus-exposed", "error", needs=("vantage", "cluster"))
 def bus_exposed(checkup: Checkup) -> Iterator[Issue]:
-    seen_from = by_key(
+    vantages = by_key(
         (address, name)
         for name, vantage in checkup.vantages.items()
         for address, visit in vantage.buses.items()
         if visit.connects and not visit.tls
     )
-    for address, places in seen_from.items():
+    for address, places in vantages.items():
         yield Issue(
             str(address),
             f"the Cluster bus answers from {listed(places)}, without TLS",

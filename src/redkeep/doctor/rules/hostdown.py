@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 
 from redkeep.doctor.rulehelpers.clusterfixes import (
@@ -12,20 +12,15 @@ from redkeep.doctor.rulehelpers.clusterfixes import (
     owners_down_fix,
 )
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, slots_text
-from redkeep.doctor.rulehelpers.commands import (
-    cli,
-    explain_command,
-    fewer_replicas_fix,
-    lacks_replicas,
-    on_host,
-    required_replicas,
-)
+from redkeep.doctor.rulehelpers.commands import explain_command, on_host, set_now
 from redkeep.doctor.rulehelpers.dataloss import newest_copy, reset_risk
 from redkeep.doctor.rulehelpers.downnodes import DownShard, down_nodes, down_shard
+from redkeep.doctor.rulehelpers.minreplicas import fewer_replicas_fix, lacks_replicas, required_replicas
 from redkeep.doctor.rulehelpers.promotion import (
     demote_advice,
     in_tilt,
     obstacle,
+    promote_and_repoint,
     promote_by_hand,
     renamed_sentinel_command,
     why_ineligible,
@@ -36,9 +31,10 @@ from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.doctor.rulehelpers.startadvice import (
     how_to_start,
     overwrite_warning,
-    promote_or_start,
     start_advice,
+    start_risks_data,
 )
+from redkeep.doctor.rulehelpers.timeouts import down_after_ms, node_timeout_ms
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.sizes import duration
@@ -49,132 +45,106 @@ from redkeep.planning.quorum import votes
 
 @rule("host-down", "error")
 def host_down(checkup: Checkup) -> Iterator[Issue]:
-    for host, silent in checkup.cached(down_nodes).items():
+    for host, down in by_key((node.host, node) for node in down_nodes(checkup)).items():
         nodes = []
-        for node in silent:
-            if bound := _loopback_only(checkup, node):
-                yield _bind_issue(checkup, node, bound)
+        for node in sorted(down, key=lambda n: down_shard(checkup, n) is None):  # primaries first
+            if issue := _listens_only_on_loopback(checkup, node):
+                yield issue
             else:
                 nodes.append(node)
         if not nodes:
             continue
         visit = checkup.visit(nodes[0])
-        off = visit is None or visit.outcome in ("timeout", "unreachable")
-        off = off and not any(n.host == host and n.live_view for n in checkup.nodes)
-        yield down_issue(
-            checkup, host if off else listed(nodes), f"Host {host}" if off else nodes[0].name, nodes
+        no_route = visit is None or visit.outcome in ("timeout", "unreachable")
+        if no_route and not any(n.host == host for n, _ in checkup.answering):
+            yield down_issue(checkup, host, f"Host {host}", nodes)
+        else:
+            yield down_issue(checkup, listed(nodes), nodes[0].name, nodes)
+
+
+def _listens_only_on_loopback(checkup: Checkup, node: Node) -> Issue | None:
+    facts, visit = checkup.facts_of(node), checkup.visit(node)
+    if is_loopback(node.address.host) or facts is None or visit is None or visit.outcome != "refused":
+        return None
+    bound = [listener.address for listener in facts.listeners if listener.port == node.address.port]
+    if not bound or not all(map(is_loopback, bound)):
+        return None
+    address, local = checkup.ip_of(node), f"redis-cli -h {bound[0]} -p {node.address.port}"
+    if node in sentinel_nodes(checkup):  # a Sentinel has no CONFIG SET
+        advice = (
+            f"add {address} to the bind line of this Sentinel's file, and restart it. It then needs a password "
+            "(requirepass, the same on all Sentinels), or it refuses remote clients. This shows the file:"
         )
-
-
-def _loopback_only(checkup: Checkup, node: Node) -> str:
-    """Returns the loopback address that the node's port is bound to, if it is bound to no other address."""
-    host, visit = checkup.hosts.get(node.host), checkup.visit(node)
-    if is_loopback(node.address.host) or visit is None or visit.outcome != "refused":
-        return ""
-    listeners = (
-        [item for item in host.live_facts.listeners if item.port == node.address.port]
-        if host and host.live_facts
-        else []
-    )
-    return listeners[0].address if listeners and all(is_loopback(item.address) for item in listeners) else ""
-
-
-def _bind_issue(checkup: Checkup, node: Node, bound: str) -> Issue:
-    address, local = checkup.ip_of(node), f"redis-cli -h {bound} -p {node.address.port}"
+        command = f"{local} INFO server | grep config_file"
+    else:
+        advice = (
+            "make the server listen on this address too. It then needs a password (requirepass), or it "
+            "refuses remote clients:"
+        )
+        command = f'{local} CONFIG SET bind "{bound[0]} {address}" && {local} CONFIG REWRITE'
     return Issue(
         node.name,
-        f"{node.name} does not answer: it runs, but listens only on {bound} (ss -ltn)",
-        (
-            f"add {address} to the bind line of this Sentinel's file, and restart it. It then needs a password "
-            "(requirepass, the same on all Sentinels), or it refuses remote clients. This shows the file:",
-            on_host(checkup, node, f"{local} INFO server | grep config_file"),
-        )
-        if node in sentinel_nodes(checkup)  # a Sentinel has no CONFIG SET
-        else (
-            "make the server listen on this address too. It then needs a password (requirepass), or it "
-            "refuses remote clients:",
-            on_host(checkup, node, f'{local} CONFIG SET bind "{bound} {address}" && {local} CONFIG REWRITE'),
-        ),
-        about=(node,),
+        f"{node.name} does not answer: it runs, but listens only on {bound[0]} (ss -ltn)",
+        (advice, on_host(checkup, node, command)),
         why="Only programs on its own host can connect. Remote replicas, Sentinels and applications cannot.",
     )
 
 
 def down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> Issue:
+    """Describes these nodes of one host, which are down. ``name`` is the name for them in the evidence."""
     addresses, visit = [n.address for n in nodes], checkup.visit(nodes[0])
     reason = (visit.detail or visit.outcome) if visit else getattr(nodes[0].view, "reason", "")
-    reason = (
-        "connection refused"
-        if "connection refused" in reason
-        else reason.replace("no answer in time", "timeout")
-    )
-    rest = f" Also down: {listed(nodes[1:])}." if nodes[1:] and subject != nodes[0].host else ""
+    reason = reason.replace("no answer in time", "timeout")
+    if "connection refused" in reason:
+        reason = "connection refused"
+    also = f" Also down: {listed(nodes[1:])}." if nodes[1:] and subject != nodes[0].host else ""
     shard = down_shard(checkup, nodes[0])
     if shard is None:
         writes = f" Writes: {_writes(checkup, addresses)}." if checkup.primaries else ""
-        for cluster in () if checkup.spec else clusters(checkup):
-            if set(addresses) & set(orphaned_replicas(cluster)):
-                why = (
-                    "Its primary was removed from the Cluster, so the hash slots of that shard have no owner."
-                )
-                evidence = f"{name} does not answer: {reason}.{rest}{writes}"
-                return Issue(subject, evidence, cover_fix(checkup, cluster), why, about=tuple(nodes))
-        what = (
-            "Sentinel"
-            if set(addresses) <= {n.address for n in sentinel_nodes(checkup)}
-            else "copy of the data"
-        )
-        reset = _forget_fix(checkup, addresses) if what == "Sentinel" else ()
-        return Issue(
-            subject,
-            f"{name} does not answer: {reason}.{rest}{writes}",
-            _replace_host_fix(checkup, nodes[0].host, addresses)
-            if checkup.spec
-            else (
-                f"{start_advice(checkup, addresses)}. If it is gone for good:",
-                *(reset or (explain_command("host-down"),)),
-            ),
-            about=tuple(nodes),
-            why=_missing_votes(checkup, [e for _, v in checkup.sentinels for e in v.monitored])
-            or f"{'One' if len(nodes) == 1 else 'At least one'} {what} is missing. The next failure may stop all writes.",
-        )
-    down_seconds = [number(v.info.get("master_link_down_since_seconds"), -1) for _, v in shard.replicas]
-    since = (
-        f"has not answered for {duration(max(down_seconds))}"
-        if down_seconds and max(down_seconds) > 0
-        else "does not answer"
-    )
-    part = "stopped"
+        why, fix = _lost_redundancy(checkup, nodes)
+        return Issue(subject, f"{name} does not answer: {reason}.{also}{writes}", fix, why, about=nodes)
+    seconds = max((number(n.info.get("master_link_down_since_seconds")) for n in shard.replicas), default=0)
+    since = f"has not answered for {duration(seconds)}" if seconds > 0 else "does not answer"
     if shard.cluster:
-        part = _writes(checkup, addresses)
+        role, writes = "a primary", _writes(checkup, addresses)
         why, fix = _cluster_outage(checkup, shard.cluster, nodes)
     else:
+        role, writes = "the primary", "stopped"
         why, fix = (_sentinel_outage if checkup.sentinels else _standalone_outage)(checkup, shard, addresses)
-    replicas = [n for n, _ in shard.replicas]
-    strict = [n for n in replicas if required_replicas(n) >= len(replicas)]
-    if strict and not isinstance(fix, str) and newest_copy(replicas):
+    strict = [n for n in shard.replicas if required_replicas(n) >= len(shard.replicas)]
+    if strict and not isinstance(fix, str) and newest_copy(shard.replicas):
         fix = (
             *fix,
             "the new primary will have too few replicas for min-replicas-to-write. To accept writes with fewer copies:",
-            *fewer_replicas_fix(checkup, strict, len(replicas) - 1),
+            *fewer_replicas_fix(checkup, strict, len(shard.replicas) - 1),
         )
-    role = "a primary" if shard.cluster else "the primary"
-    evidence = f"{name}, {role}, {since}: {reason}.{rest} Writes: {part}."
-    return Issue(subject, evidence, fix, about=tuple(nodes), why=why)
+    return Issue(
+        subject, f"{name}, {role}, {since}: {reason}.{also} Writes: {writes}.", fix, why, about=nodes
+    )
 
 
-def _forget_fix(checkup: Checkup, sentinels: list[Address]) -> tuple[str, ...]:
-    """Returns commands that make the other Sentinels forget these; none if SENTINEL RESET is unsafe."""
-    entries = [
-        (s.name, e)
-        for s, v in checkup.sentinels
-        for e in v.monitored
-        if any(w.address in sentinels for w in e.sentinel_details)
+def _lost_redundancy(checkup: Checkup, nodes: list[Node]) -> tuple[str, Fix]:
+    """Returns the explanation and fix for replicas and Sentinels that are down."""
+    addresses = [n.address for n in nodes]
+    for cluster in () if checkup.spec else clusters(checkup):
+        if set(addresses) & set(orphaned_replicas(cluster)):
+            why = "Its primary was removed from the Cluster, so the hash slots of that shard have no owner."
+            return why, cover_fix(checkup, cluster)
+    only_sentinels = set(addresses) <= {n.address for n in sentinel_nodes(checkup)}
+    missing = f"{'One' if len(nodes) == 1 else 'At least one'} {'Sentinel' if only_sentinels else 'copy of the data'}"
+    why = _missing_votes(checkup, [entry for _, entry in checkup.monitored])
+    why = why or f"{missing} is missing. The next failure may stop all writes."
+    if checkup.spec:
+        return why, _replace_host_fix(checkup, nodes[0].host, addresses)
+    listing = [
+        (n, e) for n, e in checkup.monitored if any(p.address in addresses for p in e.sentinel_details)
     ]
-    if any(reset_risk(checkup, entry) for _, entry in entries):
-        return ()
-    by_primary = {entry.name: [n for n, e in entries if e.name == entry.name] for _, entry in entries}
-    return tuple(line for name, names in by_primary.items() for line in reset_fix(checkup, name, names))
+    forget: list[str] = []
+    if only_sentinels and not any(reset_risk(checkup, entry) for _, entry in listing):
+        for name, sentinels in by_key((entry.name, node) for node, entry in listing).items():
+            forget += reset_fix(checkup, name, sentinels)
+    advice = f"{start_advice(checkup, addresses)}. If it is gone for good:"
+    return why, (advice, *(forget or [explain_command("host-down")]))
 
 
 def _replace_host_fix(checkup: Checkup, host: str, addresses: list[Address]) -> Fix:
@@ -188,12 +158,12 @@ def _replace_host_fix(checkup: Checkup, host: str, addresses: list[Address]) -> 
 
 def _missing_votes(checkup: Checkup, entries: list[SentinelEntry]) -> str:
     """Returns an explanation if too few Sentinels are left for a failover, even before the others notice that."""
-    down = {node.address for nodes in checkup.cached(down_nodes).values() for node in nodes}
+    down = {node.address for node in down_nodes(checkup)}
     for same_name in by_key((entry.name, entry) for entry in entries).values():
         entry = max(same_name, key=lambda e: votes(e)[0])
         _, voters, needed = votes(entry)
         up = voters - sum(
-            w.address in down or w.address in entry.down_sentinels for w in entry.sentinel_details
+            p.address in down or p.address in entry.down_sentinels for p in entry.sentinel_details
         )
         if up < needed:
             return f"Automatic failover is not possible: {up} of {voters} Sentinels answer, and {needed} must agree."
@@ -204,149 +174,137 @@ _NO_COPY = "No replica that answers has a copy of the data. Writes stay stopped 
 
 
 def _sentinel_outage(checkup: Checkup, shard: DownShard, addresses: list[Address]) -> tuple[str, Fix]:
-    fix = partial(promote_or_start, checkup, addresses)
-    if not shard.watching:
+    fix = partial(_promote_or_start, checkup, addresses)
+    if not shard.sentinels:
         if renamed := renamed_sentinel_command(checkup):
             return f"The Sentinels cannot vote for a failover: {renamed.evidence}.", fix(*renamed.fix)
-        return (
-            "The Sentinels have not promoted a replica yet (INFO sentinel). They refuse SENTINEL MASTERS to this check.",
-            fix("wait for the failover, or promote a replica by hand:", explain_command("host-down")),
-        )
-    sentinel, entry = max(shard.watching, key=lambda pair: votes(pair[1])[0])
-    by_hand = sentinel_failover(checkup, sentinel, entry)
-    replicas = [node for node, _ in shard.replicas]
-    newest = newest_copy(replicas)
+        why = "The Sentinels have not promoted a replica yet (INFO sentinel). They refuse SENTINEL MASTERS to this check."
+        return why, fix("wait for the failover, or promote a replica by hand:", explain_command("host-down"))
+    sentinel, entry = max(shard.sentinels, key=lambda pair: votes(pair[1])[0])
+    by_hand, newest = sentinel_failover(checkup, sentinel, entry), newest_copy(shard.replicas)
     if newest is None:
-        if replicas and not checkup.spec:
-            return _NO_COPY, (
-                "keep the Sentinels from promoting an empty replica, because the old primary would then copy it:",
-                *(cli(checkup, node, "CONFIG", "SET", "replica-priority", "0") for node in replicas),
-                f"copy the primary's data folder, then {how_to_start(checkup, addresses)}. When the replica has "
-                "its data, set replica-priority back to 100",
-            )
-        if not checkup.spec and not entry.replicas:
-            return "The Sentinels list no replica, so writes stay stopped.", (
-                f"if the primary has replicas, do not start it yet: {overwrite_warning()}. Name them to get the commands:",
-                f"redkeep check {sentinel.address} REPLICA:PORT ...",
-                f"if it has none, {how_to_start(checkup, addresses)}",
-            )
-        return _NO_COPY, start_advice(checkup, addresses)
-    listed_replicas = [w for _, e in shard.watching for w in e.replica_details]
-    if not checkup.spec and all(
-        "s_down" in w.flags and checkup.at(w.address) is not newest for w in listed_replicas
-    ):
-        return (
+        return _no_copy(checkup, shard, addresses, sentinel, entry)
+    peers = [peer for _, e in shard.sentinels for peer in e.replica_details]
+    if not checkup.spec and all("s_down" in p.flags and checkup.at(p.address) is not newest for p in peers):
+        why = (
             f"The Sentinels cannot promote {newest}, because they do not list it: they find replicas only through "
-            "a running primary.",
-            fix(
-                f"promote {newest}, and point the other nodes to it (name all of them to redkeep check):",
-                *promote_by_hand(checkup, newest, replicas, shard.watching),
-                demote_advice(newest),
-            ),
+            "a running primary."
         )
+        advice = f"promote {newest}, and point the other nodes to it (name all of them to redkeep check):"
+        commands = promote_by_hand(checkup, newest, shard.replicas, shard.sentinels)
+        return why, fix(advice, *commands, demote_advice(newest))
     if why := _missing_votes(checkup, [entry]):
-        return why, fix(
+        advice = (
             "let this Sentinel promote a replica without the others. If the primary still runs, you will have two "
-            "primaries:",
-            *by_hand,
+            "primaries:"
         )
+        return why, fix(advice, *by_hand)
     if entry.name in in_tilt(checkup):
-        return (
-            "The Sentinels are in TILT mode and start no failover for 30 s: their clock jumped, or they were blocked.",
-            fix("wait 30 s for the failover, and check again"),
-        )
-    obstacles = [
-        (n, obstacle(checkup, checkup.at(entry.address) or n, n, v, sentinel, entry))
-        for n, v in shard.replicas
-    ]
-    if all(o for _, o in obstacles):
-        reason = next(o for n, o in obstacles if n is newest and o)
-        return (
+        why = "The Sentinels are in TILT mode and start no failover for 30 s: their clock jumped, or they were blocked."
+        return why, fix("wait 30 s for the failover, and check again")
+    obstacles = {node.name: obstacle(checkup, node, sentinel, entry) for node in shard.replicas}
+    if all(obstacles.values()) and (reason := obstacles[newest.name]):
+        why = (
             f"The Sentinels cannot promote a replica: {reason.evidence}. Writes stay stopped until the server is "
-            "back or you fix that.",
-            fix("promote the replica, in these steps:", *reason.fix),
+            "back or you fix that."
         )
-    after = duration(number(entry.settings.get("down-after-milliseconds"), 30_000) / 1000)
-    return (
-        f"The Sentinels promote a replica when the primary is down for {after}. Applications that use Sentinel follow.",
-        fix(
-            f"wait {after} and check again. If writes are still stopped then, promote a replica by hand:",
-            *by_hand,
-        ),
-    )
+        return why, fix("promote the replica, in these steps:", *reason.fix)
+    after = duration(down_after_ms(entry) / 1000)
+    why = f"The Sentinels promote a replica when the primary is down for {after}. Applications that use Sentinel follow."
+    advice = f"wait {after} and check again. If writes are still stopped then, promote a replica by hand:"
+    return why, fix(advice, *by_hand)
+
+
+def _no_copy(
+    checkup: Checkup, shard: DownShard, addresses: list[Address], sentinel: Node, entry: SentinelEntry
+) -> tuple[str, Fix]:
+    """Returns the explanation and fix if the Sentinels have no replica with data to promote."""
+    if shard.replicas and not checkup.spec:
+        return _NO_COPY, (
+            "keep the Sentinels from promoting an empty replica, because the old primary would then copy it:",
+            *(set_now(checkup, node, "replica-priority", "0") for node in shard.replicas),
+            f"copy the primary's data folder, then {how_to_start(checkup, addresses)}. When the replica has "
+            "its data, set replica-priority back to 100",
+        )
+    if not checkup.spec and not entry.replicas:
+        return "The Sentinels list no replica, so writes stay stopped.", (
+            f"if the primary has replicas, do not start it yet: {overwrite_warning()}. Name them to get the commands:",
+            f"redkeep check {sentinel.address} REPLICA:PORT ...",
+            f"if it has none, {how_to_start(checkup, addresses)}",
+        )
+    return _NO_COPY, start_advice(checkup, addresses)
 
 
 def _standalone_outage(checkup: Checkup, shard: DownShard, addresses: list[Address]) -> tuple[str, Fix]:
     """Returns the explanation and fix without Sentinels: promote the most up-to-date replica, and repoint the others."""
-    replicas = [node for node, _ in shard.replicas]
-    newest = newest_copy(replicas)
+    newest = newest_copy(shard.replicas)
     if newest is None:
         return _NO_COPY, start_advice(checkup, addresses)
+    why = "There are no Sentinels, so no replica is promoted automatically. Writes stay stopped until the server is back"
     if checkup.spec and (node := checkup.at(addresses[0])):
-        return (
-            "There are no Sentinels, so no replica is promoted automatically. Writes stay stopped until the server is back.",
-            _replace_host_fix(checkup, node.host, addresses),
-        )
-    best = (
-        ", which has the newest data"
-        if len(replicas) > 1
-        else f". If there are more replicas, first compare them (redkeep check {newest.address} OTHER)"
-    )
-    return (
-        "There are no Sentinels, so no replica is promoted automatically. Writes stay stopped until the server is "
-        "back or you promote a replica.",
-        promote_or_start(
-            checkup,
-            addresses,
-            f"promote {newest}{best}:",
-            *promote_by_hand(checkup, newest, replicas),
-            f"then give the applications {newest.address}",
-            demote_advice(newest),
-        ),
-    )
+        return f"{why}.", _replace_host_fix(checkup, node.host, addresses)
+    advice = f"promote {newest}, which has the newest data:"
+    if len(shard.replicas) == 1:
+        advice = f"promote {newest}. If there are more replicas, first compare them (redkeep check {newest.address} OTHER):"
+    steps = promote_and_repoint(checkup, newest, shard.replicas)
+    return f"{why} or you promote a replica.", _promote_or_start(checkup, addresses, advice, *steps)
 
 
 def _writes(checkup: Checkup, addresses: list[Address]) -> str:
     """Returns the state of writes in the whole deployment of these nodes."""
-    down = [node for nodes in checkup.cached(down_nodes).values() for node in nodes]
-    owners = {shard.node_id for node in down if (shard := down_shard(checkup, node))}
+    owners = {shard.node_id for node in down_nodes(checkup) if (shard := down_shard(checkup, node))}
     for cluster in clusters(checkup):
-        if any(line.address in addresses for lines in cluster.entries.values() for line, _ in lines):
+        if any(line.address in addresses for line in cluster.distinct_lines):
             states = [v.state_ok for _, v in cluster.members if v.me.slots]
             if len(owners) * 2 >= len(cluster.voters) or (states and not any(states)):
                 return "stopped for all slots"
             slots = [s for s, owner in enumerate(cluster.maps[0].owners) if not owner or owner in owners]
             if slots:
                 return f"stopped for {slots_text(slots)}"
-    refusing = [n for n, view in checkup.primaries if lacks_replicas(n, view)]
+    refusing = [n for n, _ in checkup.primaries if lacks_replicas(n)]
     return f"refused by {listed(refusing)}" if refusing else "going on"
 
 
 def _cluster_outage(checkup: Checkup, cluster: Cluster, nodes: list[Node]) -> tuple[str, Fix]:
     owners = [shard.node_id for node in nodes if (shard := down_shard(checkup, node))]
     fix = owners_down_fix(checkup, cluster, owners, [node.address for node in nodes])
+    if why := _why_no_failover(checkup, cluster, owners):
+        return why, fix
+    timeout = duration(node_timeout_ms(cluster.members[0][0]) / 1000)
+    why = f"The Cluster promotes the replica when the primary is down for {timeout}. Applications follow automatically."
+    return why, (f"wait {timeout} and check again. If writes are still stopped then, {fix[0]}", *fix[1:])
+
+
+def _why_no_failover(checkup: Checkup, cluster: Cluster, owners: list[str]) -> str:
     if not cluster.has_majority:
         return (
             f"No majority for a failover: {len(cluster.voters & cluster.ids.keys())} of {len(cluster.voters)} primaries "
-            "answer, and more than half must. Applications get CLUSTERDOWN for all keys.",
-            fix,
+            "answer, and more than half must. Applications get CLUSTERDOWN for all keys."
         )
     for owner in owners:
         newest = newest_replica(cluster, owner)
-        if newest is None or newest.live_view is None:
+        if newest is None:
             return (
                 f"{cluster.name(owner)} has no replica that could be promoted. Its keys cannot be read or written until "
-                "it is back; with cluster-require-full-coverage yes, no key can.",
-                fix,
+                "it is back; with cluster-require-full-coverage yes, no key can."
             )
-        if reason := why_ineligible(checkup, newest, newest, newest.live_view):
+        if reason := why_ineligible(checkup, newest, newest):
             return (
                 f"The Cluster does not promote its replica {newest}: {reason.evidence}. Writes stay stopped until the "
-                "server is back or you promote it.",
-                fix,
+                "server is back or you promote it."
             )
-    timeout = duration(number(cluster.members[0][0].setting("cluster-node-timeout"), 15_000) / 1000)
+    return ""
+
+
+def _promote_or_start(
+    checkup: Checkup, addresses: Sequence[Address], promote: str, *steps: str
+) -> tuple[str, ...]:
+    """Returns both ways to end the outage of a primary, in a safe order. ``promote`` introduces the ``steps``."""
+    advice = how_to_start(checkup, addresses)
+    if not start_risks_data(checkup, addresses):
+        return f"{advice}. Or {promote}", *steps
     return (
-        f"The Cluster promotes the replica when the primary is down for {timeout}. Applications follow automatically.",
-        (f"wait {timeout} and check again. If writes are still stopped then, {fix[0]}", *fix[1:]),
+        f"do not start the primary yet: {overwrite_warning()}. First {promote}",
+        *steps,
+        f"only when a replica has become the primary (ROLE), {advice}",
     )

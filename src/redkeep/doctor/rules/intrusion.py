@@ -50,7 +50,7 @@ def signs_of_intrusion(checkup: Checkup) -> Iterator[Issue]:
     for node, view in checkup.servers:
         unknown = [name for name in node.details.modules if name.lower() not in _MODULES]
         module = f"module {listed(unknown)} is loaded (MODULE LIST), which no known vendor ships; a module can run any code"
-        signs = [*_in_data(node), *_in_settings(node), *([module] if unknown else [])]
+        signs = [*_signs_in_data(node), *signs_in_settings(node), *([module] if unknown else [])]
         for evidence in (*signs, *_unknown_peers(checkup, node, view)):
             yield Issue(node.name, evidence, _FIX)
         if _follows_stranger(checkup, node, view):
@@ -75,23 +75,18 @@ _USUAL_PORTS = (*range(6379, 6400), *range(7000, 7010))
 
 def _follows_stranger(checkup: Checkup, node: Node, view: NodeView) -> bool:
     visit, primary = checkup.visit(node), checkup.primary_of(node)
-    if (
-        view.primary is None
-        or view.cluster
-        or checkup.spec
-        or checkup.sentinels
-        or (primary and primary.live_view)
-    ):
+    if view.cluster or checkup.spec or checkup.sentinels or (primary and primary.live_view):
         return False
     return (
         bool(visit and visit.allows_anonymous)
+        and view.primary is not None
         and is_public(view.primary.host)
         and view.primary.port not in (*_USUAL_PORTS, node.address.port)
         and view.info.get("master_link_down_since_seconds") == "-1"
     )
 
 
-def _in_data(node: Node) -> Iterator[str]:
+def _signs_in_data(node: Node) -> Iterator[str]:
     for sample in node.details.samples:
         for pattern, what in ((_CRON, "a cron line"), (_SSH_KEY, "an SSH public key")):
             if match := pattern.search(sample.text):
@@ -102,14 +97,10 @@ def _in_data(node: Node) -> Iterator[str]:
                 yield f"the key {sample.key[:60]!r} holds {what}: {excerpt!r} (GET){around}"
 
 
-def suspicious_file(node: Node) -> bool:
-    """Whether its next snapshot would be a file that the system runs or trusts."""
-    return any(_in_settings(node))
-
-
-def _in_settings(node: Node) -> Iterator[str]:
+def signs_in_settings(node: Node) -> Iterator[str]:
+    """Yields evidence that the server's next snapshot would be a file that the system runs or trusts."""
     folder, file = node.setting("dir") or "", node.setting("dbfilename") or ""
-    program = node.live_view.info.get("executable", "") if node.live_view else ""
+    program = node.info.get("executable", "")
     # the server was started by hand in the folder of its program, where a dump.rdb is harmless
     harmless = program.rpartition("/")[0] == folder.rstrip("/") != "" and file.endswith(".rdb")
     if _FOLDERS.fullmatch(folder) and not harmless:
@@ -140,9 +131,7 @@ def _is_foreign(checkup: Checkup, address: Address) -> bool:
     if checkup.spec is None:
         return False
     known = {n.address.host for n in checkup.nodes}
-    for host in checkup.hosts.values():
-        known |= (
-            set(host.live_facts.addresses) | {host.live_facts.outgoing_address} if host.live_facts else set()
-        )
-    known |= {a for h in checkup.spec.hosts for a in (h.private, h.public) if a}
+    known |= {a for host in checkup.spec.hosts for a in (host.private, host.public) if a}
+    for facts in (host.live_facts for host in checkup.hosts.values() if host.live_facts):
+        known |= {*facts.addresses, facts.outgoing_address}
     return address.host not in known

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
-from redkeep.doctor.rulehelpers.commands import cli, set_on_each
+from redkeep.doctor.rulehelpers.commands import cli, set_and_save, set_on_each
 from redkeep.doctor.rulehelpers.machines import machines
 from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
 from redkeep.model.checkup import Checkup, Node, number
@@ -16,62 +16,64 @@ from redkeep.planning.placing.preflight import MEMORY_SHARE
 #: Warn from this fraction of maxmemory: at typical growth, a few days are left.
 _NEARLY_FULL = 0.9
 _FULL = 0.95
+#: Minimum ratio of a suggested limit to the memory in use. A tight limit would refuse writes or evict keys.
+_HEADROOM = 1.5
+
+
+def _limit(node: Node, default: int = 0) -> int:
+    """Returns maxmemory in bytes, or ``default`` if it is unknown. Falls back to INFO if CONFIG is denied."""
+    limit = number(node.setting("maxmemory") or node.info.get("maxmemory"), -1)
+    return limit if limit >= 0 else default
 
 
 @rule("memory-full", "error")
 def memory_full(checkup: Checkup) -> Iterator[Issue]:
     """Eviction is normal for a cache, unless no key is left to evict, or most memory is not used for keys."""
     for node, view in checkup.primaries:
-        limit, policy = _maxmemory(node, view) or 0, view.info.get("maxmemory_policy", "")
+        limit, policy = _limit(node), view.info.get("maxmemory_policy", "")
         used = view.memory - number(view.info.get("mem_not_counted_for_evict"))
-        expiring = any(
-            "expires=" in text and "expires=0" not in text for k, text in view.info.items() if k[:2] == "db"
-        )
-        evicts = expiring if policy.startswith("volatile-") else policy != "noeviction" and view.keys > 0
         if not limit or used < limit * _NEARLY_FULL:
             continue
-        holder, fix = _overhead(checkup, node, view, limit // (2 if evicts else 4))
+        evicts, no_ttl = policy != "noeviction" and view.keys > 0, ""
+        if policy.startswith("volatile-"):
+            databases = [text for name, text in view.info.items() if name.startswith("db")]
+            evicts = any("expires=" in text and "expires=0" not in text for text in databases)
+            no_ttl = ". This policy evicts only keys with a TTL, and none has one"
+        overhead, fix = _overhead(checkup, node, limit // (2 if evicts else 4))
         if evicts:
-            if holder:
+            if overhead:
                 why = "Keys are evicted to make room for this. When none is left, writes are refused (OOM)."
-                yield Issue(node.name, f"maxmemory is {human(limit)}{holder}", fix, why, "warning")
+                yield Issue(node.name, f"maxmemory is {human(limit)}{overhead}", fix, why, "warning")
             continue
         # buffers of the refused writes are free again, so a full server shows a little less than its limit
         full = used >= limit or (used >= limit * _FULL and "errorstat_OOM" in view.info)
-        no_ttl = ". This policy evicts only keys with a TTL, and none has one" * policy.startswith(
-            "volatile-"
-        )
         yield Issue(
             node.name,
             f"Memory is {'full' if full else f'{used / limit:.0%} full'}: {human(used)} of maxmemory {human(limit)}, "
-            f"maxmemory-policy {policy} (INFO memory){no_ttl}{holder}",
-            fix or _raise_limit_fix(checkup, node, limit),
+            f"maxmemory-policy {policy} (INFO memory){no_ttl}{overhead}",
+            fix or _raise_limit_fix(checkup, node),
             severity=None if full else "warning",
-            why=(
-                "All writes that need memory are refused: OOM command not allowed when used memory > 'maxmemory'. Reads and "
-                "DEL still work."
-                if full
-                else "When memory is full, all writes that need memory are refused (OOM command not allowed)."
-            ),
+            why="All writes that need memory are refused: OOM command not allowed when used memory > 'maxmemory'. Reads "
+            "and DEL still work."
+            if full
+            else "When memory is full, all writes that need memory are refused (OOM command not allowed).",
         )
 
 
-def _overhead(checkup: Checkup, node: Node, view: NodeView, least: int) -> tuple[str, Fix]:
-    """Returns evidence and a fix if something other than keys holds more than ``least`` bytes."""
-    clients, scripts = (number(view.info.get(k)) for k in ("mem_clients_normal", "used_memory_scripts"))
-    backlog = min(number(view.info.get(k)) for k in ("mem_replication_backlog", "repl_backlog_size"))
+def _overhead(checkup: Checkup, node: Node, threshold: int) -> tuple[str, Fix]:
+    """Returns evidence and a fix if something other than keys holds more than ``threshold`` bytes."""
+    clients, scripts = (number(node.info.get(k)) for k in ("mem_clients_normal", "used_memory_scripts"))
+    backlog = min(number(node.info.get(k)) for k in ("mem_replication_backlog", "repl_backlog_size"))
     most = max(clients, scripts, backlog)
-    if most <= least:
+    if most <= threshold:
         return "", ()
     if most == backlog:
-        smaller = set_on_each(checkup, [node], "repl-backlog-size", str(least // 2))
-        return f". The replication backlog holds {human(most)}", (
-            _raise_limit_fix(checkup, node, _maxmemory(node, view) or 0)
-            if checkup.spec
-            else ("raise maxmemory, or make the backlog smaller:", *smaller)
-        )
+        smaller = set_and_save(checkup, node, "repl-backlog-size", str(threshold // 2))
+        by_hand = "raise maxmemory, or make the backlog smaller:", smaller
+        evidence = f". The replication backlog holds {human(most)}"
+        return evidence, _raise_limit_fix(checkup, node) if checkup.spec else by_hand
     if most == scripts:
-        return f". {view.info.get('number_of_cached_scripts')} cached Lua scripts hold {human(most)}", (
+        return f". {node.info.get('number_of_cached_scripts')} cached Lua scripts hold {human(most)}", (
             "empty the script cache. Clients that use EVALSHA get NOSCRIPT and must load their scripts again:",
             cli(checkup, node, "SCRIPT", "FLUSH"),
             "then change the application: pass values as KEYS and ARGV, not in the text of the script",
@@ -79,10 +81,8 @@ def _overhead(checkup: Checkup, node: Node, view: NodeView, least: int) -> tuple
     evidence, large = f". Buffers of clients hold {human(most)}", node.details.large_clients
     prevent = "limit these buffers with maxmemory-clients (since 7.0) or client-output-buffer-limit"
     if not large:
-        return evidence, (
-            f"{prevent}. tot-mem shows the memory of each client:",
-            cli(checkup, node, "CLIENT", "LIST"),
-        )
+        advice = f"{prevent}. tot-mem shows the memory of each client:"
+        return evidence, (advice, cli(checkup, node, "CLIENT", "LIST"))
     names = listed(f"{c['addr']} ({c['cmd'].upper()}, {human(number(c['tot-mem']))})" for c in large)
     return f"{evidence}: {names} (CLIENT LIST)", (
         "disconnect these clients. They lose the replies that they have not read:",
@@ -91,42 +91,37 @@ def _overhead(checkup: Checkup, node: Node, view: NodeView, least: int) -> tuple
     )
 
 
-def _higher_limit_mib(checkup: Checkup, group: list[Node], limit: int) -> int:
-    """Returns twice the limit, or the current use plus headroom, as far as the host's memory allows; 0 without room.
-    A quarter of that memory stays free for forks and buffers.
-    """
-    used = max(n.live_view.memory for n in group if n.live_view)
-    larger = min(max(limit * 2, int(used * _HEADROOM)), _available_bytes(checkup, group)) // 1024**2
+def _higher_limit_mib(checkup: Checkup, primary: Node) -> int:
+    """Returns twice the limit, or the current use plus headroom, as far as the hosts' memory allows; 0 without room."""
+    shard, limit = checkup.shard_of(primary), _limit(primary)
+    used = max(n.live_view.memory for n in shard if n.live_view)
+    larger = min(max(limit * 2, int(used * _HEADROOM)), _available_bytes(checkup, shard)) // 1024**2
     return 0 if larger * 1024**2 < max(limit, used) * 1.1 else larger
 
 
-def _raise_limit_fix(checkup: Checkup, node: Node, limit: int) -> Fix:
-    group = [node, *(n for n, _ in checkup.replicas_of(node))]
-    larger = _higher_limit_mib(checkup, group, limit)
-    see = ("see which keys take most memory, and delete what is not needed:", cli(checkup, node, "--bigkeys"))
+def _raise_limit_fix(checkup: Checkup, node: Node) -> Fix:
+    larger, big_keys = _higher_limit_mib(checkup, node), cli(checkup, node, "--bigkeys")
+    delete = "see which keys take most memory, and delete what is not needed:"
     if not larger:
-        return (f"the host has no room for a higher limit. {see[0][0].upper()}{see[0][1:]}", see[1])
+        return f"the host has no room for a higher limit. {delete.capitalize()}", big_keys
     if checkup.spec:
-        return (
-            f"write maxmemory: {larger}MiB into the deployment file, then:",
-            Command("redkeep apply"),
-            *see,
-        )
-    return (
-        "raise the limit, replicas first:",
-        *set_on_each(checkup, group[::-1], "maxmemory", f"{larger}mb"),
-        *see,
-    )
+        advice = f"write maxmemory: {larger}MiB into the deployment file, then:"
+        return advice, Command("redkeep apply"), delete, big_keys
+    commands = set_on_each(checkup, checkup.shard_of(node)[::-1], "maxmemory", f"{larger}mb")
+    return "raise the limit, replicas first:", *commands, delete, big_keys
 
 
 def _available_bytes(checkup: Checkup, nodes: list[Node]) -> int:
-    """Returns the bytes available to each of these servers: an equal share on the host with the least room."""
+    """Returns the bytes available to each of these servers: an equal share on the host with the least room.
+
+    A quarter of a host's memory stays free for forks and buffers.
+    """
     shares = []
     for host in {n.host for n in nodes}:
         here = [(n, v) for n, v in checkup.servers if n.host == host]
         facts = checkup.hosts[host].live_facts if host in checkup.hosts else None
         memory = facts.memory if facts else max(number(v.info.get("total_system_memory")) for _, v in here)
-        others = [_maxmemory(n, v) or 0 for n, v in here if n not in nodes]
+        others = [_limit(n) for n, _ in here if n not in nodes]
         shares.append((memory * MEMORY_SHARE - sum(others)) / (len(here) - len(others)))
     return int(min(shares))
 
@@ -147,9 +142,9 @@ def evicting_jobs(checkup: Checkup) -> Iterator[Issue]:
 
 def _stop_evicting_fix(checkup: Checkup, node: Node, view: NodeView) -> Fix:
     """A server that evicts is full, so with noeviction alone it would refuse all writes at once."""
-    group, limit = [*(n for n, _ in checkup.replicas_of(node)), node], _maxmemory(node, view) or 0
+    group, limit = [*(n for n, _ in checkup.replicas_of(node)), node], _limit(node)
     full = 0 < limit * _NEARLY_FULL <= view.memory
-    larger = _higher_limit_mib(checkup, group, limit) if full else 0
+    larger = _higher_limit_mib(checkup, node) if full else 0
     advice = "with noeviction no job is lost, but writes are refused when memory is full"
     if full and not larger:
         return (
@@ -158,10 +153,10 @@ def _stop_evicting_fix(checkup: Checkup, node: Node, view: NodeView) -> Fix:
         )
     advice += ": give the cache a server of its own"
     if checkup.spec:
-        keys = "eviction: noeviction" + f" and maxmemory: {larger}MiB" * full
+        keys = f"eviction: noeviction and maxmemory: {larger}MiB" if full else "eviction: noeviction"
         return advice, f"write {keys} into the deployment file, then:", Command("redkeep apply")
     return (
-        advice + ". Until then, a higher limit makes room" * full + ":",
+        f"{advice}. Until then, a higher limit makes room:" if full else f"{advice}:",
         *set_on_each(checkup, group if full else [], "maxmemory", f"{larger}mb"),
         *set_on_each(checkup, group, "maxmemory-policy", "noeviction"),
     )
@@ -179,27 +174,27 @@ def oom_killed(checkup: Checkup) -> Iterator[Issue]:
             continue
         if not -1 <= ago - number(view.info.get("uptime_in_seconds")) < _RESTART_S:
             continue  # a snapshot process was killed, or the restart had another cause
-        limited = bool(_maxmemory(node, view))
+        fix: Fix = "write maxmemory into the deployment file, then: redkeep apply"
+        if _limit(node):
+            fix = (
+                "the server now has a limit (maxmemory). Check which other programs on the host take memory: "
+                "ps aux --sort=-rss | head"
+            )
+        elif not checkup.spec:
+            commands = _set_limit(checkup, [node], _available_bytes(checkup, [node]))
+            fix = "limit its memory, so that it refuses writes instead:", *commands
         yield Issue(
             node.name,
-            f"the kernel killed the server {duration(ago)} ago, because the host had no memory left "
-            "(dmesg); it was started again",
-            "the server now has a limit (maxmemory). Check which other programs on the host take "
-            "memory: ps aux --sort=-rss | head"
-            if limited
-            else "write maxmemory into the deployment file, then: redkeep apply"
-            if checkup.spec
-            else (
-                "limit its memory, so that it refuses writes instead:",
-                *_set_limit(checkup, [node], _available_bytes(checkup, [node])),
-            ),
-            severity="info" if limited else "error",
+            f"the kernel killed the server {duration(ago)} ago, because the host had no memory left (dmesg); it was "
+            "started again",
+            fix,
+            severity="info" if _limit(node) else "error",
         )
 
 
 @rule("maxmemory-unset", "warning")
 def maxmemory_unset(checkup: Checkup) -> Iterator[Issue]:
-    unlimited = [(n, v) for n, v in checkup.servers if _maxmemory(n, v) == 0]
+    unlimited = [(n, v) for n, v in checkup.servers if _limit(n, default=-1) == 0]
     if unlimited:
         nodes = [n for n, _ in unlimited]
         used = max(v.memory for _, v in unlimited)
@@ -213,37 +208,24 @@ def maxmemory_unset(checkup: Checkup) -> Iterator[Issue]:
         )
 
 
-#: Minimum ratio of a suggested limit to the memory in use. A tight limit would refuse writes or evict keys.
-_HEADROOM = 1.5
-
-
-def _set_limit(checkup: Checkup, nodes: list[Node], limit: int) -> str | tuple[str, ...]:
-    group = [*nodes, *(p for n in nodes if (p := checkup.primary_of(n)))]
-    used = max(n.live_view.memory for n in group if n.live_view)
+def _set_limit(checkup: Checkup, nodes: list[Node], limit: int) -> Sequence[str]:
+    with_primaries = [*nodes, *(p for n in nodes if (p := checkup.primary_of(n)))]
+    used, mib = max(n.live_view.memory for n in with_primaries if n.live_view), limit // 1024**2
     if limit < used * _HEADROOM:
         room = f"there is room for {human(limit)}" if limit > 0 else "there is no room for it"
-        return (
+        return [
             f"add memory to the host, or store less data: {human(used)} are used, and {room}. A limit near current usage "
-            "refuses writes or evicts keys",
-        )
+            "refuses writes or evicts keys"
+        ]
     if checkup.spec:
-        return (
-            f"write maxmemory: {limit // 1024**2}MiB or less into the deployment file, then run redkeep apply"
-        )
-    return set_on_each(checkup, nodes, "maxmemory", f"{limit // 1024**2}mb")
-
-
-def _maxmemory(node: Node, view: NodeView) -> int | None:
-    """Returns maxmemory in bytes, or ``None`` if unknown. Falls back to INFO if CONFIG is denied."""
-    text = node.setting("maxmemory") or view.info.get("maxmemory", "")
-    limit = number(text, -1)
-    return limit if limit >= 0 else None
+        return [f"write maxmemory: {mib}MiB or less into the deployment file, then run redkeep apply"]
+    return set_on_each(checkup, nodes, "maxmemory", f"{mib}mb")
 
 
 @rule("maxmemory-over-host", "error", needs=("host",))
 def maxmemory_over_host(checkup: Checkup) -> Iterator[Issue]:
     for machine in machines(checkup):
-        limits = [(n, _maxmemory(n, n.live_view) or 0) for n in machine.servers if n.live_view]
+        limits = [(n, _limit(n)) for n, _ in machine.servers]
         total = sum(limit for _, limit in limits)
         if total <= machine.facts.memory * MEMORY_SHARE:
             continue

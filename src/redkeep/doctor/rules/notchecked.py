@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from redkeep.doctor.rulehelpers.registry import Need, Rule
 from redkeep.model.checkup import Checkup, Node
@@ -48,8 +47,17 @@ _NEEDS: dict[Need, tuple[str, str]] = {
 }
 
 
-def unchecked(checkup: Checkup, rules: Iterable[Rule]) -> Iterator[Finding]:
-    yield from _unreachable_nodes(checkup)
+def not_checked(checkup: Checkup, rules: Sequence[Rule]) -> Iterator[Finding]:
+    unreachable = by_key(
+        (_login_problem(checkup, node) or node.view.reason, node.name)
+        for node in checkup.nodes
+        if isinstance(node.view, Unreachable)
+    )
+    for reason, names in unreachable.items():
+        why = "These nodes are only known from what others report. They were not checked."
+        yield Finding(
+            NOT_CHECKED, "info", listed(names), reason, why, _advice(reason), about=frozenset(names)
+        )
     if checkup.unqueried:
         yield Finding(
             NOT_CHECKED,
@@ -59,61 +67,26 @@ def unchecked(checkup: Checkup, rules: Iterable[Rule]) -> Iterator[Finding]:
             "No deployment is that large: a node lists false addresses. The remaining addresses were not checked.",
             "see what the nodes list: CLUSTER NODES, INFO replication, SENTINEL REPLICAS",
         )
-    all_rules = list(rules)
-    yield from _unusable_hosts(checkup, all_rules)
-    for need, (what, fix) in _NEEDS.items():
-        skipped = [r.id for r in all_rules if need in r.needs]
-        reasons = by_key(
-            (reason, node.name)
-            for node in checkup.nodes
-            if skipped and (reason := _missing(checkup, node, need))
-        )
-        for reason, nodes in reasons.items():
-            yield Finding(
-                NOT_CHECKED,
-                "info",
-                listed(nodes),
-                f"{what}: {reason}",
-                f"These rules were skipped: {', '.join(skipped)}.",
-                fix,
-                about=frozenset(nodes),
-            )
-
-
-def _unusable_hosts(checkup: Checkup, rules: list[Rule]) -> Iterator[Finding]:
-    """Hosts that the user named, and that could not be used."""
     for host in checkup.skipped_hosts:
         what = "connections from it" if host.purpose == "vantage" else "the host"
         needs = {"vantage"} if host.purpose == "vantage" else {"host", "process", "file"}
-        ids = [r.id for r in rules if needs & {*r.needs}]
-        yield Finding(
-            NOT_CHECKED,
-            "info",
-            host.name,
-            f"{what}: {host.reason}",
-            f"These rules were skipped: {', '.join(ids)}.",
-            host.next,
-        )
+        skipped = [rule for rule in rules if needs & {*rule.needs}]
+        yield skipped_rules(skipped, [host.name], f"{what}: {host.reason}", host.next)
+    for need, (what, fix) in _NEEDS.items():
+        skipped = [rule for rule in rules if need in rule.needs]
+        for reason, names in by_key((_missing(checkup, n, need), n.name) for n in checkup.nodes).items():
+            if skipped and reason:
+                yield skipped_rules(skipped, names, f"{what}: {reason}", fix)
 
 
-def _unreachable_nodes(checkup: Checkup) -> Iterator[Finding]:
-    """Reports nodes that could not be queried, grouped by reason."""
-    reasons: dict[str, list[str]] = defaultdict(list)
-    for node in checkup.nodes:
-        if isinstance(node.view, Unreachable):
-            visit = checkup.visit(node)
-            why = visit.login_detail if visit and visit.login in ("withheld", "refused") else ""
-            reasons[why or node.view.reason].append(node.name)
-    for reason, nodes in reasons.items():
-        yield Finding(
-            NOT_CHECKED,
-            "info",
-            listed(nodes),
-            reason,
-            "These nodes are only known from what others report. They were not checked.",
-            _advice(reason),
-            about=frozenset(nodes),
-        )
+def skipped_rules(rules: Iterable[Rule], subjects: list[str], evidence: str, fix: str) -> Finding:
+    why = f"These rules were skipped: {', '.join(sorted(rule.id for rule in rules))}."
+    return Finding(NOT_CHECKED, "info", listed(subjects), evidence, why, fix, about=frozenset(subjects))
+
+
+def _login_problem(checkup: Checkup, node: Node) -> str:
+    visit = checkup.visit(node)
+    return visit.login_detail if visit and visit.login in ("withheld", "refused") else ""
 
 
 def _advice(reason: str) -> str:
@@ -125,17 +98,14 @@ def _advice(reason: str) -> str:
         return "free some connections first (maxclients-reached)"
     return (
         "start these nodes (a primary only after a failover), or let this computer connect to them. "
-        "If they are reachable at another address, "
-        "add that address: redkeep check FIRST OTHER ..."
+        "If they are reachable at another address, add that address: redkeep check FIRST OTHER ..."
     )
 
 
 def _missing(checkup: Checkup, node: Node, need: Need) -> str:
-    """Returns why ``need`` is unavailable for this node; empty if it is available or the node is unreachable."""
+    """Returns why ``need`` is unavailable for this node; empty if it is available or does not apply."""
     if need == "restart":
-        hidden = (
-            node.process is not None and node.process.supervisor == "container" and not node.process.restart
-        )
+        hidden = node.process and node.process.supervisor == "container" and not node.process.restart
         return "it runs in a container, and the host does not show its restart policy" if hidden else ""
     if need in ("host", "process", "file"):
         return _missing_on_host(checkup, node, need)
@@ -146,11 +116,6 @@ def _missing(checkup: Checkup, node: Node, need: Need) -> str:
             for name, visit in tried.items()
             if visit is None or visit.outcome == "untried"
         )
-    return _refused(node, need) if node.live_view else ""
-
-
-def _refused(node: Node, need: Need) -> str:
-    """Returns the server's error for ``need``; empty if it answered or ``need`` does not apply."""
     view, errors = node.live_view, node.details.refused
     if view is None or (view.role == "sentinel") != (need == "sentinel"):
         return ""
@@ -159,11 +124,8 @@ def _refused(node: Node, need: Need) -> str:
         "acl": view.engine.version.major >= 6 and not view.acl,
         "cluster": view.cluster_hidden,
         "sentinel": "sentinel" in errors and not view.monitored,
-        "modules": "modules" in errors or "details" in errors,
-        "data": "data" in errors or "details" in errors,
-        "latency": "latency" in errors or "details" in errors,
-    }
-    return errors.get(need) or errors.get("details", "refused") if lacking[need] else ""
+    }.get(need, need in errors or "details" in errors)
+    return errors.get(need) or errors.get("details", "refused") if lacking else ""
 
 
 def _missing_on_host(checkup: Checkup, node: Node, need: Need) -> str:

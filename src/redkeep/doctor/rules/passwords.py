@@ -6,13 +6,12 @@ import shlex
 from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.addresses import at_address, listen_setting, listens_to_others
-from redkeep.doctor.rulehelpers.commands import file_of, loop_cli, shell_loop
-from redkeep.doctor.rulehelpers.logins import locked_by_protected_mode
-from redkeep.doctor.rulehelpers.registry import Issue, rule
+from redkeep.doctor.rulehelpers.commands import NEW_PASSWORD, file_of, loop_cli, shell_loop
+from redkeep.doctor.rulehelpers.logins import acl_users, locked_by_protected_mode
+from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.engine import Capability
-from redkeep.model.finding import Command, by_key, listed
-from redkeep.planning.analysis.aclrights import users
+from redkeep.model.finding import by_key, listed
 from redkeep.planning.analysis.passwords import COMMON_DIGESTS, weakness
 from redkeep.planning.analysis.trust import is_loopback
 
@@ -23,35 +22,34 @@ def no_password(checkup: Checkup) -> Iterator[Issue]:
         visit = checkup.visit(node)
         if visit is None or not visit.allows_anonymous or locked_by_protected_mode(node):
             continue
-        sentinel = node.live_view is not None and node.live_view.role == "sentinel"
+        sentinel, settings = node.role == "sentinel", ""
         if is_loopback(checkup.ip_of(node)):
-            exposed = listens_to_others(node) and listen_setting(node, "protected-mode") == "no"
+            if not listens_to_others(node) or listen_setting(node, "protected-mode") != "no":
+                continue
             source = "its file" if sentinel else "CONFIG GET"
-            where = f"bind {listen_setting(node, 'bind') or '(all)'}, protected-mode no ({source}), and "
-        else:
-            exposed, where = True, ""
-        if exposed:
-            answered = [w for w, ok in (("PING", visit.ping == "PONG"), ("INFO", visit.anonymous_info)) if ok]
-            were = "were" if len(answered) > 1 else "was"
-            # Our open Sentinels only let anonymous clients look up the primary.
-            intended = checkup.spec and checkup.spec.sentinel_auth == "none" and not checkup.spec.adopted
-            yield Issue(
-                node.name,
-                f"{where}{' and '.join(answered)} without a password {were} answered{at_address(node)}",
-                _password_fix(checkup, node),
-                why=_OPEN_SENTINEL if sentinel else "",
-                accepted="the deployment file says sentinel_auth: none" if sentinel and intended else "",
-            )
+            settings = f"bind {listen_setting(node, 'bind') or '(all)'}, protected-mode no ({source}), and "
+        answered = [
+            name for name, ok in (("PING", visit.ping == "PONG"), ("INFO", visit.anonymous_info)) if ok
+        ]
+        were = "were" if len(answered) > 1 else "was"
+        # in Redkeep deployments, anonymous clients of a Sentinel can only look up the primary
+        intended = checkup.spec and checkup.spec.sentinel_auth == "none" and not checkup.spec.adopted
+        yield Issue(
+            node.name,
+            f"{settings}{' and '.join(answered)} without a password {were} answered{at_address(node)}",
+            _password_fix(checkup, node),
+            why=_OPEN_SENTINEL if sentinel else "",
+            accepted="the deployment file says sentinel_auth: none" if sentinel and intended else "",
+        )
 
 
 _OPEN_SENTINEL = (
-    "Anyone who reaches this port can start failovers, and send clients to another primary "
-    "(SENTINEL MONITOR): clients send it "
-    "their password and their writes."
+    "Anyone who reaches this port can start failovers, and send clients to another primary (SENTINEL MONITOR): "
+    "clients send it their password and their writes."
 )
 
 
-def _password_fix(checkup: Checkup, node: Node) -> str | tuple[str, ...]:
+def _password_fix(checkup: Checkup, node: Node) -> Fix:
     if checkup.spec is not None:
         return "write auth: password into the deployment file, then run redkeep apply"
     if node.live_view and node.live_view.role == "sentinel":
@@ -68,7 +66,7 @@ def _password_fix(checkup: Checkup, node: Node) -> str | tuple[str, ...]:
             "first make sure that its applications, replicas and Sentinels send a password. Then set masterauth and "
             "requirepass to the password of the other servers"
         )
-    return new_password(checkup, is_open=True)
+    return _new_password_fix(checkup, is_open=True)
 
 
 @rule("weak-password", "warning")
@@ -78,7 +76,7 @@ def weak_password(checkup: Checkup) -> Iterator[Issue]:
         yield Issue(listed(nodes), reason, _weak_password_fix(checkup, reason))
 
 
-def _weak_password_fix(checkup: Checkup, reason: str) -> str | tuple[str, ...]:
+def _weak_password_fix(checkup: Checkup, reason: str) -> Fix:
     if checkup.spec:
         return "point passwords: in the deployment file to a stronger password, then run redkeep apply"
     if reason.startswith("user ") or any(locked_by_protected_mode(n) for n, _ in checkup.servers):
@@ -88,7 +86,7 @@ def _weak_password_fix(checkup: Checkup, reason: str) -> str | tuple[str, ...]:
             "Switch the applications to it. Then remove the old password:",
             "ACL SETUSER NAME <OLD-PASSWORD",
         )
-    return new_password(checkup)
+    return _new_password_fix(checkup)
 
 
 def _weakness(checkup: Checkup, node: Node) -> str:
@@ -97,16 +95,13 @@ def _weakness(checkup: Checkup, node: Node) -> str:
     visit = checkup.visit(node)
     if visit and visit.weakness:
         return f"the password used for this check is {visit.weakness}"
-    view = node.live_view
     common = [
-        user.name
-        for user in users(view.acl if view else ())
-        if user.on and any(digest in COMMON_DIGESTS for digest in user.digests)
+        name for name, u in acl_users(node).items() if u.on and any(d in COMMON_DIGESTS for d in u.digests)
     ]
     return f"user {listed(common)} has a very common password (ACL LIST)" if common else ""
 
 
-def new_password(checkup: Checkup, is_open: bool = False) -> tuple[str, ...]:
+def _new_password_fix(checkup: Checkup, is_open: bool = False) -> tuple[str, ...]:
     """Shell commands that give the user ``default`` another password. The old one works until the last step.
 
     ``is_open``: there is no password yet. Since 6.0, a server then accepts any password that comes with a user name.
@@ -121,26 +116,25 @@ def new_password(checkup: Checkup, is_open: bool = False) -> tuple[str, ...]:
     client = loop_cli(checkup, servers)
     with_aclfile = [n for n in servers if n.setting("aclfile")]
     rest = [n for n in servers if n not in with_aclfile]
-    lines: list[str] = [Command("NEW=$(openssl rand -hex 16); echo $NEW")]
+    lines: list[str] = [NEW_PASSWORD]
     if not is_open:
         lines += shell_loop(servers, f'{client} ACL SETUSER default ">$NEW"')
     default = [
-        n for n in servers if (n.setting("masteruser") or n.setting("primaryuser") or "default") == "default"
+        n for n in servers if (n.setting("masteruser") or n.setting("primaryuser")) in (None, "", "default")
     ]
-    lines += shell_loop(
-        default, f"{client} CONFIG SET masteruser default; {client} CONFIG SET masterauth $NEW"
-    )
+    config_set = f"{client} CONFIG SET"
+    lines += shell_loop(default, f"{config_set} masteruser default; {config_set} masterauth $NEW")
     lines += [*shell_loop(with_aclfile, f"{client} ACL SAVE"), *shell_loop(rest, f"{client} CONFIG REWRITE")]
     if all("default" in n.details.sentinel_users for n in servers if n.details.sentinel_users):
         sentinel = loop_cli(checkup, sentinels)
-        for name in dict.fromkeys(e.name for _, v in checkup.sentinels for e in v.monitored):
+        for name in dict.fromkeys(e.name for _, e in checkup.monitored):
             prefix = f"{sentinel} SENTINEL SET {shlex.quote(name)}"
             lines += shell_loop(sentinels, f"{prefix} auth-user default; {prefix} auth-pass $NEW")
     lines.append(
         "give the applications this password, with the user name default. When all applications use it:"
     )
     # use a single connection: the next one would need the new password
-    last = "ACL SETUSER default resetpass >%s\\n"
-    lines += shell_loop(with_aclfile, f"printf '{last}ACL SAVE\\n' $NEW | {client}")
+    reset = "ACL SETUSER default resetpass >%s\\n"
+    lines += shell_loop(with_aclfile, f"printf '{reset}ACL SAVE\\n' $NEW | {client}")
     lines += shell_loop(rest, f"printf 'CONFIG SET requirepass %s\\nCONFIG REWRITE\\n' $NEW | {client}")
     return tuple(lines)

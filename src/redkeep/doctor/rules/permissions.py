@@ -2,67 +2,67 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterator
-from itertools import product
 
 from redkeep.doctor.rulehelpers.commands import cli, save_users
-from redkeep.doctor.rulehelpers.logins import application_users, sentinel_users
+from redkeep.doctor.rulehelpers.logins import acl_users, grant_fix
 from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
 from redkeep.model.application import alternative_to
-from redkeep.model.checkup import AclLogEntry, Checkup, Node
-from redkeep.model.finding import listed
-from redkeep.planning.analysis.aclrights import AclUser, permitted
+from redkeep.model.checkup import Checkup, Node
+from redkeep.model.finding import by_key, listed
+from redkeep.planning.analysis.aclrights import AclUser, harmless, permitted
 
 #: Commands that applications do not need, and that can take over or stop a server.
-DANGEROUS = ("config", "module", "debug", "replicaof", "shutdown")
+_DANGEROUS = ("config", "module", "debug", "replicaof", "shutdown")
 
 
 @rule("dangerous-commands", "warning", needs=("acl",))
 def dangerous_commands(checkup: Checkup) -> Iterator[Issue]:
     for node, view in checkup.servers:
-        allowed = [c for c in DANGEROUS if node.details.commands is None or c in node.details.commands]
-        accounts, accepted = application_users(view), ""
-        fix: str | tuple[str, ...]
-        if view.engine.version.major >= 6:
-            allowed = [c for c in allowed if accounts and all(permitted(user, c) for user in accounts)]
-        if not allowed:
-            continue
-        commands = ", ".join(c.upper() for c in allowed)
-        if view.engine.version.major < 6:
-            evidence, fix = (
+        existing = [c for c in _DANGEROUS if node.details.commands is None or c in node.details.commands]
+        accounts = _application_users(node)
+        allowed = [c for c in existing if accounts and all(permitted(user, c) for user in accounts.values())]
+        if view.engine.version.major >= 6 and allowed:
+            yield _too_many_rights(checkup, node, list(accounts), allowed)
+        elif view.engine.version.major < 6 and existing:
+            commands = listed(existing).upper()
+            yield Issue(
+                node.name,
                 f"all clients may run {commands} (COMMAND INFO)",
                 f"add rename-command for each of {commands} to the configuration file. "
                 "If Sentinels watch this server, do not rename CONFIG and REPLICAOF",
             )
-        else:
-            names = listed(user.name for user in accounts)
-            evidence = f"the user{'s' if len(accounts) > 1 else ''} {names} may run {commands} (ACL LIST)"
-            fix, accepted = _revoke_fix(checkup, node, accounts, allowed)
-        yield Issue(node.name, evidence, fix, accepted=accepted)
 
 
-def _revoke_fix(
-    checkup: Checkup, node: Node, accounts: list[AclUser], allowed: list[str]
-) -> tuple[tuple[str, ...], str]:
-    """Returns the fix, and a reason to accept the finding if only commands that Sentinels need are allowed.
-
-    CONFIG REWRITE stays allowed: it saves this change, and Sentinels run it in every failover, like REPLICAOF.
-    """
-    shared = [user.name for user in accounts if user.name in sentinel_users(checkup, node)]
+def _too_many_rights(checkup: Checkup, node: Node, names: list[str], allowed: list[str]) -> Issue:
+    """CONFIG REWRITE stays allowed: it saves this change, and Sentinels run it in every failover, like REPLICAOF."""
+    evidence = (
+        f"the user{'s' * (len(names) > 1)} {listed(names)} may run {listed(allowed).upper()} (ACL LIST)"
+    )
+    # without CLIENT LIST, Sentinels may use any user
+    unknown = "clients" in node.details.refused and checkup.sentinels
+    shared = [name for name in names if unknown or name in node.details.sentinel_users]
     revoked = [c for c in allowed if not (shared and c == "replicaof")]
     needed = f"Sentinels log in as {listed(shared)} and need REPLICAOF"
     advice = f"{needed}: give them their own user: redkeep explain dangerous-commands"
     if not revoked:
-        return (advice,), needed
+        return Issue(node.name, evidence, advice, accepted=needed)
     rights = [r for c in revoked for r in ((f"-{c}", "+config|rewrite") if c == "config" else (f"-{c}",))]
-    names = listed(user.name for user in accounts)
-    return (
-        f"this also affects you if you log in as {names}; ACL SETUSER {accounts[0].name} +@all undoes it:",
-        *(cli(checkup, node, "ACL", "SETUSER", user.name, *rights) for user in accounts),
+    fix = (
+        f"this also affects you if you log in as {listed(names)}; ACL SETUSER {names[0]} +@all undoes it:",
+        *(cli(checkup, node, "ACL", "SETUSER", name, *rights) for name in names),
         save_users(checkup, node),
-        *([advice] if shared and "replicaof" in allowed else []),
-    ), ""
+        *([advice] if revoked != allowed else []),
+    )
+    return Issue(node.name, evidence, fix)
+
+
+def _application_users(node: Node) -> dict[str, AclUser]:
+    """Returns the users that applications may use: ``default``, or if that is unusable, all users with data access."""
+    enabled = {name: user for name, user in acl_users(node).items() if user.on}
+    if "default" in enabled and not harmless(enabled["default"]):
+        return {"default": enabled["default"]}
+    return {name: user for name, user in enabled.items() if permitted(user, "get") or permitted(user, "set")}
 
 
 #: Maximum age of reported ACL LOG entries. Servers keep old entries until the log is full.
@@ -71,40 +71,31 @@ _DAY_S = 86_400
 
 @rule("refused-command", "info")
 def refused_command(checkup: Checkup) -> Iterator[Issue]:
-    by_user: dict[str, dict[str, list[tuple[Node, AclLogEntry]]]] = defaultdict(dict)
-    for node, view in checkup.servers:
-        users = {user.name: user for user in application_users(view)}
-        for denial in node.details.acl_log:
-            user = users.get(denial.user) if denial.reason == "command" else None
-            if user and denial.seconds_ago < _DAY_S and not permitted(user, denial.what):
-                by_user[denial.user].setdefault(denial.what, []).append((node, denial))
-    for refused, has_alternative in product(by_user.values(), (False, True)):
-        commands = sorted(command for command in refused if bool(alternative_to(command)) == has_alternative)
-        if commands:
-            denials = [pair for command in commands for pair in refused[command]]
-            minutes = min(denial.seconds_ago for _, denial in denials) // 60
-            summary = ", ".join(
-                f"{command.replace('|', ' ').upper()} ({sum(d.count for _, d in refused[command])} times)"
-                for command in commands
-            )
-            alternatives = [alternative_to(command).replace("this", "the deployment") for command in commands]
-            yield Issue(
-                "deployment",
-                f"refused to the user {denials[0][1].user}: {summary}, the last time {minutes:.0f} min ago (ACL LOG)",
-                tuple(dict.fromkeys(alternatives))
-                if has_alternative
-                else _allow_fix(checkup, *denials[0], commands),
-            )
-
-
-def _allow_fix(checkup: Checkup, node: Node, denial: AclLogEntry, commands: list[str]) -> Fix:
-    if checkup.spec is None:
-        rights = (f"+{command}" for command in commands)
-        return (
-            "on every server, if the application needs it:",
-            cli(checkup, node, "ACL", "SETUSER", denial.user, *rights),
-            save_users(checkup, node),
+    groups = by_key(
+        ((denial.user, bool(alternative_to(denial.what))), (node, denial))
+        for node, _ in checkup.servers
+        for denial in node.details.acl_log
+        if denial.reason == "command" and denial.seconds_ago < _DAY_S
+        if (account := _application_users(node).get(denial.user)) and not permitted(account, denial.what)
+    )
+    for (user, has_alternative), denials in sorted(groups.items()):
+        denials.sort(key=lambda pair: pair[1].what)
+        counts = by_key((denial.what, denial.count) for _, denial in denials)
+        summary = ", ".join(
+            f"{c.replace('|', ' ').upper()} ({sum(each)} times)" for c, each in counts.items()
         )
+        minutes = min(denial.seconds_ago for _, denial in denials) // 60
+        alternatives = dict.fromkeys(alternative_to(c).replace("this", "the deployment") for c in counts)
+        yield Issue(
+            "deployment",
+            f"refused to the user {user}: {summary}, the last time {minutes:.0f} min ago (ACL LOG)",
+            list(alternatives) if has_alternative else _allow_fix(checkup, denials[0][0], user, list(counts)),
+        )
+
+
+def _allow_fix(checkup: Checkup, node: Node, user: str, commands: list[str]) -> Fix:
+    if checkup.spec is None:
+        return "on every server, if the application needs it:", *grant_fix(checkup, node, user, commands)
     current = checkup.spec.application
     words = ", ".join(f'"{word}"' for word in dict.fromkeys((*current.allow, *commands)))
     denied = [word for word in commands if word in current.deny]

@@ -6,10 +6,10 @@ import re
 import shlex
 from collections.abc import Iterator
 
-from redkeep.doctor.rulehelpers.commands import cli, on_host
+from redkeep.doctor.rulehelpers.commands import cli, on_host, set_now
 from redkeep.doctor.rulehelpers.promotion import replace_primary
-from redkeep.doctor.rulehelpers.registry import Issue, rule
-from redkeep.doctor.rules.intrusion import suspicious_file
+from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rules.intrusion import signs_in_settings
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command
 from redkeep.model.process import Disk
@@ -30,11 +30,9 @@ def persistence_failing(checkup: Checkup) -> Iterator[Issue]:
         refusing = view.info.get("aof_last_write_status") == "err" or (
             node.setting("save") != "" and node.setting("stop-writes-on-bgsave-error") != "no"
         )
-        consequence = (
-            "Writes are refused until saving works again (MISCONF)."
-            if refusing
-            else "No application notices it before the next restart."
-        )
+        consequence = "No application notices it before the next restart."
+        if refusing:
+            consequence = "Writes are refused until saving works again (MISCONF)."
         if not _full_disk(node) and (reason := _reason(node)):
             failed.append(f"its log says: {reason}")
         yield Issue(
@@ -73,9 +71,7 @@ def _failures(checkup: Checkup, node: Node, view: NodeView) -> Iterator[str]:
 
 
 def _full_disk(node: Node) -> Disk | None:
-    disk = node.process.disk if node.process else None
-    persists = node.setting("save") or node.setting("appendonly") == "yes"
-    return disk if disk and disk.free < _MIN_FREE_BYTES and persists else None
+    return node.disk if node.disk and node.disk.free < _MIN_FREE_BYTES and node.persists else None
 
 
 #: How both engines log that a snapshot, a rewrite or an append failed (rdb.c, aof.c).
@@ -93,21 +89,20 @@ def _reason(node: Node) -> str:
     return next((match[1] or match[2] for line in lines if (match := _REASON.search(line))), "")
 
 
+def _snapshot_path(node: Node, folder: str) -> str:
+    return shlex.quote(f"{folder}/{node.setting('dbfilename') or 'dump.rdb'}")
+
+
 def _restart_with_data(
     checkup: Checkup, node: Node, unit: str, folder: str, prepare: str
 ) -> tuple[Command, ...]:
     """Returns commands that restart the server without data loss: pause writes, copy and verify a snapshot, restart."""
-    file = shlex.quote(f"{folder}/{node.setting('dbfilename') or 'dump.rdb'}")
-    unit = unit.removesuffix(".service")
-    tool = (
-        "valkey-check-rdb"
-        if node.live_view and node.live_view.engine.flavor == "valkey"
-        else "redis-check-rdb"
-    )
+    file, unit = _snapshot_path(node, folder), unit.removesuffix(".service")
+    flavor = node.live_view.engine.flavor if node.live_view else "redis"
     steps = (
         prepare,
         f"cat > {file}.new",
-        f"{tool} {file}.new",
+        f"{flavor}-check-rdb {file}.new",
         f"chown --reference={shlex.quote(folder)} {file}.new",
         f"mv {file}.new {file}",
         f"{{ systemctl kill -s KILL {unit}; systemctl restart {unit}; }}",
@@ -118,23 +113,21 @@ def _restart_with_data(
     )
 
 
-def _persistence_fix(checkup: Checkup, node: Node) -> tuple[str, ...]:
-    if suspicious_file(node):
-        return ("do not let the server write there: see signs-of-intrusion first",)
-    written = (node.process.settings or {}).get("dir", ()) if node.process else ()
+def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
+    if any(signs_in_settings(node)):
+        return "do not let the server write there: see signs-of-intrusion first"
     # a server cannot report a ``dir`` that was removed, so fall back to the last ``dir`` line in its file
-    folder, reason = node.setting("dir") or next(iter(written[::-1]), "its dir"), _reason(node)
-    own = is_dedicated_folder(folder)
-    path = shlex.quote(folder)
+    folder, reason = node.setting("dir") or ("its dir", *node.file_values("dir"))[-1], _reason(node)
+    path, dedicated = shlex.quote(folder), is_dedicated_folder(folder)
     append_only = node.setting("appendonly") == "yes"
     save = cli(checkup, node, "BGREWRITEAOF" if append_only else "BGSAVE")
     owner = f"$(ps -o user= -p {node.process.pid if node.process else 'PID'}):"
     chown = f"chown -R {owner} {path}"
-    if reason == "Permission denied" and own:
-        return "let the server's user write to the data folder:", on_host(checkup, node, chown), save
     supervisor = node.process.supervisor if node.process else ""
     unit = supervisor if supervisor.endswith(".service") and not append_only else ""
-    if reason == "No such file or directory" and own and unit:
+    if reason == "Permission denied" and dedicated:
+        return "let the server's user write to the data folder:", on_host(checkup, node, chown), save
+    if reason == "No such file or directory" and dedicated and unit:
         return (
             "the data folder was removed while the server ran. Create it again, and restart the server "
             "with its current data:",
@@ -149,46 +142,34 @@ def _persistence_fix(checkup: Checkup, node: Node) -> tuple[str, ...]:
             *_restart_with_data(checkup, node, unit, folder, allow_write_command(unit, folder)),
         )
     if reason in ("Is a directory", "File exists", "Directory not empty"):
-        file = shlex.quote(f"{folder}/{node.setting('dbfilename') or 'dump.rdb'}")
-        return (
-            "a folder has the same name as the snapshot file. Move the folder away:",
-            on_host(checkup, node, f"mv {file} {file}.old"),
-            save,
-        )
-    if reason.startswith("terminated by signal"):
-        return (
-            "the saving process was killed, usually by the kernel when memory ran out. Free some memory:",
-            on_host(checkup, node, "free -m; ps -eo rss,args --sort=-rss | head"),
-            save,
-        )
-    if reason == "Cannot allocate memory":
-        keep = "sysctl -w vm.overcommit_memory=1 | tee /etc/sysctl.d/90-redis-overcommit.conf"
-        return "allow the fork that a snapshot needs:", on_host(checkup, node, keep), save
-    if reason == "No space left on device":
-        here = shlex.quote(folder)
-        return (
-            f"free space in {folder}. This deletes leftovers of interrupted saves and lists the largest files:",
-            on_host(
-                checkup,
-                node,
-                f'find {here} -name "temp-*.rdb" -mmin +60 -delete; du -xah {here} | sort -h | tail',
-            ),
-            save,
-        )
+        advice = "a folder has the same name as the snapshot file. Move the folder away:"
+        file = _snapshot_path(node, folder)
+        command = f"mv {file} {file}.old"
+    elif reason.startswith("terminated by signal"):
+        advice = "the saving process was killed, usually by the kernel when memory ran out. Free some memory:"
+        command = "free -m; ps -eo rss,args --sort=-rss | head"
+    elif reason == "Cannot allocate memory":
+        advice = "allow the fork that a snapshot needs:"
+        command = "sysctl -w vm.overcommit_memory=1 | tee /etc/sysctl.d/90-redis-overcommit.conf"
+    elif reason == "No space left on device":
+        advice = f"free space in {folder}. This deletes leftovers of interrupted saves and lists the largest files:"
+        command = f'find {path} -name "temp-*.rdb" -mmin +60 -delete; du -xah {path} | sort -h | tail'
+    else:
+        return _unknown_reason_fix(checkup, node, folder, save)
+    return advice, on_host(checkup, node, command), save
+
+
+def _unknown_reason_fix(checkup: Checkup, node: Node, folder: str, save: Command) -> Fix:
     log = node.setting("logfile") or "the server's log"
-    return (
+    accept_writes = (
         f"{log} names the reason: no space in {folder} (df {folder}), no permission there, or no memory for a fork "
         "(vm.overcommit_memory). To accept writes until it is fixed, in memory only:",
-        cli(checkup, node, "CONFIG", "SET", "stop-writes-on-bgsave-error", "no"),
-        *(
-            (
-                cli(checkup, node, "CONFIG", "SET", "appendonly", "no"),
-                "when it is fixed: CONFIG SET appendonly yes",
-            )
-            if node.live_view and node.live_view.info.get("aof_last_write_status") == "err"
-            else ("when it is fixed:", save)
-        ),
+        set_now(checkup, node, "stop-writes-on-bgsave-error", "no"),
     )
+    if node.info.get("aof_last_write_status") != "err":
+        return *accept_writes, "when it is fixed:", save
+    no_aof = set_now(checkup, node, "appendonly", "no")
+    return *accept_writes, no_aof, "when it is fixed: CONFIG SET appendonly yes"
 
 
 def _new_folder_fix(checkup: Checkup, node: Node, removed: str, owner: str) -> tuple[str, ...]:
@@ -197,7 +178,7 @@ def _new_folder_fix(checkup: Checkup, node: Node, removed: str, owner: str) -> t
     The commands stop if the folder has files: those may be the data of another server.
     """
     folder = removed or f"{DEFAULT_DATA_DIR}-{node.address.port}"
-    path, file = shlex.quote(folder), shlex.quote(f"{folder}/{node.setting('dbfilename') or 'dump.rdb'}")
+    path, file = shlex.quote(folder), _snapshot_path(node, folder)
     append_only = node.setting("appendonly") == "yes"
     change = ([] if removed else [f"dir {folder}"]) + (["appendonly no"] if append_only else [])
     create = f'mkdir -p {path} && [ -z "$(ls -A {path})" ]'
@@ -206,7 +187,7 @@ def _new_folder_fix(checkup: Checkup, node: Node, removed: str, owner: str) -> t
         if removed
         else "the server cannot use its data folder. Give it a folder of its own",
         "accept writes again, and save a copy:",
-        cli(checkup, node, "CONFIG", "SET", "stop-writes-on-bgsave-error", "no"),
+        set_now(checkup, node, "stop-writes-on-bgsave-error", "no"),
         on_host(
             checkup, node, f"{create} && {cli(checkup, node)} --rdb {file} && chown {owner} {path} {file}"
         ),

@@ -2,88 +2,83 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
+from collections import defaultdict
+from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
-from redkeep.doctor.rulehelpers.machines import machine, zone
+from redkeep.doctor.rulehelpers.machines import host_name
 from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
 from redkeep.model.checkup import Checkup, Node
-from redkeep.model.finding import listed
+from redkeep.model.finding import by_key, listed
 from redkeep.planning.placing.placement import majority
+
+
+def _place(checkup: Checkup, node: Node, what: str) -> str:
+    """Returns the name of the node's "host" or "zone"; empty if the zone is unknown."""
+    if what == "host":
+        return host_name(checkup, node)
+    return checkup.hosts[node.host].zone if node.host in checkup.hosts else ""
 
 
 @rule("colocated-replica", "error")
 def colocated_replica(checkup: Checkup) -> Iterator[Issue]:
-    for what, where in (("host", machine), ("zone", zone)):
-        grouped: dict[str, list[tuple[Node, list[Node]]]] = defaultdict(list)
-        for primary, _ in checkup.primaries:
-            replicas = [node for node, _ in checkup.replicas_of(primary)]
-            shard = [primary, *replicas]
-            same = {where(checkup, node) for node in shard}
-            # a shard on a single host was already reported for that host
-            reported = what == "zone" and len({machine(checkup, node) for node in shard}) == 1
-            if replicas and len(same) == 1 and "" not in same and not reported:
-                grouped[same.pop()].append((primary, replicas))
-        for place, shards in grouped.items():
-            parts = [f"{primary} and its replica {listed(replicas)}" for primary, replicas in shards]
-            yield Issue(
-                listed(primary for primary, _ in shards),
-                f"on {what} {place}: {listed(parts, 6, '; ')}",
-                _colocation_fix(checkup, what, shards[0][0]),
-                severity="error" if what == "host" else "warning",
-                why=f"The replica helps if the process crashes, but not if the {what} is lost: then all copies are lost.",
-            )
+    groups: dict[tuple[str, str], list[list[Node]]] = defaultdict(list)
+    for primary, _ in checkup.primaries:
+        shard = checkup.shard_of(primary)
+        for what in ("host", "zone"):
+            places = {_place(checkup, node, what) for node in shard}
+            if len(shard) > 1 and len(places) == 1 and "" not in places:
+                groups[what, places.pop()].append(shard)
+                break
+    for (what, place), shards in groups.items():
+        parts = [f"{primary} and its replica {listed(replicas)}" for primary, *replicas in shards]
+        yield Issue(
+            listed(shard[0] for shard in shards),
+            f"on {what} {place}: {listed(parts, between='; ')}",
+            _colocation_fix(checkup, what, shards[0][0]),
+            severity="error" if what == "host" else "warning",
+            why=f"The replica helps if the process crashes, but not if the {what} is lost: then all copies are lost.",
+        )
 
 
 def _colocation_fix(checkup: Checkup, what: str, primary: Node) -> Fix:
     if checkup.spec is not None:
         return f"add a host{' in another zone' if what == 'zone' else ''} to the deployment file, then run redkeep apply"
-    view = primary.live_view
-    if view and view.cluster:
-        return f"add a new replica in another {what}, and only then retire the old replica:", explain_command(
-            "no-replica"
-        )
-    host, port = primary.address.host, primary.address.port
+    if primary.cluster:
+        advice = f"add a new replica in another {what}, and only then retire the old replica:"
+        return advice, explain_command("no-replica")
+    host, port = primary.address
     return f"start a replica in another {what} (REPLICAOF {host} {port}, CONFIG REWRITE), then retire the old replica"
 
 
 @rule("host-majority", "warning", needs=("cluster",))
 def host_majority(checkup: Checkup) -> Iterator[Issue]:
-    yield from _majority_in(checkup, "host", machine)
+    yield from _majority_in(checkup, "host")
 
 
 @rule("zone-majority", "warning", needs=("cluster",))
 def zone_majority(checkup: Checkup) -> Iterator[Issue]:
-    yield from _majority_in(checkup, "zone", zone)
+    yield from _majority_in(checkup, "zone")
 
 
-def _majority_in(checkup: Checkup, what: str, where: Callable[[Checkup, Node], str]) -> Iterator[Issue]:
-    # the voting primaries; irrelevant if the Cluster has no replicas
-    voting = [n for n, v in checkup.primaries if v.cluster and v.cluster.me.slots]
-    voters = voting if any(any(checkup.replicas_of(node)) for node in voting) else []
-    placed = {node.name: where(checkup, node) for node in voters}
-    for place, count in Counter(placed.values()).items():
-        left = len(voters) - count
-        if not place or left >= majority(len(voters)):
+def _majority_in(checkup: Checkup, what: str) -> Iterator[Issue]:
+    voters = [n for n, view in checkup.primaries if view.cluster and view.cluster.me.slots]
+    if not any(map(checkup.replicas_of, voters)):
+        return  # without replicas, there is no failover to vote on
+    for place, primaries in by_key((_place(checkup, node, what), node) for node in voters).items():
+        left, needed = len(voters) - len(primaries), majority(len(voters))
+        if not place or left >= needed:
             continue
-        there = [node for node in voters if placed[node.name] == place]
-        yield Issue(
-            f"{what} {place}",
-            f"{count} of {len(voters)} primaries are there: {listed(there)}; without them {left} are left, and "
-            f"{majority(len(voters))} must agree (CLUSTER NODES)",
-            _majority_fix(checkup, what, where, there, place),
+        replicas = [node for primary in primaries for node, _ in checkup.replicas_of(primary)]
+        fix: Fix = (
+            f"spread primaries over three {what}s: add a {what} with replicas, and promote them there "
+            "(CLUSTER FAILOVER)"
         )
-
-
-def _majority_fix(
-    checkup: Checkup, what: str, where: Callable[[Checkup, Node], str], there: list[Node], place: str
-) -> Fix:
-    for primary in there:
-        for replica, _ in checkup.replicas_of(primary):
-            if where(checkup, replica) not in ("", place):
-                return (
-                    f"promote replicas elsewhere, one at a time, until no {what} has half of the primaries:",
-                    cli(checkup, replica, "CLUSTER", "FAILOVER"),
-                )
-    return f"spread primaries over three {what}s: add a {what} with replicas, and promote them there (CLUSTER FAILOVER)"
+        if elsewhere := [node for node in replicas if _place(checkup, node, what) not in ("", place)]:
+            advice = f"promote replicas elsewhere, one at a time, until no {what} has half of the primaries:"
+            fix = advice, cli(checkup, elsewhere[0], "CLUSTER", "FAILOVER")
+        evidence = (
+            f"{len(primaries)} of {len(voters)} primaries are there: {listed(primaries)}; without them {left} are left, "
+            f"and {needed} must agree (CLUSTER NODES)"
+        )
+        yield Issue(f"{what} {place}", evidence, fix)

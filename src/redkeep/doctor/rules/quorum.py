@@ -5,11 +5,13 @@ from __future__ import annotations
 import shlex
 from collections import defaultdict
 from collections.abc import Callable, Iterator
+from functools import partial
 
+from redkeep.doctor.repairs.sentinels import set_quorum
 from redkeep.doctor.rulehelpers.commands import cli, on_host
 from redkeep.doctor.rulehelpers.registry import Issue, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import SENTINELS_BY_APPLY, quorum_fix
-from redkeep.doctor.rulehelpers.sentinelgroups import SentinelGroup, monitored_primaries, sentinel_groups
+from redkeep.doctor.rulehelpers.sentinelgroups import monitored_primaries, sentinel_groups
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import by_key, listed
 from redkeep.planning.placing.placement import majority
@@ -18,54 +20,54 @@ from redkeep.planning.quorum import votes
 
 @rule("quorum-too-low", "warning", needs=("sentinel",))
 def quorum_too_low(checkup: Checkup) -> Iterator[Issue]:
-    yield from _quorum(checkup, lambda quorum, needed: quorum < needed)
+    yield from _wrong_quorums(checkup, "quorum-too-low", lambda quorum, needed: quorum < needed)
 
 
 @rule("quorum-too-high", "warning", needs=("sentinel",))
 def quorum_too_high(checkup: Checkup) -> Iterator[Issue]:
-    yield from _quorum(checkup, lambda quorum, needed: quorum > needed)
+    yield from _wrong_quorums(checkup, "quorum-too-high", lambda quorum, needed: quorum > needed)
 
 
-def _quorum(checkup: Checkup, wrong: Callable[[int, int], bool]) -> Iterator[Issue]:
-    grouped: dict[tuple[int, int], list[tuple[SentinelGroup, list[Node]]]] = defaultdict(list)
-    for group in sentinel_groups(checkup):
-        if len(monitored_primaries(checkup, group)) > 1:
-            continue  # some of these Sentinels may belong to another deployment
-        for quorum, nodes in by_key((entry.quorum, node) for node, entry in group.entries).items():
-            if wrong(quorum, group.majority):
-                grouped[quorum, len(group.voters)].append((group, nodes))
-    for (quorum, count), members in grouped.items():
+def _wrong_quorums(checkup: Checkup, rule_id: str, is_wrong: Callable[[int, int], bool]) -> Iterator[Issue]:
+    groups = by_key(
+        ((quorum, len(group.voters)), (group, nodes))
+        for group in sentinel_groups(checkup)
+        # with several primaries, some of these Sentinels may belong to another deployment
+        if len(monitored_primaries(checkup, group)) < 2
+        for quorum, nodes in by_key((entry.quorum, node) for node, entry in group.entries).items()
+        if is_wrong(quorum, group.majority)
+    )
+    for (quorum, count), members in groups.items():
         yield Issue(
             listed(group.name for group, _ in members),
             f"quorum {quorum} at {listed(n for _, nodes in members for n in nodes)} (SENTINEL MASTER); there are {count} "
             f"Sentinels, and a majority is {majority(count)}",
-            tuple(line for group, nodes in members for line in quorum_fix(checkup, group, nodes)),
+            [line for group, nodes in members for line in quorum_fix(checkup, group, nodes)],
+            repairs=[partial(set_quorum, rule_id, group, nodes) for group, nodes in members],
         )
 
 
 @rule("quorum-unreachable", "error", needs=("sentinel",))
 def quorum_unreachable(checkup: Checkup) -> Iterator[Issue]:
-    grouped: dict[tuple[str, str], list[Node]] = defaultdict(list)
-    for group in sentinel_groups(checkup):
-        for node, entry in group.entries:
-            up, voters, needed = votes(entry)
-            if up < needed:
-                missing = f"; seen as down: {listed(down)}" if (down := entry.down_sentinels) else ""
-                evidence = f"{up} of {voters} Sentinels are up, quorum {entry.quorum}, majority {majority(voters)}{missing}"
-                grouped[group.name, evidence].append(node)
-    clones = _clones(checkup)
-    if clones:
+    groups: dict[tuple[str, str], list[Node]] = defaultdict(list)
+    for node, entry in checkup.monitored:
+        up, voters, needed = votes(entry)
+        if up < needed:
+            missing = f"; seen as down: {listed(down)}" if (down := entry.down_sentinels) else ""
+            evidence = f"{up} of {voters} Sentinels are up, quorum {entry.quorum}, majority {majority(voters)}{missing}"
+            groups[entry.name, evidence].append(node)
+    if clones := _clones(checkup):
         yield Issue(
             listed(clones),
             "these Sentinels have the same ID (SENTINEL MYID): their file was copied, including the sentinel myid line",
-            (
+            [
                 "give all but one Sentinel a new ID:",
-                *(line for node in clones[1:] for line in _new_id(checkup, node)),
-            ),
-            about=tuple(clones),
+                *(line for n in clones[1:] for line in _new_id(checkup, n)),
+            ],
+            about=clones,
             why="Each Sentinel mistakes the others for itself, so there is never a majority, and no failover can happen.",
         )
-    for (name, evidence), nodes in grouped.items():
+    for (name, evidence), nodes in groups.items():
         if {n.name for n in nodes} <= {n.name for n in clones}:
             continue
         yield Issue(
@@ -91,10 +93,8 @@ def _clones(checkup: Checkup) -> list[Node]:
 
 
 def _new_id(checkup: Checkup, node: Node) -> tuple[str, ...]:
-    """Returns commands that give a Sentinel a new ID. It is stopped first, because it rewrites its file while it
-    runs.
-    """
-    file = shlex.quote((node.live_view.info.get("config_file") if node.live_view else "") or "sentinel.conf")
+    """The Sentinel is stopped first, because it rewrites its file while it runs."""
+    file = shlex.quote(node.info.get("config_file") or "sentinel.conf")
     remove = f"sed -i '/^sentinel myid/d' {file}"
     unit = node.process.supervisor if node.process else ""
     if unit.endswith(".service"):

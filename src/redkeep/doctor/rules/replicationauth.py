@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
+from functools import partial
 
-from redkeep.doctor.rulehelpers.commands import cli, save_role, set_on_each, user_of
+from redkeep.doctor.repairs.replication import log_in_sentinel, log_in_to_next_primary, log_in_to_primary
+from redkeep.doctor.rulehelpers.commands import cli, save_role, set_now, set_on_each, user_of
 from redkeep.doctor.rulehelpers.logins import (
     OTHER_PASSWORD,
+    RefusedSentinel,
     ReplicaLogin,
     login_error,
     login_of,
@@ -15,43 +18,40 @@ from redkeep.doctor.rulehelpers.logins import (
     refused_sentinels,
     refuses_password,
 )
-from redkeep.doctor.rulehelpers.registry import Issue, rule
+from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import sentinel_password_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
-from redkeep.model.topology import Address, NodeView
+from redkeep.model.topology import NodeView
 
 
 @rule("primary-cannot-rejoin", "error", needs=("config",))
 def primary_cannot_rejoin(checkup: Checkup) -> Iterator[Issue]:
-    grouped: dict[tuple[str, str], list[tuple[Node, Node]]] = defaultdict(list)
+    groups: dict[tuple[str, str], list[tuple[Node, Node]]] = defaultdict(list)
     for primary, _ in checkup.primaries:
         login = login_of(primary)
-        successors = [node for node, _ in checkup.replicas_of(primary)]
-        if login is None:
+        if login is None or not checkup.has_replicas(primary):
             continue
-        for successor in successors or (
-            [primary] if primary.live_view and primary.live_view.replicas else []
-        ):
+        # replicas that could not be asked usually have the same settings as their primary
+        for successor in checkup.shard_of(primary)[1:] or [primary]:
             if reason := refusal(successor, login):
-                grouped[str(login), reason].append((primary, successor))
+                groups[str(login), reason].append((primary, successor))
                 break
-    for (login_words, reason), pairs in grouped.items():
+    for (login_text, reason), pairs in groups.items():
         primaries = [primary for primary, _ in pairs]
         refusing = f"{listed(successor for _, successor in pairs)}, the next primary"
-        if all(
-            successor is primary for primary, successor in pairs
-        ):  # its replicas usually have the same settings
+        if all(successor is primary for primary, successor in pairs):
             refusing = "its replicas could not be asked, but the server itself would refuse this login"
         yield Issue(
             listed(primaries),
-            f"{login_words} (CONFIG GET masterauth); {refusing}: {reason}",
+            f"{login_text} (CONFIG GET masterauth); {refusing}: {reason}",
             _login_fix(checkup, primaries, reason),
+            repairs=[partial(log_in_to_next_primary, primary) for primary in primaries],
         )
 
 
-def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> str | tuple[str, ...]:
+def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> Fix:
     if OTHER_PASSWORD in reason and not checkup.spec:
         return (
             "the password was changed on the primary. Put its new password in place of PASSWORD:",
@@ -68,111 +68,102 @@ def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> str | tuple[
         )
     if checkup.spec or any(not n.setting("port") for n in nodes):
         return set_on_each(checkup, nodes, "masterauth", "PASSWORD")
-    return (
-        "give the server the login of this check (the password is read from REDISCLI_AUTH):",
-        *(line for node in nodes for line in _use_own_login(checkup, node)),
-    )
-
-
-def _use_own_login(checkup: Checkup, node: Node) -> Iterator[Command]:
-    """The password in REDISCLI_AUTH is valid only for the user of this check."""
-    login, user = login_of(node), user_of(checkup, node) or "default"
-    if login and (login.user or "default") != user:
-        yield cli(checkup, node, "CONFIG", "SET", "masteruser", user)
-    yield Command(
-        f'{cli(checkup, node, "CONFIG", "SET", "masterauth")} "$REDISCLI_AUTH" && '
-        f"{cli(checkup, node, 'CONFIG', 'REWRITE')}"
-    )
+    fix = ["give the server the login of this check (the password is read from REDISCLI_AUTH):"]
+    for node in nodes:
+        # that password is valid only for the user of this check
+        login, user = login_of(node), user_of(checkup, node) or "default"
+        if login and (login.user or "default") != user:
+            fix.append(set_now(checkup, node, "masteruser", user))
+        save = cli(checkup, node, "CONFIG", "REWRITE")
+        fix.append(Command(f"{_set_to_password(checkup, node, 'masterauth')} && {save}"))
+    return fix
 
 
 @rule("replication-auth", "error", needs=("config",))
 def replication_auth(checkup: Checkup) -> Iterator[Issue]:
-    grouped: dict[tuple[str, str], list[tuple[Node, Node]]] = defaultdict(list)
-    for node, view in checkup.replicas:
-        primary, login = checkup.primary_of(node), login_of(node)
-        if primary is None or login is None:
-            continue
-        if reason := login_error(checkup, node):
-            state = (
-                "the current link still works, but a reconnect would fail"
-                if view.link_up
-                else "the link is down"
-            )
-            grouped[f"{login} (CONFIG GET masterauth)", f"{reason}; {state}"].append((node, primary))
-    for (login_words, reason), pairs in grouped.items():
+    groups = by_key(
+        ((str(login_of(node)), reason, view.link_up), (node, primary))
+        for node, view in checkup.replicas
+        if (primary := checkup.primary_of(node)) and (reason := login_error(checkup, node))
+    )
+    for (login_text, reason, link_up), pairs in groups.items():
         nodes = [node for node, _ in pairs]
+        state = "the current link still works, but a reconnect would fail" if link_up else "the link is down"
         yield Issue(
             listed(nodes),
-            f"{login_words}; its primary {listed(primary for _, primary in pairs)}: {reason}",
+            f"{login_text} (CONFIG GET masterauth); its primary {listed(p for _, p in pairs)}: {reason}; {state}",
             _login_fix(checkup, nodes, reason),
-            about=tuple(nodes),
+            about=nodes,
+            repairs=[partial(log_in_to_primary, node, primary) for node, primary in pairs],
         )
-    changed = [issue for node, view in checkup.primaries for issue in _changed_password(checkup, node, view)]
-    yield from changed
-    yield from _sentinel_auth_issues(checkup, [node for issue in changed for node in issue.about])
+    refusals = list(refused_sentinels(checkup))
+    explained: list[Node] = []
+    for primary, view in checkup.primaries:
+        if replicas := _replicas_with_old_password(checkup, primary, view):
+            shard = [primary, *replicas]
+            explained += shard
+            yield Issue(
+                primary.name,
+                "its password was changed on one side: it has no connected replica (INFO replication), and "
+                f"{listed(replicas)} refused the password that it accepts (WRONGPASS)",
+                _spread_password_fix(checkup, primary, replicas),
+                about=shard,
+                repairs=[partial(log_in_sentinel, r) for r in refusals if r.server in shard],
+            )
+    for same_primary in by_key((r.name, r) for r in refusals if r.server not in explained).values():
+        yield _refused_sentinels_issue(checkup, same_primary)
 
 
-def _changed_password(checkup: Checkup, primary: Node, view: NodeView) -> Iterator[Issue]:
-    """Reports a primary that has lost its replicas, if they refuse the password that it accepts."""
-    login, password = login_of(primary), primary.setting("requirepass")
-    if checkup.spec or view.replicas or not password or login is None or user_of(checkup, primary):
-        return
-    watching = [(s, e) for s, v in checkup.sentinels for e in v.monitored if checkup.at(e.address) is primary]
+def _replicas_with_old_password(checkup: Checkup, primary: Node, view: NodeView) -> list[Node]:
+    """If the primary has lost all its replicas, returns those that refuse the password that it accepts."""
+    login = login_of(primary)
+    if checkup.spec or view.replicas or not primary.setting("requirepass") or user_of(checkup, primary):
+        return []
+    if login is None or login.user not in ("", "default"):
+        return []
     if view.cluster:
         addresses = [n.address for n in view.cluster.nodes if n.primary_id == view.cluster.my_id]
-    elif watching:
-        addresses = [address for _, entry in watching for address in entry.replicas]
+    elif sentinels := checkup.sentinels_of(primary):
+        addresses = [address for _, entry in sentinels for address in entry.replicas]
     else:  # a server has a backlog only if it had replicas
-        alone = len(list(checkup.primaries)) == 1 and view.info.get("repl_backlog_active") == "1"
+        alone = len(checkup.primaries) == 1 and view.info.get("repl_backlog_active") == "1"
         addresses = [n.address for n in checkup.nodes if alone and n not in sentinel_nodes(checkup)]
-    replicas = [n for n in checkup.nodes if n.address in addresses and refuses_password(checkup, n)]
-    if not replicas or login.user not in ("", "default"):
-        return
-    new = '"$REDISCLI_AUTH"'
-    old = (
-        Command(f"OLD=$({cli(checkup, primary, 'CONFIG', 'GET', 'masterauth')} | tail -1)")
-        if login.password not in ("", password)
-        else "first put the old password into the shell variable OLD"
-    )
+    return [n for n in checkup.nodes if n.address in addresses and refuses_password(checkup, n)]
+
+
+def _spread_password_fix(checkup: Checkup, primary: Node, replicas: list[Node]) -> Fix:
+    login, old = login_of(primary), "first put the old password into the shell variable OLD"
+    if login and login.password not in ("", primary.setting("requirepass")):
+        old = Command(f"OLD=$({cli(checkup, primary, 'CONFIG', 'GET', 'masterauth')} | tail -1)")
     fix = ["give the replicas the new password too. Applications that read there then need it:", old]
     for node in replicas:
-        # the shell expands the argument before it sets the variable
-        fix += [
-            Command(f"REDISCLI_AUTH=$OLD {cli(checkup, node, 'CONFIG', 'SET', name)} {new}")
-            for name in ("masterauth", "requirepass")
-        ]
+        for name in ("masterauth", "requirepass"):
+            # the shell expands the argument before it sets the variable
+            fix.append(Command(f"REDISCLI_AUTH=$OLD {_set_to_password(checkup, node, name)}"))
         fix.append(cli(checkup, node, "CONFIG", "REWRITE"))
-    fix += [
-        Command(f"{cli(checkup, primary, 'CONFIG', 'SET', 'masterauth')} {new}"),
-        *save_role(checkup, primary),
-    ]
-    for name, sentinels in by_key((entry.name, sentinel) for sentinel, entry in watching).items():
+    fix += [_set_to_password(checkup, primary, "masterauth"), *save_role(checkup, primary)]
+    for name, sentinels in by_key(
+        (entry.name, node) for node, entry in checkup.sentinels_of(primary)
+    ).items():
         fix += sentinel_password_fix(checkup, sentinels, name, primary)
-    yield Issue(
-        primary.name,
-        f"its password was changed on one side: it has no connected replica (INFO replication), and "
-        f"{listed(replicas)} refused the password that it accepts (WRONGPASS)",
-        tuple(fix),
-        about=(primary, *replicas),
-    )
+    return fix
 
 
-def _sentinel_auth_issues(checkup: Checkup, explained: list[Node | Address | str]) -> Iterator[Issue]:
-    grouped = by_key(
-        (e.name, (sentinel, other, ms // 1000))
-        for sentinel, e, other, ms in refused_sentinels(checkup)
-        if other not in explained
+def _set_to_password(checkup: Checkup, node: Node, name: str) -> Command:
+    return Command(f'{cli(checkup, node, "CONFIG", "SET", name)} "$REDISCLI_AUTH"')
+
+
+def _refused_sentinels_issue(checkup: Checkup, refusals: list[RefusedSentinel]) -> Issue:
+    sentinels, name, server = [r.sentinel for r in refusals], refusals[0].name, refusals[0].server
+    return Issue(
+        listed(sentinels),
+        f"these Sentinels cannot log in to {listed(r.server for r in refusals)}: no valid reply for "
+        f"{max(r.milliseconds for r in refusals) // 1000} s (last-ok-ping-reply of SENTINEL MASTER {name})",
+        f"{server} refuses the password of this check too. Repeat the check with its new password"
+        if refuses_password(checkup, server)
+        else sentinel_password_fix(checkup, sentinels, name, server),
+        why="Sentinels that cannot log in regard healthy servers as down. They start needless failovers, or their votes "
+        "are missing when a failover is needed.",
+        about=sentinels,
+        repairs=[partial(log_in_sentinel, r) for r in refusals],
     )
-    for name, refusals in grouped.items():
-        by_name = {sentinel.name: sentinel for sentinel, _, _ in refusals}
-        yield Issue(
-            listed(by_name),
-            f"these Sentinels cannot log in to {listed(other for _, other, _ in refusals)}: no valid reply for "
-            f"{max(seconds for _, _, seconds in refusals)} s (last-ok-ping-reply of SENTINEL MASTER {name})",
-            f"{refusals[0][1]} refuses the password of this check too. Repeat the check with its new password"
-            if refuses_password(checkup, refusals[0][1])
-            else sentinel_password_fix(checkup, by_name.values(), name, refusals[0][1]),
-            about=tuple(by_name.values()),
-            why="Sentinels that cannot log in regard healthy servers as down. They start needless failovers, or their votes "
-            "are missing when a failover is needed.",
-        )

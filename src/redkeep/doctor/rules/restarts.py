@@ -3,106 +3,81 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
-from redkeep.doctor.rulehelpers.commands import cli, on_host
-from redkeep.doctor.rulehelpers.promotion import detection_seconds, has_replicas
+from redkeep.doctor.rulehelpers.commands import cli, on_host, set_now
 from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
 from redkeep.doctor.rulehelpers.startadvice import start_risks_data
+from redkeep.doctor.rulehelpers.timeouts import detection_seconds
 from redkeep.doctor.rules.hostdown import down_issue
 from redkeep.model.checkup import Checkup, Node
-from redkeep.model.finding import Command, listed
+from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.process import ProcessFacts
 from redkeep.model.sizes import duration
-from redkeep.model.topology import NodeView
 from redkeep.planning.analysis.startfailures import restart_command, start_failure
 
 #: Time allowed for a failover after the failure is detected. A later restart is safe.
 _ELECTION_S = 5.0
+#: Supervisors whose settings Redkeep does not read. All of them restart a process immediately.
+_INSTANT_SUPERVISORS = ("supervise", "supervisord", "runsv", "circusd", "pm2")
 
 
 @rule("restart-rollback", "warning", needs=("config", "process", "restart"))
 def restart_rollback(checkup: Checkup) -> Iterator[Issue]:
-    def snapshots_only(node: Node) -> bool:
-        return bool(node.setting("save")) and node.setting("appendonly") == "no"
-
-    yield from _restart_issues(checkup, snapshots_only, "appendonly no, save {save} (CONFIG GET)")
+    yield from _early_restarts(checkup, [node for node, _ in checkup.primaries if node.setting("save")])
 
 
 @rule("empty-restart-wipe", "error", needs=("config", "process", "restart"))
 def empty_restart_wipe(checkup: Checkup) -> Iterator[Issue]:
-    def no_persistence(node: Node) -> bool:
-        return node.setting("save") == "" and node.setting("appendonly") == "no"
-
-    yield from _restart_issues(checkup, no_persistence, 'appendonly no, save "" (CONFIG GET)')
+    yield from _early_restarts(checkup, [node for node, _ in checkup.primaries if node.setting("save") == ""])
 
 
-def _restart_issues(checkup: Checkup, persists: Callable[[Node], bool], template: str) -> Iterator[Issue]:
-    """Primaries that are restarted before their replicas can take over. Redkeep's start gate prevents the loss."""
-    groups: dict[tuple[str, str], list[Node]] = defaultdict(list)
-    for node, view in checkup.primaries:
-        process = node.process
-        if process is None or not persists(node) or not has_replicas(checkup, node, view):
-            continue
-        if restart := _early_restart(checkup, node, view, process):
-            evidence = f"{template.format(save=node.setting('save'))}; {restart}"
-            groups[evidence, process.gate].append(node)
-    for (evidence, gate), nodes in groups.items():
+def _early_restarts(checkup: Checkup, primaries: list[Node]) -> Iterator[Issue]:
+    """Reports primaries without AOF that are restarted before a replica can take over. gate.sh prevents the loss."""
+    groups = by_key(
+        ((node.setting("save") or '""', restarter, node.process.gate), node)
+        for node in primaries
+        if node.process and node.setting("appendonly") == "no" and checkup.has_replicas(node)
+        if (restarter := _restarter(node.process, detection_seconds(checkup, node)))
+    )
+    for (save, restarter, gate), nodes in groups.items():
+        evidence = f"appendonly no, save {save} (CONFIG GET); {restarter}"
         accepted = f"Redkeep's gate ({gate}) asks its peers first" if gate else ""
         fix = "nothing to do" if gate else _restart_fix(checkup, nodes)
         yield Issue(listed(nodes), evidence, fix, accepted=accepted)
 
 
-def _restart_fix(checkup: Checkup, nodes: list[Node]) -> tuple[str, ...]:
-    delay = "set RestartSec=60 in its unit, so that Sentinel or Cluster (if used) can promote a replica first"
-    if checkup.spec is not None:
-        return (f"set persistence: aof in the deployment file, then run redkeep apply. Or {delay}",)
-    disks = {n.name: n.process.disk for n in nodes if n.process and n.process.disk}
-    full = [
-        n.name
-        for n in nodes
-        if n.live_view and n.name in disks and disks[n.name].free < 2 * n.live_view.memory
-    ]
-    if full:
-        return (f"{delay}. Or set appendonly yes when there is space on the disk of {listed(full)}",)
-    return (*(_enable_aof(checkup, n) for n in nodes), f"or {delay}")
-
-
-def _enable_aof(checkup: Checkup, node: Node) -> Command:
-    """Enables AOF. CONFIG REWRITE waits until the AOF is complete; otherwise a restart could find no data."""
-    done = "aof_rewrite_(in_progress|scheduled):0|aof_last_bgrewrite_status:ok"
-    info = cli(checkup, node, "INFO", "persistence")
-    return Command(
-        f"{cli(checkup, node, 'CONFIG', 'SET', 'appendonly', 'yes')} && "
-        f"until [ $({info} | grep -cE '{done}') = 3 ]; do sleep 1; done && {cli(checkup, node, 'CONFIG', 'REWRITE')}"
-    )
-
-
-def _early_restart(checkup: Checkup, node: Node, view: NodeView, process: ProcessFacts) -> str:
+def _restarter(process: ProcessFacts, detection_s: float | None) -> str:
     """Describes what restarts the server before a failover. Empty if nothing does, or if unknown (containers)."""
     if process.restart in ("no", "") and not (
         process.gate or process.supervisor.endswith(_INSTANT_SUPERVISORS)
     ):
         return ""
-    detection = detection_seconds(checkup, node, view)
     delay = process.restart_seconds
-    if delay is not None and detection is not None and delay > detection + _ELECTION_S:
+    if delay is not None and detection_s is not None and delay > detection_s + _ELECTION_S:
         return ""
-    restarter = f"{process.supervisor} restarts it"
-    if process.restart:
-        restarter += (
-            f" (Restart={process.restart}{f', after {duration(delay)}' if delay is not None else ''})"
-        )
-    failover = (
-        "no replica is promoted automatically"
-        if detection is None
-        else f"a failover begins after {duration(detection)}"
-    )
-    return f"{restarter}, and {failover}"
+    after = "" if delay is None else f", after {duration(delay)}"
+    policy = f" (Restart={process.restart}{after})" if process.restart else ""
+    if detection_s is None:
+        return f"{process.supervisor} restarts it{policy}, and no replica is promoted automatically"
+    return f"{process.supervisor} restarts it{policy}, and a failover begins after {duration(detection_s)}"
 
 
-#: Supervisors whose settings Redkeep does not read. All of them restart a process immediately.
-_INSTANT_SUPERVISORS = ("supervise", "supervisord", "runsv", "circusd", "pm2")
+def _restart_fix(checkup: Checkup, nodes: list[Node]) -> Fix:
+    delay = "set RestartSec=60 in its unit, so that Sentinel or Cluster (if used) can promote a replica first"
+    if checkup.spec is not None:
+        return f"set persistence: aof in the deployment file, then run redkeep apply. Or {delay}"
+    if full := [n for n in nodes if n.live_view and n.disk and n.disk.free < 2 * n.live_view.memory]:
+        return f"{delay}. Or set appendonly yes when there is space on the disk of {listed(full)}"
+    # CONFIG REWRITE waits until the AOF is complete; otherwise a restart could find no data
+    done = "aof_rewrite_(in_progress|scheduled):0|aof_last_bgrewrite_status:ok"
+    commands = [
+        f"{set_now(checkup, node, 'appendonly', 'yes')} && "
+        f"until [ $({cli(checkup, node, 'INFO', 'persistence')} | grep -cE '{done}') = 3 ]; do sleep 1; done && "
+        f"{cli(checkup, node, 'CONFIG', 'REWRITE')}"
+        for node in nodes
+    ]
+    return *map(Command, commands), f"or {delay}"
 
 
 @rule("not-supervised", "warning", needs=("process", "restart"))
@@ -120,25 +95,21 @@ def not_supervised(checkup: Checkup) -> Iterator[Issue]:
             evidence = f"{process.supervisor} is not enabled (systemctl is-enabled)"
         elif process.supervisor == "bin/supervise":
             evidence = "bin/supervise restarts it after a crash, but nothing starts it after a reboot"
-            host = checkup.hosts.get(node.host)
-            no_systemd = host and host.live_facts and not host.live_facts.systemd
-            accepted = "the host has no usable systemd" if no_systemd else ""
+            facts = checkup.facts_of(node)
+            accepted = "the host has no usable systemd" if facts and not facts.systemd else ""
         else:
             continue
         gap = "with RestartSec= longer than a failover, so that an old primary does not return too early"
         fix = f"create a systemd unit: Restart=always, {gap}. Then run: systemctl enable --now UNIT"
-        if checkup.spec:
+        if accepted:
+            fix = "run redkeep apply on a host with systemd"
+        elif checkup.spec:
             fix = Command("redkeep apply")
         elif (unit := process.supervisor).endswith(".service"):
             fix = f"systemctl edit {unit}: [Service] Restart=always, {gap}. Then run: systemctl enable {unit}"
         groups[evidence, accepted, fix].append(node)
     for (evidence, accepted, fix), nodes in groups.items():
-        yield Issue(
-            listed(nodes),
-            evidence,
-            "run redkeep apply on a host with systemd" if accepted else fix,
-            accepted=accepted,
-        )
+        yield Issue(listed(nodes), evidence, fix, accepted=accepted)
 
 
 @rule("start-failed", "error", needs=("host",))
@@ -158,8 +129,5 @@ def start_failed(checkup: Checkup) -> Iterator[Issue]:
             later = f"after that, {failure.advice} {'; '.join(lines)}"
             fix = (first, later) if isinstance(first, str) else (*first, later)
         unit = f"container {node.log.unit}" if node.log.container else node.log.unit
-        yield Issue(
-            node.name,
-            f"{unit} is {state.get('ActiveState', 'not active')} ({state.get('SubState', '?')}): {failure.log_line}",
-            fix,
-        )
+        status = f"{state.get('ActiveState', 'not active')} ({state.get('SubState', '?')})"
+        yield Issue(node.name, f"{unit} is {status}: {failure.log_line}", fix)

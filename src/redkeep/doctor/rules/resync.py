@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from redkeep.doctor.rulehelpers.commands import cli, set_on_each
+from redkeep.doctor.rulehelpers.commands import set_now, set_on_each
 from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
 from redkeep.doctor.rules.replication import LARGEST_BACKLOG
 from redkeep.model.checkup import Checkup, Node, number
@@ -18,34 +18,28 @@ from redkeep.planning.analysis.replicationrate import BACKLOG_S, input_rate
 
 @rule("cannot-load", "error")
 def cannot_load(checkup: Checkup) -> Iterator[Issue]:
-    grouped = by_key(
+    groups = by_key(
         ((view.engine, primary.live_view.engine), node)
         for node, view in checkup.replicas
         if (primary := checkup.primary_of(node)) and primary.live_view and not view.link_up
     )
-    for (engine, newer), nodes in grouped.items():
-        if engine.loads_from(newer):
-            continue
-        yield Issue(
-            listed(nodes),
-            f"{engine.name} cannot load the data of its primary, {newer.name}: the file format is newer (INFO server)",
-            _upgrade_fix(checkup, nodes, engine, newer),
-            about=tuple(nodes),
-        )
+    for (engine, newer), nodes in groups.items():
+        if not engine.loads_from(newer):
+            evidence = (
+                f"{engine.name} cannot load the data of its primary, {newer.name}: the file format is newer"
+            )
+            fix = _upgrade_fix(checkup, nodes, engine, newer)
+            yield Issue(listed(nodes), f"{evidence} (INFO server)", fix, about=nodes)
 
 
 def _upgrade_fix(checkup: Checkup, nodes: list[Node], engine: Engine, newer: Engine) -> Fix:
     oldest = oldest_that_reads(engine.flavor, newer.rdb_version) if engine.flavor == newer.flavor else None
     wanted = f"{engine.flavor.capitalize()} {oldest} or newer" if oldest else newer.name
-    where = (
-        "in the deployment file, then run redkeep apply"
-        if checkup.spec
-        else "on its host, and start it with the same configuration file"
-    )
-    if nodes[0].live_view and nodes[0].live_view.cluster:
-        commands = [cli(checkup, n, "CONFIG", "SET", "cluster-replica-no-failover", "yes") for n in nodes]
-    else:
-        commands = [cli(checkup, n, "CONFIG", "SET", "replica-priority", "0") for n in nodes]
+    where = "on its host, and start it with the same configuration file"
+    if checkup.spec:
+        where = "in the deployment file, then run redkeep apply"
+    setting = ("cluster-replica-no-failover", "yes") if nodes[0].cluster else ("replica-priority", "0")
+    commands = [set_now(checkup, node, *setting) for node in nodes]
     return "first, so that the empty replica is never promoted:", *commands, f"then install {wanted} {where}"
 
 
@@ -62,81 +56,71 @@ _SYNCED = re.compile(r"Synchronization with (?:replica|slave) .* succeeded|sync:
 
 #: Number of full syncs, beyond one per replica, that indicates a loop. Restarts can explain fewer.
 _EXTRA_SYNCS = 3
+#: Minimum repl-timeout to suggest; the default is 60.
+_TIMEOUT_S = 300
 
 
 @rule("resync-loop", "error")
 def resync_loop(checkup: Checkup) -> Iterator[Issue]:
     for primary, view in checkup.primaries:
         waiting = [
-            (n, v)
-            for n, v in checkup.replicas_of(primary)
-            if not v.link_up and v.engine.loads_from(view.engine)
+            n for n, v in checkup.replicas_of(primary) if not v.link_up and v.engine.loads_from(view.engine)
         ]
         syncs = number(view.info.get("sync_full"))
-        if not syncs or not (waiting or not view.replicas):
+        if not syncs or (view.replicas and not waiting):
             continue
-        nodes = [n for n, _ in waiting]
-        about, subject = (primary, *nodes), listed(nodes or [primary])
-        primary_error, replica_errors = _last_sync_error(primary), [_last_sync_error(n) for n in nodes]
-        if disk_error := next((m for m in replica_errors if m and m.re is _DISK_ERROR), None):
-            node = nodes[replica_errors.index(disk_error)]
-            folder = node.setting("dir") or "/"
+        nodes = (primary, *waiting)
+        errors = [(node, error) for node in nodes if (error := _last_sync_error(node))]
+        if disk_errors := [(n, error) for n, error in errors if error.re is _DISK_ERROR and n is not primary]:
+            node, error = disk_errors[0]
+            fix: Fix = (
+                f"{node.setting('dir') or '/'} on {node.host} must be writable and have free space (df -h), and "
+                f"{node.setting('dbfilename') or 'dump.rdb'} in it must not be a folder or a mount point. To sync "
+                "without the disk until then:",
+                set_now(checkup, node, "repl-diskless-load", "swapdb"),
+            )
             yield Issue(
-                listed([node]),
-                f"it cannot write the copy to its disk: {disk_error[0]} (its log)",
-                (
-                    f"{folder} on {node.host} must be writable and have free space (df -h), and "
-                    f"{node.setting('dbfilename') or 'dump.rdb'} in it must not be a folder or a mount point. To sync "
-                    "without the disk until then:",
-                    cli(checkup, node, "CONFIG", "SET", "repl-diskless-load", "swapdb"),
-                ),
-                about=about,
+                node.name, f"it cannot write the copy to its disk: {error[0]} (its log)", fix, about=nodes
             )
-        elif any(m and m.re is _TIMED_OUT for m in (primary_error, *replica_errors)):
-            seconds = max(number(n.setting("repl-timeout"), 60) for n in (primary, *nodes))
-            fix = set_on_each(checkup, (primary, *nodes), "repl-timeout", str(max(seconds * 5, _TIMEOUT_S)))
-            evidence = (
-                f"full syncs are aborted after repl-timeout, {seconds} s (its log); "
-                f"{syncs} were started (sync_full)"
+        elif any(error.re is _TIMED_OUT for _, error in errors):
+            seconds = max(number(n.setting("repl-timeout"), 60) for n in nodes)
+            fix = set_on_each(checkup, nodes, "repl-timeout", str(max(seconds * 5, _TIMEOUT_S)))
+            yield Issue(
+                listed(waiting or [primary]),
+                f"full syncs are aborted after repl-timeout, {seconds} s (its log); {syncs} were started (sync_full)",
+                ("give the full sync more time:", *fix),
+                about=nodes,
             )
-            yield Issue(subject, evidence, ("give the full sync more time:", *fix), about=about)
-        elif (primary_error and primary_error.re is _BUFFER_OVERRUN) or (
-            syncs >= len(view.replicas) + _EXTRA_SYNCS
-            and (waiting or number(view.info.get("client_output_buffer_limit_disconnections")))
-        ):
-            # in bytes, 0 for no limit. Format: normal 0 0 0 slave 268435456 67108864 60 pubsub ...
-            words = (primary.setting("client-output-buffer-limit") or "").split()
-            index = next((i for i, word in enumerate(words) if word in ("slave", "replica")), -1)
-            limit = number(words[index + 1]) if index >= 0 else 256 * 1024**2
-            lowest = min(limit, number(words[index + 2]) or limit) if index >= 0 else limit // 4
-            if not primary_error and (
-                number(view.info.get("used_memory_peak")) < lowest
-                or view.info.get("client_output_buffer_limit_disconnections") == "0"
-            ):
-                if nodes:
-                    yield Issue(
-                        subject,
-                        f"{syncs} full syncs were started (sync_full), and the link is still down. The primary's output "
-                        "buffer never reached its limit (INFO)",
-                        (
-                            "read the replica's log for the reason. If its disk is the cause, this syncs without it:",
-                            *(
-                                cli(checkup, n, "CONFIG", "SET", "repl-diskless-load", "swapdb")
-                                for n in nodes
-                            ),
-                        ),
-                        about=about,
-                    )
-                continue
-            evidence = (
-                f"{syncs} full syncs were started (sync_full), and the last was cut off: client-output-buffer-limit is "
-                f"{human(limit)}"
-            )
-            yield Issue(subject, evidence, _larger_buffers(checkup, primary, view, limit), about=about)
+        else:
+            yield from _repeated_syncs(checkup, primary, view, waiting, syncs)
 
 
-#: Minimum repl-timeout to suggest; the default is 60.
-_TIMEOUT_S = 300
+def _repeated_syncs(
+    checkup: Checkup, primary: Node, view: NodeView, waiting: list[Node], syncs: int
+) -> Iterator[Issue]:
+    """Reports full syncs that the output buffer limit ends, or that fail for a reason that no log has shown."""
+    error, disconnects = _last_sync_error(primary), view.info.get("client_output_buffer_limit_disconnections")
+    too_many = syncs >= len(view.replicas) + _EXTRA_SYNCS and (waiting or number(disconnects))
+    if not too_many and not (error and error.re is _BUFFER_OVERRUN):
+        return
+    # in bytes, 0 for no limit. Format: normal 0 0 0 slave 268435456 67108864 60 pubsub ...
+    words = (primary.setting("client-output-buffer-limit") or "").split()
+    index = next((i for i, word in enumerate(words) if word in ("slave", "replica")), -1)
+    limit = number(words[index + 1]) if index >= 0 else 256 * 1024**2
+    lowest = min(limit, number(words[index + 2]) or limit) if index >= 0 else limit // 4
+    started = f"{syncs} full syncs were started (sync_full)"
+    if error or (number(view.info.get("used_memory_peak")) >= lowest and disconnects != "0"):
+        evidence = f"{started}, and the last was cut off: client-output-buffer-limit is {human(limit)}"
+        fix = _larger_buffers(checkup, primary, view, limit)
+    elif waiting:
+        evidence = f"{started}, and the link is still down. The primary's output buffer never reached its limit (INFO)"
+        fix = (
+            "read the replica's log for the reason. If its disk is the cause, this syncs without it:",
+            *(set_now(checkup, node, "repl-diskless-load", "swapdb") for node in waiting),
+        )
+    else:
+        return
+    yield Issue(listed(waiting or [primary]), evidence, fix, about=(primary, *waiting))
 
 
 def _last_sync_error(node: Node) -> re.Match[str] | None:

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
+from functools import partial
 
+from redkeep.doctor.repairs.sentinels import reset_sentinel
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.dataloss import may_come_back, replicaof_risk, reset_risk
 from redkeep.doctor.rulehelpers.logins import sentinel_setting
 from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import monitor_fix, quorum_fix, reset_fix, sentinel_set
 from redkeep.doctor.rulehelpers.sentinelgroups import (
+    MIN_SENTINELS,
+    Entry,
     SentinelGroup,
     monitored_primaries,
     sentinel_groups,
-    stale_entries,
+    stale_peers,
 )
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.model.checkup import Checkup, Node
@@ -22,23 +26,22 @@ from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.topology import Address
 from redkeep.planning.quorum import HIGHEST_EPOCH, epoch_of
 
-_MIN_SENTINELS = 3
-
 
 @rule("sentinels-too-few", "error", needs=("sentinel",))
 def sentinels_too_few(checkup: Checkup) -> Iterator[Issue]:
-    grouped: dict[str, list[SentinelGroup]] = defaultdict(list)
+    groups: dict[str, list[SentinelGroup]] = defaultdict(list)
     for group in sentinel_groups(checkup):
         count = len(group.voters)
         host, most = Counter(group.voters.values()).most_common(1)[0]
         where = f"{listed(group.voters)} (SENTINEL SENTINELS)"
-        if count < _MIN_SENTINELS:
-            grouped[f"{count} Sentinel{'s' if count > 1 else ''}: {where}"].append(group)
+        if count < MIN_SENTINELS:
+            groups[f"{count} Sentinel{'s' if count > 1 else ''}: {where}"].append(group)
         elif count - most < group.majority:
-            grouped[
+            evidence = (
                 f"{most} of {count} Sentinels are on host {host}, and {group.majority} must agree: {where}"
-            ].append(group)
-    for evidence, members in grouped.items():
+            )
+            groups[evidence].append(group)
+    for evidence, members in groups.items():
         entry = members[0].entries[0][1]
         yield Issue(
             listed(g.name for g in members),
@@ -54,16 +57,12 @@ def sentinels_too_few(checkup: Checkup) -> Iterator[Issue]:
 def sentinel_epoch(checkup: Checkup) -> Iterator[Issue]:
     for group in sentinel_groups(checkup):
         if (epoch := max(epoch_of(entry) for _, entry in group.entries)) > HIGHEST_EPOCH:
-            yield Issue(
-                group.name,
-                f"config-epoch {epoch} (SENTINEL MASTER {group.name}, which shows the highest ones as negative)",
-                (
-                    "stop applications from sending PUBLISH to __sentinel__:hello. Then stop all Sentinels, "
-                    "remove the epochs from "
-                    "their files, and start them. The commands are in:",
-                    Command("redkeep explain sentinel-epoch"),
-                ),
+            evidence = f"config-epoch {epoch} (SENTINEL MASTER {group.name}, which shows the highest ones as negative)"
+            advice = (
+                "stop applications from sending PUBLISH to __sentinel__:hello. Then stop all Sentinels, remove the "
+                "epochs from their files, and start them. The commands are in:"
             )
+            yield Issue(group.name, evidence, (advice, explain_command("sentinel-epoch")))
 
 
 @rule("sentinel-monitors-replica", "error", needs=("sentinel",))
@@ -76,12 +75,11 @@ def sentinel_monitors_replica(checkup: Checkup) -> Iterator[Issue]:
             if entry.config_epoch == newest  # a Sentinel with an older epoch corrects itself
             and (server := checkup.at(entry.address))
             and (primary := checkup.primary_of(server))
-            and primary.live_view
-            and primary.live_view.role == "primary"
+            and primary.role == "primary"
             and not replicaof_risk(server, primary)
         ]
         # a failover that has selected a replica changes the entry in a moment
-        if not wrong or any("promoted" in w.flags for _, e in group.entries for w in e.replica_details):
+        if not wrong or any("promoted" in peer.flags for _, e in group.entries for peer in e.replica_details):
             continue
         advice, commands = "make these Sentinels monitor the primary:", list[str]()
         for node, entry, primary in wrong:
@@ -107,12 +105,7 @@ def sentinel_monitors_replica(checkup: Checkup) -> Iterator[Issue]:
 def _mixed_deployments(checkup: Checkup, group: SentinelGroup) -> Issue | None:
     """Reports primaries that each have several Sentinels, and that no failover or replication history connects."""
     parts = monitored_primaries(checkup, group)
-    ids = [
-        p.live_view.info.get(k, "")
-        for p, _ in parts
-        if p.live_view
-        for k in ("master_replid", "master_replid2")
-    ]
+    ids = [primary.info.get(k, "") for primary, _ in parts for k in ("master_replid", "master_replid2")]
     related = any(i.strip("0") and ids.count(i) > 1 for i in ids)
     epochs = {e.config_epoch for _, e in group.entries}
     if checkup.spec or len(parts) < 2 or related or len(epochs) > 1 or any(len(e) < 2 for _, e in parts):
@@ -145,7 +138,7 @@ def sentinels_disagree(checkup: Checkup) -> Iterator[Issue]:
     all_groups = sentinel_groups(checkup)
     for name, count in Counter(group.name for group in all_groups).items():
         if count > 1:
-            parts = [listed(node for node, _ in g.entries) for g in all_groups if g.name == name]
+            parts = [listed(g.sentinels) for g in all_groups if g.name == name]
             yield Issue(
                 name,
                 f"{count} groups of Sentinels use this name, each for a different primary: {'; '.join(parts)}",
@@ -160,7 +153,7 @@ def sentinels_disagree(checkup: Checkup) -> Iterator[Issue]:
             continue
         passwords = by_key(  # compared, and never shown
             (password, node)
-            for node, _ in group.entries
+            for node in group.sentinels
             if (password := sentinel_setting(node, "auth-pass", group.name)) is not None
         )
         aspects = {
@@ -171,11 +164,8 @@ def sentinels_disagree(checkup: Checkup) -> Iterator[Issue]:
         }
         differing = {what: values for what, values in aspects.items() if len(values) > 1}
         if differing:
-            yield Issue(
-                group.name,
-                "; ".join(_describe_difference(what, values) for what, values in differing.items()),
-                _disagreement_fix(checkup, group, differing),
-            )
+            evidence = "; ".join(_describe_difference(what, values) for what, values in differing.items())
+            yield Issue(group.name, evidence, _disagreement_fix(checkup, group, differing))
 
 
 def _describe_difference(what: str, values: dict[str, list[Node]]) -> str:
@@ -190,9 +180,7 @@ def _describe_difference(what: str, values: dict[str, list[Node]]) -> str:
     return f"{what}: {summary} (SENTINEL MASTER)"
 
 
-def _disagreement_fix(
-    checkup: Checkup, group: SentinelGroup, differing: dict[str, dict[str, list[Node]]]
-) -> tuple[str, ...]:
+def _disagreement_fix(checkup: Checkup, group: SentinelGroup, differing: Collection[str]) -> Fix:
     lines: list[str] = []
     if "primary" in differing or "config-epoch" in differing:
         lines.append(_primary_advice(checkup, group))
@@ -200,18 +188,18 @@ def _disagreement_fix(
         wrong = [n for n, e in group.entries if e.quorum != group.majority]
         lines += quorum_fix(checkup, group, wrong)
     if "auth-pass" in differing:
-        lines += sentinel_set(checkup, [n for n, _ in group.entries], group.name, "auth-pass", "PASSWORD")
-    return tuple(lines)
+        lines += sentinel_set(checkup, group.sentinels, group.name, "auth-pass", "PASSWORD")
+    return lines
 
 
 def _primary_advice(checkup: Checkup, group: SentinelGroup) -> str:
     """Never suggests SENTINEL MONITOR: all other servers would become replicas of the named one and lose their data."""
     primaries = [node for node, _ in monitored_primaries(checkup, group)]
     if len(primaries) > 1:
-        sizes = ", ".join(f"{n} has {n.live_view.keys} keys" for n in primaries if n.live_view)
+        sizes = ", ".join(f"{n} has {n.keys} keys" for n in primaries)
         return (
             f"{sizes}. Find out which primary the applications write to. Save the data that only the other has before you "
-            f"reconfigure a Sentinel: redkeep explain sentinels-disagree"
+            "reconfigure a Sentinel: redkeep explain sentinels-disagree"
         )
     if len({e.config_epoch for _, e in group.entries}) == 1:
         return "with equal epochs, waiting does not help. Replace the wrong entries: redkeep explain sentinels-disagree"
@@ -224,37 +212,32 @@ def _primary_advice(checkup: Checkup, group: SentinelGroup) -> str:
 
 @rule("sentinel-ghost", "warning", needs=("sentinel",))
 def sentinel_ghost(checkup: Checkup) -> Iterator[Issue]:
-    stale: dict[tuple[str, str, Address], dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
-    for node, entry, kind, watched, reason in stale_entries(checkup):
-        stale[entry.name, kind, watched.address][reason].append(node.name)
-    for (name, kind, address), reasons in stale.items():
-        names = [n for sentinels in reasons.values() for n in sentinels]
-        evidence = "; ".join(
-            f"{reason}, listed by {listed(sentinels)}" for reason, sentinels in reasons.items()
-        )
+    stale = by_key(
+        ((entry.name, kind, peer.address), (reason, node, entry))
+        for node, entry in checkup.monitored
+        for kind, peer, reason in stale_peers(checkup, entry)
+    )
+    for (name, kind, address), listings in stale.items():
+        by_reason = by_key((reason, (node, entry)) for reason, node, entry in listings)
+        evidence = "; ".join(f"{r}, listed by {listed(n for n, _ in same)}" for r, same in by_reason.items())
+        entries = [pair for same in by_reason.values() for pair in same]
         yield Issue(
             f"{kind} {address}",
-            f"{evidence} (SENTINEL {'REPLICAS' if kind == 'replica' else 'SENTINELS'} {name})",
-            _stale_entry_fix(checkup, name, kind, address, names),
+            f"{evidence} (SENTINEL {kind.upper()}S {name})",
+            _stale_peer_fix(checkup, kind, address, entries),
             about=(address,),
+            repairs=[partial(reset_sentinel, node, entry) for node, entry in entries],
         )
 
 
-def _stale_entry_fix(checkup: Checkup, name: str, kind: str, address: Address, sentinels: list[str]) -> Fix:
+def _stale_peer_fix(checkup: Checkup, kind: str, address: Address, entries: list[Entry]) -> Fix:
     if checkup.spec is not None:
-        return (
-            "this starts the node if it belongs to the deployment, and otherwise removes it from the Sentinels' lists:",
-            Command("redkeep apply"),
-        )
-    entries = [e for n, v in checkup.sentinels if n.name in sentinels for e in v.monitored if e.name == name]
-    if kind == "replica" and any(
-        w.address == address and may_come_back(checkup, w) for e in entries for w in e.replica_details
-    ):
-        return f"{start_advice(checkup, [address])}. If it is gone for good:", explain_command(
-            "sentinel-ghost"
-        )
-    if reason := next((r for e in entries if (r := reset_risk(checkup, e))), ""):
-        return (
-            f"do not run SENTINEL RESET yet, because it also removes other entries: {reason}. Fix that first"
-        )
-    return reset_fix(checkup, name, sentinels)
+        advice = "this starts the node if it belongs to the deployment, and otherwise removes it from the Sentinels' lists:"
+        return advice, Command("redkeep apply")
+    replicas = [peer for _, entry in entries for peer in entry.replica_details if peer.address == address]
+    if kind == "replica" and any(may_come_back(checkup, peer) for peer in replicas):
+        advice = f"{start_advice(checkup, [address])}. If it is gone for good:"
+        return advice, explain_command("sentinel-ghost")
+    if risk := next((r for _, entry in entries if (r := reset_risk(checkup, entry))), ""):
+        return f"do not run SENTINEL RESET yet, because it also removes other entries: {risk}. Fix that first"
+    return reset_fix(checkup, entries[0][1].name, [node for node, _ in entries])

@@ -4,15 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from redkeep.doctor.rulehelpers.commands import (
-    cli,
-    explain_command,
-    fewer_replicas_fix,
-    lacks_replicas,
-    on_host,
-    required_replicas,
-)
+from redkeep.doctor.rulehelpers.commands import NEW_PASSWORD, cli, explain_command, on_host, set_now
 from redkeep.doctor.rulehelpers.downnodes import down_replicas
+from redkeep.doctor.rulehelpers.minreplicas import fewer_replicas_fix, lacks_replicas, required_replicas
 from redkeep.doctor.rulehelpers.promotion import replace_primary
 from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
@@ -20,25 +14,19 @@ from redkeep.doctor.rulehelpers.startadvice import overwrite_warning
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import duration
-from redkeep.model.topology import NodeView, Unreachable
+from redkeep.model.topology import NodeView
 
 
 @rule("server-refuses", "error")
 def server_refuses(checkup: Checkup) -> Iterator[Issue]:
     protected_sentinels = []
     for node in checkup.nodes:
-        visit = checkup.visit(node)
-        reply = node.view.reason if isinstance(node.view, Unreachable) else ""
-        reply = next((s for s in (reply, visit.ping if visit else "") if s.startswith(tuple(_MEANING))), "")
+        reply = checkup.error_reply(node, *_MEANING)
         if reply.startswith("DENIED") and node in sentinel_nodes(checkup):
             protected_sentinels.append(node)
         elif reply:
-            yield Issue(
-                node.name,
-                reply.partition(". ")[0],
-                _refusal_fix(checkup, node, reply),
-                why=_MEANING[reply.split()[0]],
-            )
+            fix = _refusal_fix(checkup, node, reply)
+            yield Issue(node.name, reply.partition(". ")[0], fix, why=_MEANING[reply.split()[0]])
     if protected_sentinels:
         yield _protected_sentinels(checkup, protected_sentinels)
     for node, view in checkup.servers:
@@ -78,7 +66,7 @@ def _refusal_fix(checkup: Checkup, node: Node, reply: str) -> Fix:
     if reply.startswith("MASTERDOWN"):
         return (
             "bring its primary back (see host-down or replication-broken). To read old data until then:",
-            cli(checkup, node, "CONFIG", "SET", "replica-serve-stale-data", "yes"),
+            set_now(checkup, node, "replica-serve-stale-data", "yes"),
         )
     kill = cli(checkup, node, "FUNCTION" if "FUNCTION KILL" in reply else "SCRIPT", "KILL")
     if checkup.spec:  # gate.sh keeps the restarted server from overwriting its replicas
@@ -90,12 +78,8 @@ def _refusal_fix(checkup: Checkup, node: Node, reply: str) -> Fix:
             Command("redkeep apply; fi"),
         )
     if not promote:
-        return (
-            "stop the script:",
-            kill,
-            "if the reply is UNKILLABLE, the script has written data:",
-            explain_command("server-refuses"),
-        )
+        advice = "if the reply is UNKILLABLE, the script has written data:"
+        return "stop the script:", kill, advice, explain_command("server-refuses")
     return (
         "stop the script. If it has written data, the server refuses that (UNKILLABLE), and a replica is promoted:",
         Command(f"if {kill} | grep UNKILLABLE; then"),
@@ -106,16 +90,19 @@ def _refusal_fix(checkup: Checkup, node: Node, reply: str) -> Fix:
     )
 
 
+def _local_cli(checkup: Checkup, node: Node) -> Command:
+    """Returns redis-cli on the node's own host, because protected mode refuses remote clients."""
+    return on_host(checkup, node, f"redis-cli -h 127.0.0.1 -p {node.address.port}")
+
+
 def _first_password(checkup: Checkup, node: Node) -> Fix:
-    """Sets a password on the server's own host, because it refuses remote clients. Uses a single connection, because
-    the next one would need the password.
-    """
+    """Uses a single connection, because the next one would need the password."""
     pipe = "printf 'CONFIG SET requirepass %s\\nCONFIG REWRITE\\n' $NEW | "
     replicas = [cli(checkup, n, "CONFIG", "SET", "masterauth") for n, _ in checkup.replicas_of(node)]
     return (
         "set a password on the server, and give it to its replicas and applications:",
-        Command("NEW=$(openssl rand -hex 16); echo $NEW"),
-        Command(pipe + on_host(checkup, node, f"redis-cli -h 127.0.0.1 -p {node.address.port}")),
+        NEW_PASSWORD,
+        Command(pipe + _local_cli(checkup, node)),
         *(Command(f"{line} $NEW") for line in replicas),
     )
 
@@ -123,21 +110,17 @@ def _first_password(checkup: Checkup, node: Node) -> Fix:
 def _protected_sentinels(checkup: Checkup, nodes: list[Node]) -> Issue:
     """A Sentinel has no CONFIG SET, and sends its own password to the others, so all of them need the same one."""
     commands = "SENTINEL CONFIG SET sentinel-pass %s\\nACL SETUSER default >%s\\nSENTINEL FLUSHCONFIG\\n"
+    pipe = f"printf '{commands}' $NEW $NEW | "
     return Issue(
         listed(nodes),
         "DENIED: these Sentinels run in protected mode",
         (
             "give all Sentinels the same password, each on its own host (before 6.2: write requirepass into their "
             "files, and restart them). Then give it to the applications as their Sentinel password:",
-            Command("NEW=$(openssl rand -hex 16); echo $NEW"),
-            *(
-                Command(
-                    f"printf '{commands}' $NEW $NEW | {on_host(checkup, n, f'redis-cli -h 127.0.0.1 -p {n.address.port}')}"
-                )
-                for n in sentinel_nodes(checkup)
-            ),
+            NEW_PASSWORD,
+            *(Command(pipe + _local_cli(checkup, node)) for node in sentinel_nodes(checkup)),
         ),
-        about=tuple(nodes),
+        about=nodes,
         why="They have no password, so they answer only their own host. They cannot vote for a failover, and remote "
         "applications cannot ask them for the primary.",
     )
@@ -165,11 +148,11 @@ def _paused(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issue]:
 
 def _readonly_errors(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issue]:
     """Reports writes to a replica, but only if the user named it: every failover causes a few READONLY errors."""
-    count = number(view.info.get("errorstat_READONLY", "").removeprefix("count="))
+    count = node.error_count("READONLY")
     if not count or view.cluster or str(node.address) not in checkup.target:
         return
     primary = checkup.primary_of(node)
-    entry = next((e for _, v in checkup.sentinels for e in v.monitored), None)
+    entry = next((e for _, e in checkup.monitored), None)
     address = primary.address if primary else view.primary
     yield Issue(
         node.name,
@@ -177,9 +160,8 @@ def _readonly_errors(checkup: Checkup, node: Node, view: NodeView) -> Iterator[I
         f"let the applications ask the Sentinels for {entry.name}: they always return the current primary"
         if entry
         else (
-            f"give the applications the address of the primary: {address}. Only if this server should "
-            "be the primary instead "
-            "(an attacker can make an open server a replica):",
+            f"give the applications the address of the primary: {address}. Only if this server should be the primary "
+            "instead (an attacker can make an open server a replica):",
             cli(checkup, node, "REPLICAOF", "NO", "ONE"),
         ),
         severity="warning" if entry else None,
@@ -188,7 +170,7 @@ def _readonly_errors(checkup: Checkup, node: Node, view: NodeView) -> Iterator[I
 
 
 def _too_few_replicas(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issue]:
-    if lacks_replicas(node, view):
+    if lacks_replicas(node):
         wanted = required_replicas(node) if view.config else "set"
         good = number(view.info.get("min_slaves_good_slaves"))
         unlinked = [n for n, v in checkup.replicas_of(node) if not v.link_up]

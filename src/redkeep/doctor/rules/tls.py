@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from datetime import timedelta
 from fnmatch import fnmatchcase
 
-from redkeep.doctor.rulehelpers.commands import cli
+from redkeep.doctor.rulehelpers.commands import set_now
 from redkeep.doctor.rulehelpers.registry import Issue, rule
 from redkeep.model.checkup import Certificate, Checkup
 from redkeep.model.finding import by_key, listed
@@ -35,29 +35,29 @@ def tls_mismatch(checkup: Checkup) -> Iterator[Issue]:
                 why="Servers with TLS and servers without it cannot connect to each other: replication or the Cluster fails "
                 "between them.",
             )
+    yield from _wrong_names(checkup)
+
+
+def _wrong_names(checkup: Checkup) -> Iterator[Issue]:
+    """Reports certificates that are not valid for an address that clients use."""
     encrypted = any(visit.certificate for visit in checkup.visits.values())
-    handed_out = {advertised.address for advertised in advertised_addresses(checkup)} if encrypted else set()
-    elsewhere = {known.name for address in handed_out if (known := checkup.at(address))}
+    advertised = {a.address for a in advertised_addresses(checkup)} if encrypted else set()
+    advertised_nodes = {node.name for address in advertised if (node := checkup.at(address))}
     for address, visit in checkup.visits.items():
-        certificate = visit.certificate
-        if (
-            visit.tls
-            and certificate
-            and not is_loopback(address.host)
-            and not valid_for(certificate, address.host)
-        ):
-            owner = checkup.at(address)
-            given = address in handed_out or checkup.spec is not None
-            if not given and owner and owner.name in elsewhere:
-                continue  # clients use a different address than this check
-            usage = "the server is advertised as" if given else "the server was contacted as"
-            yield Issue(
-                owner.name if owner else str(address),
-                f"its certificate names {listed(certificate.names) or 'nothing'}, but {usage} {address.host}",
-                f"issue a certificate with {address.host} as subjectAltName, then run CONFIG SET tls-cert-file again",
-                why="Clients that verify names refuse this server, for example after a redirection. If you switch the "
-                "verification off, any other server can pretend to be this one.",
-            )
+        certificate, host = visit.certificate, address.host
+        if not visit.tls or certificate is None or is_loopback(host) or _valid_for(certificate, host):
+            continue
+        owner, clients_use_it = checkup.at(address), address in advertised or checkup.spec is not None
+        if not clients_use_it and owner and owner.name in advertised_nodes:
+            continue  # clients use a different address than this check
+        usage = "the server is advertised as" if clients_use_it else "the server was contacted as"
+        yield Issue(
+            str(owner or address),
+            f"its certificate names {listed(certificate.names) or 'nothing'}, but {usage} {host}",
+            f"issue a certificate with {host} as subjectAltName, then run CONFIG SET tls-cert-file again",
+            why="Clients that verify names refuse this server, for example after a redirection. If you switch the "
+            "verification off, any other server can pretend to be this one.",
+        )
 
 
 def _mixed_tls(checkup: Checkup) -> Iterator[Issue]:
@@ -77,7 +77,7 @@ def _mixed_tls(checkup: Checkup) -> Iterator[Issue]:
         )
 
 
-def valid_for(certificate: Certificate, host: str) -> bool:
+def _valid_for(certificate: Certificate, host: str) -> bool:
     """Whether the certificate is for this address or name; ``*.example.com`` covers one label."""
     try:
         wanted = ipaddress.ip_address(host)
@@ -104,19 +104,13 @@ def certificate_expiring(checkup: Checkup) -> Iterator[Issue]:
         certificate = visit.certificate
         if certificate is None or certificate.not_after - checkup.time > _EXPIRY_WARNING:
             continue
-        node = checkup.at(address)
-        ended = certificate.not_after <= checkup.time
+        node, expired = checkup.at(address), certificate.not_after <= checkup.time
         when = f"{certificate.not_after:%Y-%m-%d %H:%M} UTC"
+        load = set_now(checkup, node, "tls-cert-file", "FILE") if node else "CONFIG SET tls-cert-file FILE"
+        by_hand = "issue a new certificate, replace the old files, and load it without a restart:", load
         yield Issue(
-            node.name if node else str(address),
-            f"its certificate {'expired' if ended else 'expires'} on {when}, issued by {certificate.issuer}",
-            "redkeep apply renews it"
-            if checkup.spec
-            else (
-                "issue a new certificate, replace the old files, and load it without a restart:",
-                cli(checkup, node, "CONFIG", "SET", "tls-cert-file", "FILE")
-                if node
-                else "CONFIG SET tls-cert-file FILE",
-            ),
-            severity="error" if ended else None,
+            str(node or address),
+            f"its certificate {'expired' if expired else 'expires'} on {when}, issued by {certificate.issuer}",
+            "redkeep apply renews it" if checkup.spec else by_hand,
+            severity="error" if expired else None,
         )

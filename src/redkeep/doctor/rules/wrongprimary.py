@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
@@ -17,6 +16,7 @@ from redkeep.model.topology import Address, NodeView
 
 @rule("wrong-primary", "error")
 def wrong_primary(checkup: Checkup) -> Iterator[Issue]:
+    listed_addresses = {a for _, entry in checkup.monitored for a in (entry.address, *entry.replicas)}
     chains = [_chain(checkup, node) for node, _ in checkup.replicas]
     for same_loop in by_key((frozenset(map(str, _loop(c))), c) for c in chains if _loop(c)).values():
         yield _loop_issue(checkup, _loop(same_loop[0]), [chain[0] for chain in same_loop])
@@ -24,12 +24,10 @@ def wrong_primary(checkup: Checkup) -> Iterator[Issue]:
         if not _loop(chain) and (mismatch := _primary_mismatch(checkup, chain, view)):
             expected, evidence = mismatch
             # if only this replica still uses an address, it does not matter that nothing answers there
-            unused = (
-                checkup.sentinels and not checkup.spec and view.primary not in _listed_by_sentinels(checkup)
-            )
+            unused = checkup.sentinels and not checkup.spec and view.primary not in listed_addresses
             about = (node, str(view.primary)) if unused else (node,)
             yield Issue(node.name, evidence, _replicaof_fix(checkup, node, expected), about=about)
-    yield from _unlisted_primaries(checkup)
+    yield from _unlisted_primaries(checkup, listed_addresses)
     among_replicas = list(_primaries_among_replicas(checkup))
     yield from among_replicas
     several = len(checkup.primaries) - len(among_replicas) > 1
@@ -49,56 +47,51 @@ def wrong_primary(checkup: Checkup) -> Iterator[Issue]:
 
 def _primaries_among_replicas(checkup: Checkup) -> Iterator[Issue]:
     """Reports primaries that Sentinels list as replicas."""
-    listings: dict[str, dict[str, list[Node]]] = defaultdict(lambda: defaultdict(list))
-    for sentinel, view in checkup.sentinels:
-        for entry in view.monitored:
-            primary = checkup.at(entry.address)
-            if (
-                primary is None
-                or primary.live_view is None
-                or primary.live_view.role != "primary"
-                or entry.flags & _CHANGING
-            ):
-                continue
-            for watched in entry.replica_details:
-                node = checkup.at(watched.address)
-                if (
-                    node is not None
-                    and node is not primary
-                    and node.live_view
-                    and node.live_view.role == "primary"
-                ):
-                    listings[node.name][f"{entry.name} at {primary.name}"].append(sentinel)
-    by_name = {n.name: n for n in checkup.nodes}
-    for name, shards in listings.items():
-        node, (shard, sentinels) = by_name[name], next(iter(shards.items()))
-        primary = by_name[shard.rpartition(" at ")[2]]
+    listings = by_key(
+        (node.name, (sentinel, entry.name, primary))
+        for sentinel, entry in checkup.monitored
+        if not entry.flags & {"failover_in_progress", "o_down", "s_down"}  # otherwise the roles are changing
+        if (primary := checkup.at(entry.address)) and primary.role == "primary"
+        for peer in entry.replica_details
+        if (node := checkup.at(peer.address)) and node is not primary and node.role == "primary"
+    )
+    for server, listing in listings.items():
+        _, name, primary = listing[0]
+        sentinels = [s for s, other_name, other in listing if other_name == name and other is primary]
         yield Issue(
-            name,
-            f"role master (INFO replication), but {listed(sentinels)} list it as a replica of {shard} (SENTINEL REPLICAS)",
-            _replicaof_fix(checkup, node, primary),
-            why="Clients may write to this server. These writes are lost when it becomes a replica again. "
-            "Sentinels normally "
-            "demote it within seconds. If it stays a primary, it is refusing their commands.",
+            server,
+            f"role master (INFO replication), but {listed(sentinels)} list it as a replica of {name} at {primary} "
+            "(SENTINEL REPLICAS)",
+            _replicaof_fix(checkup, checkup.by_name[server], primary),
+            why="Clients may write to this server. These writes are lost when it becomes a replica again. Sentinels "
+            "normally demote it within seconds. If it stays a primary, it is refusing their commands.",
         )
 
 
-#: Flags of SENTINEL MASTERS while roles are changing.
-_CHANGING = frozenset({"failover_in_progress", "o_down", "s_down"})
+def _primary_mismatch(checkup: Checkup, chain: list[Node], view: NodeView) -> tuple[Node, str] | None:
+    """Returns the correct primary and the evidence, or ``None`` if the first server of the chain follows it."""
+    if len(chain) > 2:
+        return chain[-1], f"follows a replica: {' -> '.join(n.name for n in chain)} (INFO replication)"
+    monitored = {(entry.name, entry.address) for _, entry in checkup.monitored}
+    if view.cluster or len(monitored) != 1:
+        return None
+    _, address = monitored.pop()
+    expected, primary = checkup.at(address), checkup.primary_of(chain[0])
+    if address == view.primary or expected is None or expected is primary or expected is chain[0]:
+        return None
+    if primary is not None and checkup.primary_of(expected) is primary:
+        return None  # the Sentinels are wrong: sentinel-monitors-replica
+    return expected, f"follows {view.primary} (INFO replication), but the Sentinels monitor {expected}"
 
 
-def _listed_by_sentinels(checkup: Checkup) -> set[Address]:
-    return {a for _, view in checkup.sentinels for e in view.monitored for a in (e.address, *e.replicas)}
-
-
-def _unlisted_primaries(checkup: Checkup) -> Iterator[Issue]:
+def _unlisted_primaries(checkup: Checkup, listed_addresses: set[Address]) -> Iterator[Issue]:
     """Reports a former primary that restarted at a new address: the Sentinels wait at the old one to demote it."""
-    entries = [e for _, view in checkup.sentinels for e in view.monitored]
+    entries = [e for _, e in checkup.monitored]
     primary = checkup.at(entries[0].address) if len({e.address for e in entries}) == 1 else None
-    if checkup.spec or primary is None or primary.live_view is None or primary.live_view.role != "primary":
+    if checkup.spec or primary is None or primary.role != "primary":
         return
-    gone = {a for e in entries for a in e.replicas if (visit := checkup.visits.get(a)) and not visit.connects}
-    known = {str(checkup.at(address)) for address in _listed_by_sentinels(checkup)}
+    gone = {a for e in entries for a in e.replicas if checkup.nothing_at(a)}
+    known = {str(checkup.at(address)) for address in listed_addresses}
     for node, view in checkup.primaries if gone else ():
         if node.name not in known and not view.cluster and not view.replicas:
             yield Issue(
@@ -127,7 +120,7 @@ def _loop(chain: list[Node]) -> list[Node]:
 
 def _loop_issue(checkup: Checkup, loop: list[Node], replicas: list[Node]) -> Issue:
     """``replicas``: the servers in the loop, and those that follow them."""
-    monitored = {str(checkup.at(e.address)) for _, view in checkup.sentinels for e in view.monitored}
+    monitored = {str(checkup.at(e.address)) for _, e in checkup.monitored}
     safe = [new for new in replicas if not any(replicaof_risk(n, new) for n in replicas if n is not new)]
     fix: Fix = (
         f"{_key_counts(replicas)}: choose the server with the newest data as primary, and save a copy of the others",
@@ -143,35 +136,8 @@ def _loop_issue(checkup: Checkup, loop: list[Node], replicas: list[Node]) -> Iss
         listed(loop),
         f"follows itself in a loop: {' -> '.join(n.name for n in (*loop, loop[0]))} (INFO replication)",
         fix,
-        about=tuple(replicas),
+        about=replicas,
         why="None of these servers is a primary, so all writes are refused (READONLY).",
-    )
-
-
-def _primary_mismatch(checkup: Checkup, chain: list[Node], view: NodeView) -> tuple[Node, str] | None:
-    """Returns the correct primary and the evidence, or ``None`` if the first server of the chain follows it."""
-    if len(chain) > 2:
-        return chain[-1], f"follows a replica: {' -> '.join(n.name for n in chain)} (INFO replication)"
-    return None if view.cluster else _sentinel_mismatch(checkup, chain[0], view, checkup.primary_of(chain[0]))
-
-
-def _sentinel_mismatch(
-    checkup: Checkup, node: Node, view: NodeView, primary: Node | None
-) -> tuple[Node, str] | None:
-    """Compares the replica's primary with the one that all Sentinels monitor."""
-    entries = [e for _, v in checkup.sentinels for e in v.monitored]
-    watched = {e.address for e in entries}
-    if len({e.name for e in entries}) != 1 or len(watched) != 1 or view.primary in watched:
-        return None
-    (address,) = watched
-    expected = checkup.at(address)
-    if expected is None or expected is primary or expected is node:
-        return None
-    if primary is not None and checkup.primary_of(expected) is primary:
-        return None  # the Sentinels are wrong: sentinel-monitors-replica
-    return (
-        expected,
-        f"follows {view.primary} (INFO replication), but the Sentinels monitor {expected}",
     )
 
 
@@ -182,11 +148,10 @@ def _replicaof_fix(checkup: Checkup, node: Node, wanted: Node) -> Fix:
             f"first decide which data to keep: {lost}, and replication replaces all data on {node}",
             explain_command("wrong-primary"),
         )
-    if wanted.live_view and wanted.live_view.cluster:
-        return cli(checkup, node, "CLUSTER", "REPLICATE", wanted.live_view.cluster.my_id)
+    if wanted.cluster:
+        return cli(checkup, node, "CLUSTER", "REPLICATE", wanted.cluster.my_id)
     return follow_fix(checkup, wanted, [node])
 
 
 def _key_counts(nodes: Iterable[Node]) -> str:
-    """``a 198 keys, b 3 keys``"""
-    return ", ".join(f"{node} {node.live_view.keys} keys" for node in nodes if node.live_view)
+    return ", ".join(f"{node} {node.keys} keys" for node in nodes)

@@ -1,0 +1,27 @@
+"""The time after which Sentinels or Cluster nodes regard a primary as failed."""
+
+from __future__ import annotations
+
+from redkeep.model.checkup import Checkup, Node, number
+from redkeep.model.topology import SentinelEntry
+
+#: Limits for that time: the maximum, and the minimum for Sentinel and for Cluster.
+SLOW_MS, SENTINEL_MIN_MS, CLUSTER_MIN_MS = 10_000, 1_000, 500
+
+
+def node_timeout_ms(node: Node, default: int = 15_000) -> int:
+    """The default is that of Redis and Valkey. It applies if CONFIG GET was refused."""
+    return number(node.setting("cluster-node-timeout"), default)
+
+
+def down_after_ms(entry: SentinelEntry, default: int = 30_000) -> int:
+    return number(entry.settings.get("down-after-milliseconds"), default)
+
+
+def detection_seconds(checkup: Checkup, primary: Node) -> float | None:
+    """Returns ``None`` if there is no automatic failover, or if the time is unknown."""
+    if primary.cluster:
+        longest = node_timeout_ms(primary, 0)
+    else:
+        longest = max((down_after_ms(entry, 0) for _, entry in checkup.sentinels_of(primary)), default=0)
+    return longest / 1000 if longest > 0 else None
