@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from redkeep.errors import HostError, HostUnreachable, NotForwarded
-from redkeep.hosts import sshproblems as problems
+from redkeep.hosts import ssherrors
 from redkeep.hosts.base import Host, Result, Session, Streams
 from redkeep.hosts.hostkeys import HostKeys
 from redkeep.hosts.shell import GRACE, timed_out, with_timeout
@@ -140,7 +140,7 @@ class SshHost(Host):
             reason = "unreachable (no route, or refused)" if vague else error.reason
             raise kind(reason) from None
         except asyncssh.DisconnectError as error:
-            raise problems.lost(self.name, self._login, error) from error
+            raise ssherrors.lost(self.name, self._login, error) from error
 
     async def connect_to_sshd(self) -> Streams:
         """Opens a plain TCP connection, to find out whether the network works. Call ``open`` first; it may fail."""
@@ -155,7 +155,7 @@ class SshHost(Host):
             sudo = "" if self._user == "root" else "sudo -n "
             process = await connection.create_process(f"{sudo}sh -c {shlex.quote(script)}", encoding=None)
         except (asyncssh.Error, OSError) as error:
-            raise problems.lost(self.name, self._login, error) from error
+            raise ssherrors.lost(self.name, self._login, error) from error
         return Session(process)
 
     async def close(self) -> None:
@@ -184,7 +184,7 @@ class SshHost(Host):
                 if result.status != 0:
                     check = await self._run(connection, "sudo -n true", b"", CONNECT_TIMEOUT)
                     if check.status != 0:
-                        raise problems.no_sudo(self.name, self._user, check.stderr)
+                        raise ssherrors.no_sudo(self.name, self._user, check.stderr)
                 self._sudo_works = True
         return result
 
@@ -209,10 +209,10 @@ class SshHost(Host):
                 # The command has not started. A busy sshd may still count closed sessions towards MaxSessions.
                 await asyncio.sleep(0.2)
                 return await self._run(connection, command, stdin, timeout, retries - 1)
-            raise problems.lost(self.name, self._login, error) from error
+            raise ssherrors.lost(self.name, self._login, error) from error
         status = process.returncode
         if status is None or (status < 0 and process.exit_signal is None):
-            raise problems.lost(self.name, self._login, None)
+            raise ssherrors.lost(self.name, self._login, None)
         return Result(status, stdout, stderr, expired=timed_out(status, time.monotonic() - started, timeout))
 
     async def _output(self, stream: asyncssh.SSHReader[bytes]) -> bytes:
@@ -242,11 +242,11 @@ class SshHost(Host):
                 return await self._connect_pinned(label, self._fingerprint, tunnel)
             return await self._connect_known(label, tunnel)
         except asyncssh.PermissionDenied as error:
-            raise problems.login_refused(self.name, self._login) from error
+            raise ssherrors.login_refused(self.name, self._login) from error
         except asyncssh.KeyImportError as error:
-            raise problems.key_unusable(self.name, self._login, str(error)) from error
+            raise ssherrors.key_unusable(self.name, self._login, str(error)) from error
         except (asyncssh.Error, OSError, ValueError) as error:
-            raise problems.no_session(self.name, self._login, error) from error
+            raise ssherrors.no_session(self.name, self._login, error) from error
 
     async def _open_bastion(self, jump: str | None) -> Connection | None:
         """Returns the session of the last bastion in ``ProxyJump``. That session goes through the earlier ones."""
@@ -283,10 +283,10 @@ class SshHost(Host):
                     raise
             fingerprint = checker.offered.get_fingerprint()
             if known_keys:
-                raise problems.key_changed(self.name, label, known_keys, {fingerprint})
+                raise ssherrors.key_changed(self.name, label, known_keys, {fingerprint})
             key = checker.offered.export_public_key("openssh").decode()
             if not await self._keys.first_use(f"{self.name} ({label})", label, key, fingerprint):
-                raise problems.key_unknown(self.name, label, fingerprint)
+                raise ssherrors.key_unknown(self.name, label, fingerprint)
 
     async def _connect_pinned(self, label: str, fingerprint: str, tunnel: Any) -> Connection:
         """Connects if any of the host's keys has this fingerprint."""
@@ -300,7 +300,7 @@ class SshHost(Host):
                     offered.add(checker.offered.get_fingerprint())
                 elif not kinds:
                     raise
-        raise problems.key_changed(self.name, label, {fingerprint}, offered)
+        raise ssherrors.key_changed(self.name, label, {fingerprint}, offered)
 
     async def _attempt(self, tunnel: Any, checker: Any, **settings: Any) -> Connection:
         async with asyncio.timeout(CONNECT_TIMEOUT):
