@@ -4,23 +4,19 @@ from __future__ import annotations
 
 from collections import Counter
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from redkeep.doctor.check import examine_adopted, of_file, raise_unreachable
 from redkeep.errors import WireError
+from redkeep.model.checkup import Checkup, Node
+from redkeep.model.events import Approve
 from redkeep.model.finding import listed
 from redkeep.model.slots import SLOTS
+from redkeep.model.spec import Spec
 from redkeep.model.targets import Access
 from redkeep.model.topology import Unreachable
 from redkeep.planning.hostfiles.layout import deployment_of
 from redkeep.usecases.status import Health, NodeStatus, Status
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from redkeep.model.checkup import Checkup, Node
-    from redkeep.model.events import Approve
-    from redkeep.model.spec import Spec
 
 
 async def status_of(spec: Spec, file: Path, access: Access, approve: Approve) -> Status:
@@ -32,7 +28,7 @@ async def status_of(spec: Spec, file: Path, access: Access, approve: Approve) ->
         async with of_file(spec, file, access, approve) as source:
             checkup, _ = await source.observe()
     withheld = any(visit.login == "withheld" for visit in checkup.visits.values())
-    if not checkup.answering or (withheld and not checkup.servers):  # unknown does not mean down
+    if not checkup.answering or (withheld and not checkup.servers):  # do not report unqueried servers as down
         raise_unreachable(checkup)
     engines = Counter(str(v.engine) for _, v in checkup.servers or checkup.answering)
     nodes = tuple(_node(checkup, n) for n in checkup.nodes)

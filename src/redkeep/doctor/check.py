@@ -136,7 +136,7 @@ async def check(source: AbstractAsyncContextManager[CheckSource]) -> CheckResult
 async def of_targets(
     targets: Sequence[Target], access: Access, approve: Approve = refuse_all
 ) -> AsyncIterator[CheckSource]:
-    """The deployment at these addresses."""
+    """Yields the source for the deployment at these addresses."""
     wanted = HostSelection(access.vantages, access.machines)
     async with vantage_points(wanted, key_question(approve)) as points:
         yield CheckSource(lambda: examine(targets, access, points), points)
@@ -144,7 +144,7 @@ async def of_targets(
 
 @contextlib.asynccontextmanager
 async def of_file(spec: Spec, file: Path, access: Access, approve: Approve) -> AsyncIterator[CheckSource]:
-    """The deployment that this file describes. Raises ``UsageError`` before the first apply."""
+    """Yields the source for the deployment in this file. Raises ``UsageError`` before the first apply."""
     from redkeep.run.vault import Vault
 
     accept = key_question(approve)
@@ -198,8 +198,9 @@ async def examine_adopted(
 ) -> tuple[Checkup, Visitor]:
     """Observes an adopted deployment. Falls back to SSH if no server is reachable directly."""
     guesses = targets_in(spec)
-    has_fallback = points and points.machines and not points.names
-    via_ssh = replace(points, vantages=points.machines) if points and has_fallback else None
+    via_ssh = None
+    if points and points.machines and not points.names:
+        via_ssh = replace(points, vantages=points.machines)
     try:
         checkup, visitor = await examine(guesses, access, points, spec)
         unreachable = not any(visit.connects for visit in checkup.visits.values())

@@ -6,26 +6,22 @@ import ipaddress
 import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, get_args
+from typing import get_args
 
 from redkeep.doctor.check import examine, raise_unreachable, without_guesses
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_groups
 from redkeep.errors import RefusedError, SpecError, UsageError
-from redkeep.model.checkup import number
+from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.deploymentfile import load
 from redkeep.model.engine import DEFAULTS
 from redkeep.model.spec import Eviction
 from redkeep.model.targets import Access, Target
-from redkeep.model.topology import Address, Unreachable
+from redkeep.model.topology import Address, NodeView, Unreachable
 from redkeep.planning.analysis.trust import is_loopback, is_public
 from redkeep.planning.hostfiles.acl import APP, open_to_all
 from redkeep.planning.hostfiles.layout import deployment_of
 from redkeep.planning.hostfiles.redisconf import SAVE_POINTS
 from redkeep.usecases.init import one_line, scalar
-
-if TYPE_CHECKING:
-    from redkeep.model.checkup import Checkup, Node
-    from redkeep.model.topology import NodeView
 
 #: Settings that Redkeep does not set by itself, and their usual values.
 _USUAL = {
@@ -104,7 +100,7 @@ def _render(checkup: Checkup) -> str:
 
 
 _HEAD = """\
-# A deployment that runs already, as its servers reported on {date} (nodes that answered: {count}).
+# An existing deployment, as its servers described it on {date} (nodes that answered: {count}).
 # The password is not in here: set REDKEEP_PASSWORD, or you are asked for it.
 """
 
@@ -115,8 +111,8 @@ _ADOPTED = (
 
 
 def _topology(checkup: Checkup, mode: str) -> Iterable[str]:
-    watched = sentinel_groups(checkup)
-    name = next((g.name for g in watched if _NAME.fullmatch(g.name)), "main")
+    groups = sentinel_groups(checkup)
+    name = next((g.name for g in groups if _NAME.fullmatch(g.name)), "main")
     yield _line("name", scalar(name))
     yield _line("mode", mode)
     yield _engine(checkup)
@@ -128,7 +124,7 @@ def _topology(checkup: Checkup, mode: str) -> Iterable[str]:
     yield _line("replicas", str(max(counts)), uneven or "of each primary")
     yield _ports("port", [n.address.port for n, _ in checkup.servers])
     if mode == "sentinel":
-        yield _line("sentinels", str(max(len(g.voters) for g in watched) if watched else 0))
+        yield _line("sentinels", str(max((len(g.voters) for g in groups), default=0)))
         yield _ports("sentinel_port", [n.address.port for n, _ in checkup.sentinels])
         if any(open_to_all(APP, v.acl) for _, v in checkup.sentinels):
             yield _line("sentinel_auth", "none", "applications send them no password")
@@ -143,8 +139,7 @@ def _replica_count(checkup: Checkup, node: Node, view: NodeView) -> int:
 def _ports(key: str, ports: list[int]) -> str:
     if not ports:
         return _line(key, comment="none was seen")
-    rest = f"up to {max(ports)}" if len(set(ports)) > 1 else ""
-    return _line(key, str(min(ports)), rest)
+    return _line(key, str(min(ports)), f"up to {max(ports)}" if len(set(ports)) > 1 else "")
 
 
 def _engine(checkup: Checkup) -> str:
@@ -234,7 +229,7 @@ def _hosts(checkup: Checkup) -> Iterable[str]:
         return
     yield f"clients: {'public' if all(map(is_public, addresses)) else 'private'}"
     yield ""
-    yield "# Correct ssh: where apply logs in, as root or with sudo. zone: CLOUD/ZONE tells which hosts may fail together."
+    yield "# Check each ssh login: apply needs root or sudo there. Add zone: CLOUD/ZONE to hosts that can fail together."
     yield "hosts:"
     for index, address in enumerate(addresses, start=1):
         yield f"  - {{name: h{index}, {_host_fields(address)}}}"

@@ -222,9 +222,12 @@ async def fix(
             show([current.context.repairs[step.id] for step in current.plan if step.id in fresh])
             question = f"carry out {len(fresh)} repair{'s' * (len(fresh) != 1)}?"
             if not await approve(Approval("ordinary", question)):
-                done = "the rest was" if approved else "nothing was done: the repairs were"
-                hint = "redkeep check shows the findings, and changes nothing"
-                raise RefusedError(f"{done} not approved", next=hint)
+                what = (
+                    "the rest was not approved"
+                    if approved
+                    else "nothing was done: the repairs were not approved"
+                )
+                raise RefusedError(what, next="redkeep check shows the findings, and changes nothing")
             approved.update(fresh)
         return current
 

@@ -4,23 +4,18 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from redkeep.errors import RefusedError, UsageError
 from redkeep.model.drill import HOST_FAULTS, LASTING_FAULTS, FaultKind, FaultTarget
-from redkeep.model.topology import Role, Unreachable
-from redkeep.planning.placing.placement import majority
+from redkeep.model.spec import Spec
+from redkeep.model.topology import Observed, Role, Unreachable
+from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.placing.placement import Placement, majority
 from redkeep.planning.placing.survival import after_loss
-
-if TYPE_CHECKING:
-    from redkeep.model.spec import Spec
-    from redkeep.model.topology import Observed
-    from redkeep.planning.desired import Desired, DesiredNode
-    from redkeep.planning.placing.placement import Placement
 
 #: Drills are refused above this fraction of memory in use: their keys could evict those of the application.
 MAX_MEMORY_USE = 0.8
-#: Margin added to the default duration of a fault.
+#: Seconds added to the default duration of a fault.
 _MARGIN_S = 5.0
 
 

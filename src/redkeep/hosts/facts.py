@@ -96,9 +96,11 @@ _SUPERVISED = (
 
 
 class FactsQuery(Value):
-    """What to gather: the base folder, digests of ``files``, existence of ``paths``, and the state of ``units`` or
-    supervised ``folders``. ``systemd``: use systemd if it runs and we are root. ``owners``: find the processes of
-    listening ports, which is the slowest part on a host with many processes. ``user`` owns the data folders.
+    """What to gather besides the general facts: the content of the ``base`` folder, the digests of ``files``, which
+    ``paths`` exist, and the state of ``units`` (with systemd) or node ``folders`` (without it).
+
+    ``systemd``: use systemd if it runs and we are root. ``user``: the owner of the data folders.
+    ``owners``: find the processes of listening ports, which is the slowest part on a host with many processes.
     """
 
     base: str

@@ -58,7 +58,7 @@ class LocalHost(Host):
         return Session(await _start([*sudo, "sh", "-c", script], stdin=PIPE, stderr=DEVNULL))
 
     async def close(self) -> None:
-        """Nothing is held open."""
+        """Does nothing: there is no connection to this machine."""
 
     async def _execute(self, script: str, *, stdin: bytes | Path, timeout: float, root: bool) -> Result:
         if root and self._sudo is None:

@@ -20,7 +20,7 @@ from redkeep.model.values import Value
 
 
 class ServerProcess(Value):
-    """A process as the server's INFO reports it. ``more``: additional configuration files. ``folder``: its ``dir``."""
+    """A process as the server reports it. ``more``: further configuration files. ``folder``: its ``dir`` setting."""
 
     pid: int
     config_file: str
@@ -37,10 +37,10 @@ for f; do shift; [ -f "$f" ] && [ -r "$f" ] && set -- "$@" "$f"; done
 includes=
 level="$*"
 for depth in 1 2 3; do
-  found=$(grep -ishE '^[[:space:]]*include[[:space:]]' $level /dev/null)
-  [ -n "$found" ] || break
-  found=$(echo "$found" | tr -d "\"'" | sort -u)
-  set +f; level=$(for f in $found; do case $f in /*) [ -f "$f" ] && [ -r "$f" ] && echo "$f" ;; esac; done); set -f
+  words=$(grep -ishE '^[[:space:]]*include[[:space:]]' $level /dev/null)
+  [ -n "$words" ] || break
+  words=$(echo "$words" | tr -d "\"'" | sort -u)
+  set +f; level=$(for f in $words; do case $f in /*) [ -f "$f" ] && [ -r "$f" ] && echo "$f" ;; esac; done); set -f
   includes="$includes $level"
 done
 echo @readable; for f in "$@" $includes; do echo "$f"; done
@@ -229,11 +229,11 @@ def _facts(server: ServerProcess, host: _Sections) -> ProcessFacts | None:
 
 
 def _with_real_folder(
-    settings: Mapping[str, tuple[str, ...]], folder: str, known: Mapping[str, str]
+    settings: Mapping[str, tuple[str, ...]], folder: str, inodes: Mapping[str, str]
 ) -> Mapping[str, tuple[str, ...]]:
     """Replaces ``dir`` with the path that the server reports, if both are the same folder (through a symbolic link)."""
     written = settings.get("dir", ("",))[-1]
-    if not (written and folder in known and known.get(written) == known[folder]):
+    if not (written and folder in inodes and inodes.get(written) == inodes[folder]):
         return settings
     return {**settings, "dir": (*settings["dir"][:-1], folder)}
 
@@ -254,8 +254,8 @@ def _other_supervisor(groups: str, parent: str, parent_pid: int) -> str:
     """Returns ``container``, the name of a supervisor other than systemd, or an empty string."""
     if re.search(r"docker|containerd|kubepods|libpod|lxc", groups) or parent_pid == 0:
         return "container"
-    known = re.search(r"bin/supervise\b|supervisord|\brunsv\b|s6-supervise|\bmonit\b|circusd|\bpm2\b", parent)
-    return known[0] if known else ""
+    name = re.search(r"bin/supervise\b|supervisord|\brunsv\b|s6-supervise|\bmonit\b|circusd|\bpm2\b", parent)
+    return name[0] if name else ""
 
 
 def _gate(unit: Mapping[str, str], supervisor: str, parent: str) -> str:

@@ -63,7 +63,7 @@ async def open_hosts(
     logins: Mapping[str, tuple[str, str | None]], keys: HostKeys, *, ours: bool = True
 ) -> Sessions:
     """``logins`` maps a name to (SSH destination, host key fingerprint if known).
-    ``ours``: Redkeep created the deployment, so it needs no sudo on this machine.
+    ``ours``: Redkeep created the deployment, so its servers on this machine run as the current user, without sudo.
     """
     sessions = Sessions()
     bastions: dict[str, Any] = {}
@@ -93,13 +93,14 @@ def key_question(approve: Approve) -> Accept:
 
     async def accept(keys: Mapping[str, str]) -> bool:
         host, fingerprint = next(iter(keys.items()))
-        subject = f"{host}: trust its SSH key" if len(keys) == 1 else "these hosts: trust their SSH keys"
+        question = f"first contact with {host}: trust its SSH key from now on?"
+        if len(keys) > 1:
+            question = "first contact with these hosts: trust their SSH keys from now on?"
         lines = [f"{h}  {key}" for h, key in sorted(keys.items(), key=lambda k: (len(k[0]), k))]  # h2, h10
         hint = (
             "check the key on the host (ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub), then write "
             f'fingerprint: "{fingerprint}" into the file'
         )
-        question = f"first contact with {subject} from now on?"
         return await approve(Approval("host-key", question, "\n".join(lines), hint))
 
     return accept

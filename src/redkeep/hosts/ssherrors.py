@@ -1,4 +1,4 @@
-"""Error messages for SSH sessions."""
+"""The errors of ``ssh.py``, each with its next step."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ from redkeep.model.values import Value
 #: Prefix of the test keys. They are removed at the end, and expire if Redkeep is killed.
 PREFIX = "redkeep:drill"
 EXPIRY = 3600
-#: Seconds for the first acknowledged write.
+#: Seconds to wait for the first acknowledged writes.
 FIRST_WRITE_LIMIT = 30.0
 
 
@@ -76,7 +76,7 @@ class WriteStream:
         return max((b - a for a, b in pairwise([*before, *after])), default=0.0)
 
 
-#: Makes a client for a stream: something with ``set(key, value, ex=)``, ``mget(keys)`` and ``aclose()``.
+#: Makes a client for a stream. The client needs ``set(key, value, ex=)``, ``mget(keys)`` and ``aclose()``.
 Connect = Callable[[WriteStream], Awaitable[Any]]
 
 
@@ -137,7 +137,7 @@ class Load:
                     client = await self._connect(stream)
                 async with asyncio.timeout(self._limit):
                     await client.set(stream.key(number), stream.value(number), ex=EXPIRY)
-            except Exception as error:  # whatever a client library raises is what the application sees
+            except Exception as error:  # an application would see any error of the library
                 stream.errors.append((time.monotonic(), f"{type(error).__name__}: {error}"[:200]))
                 await _discard(client)
                 client = None
@@ -183,7 +183,7 @@ def _ignore_unclosed(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -
 
 
 async def connect(access: AppAccess) -> Any:
-    """A redis-py client for the mode, with short timeouts and no retries of its own."""
+    """Returns a redis-py client with short timeouts and no retries."""
     from redis.asyncio import Redis, RedisCluster
     from redis.asyncio.cluster import ClusterNode
     from redis.asyncio.retry import Retry

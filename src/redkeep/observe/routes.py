@@ -1,4 +1,4 @@
-"""Queries nodes from this computer, and falls back to other hosts for nodes that it cannot reach."""
+"""Queries nodes from this computer, or through another host if this computer cannot reach them."""
 
 from __future__ import annotations
 

@@ -45,8 +45,10 @@ _CLUSTER_DEFAULT_MS, _SENTINEL_DEFAULT_MS = DETECTION_MS["patient"]
 
 
 class Member(Value):
-    """A server. ``offset`` and ``id`` are known only if it runs. ``id``: its node ID, or its run ID outside a Cluster;
-    it decides between equal replicas. ``barred``: why it would not be promoted; empty if it can be."""
+    """A server. ``offset`` and ``id`` are known only if it runs.
+
+    ``id``: its node ID, or its run ID outside a Cluster. ``barred``: why it cannot be promoted, if that is so.
+    """
 
     name: str
     host: str
