@@ -333,8 +333,10 @@ class TestAnnouncements:
 
     def test_an_address_that_leads_to_another_server(self) -> None:
         other = {Address("10.0.0.9", 6379): replace(OPEN, run_id="run-10.0.0.1-6379")}
-        primary, replica = self.replica(**{"replica-announce-ip": "10.0.0.9"})
+        _, replica = self.replica(**{"replica-announce-ip": "10.0.0.9"})
         peer = SentinelPeer(Address("10.0.0.9", 6379), "run-10.0.0.2-6379", frozenset({"slave"}), {})
+        lines = (ReplicaLine(peer.address, "online", 1, 0),)
+        primary = node("10.0.0.1", replicas=lines, config={"replica-announce-ip": "10.0.0.1"})
         sentinels = sentinel_nodes(entry(primary.address, replica_details=(peer,)))
         (repair,) = repairs(case(primary, replica, *sentinels, visits=other))
         assert repair.rule == "announce-unroutable"

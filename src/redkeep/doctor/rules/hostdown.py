@@ -45,9 +45,11 @@ from redkeep.planning.quorum import votes
 
 @rule("host-down", "error")
 def host_down(checkup: Checkup) -> Iterator[Issue]:
-    for host, down in by_key((node.host, node) for node in down_nodes(checkup)).items():
+    # the first finding counts as the cause of deployment-wide findings, and its first node decides about the fix
+    primaries_first = sorted(down_nodes(checkup), key=lambda node: down_shard(checkup, node) is None)
+    for host, down in by_key((node.host, node) for node in primaries_first).items():
         nodes = []
-        for node in sorted(down, key=lambda n: down_shard(checkup, n) is None):  # primaries first
+        for node in down:
             if issue := _listens_only_on_loopback(checkup, node):
                 yield issue
             else:
