@@ -153,8 +153,9 @@ def test_files_are_loaded_with_the_digest_of_their_server(tmp_path: Path) -> Non
                 async with primaries_at_url(url(server), Access()) as other:
                     assert await compare(source, other) == CompareResult(equal=len(want))
 
-        asyncio.run(load(tmp_path / "rdb", LoadOptions(proof=True)))
-        asyncio.run(load(tmp_path / "aof", LoadOptions(aof=True, proof=True)))
+        settings = ("enable-debug-command local", "replicaof 127.0.0.1 1")  # a replica keeps expired keys
+        asyncio.run(load(tmp_path / "rdb", LoadOptions(settings=settings)))
+        asyncio.run(load(tmp_path / "aof", LoadOptions(aof=True, settings=settings)))
 
 
 def test_cluster_accepts_only_one_database(servers: dict[str, Server], cluster: Fleet) -> None:

@@ -9,17 +9,18 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
 
 from redkeep.keys.digests import digest_mismatches, same_expiry
 from redkeep.keys.primaries import Primaries, Primary
-from redkeep.keys.scanning import each_batch, map_databases, split_by_size
-from redkeep.keys.values import KeyInfo, Value, ValueFeatures, key_infos, values
+from redkeep.keys.scanning import for_each_batch, map_databases, split_by_size
+from redkeep.keys.values import HashedValue, KeyInfo, ValueFeatures, key_infos, read_values
 from redkeep.model.engine import Capability
 from redkeep.model.events import Emit, ignore
 from redkeep.run.progress import ProgressMeter
 
 _MAX_LISTED = 1000
+#: A key as the target has it, and whether both servers report exact expiry times.
+_TargetKey = tuple[KeyInfo | None, HashedValue | None, bool]
 
 
 @dataclass(frozen=True)
@@ -73,6 +74,9 @@ async def compare(
 
     def record(database: int, differing: Mapping[bytes, str]) -> None:
         for key, what in differing.items():
+            if what == "gone":
+                result.gone += 1
+                continue
             difference = Difference(database, key, what)
             each(difference)
             result.different += 1
@@ -92,11 +96,7 @@ async def compare(
                     break
                 await asyncio.sleep(0.05)
                 differing = await _differing(node, target, list(differing), features)
-            gone = [key for key, what in differing.items() if what == "gone"]
-            for key in gone:
-                del differing[key]
-            result.gone += len(gone)
-            result.equal += len(suspects) - len(gone) - len(differing)
+            result.equal += len(suspects) - len(differing)
             record(database, differing)
             progress.add(len(keys))
 
@@ -104,9 +104,9 @@ async def compare(
             missing = await _missing(source, keys)
             record(database, dict.fromkeys(missing, "only in the target"))
 
-        await each_batch(source, compare_batch, match)
+        await for_each_batch(source, compare_batch, match)
         if extra:
-            await each_batch(target, find_extra, match)
+            await for_each_batch(target, find_extra, match)
     progress.end()
     return result
 
@@ -126,10 +126,10 @@ async def _differing(
     if not keys:
         return {}
     infos = await key_infos(node, keys)
-    differing = {key: "gone" for key, head in zip(keys, infos, strict=True) if head is None}
+    differing = {key: "gone" for key, info in zip(keys, infos, strict=True) if info is None}
     for portion in split_by_size(infos):
         results = await differences(node, target, portion, features)
-        differing |= {head.key: what for head, what in zip(portion, results, strict=True) if what}
+        differing |= {info.key: what for info, what in zip(portion, results, strict=True) if what}
     return differing
 
 
@@ -138,46 +138,37 @@ async def differences(
 ) -> list[str]:
     """Returns a ``Difference.what`` for each key: empty if equal, ``gone`` if the source no longer has the key."""
 
-    async def read_node(owner: Primary, indexes: list[int]) -> list[tuple[KeyInfo | None, Any]]:
+    async def read_target(owner: Primary, indexes: list[int]) -> list[_TargetKey]:
         others = await key_infos(owner, [infos[i].key for i in indexes])
         # Use the source's size, so that both sides read the same keys in pieces.
-        same = [
+        same_type = [
             KeyInfo(other.key, other.kind, other.expires, infos[i].memory)
             for i, other in zip(indexes, others, strict=True)
             if other and other.kind == infos[i].kind
         ]
-        read = dict(zip((h.key for h in same), await values(owner.client, same, features), strict=True))
-        return [(other, read.get(other.key) if other else None) for other in others]
-
-    async def read_target() -> list[tuple[Primary, int, KeyInfo | None, Any]]:
-        by_node = target.by_node([head.key for head in infos])
-        answers = await asyncio.gather(*(read_node(n, indexes) for n, indexes in by_node))
-        return [
-            (n, i, *pair)
-            for (n, indexes), answer in zip(by_node, answers, strict=True)
-            for i, pair in zip(indexes, answer, strict=True)
-        ]
+        values = await read_values(owner.client, same_type, features)
+        by_key = {other.key: value for other, value in zip(same_type, values, strict=True)}
+        exact = node.exact_expiry and owner.exact_expiry
+        return [(other, by_key.get(other.key) if other else None, exact) for other in others]
 
     ours, theirs = await asyncio.gather(
-        values(node.client, infos, features), target.retry_redirects(read_target)
+        read_values(node.client, infos, features),
+        target.retry_redirects(lambda: target.ask_owners([info.key for info in infos], read_target)),
     )
-    results = [""] * len(infos)
-    for owner, i, other, value in theirs:
-        exact = node.exact_expiry and owner.exact_expiry
-        results[i] = _difference(infos[i], ours[i], other, value, exact=exact)
-    return results
+    return list(map(_difference, infos, ours, theirs))
 
 
-def _difference(head: KeyInfo, ours: Any, other: KeyInfo | None, theirs: Any, *, exact: bool) -> str:
-    if not isinstance(ours, Value):
+def _difference(info: KeyInfo, value: HashedValue | None, target: _TargetKey) -> str:
+    other, other_value, exact = target
+    if value is None:
         return "gone"
     if other is None:
         return "missing"
-    if other.kind != head.kind:
-        return f"a {other.kind} instead of a {head.kind}"
-    if not isinstance(theirs, Value) or theirs.digest != ours.digest:
+    if other.kind != info.kind:
+        return f"a {other.kind} instead of a {info.kind}"
+    if other_value is None or other_value.digest != value.digest:
         return "another value"
-    return "" if same_expiry(head.expires, other.expires, exact=exact) else "another expiry"
+    return "" if same_expiry(info.expires, other.expires, exact=exact) else "another expiry"
 
 
 async def _missing(source: Primaries, keys: list[bytes]) -> list[bytes]:

@@ -11,6 +11,7 @@ paths.
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import os
 import resource
@@ -29,7 +30,9 @@ def main(parent: int, user: int, memory: int, server: int, command: list[str]) -
     linux = sys.platform.startswith("linux")
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     resource.setrlimit(resource.RLIMIT_AS, (memory, memory))
-    _raise_oom_score()
+    # When memory runs out, the kernel should kill this process before the host's services.
+    with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "wb") as file:  # noqa: PTH123
+        file.write(b"1000")
     if user:
         if linux and libc.unshare(_CLONE_NEWNET):  # some containers forbid this even to root
             sys.stderr.write("no network namespace of its own; it listens on nothing but its socket\n")
@@ -46,15 +49,6 @@ def main(parent: int, user: int, memory: int, server: int, command: list[str]) -
             fprog = struct.pack("HP", len(program) // 8, ctypes.addressof(steps))  # struct sock_fprog
             libc.prctl(_PR_SET_SECCOMP, 2, fprog, 0, 0)
     os.execve(server, command, {"LC_ALL": "C", "PATH": "/usr/bin:/bin"})  # noqa: S606
-
-
-def _raise_oom_score() -> None:
-    """Makes the kernel kill this process before the host's services when memory runs out."""
-    try:
-        with open("/proc/self/oom_score_adj", "w", encoding="ascii") as file:  # noqa: PTH123
-            file.write("1000")
-    except OSError:
-        pass
 
 
 if __name__ == "__main__":

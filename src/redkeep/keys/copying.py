@@ -14,9 +14,9 @@ from typing import Any
 from redkeep.errors import RedkeepError, RefusedError, ReplyError, WireError
 from redkeep.keys.comparing import common_features, differences
 from redkeep.keys.primaries import REDIRECTED, Primaries, Primary
-from redkeep.keys.scanning import each_batch, map_databases, split_by_size
+from redkeep.keys.scanning import for_each_batch, map_databases, split_by_size
 from redkeep.keys.streams import copy_stream
-from redkeep.keys.values import READ_COMMANDS, KeyInfo, Value, ValueFeatures, key_infos, values
+from redkeep.keys.values import READ_COMMANDS, KeyInfo, key_infos, read_values
 from redkeep.keys.writing import (
     restore_command,
     temporary_key,
@@ -30,12 +30,11 @@ from redkeep.run.progress import ProgressMeter
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
-#: Error prefixes: this user cannot run RESTORE; the server does not support the payload's format.
-_NO_RESTORE, _BAD_PAYLOAD = (
-    ("NOPERM", "ERR unknown command"),
-    ("ERR DUMP payload version", "ERR Bad data format"),
-)
-#: The highest RDB value type (rdb.info) that means the same in Redis and Valkey.
+#: Error prefixes if this user cannot run RESTORE.
+_NO_RESTORE = ("NOPERM", "ERR unknown command")
+#: Error prefixes if the server does not support the payload's format.
+_BAD_PAYLOAD = ("ERR DUMP payload version", "ERR Bad data format")
+#: The highest RDB value type (rdb.h) that means the same in Redis and Valkey.
 _LAST_COMMON_TYPE = 21
 
 
@@ -79,23 +78,23 @@ async def copy(
     if match == "*" and not replace:
         require_memory(source.memory * total / max(1, sum(source.databases.values())), target)
     progress = ProgressMeter("copying", total, emit, keys=True)
-    copier = _Copier(target, common_features(source, target), replace)
+    copier = _Copier(source, target, replace=replace)
+
+    async def copy_batch(node: Primary, keys: list[bytes]) -> None:
+        await copier.copy(node, keys)
+        progress.add(len(keys))
+
     for database, into in mapping.items():
         await source.select(database)
         await target.select(into)
-
-        async def copy_batch(node: Primary, keys: list[bytes]) -> None:
-            await copier.copy(node, keys)
-            progress.add(len(keys))
-
-        await each_batch(source, copy_batch, match)
+        await for_each_batch(source, copy_batch, match)
     progress.end()
     return copier.copied
 
 
 async def copy_keys(source: Primaries, target: Primaries, node: Primary, keys: Sequence[bytes]) -> CopyResult:
     """Copies these keys of one node between the currently selected databases."""
-    copier = _Copier(target, common_features(source, target), replace=False)
+    copier = _Copier(source, target, replace=False)
     await copier.copy(node, keys)
     return copier.copied
 
@@ -137,15 +136,12 @@ def require_memory(memory: float, target: Primaries, *, emptied: bool = False) -
             )
 
 
-@dataclass
 class _Copier:
-    target: Primaries
-    features: ValueFeatures
-    replace: bool
-
-    def __post_init__(self) -> None:
+    def __init__(self, source: Primaries, target: Primaries, *, replace: bool) -> None:
+        self.target, self.replace = target, replace
+        self.features = common_features(source, target)
         self.copied = CopyResult()
-        self.with_expiry = self.target.supports(Capability.EXPIRETIME)  # SET with PXAT
+        self.has_pxat = target.supports(Capability.EXPIRETIME)  # the option of SET
 
     async def copy(self, node: Primary, keys: Sequence[bytes]) -> None:
         infos = await key_infos(node, keys)
@@ -154,9 +150,8 @@ class _Copier:
             small = [info for info in portion if not info.large]
             left = await self._restore(node, small) if self.copied.restored else small
             rest = await self._write_by_commands(node, [info for info in left if info.kind in READ_COMMANDS])
-            rest += [info for info in left if info.kind not in READ_COMMANDS] + [
-                info for info in portion if info.large
-            ]
+            rest += [info for info in left if info.kind not in READ_COMMANDS]
+            rest += [info for info in portion if info.large]
             for info in rest:
                 await self._build(node, info)
 
@@ -184,10 +179,10 @@ class _Copier:
                 refused.append(self._not_restored(payload[0], answer))
         if not existing:
             return refused
-        same = await differences(node, self.target, [info for info, _ in existing], self.features)
-        self.copied.same += same.count("")
-        self.copied.gone += same.count("gone")
-        others = [payload for payload, what in zip(existing, same, strict=True) if what not in ("", "gone")]
+        compared = await differences(node, self.target, [info for info, _ in existing], self.features)
+        self.copied.same += compared.count("")
+        self.copied.gone += compared.count("gone")
+        others = [dump for dump, what in zip(existing, compared, strict=True) if what not in ("", "gone")]
         if not self.replace:
             self.copied.kept += len(others)
             return refused
@@ -211,20 +206,15 @@ class _Copier:
         answers: list[Any] = [None] * len(payloads)
         waiting = list(range(len(payloads)))
 
-        async def send() -> None:
-            by_node = [
-                (n, [waiting[i] for i in indexes])
-                for n, indexes in self.target.by_node([payloads[i][0].key for i in waiting])
-            ]
-            batches = await asyncio.gather(
-                *(
-                    n.client.pipeline([restore_command(*payloads[i], *more) for i in indexes])
-                    for n, indexes in by_node
-                )
+        async def send_to(owner: Primary, indexes: list[int]) -> list[Any]:
+            return await owner.client.pipeline(
+                [restore_command(*payloads[waiting[i]], *more) for i in indexes]
             )
-            for (_, indexes), batch in zip(by_node, batches, strict=True):
-                for i, answer in zip(indexes, batch, strict=True):
-                    answers[i] = answer
+
+        async def send() -> None:
+            batch = await self.target.ask_owners([payloads[i][0].key for i in waiting], send_to)
+            for i, answer in zip(waiting, batch, strict=True):
+                answers[i] = answer
             waiting[:] = [
                 i for i in waiting if isinstance(answers[i], ReplyError) and answers[i].code in REDIRECTED
             ]
@@ -239,13 +229,12 @@ class _Copier:
         """Writes small values with pipelined commands. Returns the keys that must be built one by one."""
         if not infos:
             return []
-        read = await values(node.client, infos, self.features, texts=True)
         jobs: list[tuple[KeyInfo, list[tuple[Any, ...]]]] = []
         rest: list[KeyInfo] = []
-        for info, value in zip(infos, read, strict=True):
-            if not isinstance(value, Value):
+        for info, value in zip(infos, await read_values(node.client, infos, self.features), strict=True):
+            if value is None:
                 self.copied.gone += 1
-            elif value.fields_expiring or (info.kind == "string" and not self.with_expiry):
+            elif value.fields_expire or (info.kind == "string" and not self.has_pxat):
                 rest.append(info)
             else:
                 jobs.append((info, write_commands(info, value)))

@@ -7,7 +7,6 @@ the sorted elements are compared.
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.values import LARGE, ValueFeatures, expiry_command, run_script
@@ -23,12 +22,12 @@ local function digest(key)
   if kind == 'none' then return false end -- expired, and not deleted yet
   DIGEST
 end
-local found = {{}}
+local results = {{}}
 for i, key in ipairs(ARGV) do
-  found[2 * i - 1] = digest(key)
-  found[2 * i] = redis.call('EXPIRY', key)
+  results[2 * i - 1] = digest(key)
+  results[2 * i] = redis.call('EXPIRY', key)
 end
-return found"""
+return results"""
 #: Hashes the payload without version and checksum. Strings use GET, because their compression can vary.
 _PAYLOAD_DIGEST = """
   if kind == 'string' then return redis.sha1hex(redis.call('GET', key)) end
@@ -82,37 +81,33 @@ async def digest_mismatches(
 
 
 async def _mismatches(node: Primary, target: Primaries, keys: list[bytes], script: str) -> list[bytes]:
-    by_node = target.by_node(keys)
-    if not keys or not all(n.scripts for n in (node, *(n for n, _ in by_node))):
+    nodes = [node, *(owner for owner, _ in target.by_node(keys))]
+    if not keys or not all(n.scripts for n in nodes):
         return keys
-    requests = [_digests(n, [keys[i] for i in indexes], script) for n, indexes in by_node]
-    ours, *theirs = await asyncio.gather(_digests(node, keys, script), *requests)
-    if ours is None:
-        return keys
-    results: list[Any] = [None] * len(keys)
-    for (_, indexes), answer in zip(by_node, theirs, strict=True):
-        if answer is None:
-            return keys
-        for i, result in zip(indexes, answer, strict=True):
-            results[i] = result
-    exact = node.exact_expiry and all(n.exact_expiry for n, _ in by_node)
+    ours, theirs = await asyncio.gather(
+        _digests(node, keys, script),
+        target.ask_owners(keys, lambda owner, indexes: _digests(owner, [keys[i] for i in indexes], script)),
+    )
+    exact = all(n.exact_expiry for n in nodes)
     return [
         key
-        for key, (digest, expires), (other, other_expires) in zip(keys, ours, results, strict=True)
+        for key, (digest, expires), (other, other_expires) in zip(keys, ours, theirs, strict=True)
         if digest is None or digest != other or not same_expiry(expires, other_expires, exact=exact)
     ]
 
 
-async def _digests(node: Primary, keys: list[bytes], script: str) -> list[tuple[bytes | None, int]] | None:
+async def _digests(node: Primary, keys: list[bytes], script: str) -> list[tuple[bytes | None, int]]:
+    """Returns digest and expiry of each key. All digests are None if the node does not run the script."""
     command, now = await expiry_command(node)
     answer = await run_script(node, script.replace("EXPIRY", command), keys)
     if answer is None:
-        return None
+        return [(None, -1)] * len(keys)
     return [
-        (digest, end + now if end >= 0 else end)
-        for digest, end in zip(answer[::2], answer[1::2], strict=True)
+        (digest, at + now if at >= 0 else at) for digest, at in zip(answer[::2], answer[1::2], strict=True)
     ]
 
 
-def same_expiry(one: int, other: int, *, exact: bool) -> bool:
-    return one == other or (not exact and min(one, other) >= 0 and abs(one - other) <= _TTL_TOLERANCE_MS)
+def same_expiry(expires: int, other: int, *, exact: bool) -> bool:
+    return expires == other or (
+        not exact and min(expires, other) >= 0 and abs(expires - other) <= _TTL_TOLERANCE_MS
+    )

@@ -1,4 +1,4 @@
-"""A clean engine for untrusted data: unprivileged, on a Unix socket only, without the victim's configuration.
+"""Runs a "clean engine": a temporary server for untrusted data, without privileges, network or the old configuration.
 
 The engine can write to its directory, so files there are untrusted too: links are not followed.
 """
@@ -14,12 +14,11 @@ import signal
 import stat
 import sys
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from redkeep.errors import EngineError, NodeUnreachable, RedkeepError, ReplyError, UnreadableData
-from redkeep.keys.enginelog import error_offset, failure_reason
 from redkeep.keys.primaries import Primaries, primaries_of_client
 from redkeep.model.engine import Capability, Engine, Flavor
 from redkeep.model.events import Emit, Note, Progress
@@ -27,13 +26,22 @@ from redkeep.run.engines import bundled
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
-if TYPE_CHECKING:
-    from redkeep.wire.client import Opener
-
 _SOCKET, _LOG = "engine.sock", "log"
 #: Reply timeout in seconds, long enough for SAVE of a large data set.
 _TIMEOUT = 6 * 3600.0
 _MIB = 1 << 20
+#: After a failure the engine checks the file and logs the exact offset. The loader's own offset is only accurate to
+#: two megabytes (rdb.c: rdbReportError, redis-check-rdb.c: rdbCheckError).
+_ERROR_OFFSET = re.compile(r"--- RDB ERROR DETECTED ---\s*\[offset (\d+)\]")
+_ERROR_WORDS = re.compile(
+    r"error|can't|cannot|wrong|unknown|fatal|corrupt|fail|bad file|unexpected|short read|module|version|terminat|exiting|"
+    r"abort|denied|memory",
+    re.IGNORECASE,
+)
+_ROUTINE_LINE = re.compile(
+    r"oO0|(Redis|Valkey) version=|Configuration loaded|Server initialized|Ready to accept|WARNING Memory overc|Loading |"
+    r"RDB memory usage|Static Module|successfully loaded|Cleaning slot migration"
+)
 
 
 @dataclass(frozen=True)
@@ -73,15 +81,13 @@ async def binary_at(path: Path | None, emit: Emit, flavor: Flavor = "valkey") ->
 class LoadOptions:
     """How to load the engine's folder: ``dump.rdb``, or with ``aof`` either ``appendonlydir`` or ``appendonly.aof``.
 
-    ``relaxed``: accept a newer RDB version. ``proof``: allow DEBUG DIGEST and keep expired keys, to compare the
-    digest with the source. ``settings``: extra configuration lines.
+    ``relaxed``: accept a newer RDB version. ``settings``: extra configuration lines.
     """
 
     aof: bool = False
     databases: int = 16
     relaxed: bool = False
     checksum: bool = True
-    proof: bool = False
     settings: tuple[str, ...] = ()
 
 
@@ -95,29 +101,27 @@ class ReadingFailed(UnreadableData):
 
 @dataclass
 class CleanEngine:
-    """A running engine. ``folder`` holds its files."""
+    """``descriptor``: the open ``folder``. ``log_start``: the size of the log before this engine started."""
 
     folder: Path
     binary: Binary
     process: asyncio.subprocess.Process
     descriptor: int
-    clients: list[Client]
-    logged_before: int = 0
+    log_start: int
+    clients: list[Client] = field(default_factory=list)
 
     async def client(self) -> Client:
         """Opens a new connection, which is closed with the engine."""
-        client = await Client.open(self._opener(), where="the clean engine", timeout=_TIMEOUT)
-        self.clients.append(client)
+        # Use the descriptor, because the path may be too long for a socket address.
+        folder = f"/proc/self/fd/{self.descriptor}" if sys.platform.startswith("linux") else self.folder
+        opener = partial(asyncio.open_unix_connection, f"{folder}/{_SOCKET}", limit=_MIB)
+        self.clients.append(client := await Client.open(opener, where="the clean engine", timeout=_TIMEOUT))
         return client
 
-    def _opener(self) -> Opener:
-        # Use the descriptor, because the path may be too long for a socket address.
-        path = f"/proc/self/fd/{self.descriptor}/{_SOCKET}" if sys.platform.startswith("linux") else ""
-
-        async def open_() -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-            return await asyncio.open_unix_connection(path or str(self.folder / _SOCKET), limit=_MIB)
-
-        return open_
+    async def wait_for_exit(self, seconds: float) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self.process.wait()
 
     async def primaries(self) -> Primaries:
         """Returns the engine as a source or target for ``copy`` and ``compare``."""
@@ -146,21 +150,16 @@ class CleanEngine:
         finally:
             os.close(descriptor)
 
-    @property
-    def log(self) -> str:
-        """The tail of the log, without the lines that earlier engines wrote to the same file."""
-        try:
-            with os.fdopen(os.open(self.folder / _LOG, os.O_RDONLY | os.O_NOFOLLOW), "rb") as file:
-                file.seek(max(self.logged_before, file.seek(0, os.SEEK_END) - 20_000))
-                return file.read().decode("utf-8", "backslashreplace")
-        except OSError:
-            return ""
-
     def died(self) -> ReadingFailed:
         """Returns an error with the reason from the log. Any crash report stays in the log."""
-        log = self.log
+        try:
+            with os.fdopen(os.open(self.folder / _LOG, os.O_RDONLY | os.O_NOFOLLOW), "rb") as file:
+                file.seek(max(self.log_start, file.seek(0, os.SEEK_END) - 20_000))
+                log = replies.text(file.read())
+        except OSError:
+            log = ""
         status = self.process.returncode or 0
-        reason = failure_reason(log)
+        reason = _failure_reason(log)
         if status < 0:
             what = f"the engine died of {signal.Signals(-status).name}: {reason}"
         elif "Out Of Memory" in log:
@@ -168,13 +167,23 @@ class CleanEngine:
         else:
             what = f"the engine refused the data: {reason}"
         hint = "try another copy of the data, or the engine that wrote it: --server PATH"
-        return ReadingFailed(
-            what,
-            where=f"{self.binary.engine}, log in {self.folder / _LOG}",
-            next=hint,
-            offset=error_offset(log),
-            reason=reason,
-        )
+        where = f"{self.binary.engine}, log in {self.folder / _LOG}"
+        offset = int(match[1]) if (match := _ERROR_OFFSET.search(log)) else None
+        return ReadingFailed(what, where=where, next=hint, offset=offset, reason=reason)
+
+
+def _failure_reason(log: str) -> str:
+    """Returns the first log line that explains the failure. Crash reports are ignored."""
+    lines = []
+    for line in log.splitlines():
+        if "=== " in line or "STACK TRACE" in line:
+            break
+        match = re.match(r"^\d+:\w \d\d \w{3} \d{4} [\d:.]+ [#*] (.*)", line)
+        if match or line.startswith(("***", ">>>", "Fatal", "[offset")):
+            lines.append(match[1] if match else line)
+    unusual = [line for line in lines if not _ROUTINE_LINE.search(line)]
+    errors = [line for line in unusual if _ERROR_WORDS.search(line)] or unusual or ["its log gives no reason"]
+    return " ".join(errors[0].split())[:300]
 
 
 @contextlib.asynccontextmanager
@@ -187,11 +196,11 @@ async def run_engine(
     """
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        user = _user()
-        _chown_folder(folder, user)
-        logged = (folder / _LOG).lstat().st_size if (folder / _LOG).exists() else 0
+        (folder / _SOCKET).unlink(missing_ok=True)
+        user = _give_to_nobody(folder) if os.geteuid() == 0 else 0
+        log_start = (folder / _LOG).lstat().st_size if (folder / _LOG).exists() else 0
         process = await _start(folder, binary, user, _configuration(binary.engine, load))
-        engine = CleanEngine(folder, binary, process, descriptor, [], logged)
+        engine = CleanEngine(folder, binary, process, descriptor, log_start)
         try:
             await _until_loaded(engine, emit)
             yield engine
@@ -207,14 +216,18 @@ async def run_engine(
         os.close(descriptor)
 
 
-def _user() -> int:
-    """Returns the UID for the engine: that of ``nobody`` when run as root, else 0 for "keep the current user"."""
-    if os.geteuid() != 0:
-        return 0
+def _give_to_nobody(folder: Path) -> int:
+    """Gives the folder to the user ``nobody``, and returns its UID. The parent folder stays private, so the engine
+    cannot leave this one.
+    """
     try:
-        return pwd.getpwnam("nobody").pw_uid
+        user = pwd.getpwnam("nobody").pw_uid
     except KeyError:
-        return 65534
+        user = 65534
+    for here, folders, files in os.walk(folder):
+        for name in (".", *folders, *files):
+            os.chown(os.path.join(here, name), user, user, follow_symlinks=False)  # noqa: PTH118
+    return user
 
 
 def _configuration(engine: Engine, load: LoadOptions) -> str:
@@ -239,50 +252,34 @@ def _configuration(engine: Engine, load: LoadOptions) -> str:
     if engine.supports(Capability.SANITIZE):
         lines.append("sanitize-dump-payload yes")
     if engine.supports(Capability.PROTECTED_CONFIGS):
-        debug = "local" if load.proof else "no"
-        lines += ["enable-protected-configs no", f"enable-debug-command {debug}", "enable-module-command no"]
+        lines += ["enable-protected-configs no", "enable-debug-command no", "enable-module-command no"]
     if load.relaxed and engine.supports(Capability.RELAXED_RDB):
         lines.append("rdb-version-check relaxed")
-    if load.proof:
-        lines.append("replicaof 127.0.0.1 1")  # a replica does not delete expired keys by itself
     return "\n".join([*lines, *load.settings]) + "\n"
 
 
-def _chown_folder(folder: Path, user: int) -> None:
-    """Gives the folder to the engine's user. Its parent stays private, so the engine cannot leave the folder."""
-    (folder / _SOCKET).unlink(missing_ok=True)
-    if not user:
-        return
-    for here, folders, files in os.walk(folder):
-        for name in (".", *folders, *files):
-            os.chown(os.path.join(here, name), user, user, follow_symlinks=False)  # noqa: PTH118
-
-
 async def _start(folder: Path, binary: Binary, user: int, configuration: str) -> asyncio.subprocess.Process:
-    """Starts the engine with its configuration on standard input, since its user may not have access to a file."""
-    program = os.open(binary.path, os.O_RDONLY)
-    try:
-        log = os.open(folder / _LOG, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW, 0o600)
-        try:
-            process = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-P", "-m", "redkeep.keys.confine"),
-                *(str(os.getpid()), str(user), str(free_memory()), str(program)),
-                *(binary.path.name, "-"),
-                cwd=folder,
-                stdin=asyncio.subprocess.PIPE,
-                stdout=log,
-                stderr=log,
-                pass_fds=(program,),
-                start_new_session=True,  # Ctrl-C goes to Redkeep, which then stops the engine
-            )
-            assert process.stdin is not None
-            process.stdin.write(configuration.encode())
-            process.stdin.close()
-            return process
-        finally:
-            os.close(log)
-    finally:
-        os.close(program)
+    """Starts the engine with its configuration on standard input, since its user may not have access to a file.
+
+    ``user``: a UID, or 0 to keep the current user.
+    """
+    flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
+    with binary.path.open("rb") as program, os.fdopen(os.open(folder / _LOG, flags, 0o600), "ab") as log:
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-P", "-m", "redkeep.keys.confine"),
+            *(str(os.getpid()), str(user), str(free_memory()), str(program.fileno())),
+            *(binary.path.name, "-"),
+            cwd=folder,
+            stdin=asyncio.subprocess.PIPE,
+            stdout=log,
+            stderr=log,
+            pass_fds=(program.fileno(),),
+            start_new_session=True,  # Ctrl-C goes to Redkeep, which then stops the engine
+        )
+    assert process.stdin is not None
+    process.stdin.write(configuration.encode())
+    process.stdin.close()
+    return process
 
 
 def free_memory() -> int:
@@ -303,16 +300,12 @@ async def _until_loaded(engine: CleanEngine, emit: Emit) -> None:
             client = await engine.client()
             info = replies.info(await client.call("INFO"))
         except (NodeUnreachable, ReplyError):  # not listening yet, or exited
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(0.02):
-                    await engine.process.wait()
+            await engine.wait_for_exit(0.02)
             continue
         try:
             while info.get("loading") == "1" or info.get("async_loading") == "1":
                 _emit_progress(info, emit)
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(0.1):
-                        await engine.process.wait()
+                await engine.wait_for_exit(0.1)
                 info = replies.info(await client.call("INFO"))
             return
         except (NodeUnreachable, ReplyError):
@@ -322,12 +315,5 @@ async def _until_loaded(engine: CleanEngine, emit: Emit) -> None:
 def _emit_progress(info: dict[str, str], emit: Emit) -> None:
     with contextlib.suppress(ValueError):
         done, total = int(info["loading_loaded_bytes"]), int(info["loading_total_bytes"])
-        seconds = int(info.get("loading_eta_seconds", "0"))
-        emit(
-            Progress(
-                "loading",
-                round(done / _MIB, 1),
-                round(max(done, total) / _MIB, 1),
-                f"MiB  {max(0, seconds)} s left",
-            )
-        )
+        unit = f"MiB  {max(0, int(info.get('loading_eta_seconds', '0')))} s left"
+        emit(Progress("loading", round(done / _MIB, 1), round(max(done, total) / _MIB, 1), unit))

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
-from redkeep.errors import RedkeepError, RefusedError, ReplyError, UsageError, WireError
+from redkeep.errors import RefusedError, ReplyError, UsageError, WireError
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.slots import SLOTS, key_slot
 from redkeep.model.targets import Access, Target, parse_target
@@ -62,12 +62,11 @@ class Primary:
     @property
     def keyspace(self) -> dict[int, dict[str, int]]:
         """Database -> ``keys``, ``expires`` and the other counters of INFO keyspace."""
-        counts = {}
-        for name, value in self.info.items():
-            if name.startswith("db") and name[2:].isdigit():
-                pairs = (part.partition("=") for part in value.split(","))
-                counts[int(name[2:])] = {k: int(v) for k, _, v in pairs if v.isdigit()}
-        return counts
+        return {
+            int(name[2:]): {k: int(v) for k, v in replies.fields(counters).items() if v.isdigit()}
+            for name, counters in self.info.items()
+            if name.startswith("db") and name[2:].isdigit()
+        }
 
 
 #: Connects to a node listed in CLUSTER NODES.
@@ -83,7 +82,7 @@ class Primaries:
     title: str
     nodes: list[Primary]
     slots: list[int] = field(default_factory=list)
-    reach: ConnectPeer | None = None
+    connect_peer: ConnectPeer | None = None
 
     @property
     def cluster(self) -> bool:
@@ -125,6 +124,20 @@ class Primaries:
             groups.setdefault(self.slots[key_slot(key)], []).append(i)
         return [(self.nodes[number], indexes) for number, indexes in groups.items()]
 
+    async def ask_owners(
+        self, keys: Sequence[bytes], ask: Callable[[Primary, list[int]], Awaitable[Sequence[T]]]
+    ) -> list[T]:
+        """Calls ``ask`` for each entry of ``by_node``, concurrently. ``ask`` returns one result for each position.
+
+        Returns all results in the order of ``keys``.
+        """
+        by_node = self.by_node(keys)
+        answers = await asyncio.gather(*(ask(node, indexes) for node, indexes in by_node))
+        results: dict[int, T] = {}
+        for (_, indexes), answer in zip(by_node, answers, strict=True):
+            results.update(zip(indexes, answer, strict=True))
+        return [results[i] for i in range(len(keys))]
+
     async def refresh(self) -> None:
         for node in self.nodes:
             node.info = replies.info(await node.client.call("INFO"))
@@ -137,7 +150,13 @@ class Primaries:
             try:
                 await node.client.call("SELECT", database)
             except ReplyError as error:
-                raise _no_database(node, database, error, cluster=self.cluster) from None
+                if self.cluster:
+                    what = f"there are keys in database {database}, and this Cluster has only database 0"
+                    hint = "--db N copies one database into database 0; repeat it for each one if no key names overlap"
+                else:
+                    what = f"there are keys in database {database}, which is not there: {error.what}"
+                    hint = f"raise `databases` there above {database} and restart it, or take one database: --db N"
+                raise RefusedError(what, where=node.name, next=hint) from None
             node.database = database
 
     async def retry_redirects(self, work: Callable[[], Awaitable[T]]) -> T:
@@ -150,21 +169,13 @@ class Primaries:
                     raise
                 refused = error
             await asyncio.sleep(_PAUSE)
-            await self.reload_slots()
-        raise WireError(
-            f"its hash slots keep moving: {refused.what}",
-            where=self.title,
-            next="run it again when that has ended",
-        )
-
-    async def reload_slots(self) -> None:
-        """Reloads the hash slot owners after a redirection. Keeps existing connections."""
-        seed = next((n for n in self.nodes if not n.client.closed), None)
-        if seed is None or self.reach is None:
-            return
-        database = seed.database
-        self.nodes, self.slots = await _owners(seed, self.reach, self.nodes)
-        await self.select(database)
+            seed = next((node for node in self.nodes if not node.client.closed), None)
+            if seed and self.connect_peer:
+                database = seed.database
+                self.nodes, self.slots = await _slot_owners(seed, self.connect_peer, self.nodes)
+                await self.select(database)
+        what = f"its hash slots keep moving: {refused.what}"
+        raise WireError(what, where=self.title, next="run it again when that has ended")
 
 
 @contextlib.asynccontextmanager
@@ -194,12 +205,11 @@ async def primaries_at_url(
                 hint = "--ca FILE names the CA that signed it"
                 raise RefusedError("its certificate is not trusted", where=name, next=hint)
             if target.tls and not visit.tls:
-                raise RefusedError(
-                    "the URL asks for TLS, but the server does not use it", where=name, next="write redis://"
-                )
+                what = "the URL asks for TLS, but the server does not use it"
+                raise RefusedError(what, where=name, next="write redis://")
             if visit.login == "refused":
                 raise _login_error(visit.login_detail, name)
-            return await _node(session.client, name)
+            return await _primary(session.client, name)
 
         async def connect_peer(node: ClusterNode) -> Primary:
             return await connect(Address(node.address.host or target.address.host, node.address.port))
@@ -211,11 +221,8 @@ async def primaries_at_url(
         first = await connect(address)
         if write and first.info.get("role") == "slave" and first.info.get("cluster_enabled") != "1":
             host, port = first.info.get("master_host", "?"), first.info.get("master_port", "?")
-            raise UsageError(
-                "that is a replica, which takes no writes",
-                where=str(target.address),
-                next=f"name its primary, {host}:{port}",
-            )
+            what, hint = "that is a replica, which takes no writes", f"name its primary, {host}:{port}"
+            raise UsageError(what, where=str(target.address), next=hint)
         yield await _connect_all(str(target), first, connect_peer)
 
 
@@ -230,7 +237,7 @@ async def primaries_of_file(spec: Spec, file: Path, approve: Approve) -> AsyncIt
 
         async def connect(node: DesiredNode) -> Primary:
             client = await deployment.fleet.new_client(node, timeout=_TIMEOUT)
-            return await _node(stack.enter_context(contextlib.closing(client)), node.name)
+            return await _primary(stack.enter_context(contextlib.closing(client)), node.name)
 
         state = await deployment.observe()
         deployment.require_all(state)
@@ -250,7 +257,7 @@ async def primaries_of_file(spec: Spec, file: Path, approve: Approve) -> AsyncIt
 
 
 def primaries_of(state: State) -> list[DesiredNode]:
-    """Returns the primaries. Raises ``RefusedError`` for two without a Cluster: one was cut off and has stale data."""
+    """Raises ``RefusedError`` for two primaries without a Cluster, because one of them has stale data."""
     primaries = [(node, view) for node, view in _running(state) if view.role == "primary"]
     if len(primaries) > 1 and not any(view.cluster for _, view in primaries):
         raise RefusedError(
@@ -268,31 +275,27 @@ def _running(state: State) -> list[tuple[DesiredNode, NodeView]]:
 
 async def primaries_of_client(title: str, client: Client) -> Primaries:
     """Wraps an existing connection to a single server."""
-    return Primaries(title, [await _node(client, title)])
+    return Primaries(title, [await _primary(client, title)])
 
 
 async def _primary_of_sentinel(visitor: Visitor, target: Target) -> Address:
+    hint = "name the primary itself"
     async with visitor.at(target.address, from_trusted=True) as session:
         if session.client is None:
-            hint = "name the primary itself"
-            raise WireError(
-                f"the Sentinel does not answer: {session.visit.detail}", where=str(target), next=hint
-            )
+            what = f"the Sentinel does not answer: {session.visit.detail}"
+            raise WireError(what, where=str(target), next=hint)
         try:
             address = await session.client.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", target.name)
         except ReplyError as error:
-            what = f"the Sentinel says: {error.what}"
-            login = error.code in ("NOAUTH", "WRONGPASS")
-            hint = "add the Sentinels' password: sentinel://:PASSWORD@HOST:PORT/NAME"
-            raise WireError(
-                what, where=str(target), next=hint if login else "name the primary itself"
-            ) from None
+            if error.code in ("NOAUTH", "WRONGPASS"):
+                hint = "add the Sentinels' password: sentinel://:PASSWORD@HOST:PORT/NAME"
+            raise WireError(f"the Sentinel says: {error.what}", where=str(target), next=hint) from None
     if not address:
         raise UsageError(f"no Sentinel watches {target.name}", where=str(target), next="correct the name")
     return Address(replies.text(address[0]), int(address[1]))
 
 
-async def _node(client: Client, name: str) -> Primary:
+async def _primary(client: Client, name: str) -> Primary:
     client.timeout, client.limit = max(client.timeout, _TIMEOUT), 0
     try:
         return Primary(name, client, replies.info(await client.call("INFO")))
@@ -308,34 +311,19 @@ def _login_error(what: str, name: str) -> LoginError:
     return LoginError(f"authentication failed: {what}", where=name, next=hint)
 
 
-def _no_database(node: Primary, database: int, error: ReplyError, *, cluster: bool) -> RedkeepError:
-    if cluster:
-        return RefusedError(
-            f"there are keys in database {database}, and this Cluster has only database 0",
-            where=node.name,
-            next="--db N copies one database into database 0; repeat it for each one if their key names do not overlap",
-        )
-    return RefusedError(
-        f"there are keys in database {database}, which is not there: {error.what}",
-        where=node.name,
-        next=f"raise `databases` there above {database} and restart it, or take one database: --db N",
-    )
-
-
-async def _connect_all(title: str, first: Primary, reach: ConnectPeer) -> Primaries:
+async def _connect_all(title: str, first: Primary, connect_peer: ConnectPeer) -> Primaries:
     """Connects to the other primaries if ``first`` is in a Cluster."""
     if first.info.get("cluster_enabled") != "1":
         return Primaries(title, [first])
-    nodes, slots = await _owners(first, reach, [])
-    return Primaries(title, nodes, slots, reach)
+    nodes, slots = await _slot_owners(first, connect_peer, [])
+    return Primaries(title, nodes, slots, connect_peer)
 
 
-async def _owners(
-    seed: Primary, reach: ConnectPeer, before: Sequence[Primary]
+async def _slot_owners(
+    seed: Primary, connect_peer: ConnectPeer, connected: Sequence[Primary]
 ) -> tuple[list[Primary], list[int]]:
-    """Returns the nodes that own hash slots, and the owner's index for each slot."""
-    answers: list[Any] = await seed.client.all([("CLUSTER", "NODES"), ("CLUSTER", "INFO")])
-    view = replies.cluster_view(*answers)
+    """Returns the nodes that own hash slots, and the owner's index for each slot. Reuses open connections."""
+    view = replies.cluster_view(*await seed.client.all([("CLUSTER", "NODES"), ("CLUSTER", "INFO")]))
     owners = [n for n in view.nodes if n.slots]
     missing = SLOTS - sum(r.size for n in owners for r in n.slots)
     if missing or not view.state_ok:
@@ -343,13 +331,13 @@ async def _owners(
         hint = "redkeep check says what is wrong with it"
         raise WireError(f"the Cluster is not healthy: {what}", where=seed.name, next=hint)
     seed.id = view.my_id
-    known: Mapping[str, Primary] = {n.id: n for n in (*before, seed) if not n.client.closed}
+    known = {n.id: n for n in (*connected, seed) if not n.client.closed}
     slots = [0] * SLOTS
     nodes: list[Primary] = []
     for number, node in enumerate(owners):
         for span in node.slots:
             slots[span.first : span.last + 1] = [number] * span.size
-        primary = known.get(node.id) or await reach(node)
+        primary = known.get(node.id) or await connect_peer(node)
         primary.id = node.id
         nodes.append(primary)
     return nodes, slots

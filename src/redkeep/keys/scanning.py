@@ -14,7 +14,7 @@ BATCH_KEYS, BATCH_BYTES = 500, 4 << 20
 _CONCURRENCY = 3
 
 
-async def each_batch(
+async def for_each_batch(
     source: Primaries, work: Callable[[Primary, list[bytes]], Awaitable[None]], match: str = "*"
 ) -> None:
     """Calls ``work`` with each batch of matching keys in the selected database, and the node that has them.
@@ -22,7 +22,7 @@ async def each_batch(
     A key appears once, unless it is written during the scan. SCAN repeats keys when the server shrinks its table, but
     only those at the cursor (dict.c: dictScan), so it is enough to remember recent keys.
     """
-    # the server looks through ten thousand keys in about a millisecond, and sends those that match
+    # A server checks 10,000 keys against a pattern in about a millisecond.
     options = ("COUNT", BATCH_KEYS) if match == "*" else ("MATCH", match, "COUNT", 10_000)
 
     async def process(node: Primary, keys: list[bytes], semaphore: asyncio.Semaphore) -> None:
@@ -60,12 +60,12 @@ def split_by_size(infos: Sequence[KeyInfo | None]) -> Iterator[list[KeyInfo]]:
     """Yields the keys that still exist, in groups that fit into memory."""
     portion: list[KeyInfo] = []
     size = 0
-    for head in filter(None, infos):
-        if portion and size + head.memory > BATCH_BYTES:
+    for info in filter(None, infos):
+        if portion and size + info.memory > BATCH_BYTES:
             yield portion
             portion, size = [], 0
-        portion.append(head)
-        size += head.memory
+        portion.append(info)
+        size += info.memory
     if portion:
         yield portion
 

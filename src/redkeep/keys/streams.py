@@ -8,87 +8,55 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import AsyncIterator
-from dataclasses import dataclass, field
+from operator import itemgetter
 from typing import Any
 
 from redkeep.errors import ReplyError
 from redkeep.wire.client import Client
 
+#: Page sizes.
 _ENTRIES, _PENDING = 256, 1000
+#: A reply of XINFO. Before 7.0 it lacks ``entries-added``, ``max-deleted-entry-id`` and ``entries-read``.
+Info = dict[bytes, Any]
 
 
-@dataclass
-class Pending:
-    entry: bytes
-    consumer: bytes
-    idle: int
-    deliveries: int
-
-
-@dataclass
-class GroupState:
-    name: bytes
-    last: bytes
-    read: int | None
-    consumers: list[bytes] = field(default_factory=list)
-
-
-@dataclass
-class StreamState:
-    """A stream's metadata, without entries and pending entries. The counters are None before 7.0."""
-
-    length: int
-    last: bytes
-    added: int | None
-    deleted: bytes | None
-    groups: list[GroupState]
-
-
-async def state_of(client: Client, key: bytes) -> StreamState | None:
+async def _stream_info(client: Client, key: bytes) -> Info | None:
+    """Returns XINFO STREAM, or None if the key does not exist. ``groups`` and their ``consumers`` are sorted lists."""
     try:
-        info = _pairs(await client.call("XINFO", "STREAM", key))
+        stream = _pairs(await client.call("XINFO", "STREAM", key))
     except ReplyError as error:
         if "no such key" in error.what:
             return None
         raise
-    groups = []
-    for entry in sorted(
-        map(_pairs, await client.call("XINFO", "GROUPS", key)), key=lambda g: bytes(g[b"name"])
-    ):
-        name = entry[b"name"]
-        consumers = [_pairs(c)[b"name"] for c in await client.call("XINFO", "CONSUMERS", key, name)]
-        groups.append(
-            GroupState(name, entry[b"last-delivered-id"], entry.get(b"entries-read"), sorted(consumers))
-        )
-    return StreamState(
-        info[b"length"],
-        info[b"last-generated-id"],
-        info.get(b"entries-added"),
-        info.get(b"max-deleted-entry-id"),
-        groups,
-    )
+    groups = sorted(map(_pairs, await client.call("XINFO", "GROUPS", key)), key=itemgetter(b"name"))
+    for group in groups:
+        consumers = await client.call("XINFO", "CONSUMERS", key, group[b"name"])
+        group[b"consumers"] = sorted(_pairs(consumer)[b"name"] for consumer in consumers)
+    return stream | {b"groups": groups}
 
 
-def _pairs(answer: list[Any]) -> dict[bytes, Any]:
+def _pairs(answer: list[Any]) -> Info:
     return dict(zip(answer[::2], answer[1::2], strict=True))
 
 
-async def entries(client: Client, key: bytes) -> AsyncIterator[list[tuple[bytes, list[bytes]]]]:
+async def _entries(client: Client, key: bytes) -> AsyncIterator[list[tuple[bytes, list[bytes]]]]:
+    """Yields pages of entries: ID and fields."""
     begin = b"-"
-    while answer := await client.call("XRANGE", key, begin, "+", "COUNT", _ENTRIES):
-        yield [(e[0], e[1] or []) for e in answer]
-        if len(answer) < _ENTRIES:
+    while page := await client.call("XRANGE", key, begin, "+", "COUNT", _ENTRIES):
+        yield [(entry, fields or []) for entry, fields in page]
+        if len(page) < _ENTRIES:
             return
-        begin = _next_id(answer[-1][0])
+        begin = _next_id(page[-1][0])
 
 
-async def pending(client: Client, key: bytes, group: bytes) -> AsyncIterator[list[Pending]]:
+async def _pending(client: Client, key: bytes, group: bytes) -> AsyncIterator[list[list[Any]]]:
+    """Yields pages of pending entries: ID, consumer, idle time and number of deliveries."""
     begin = b"-"
-    while answer := await client.call("XPENDING", key, group, begin, "+", _PENDING):
-        yield [Pending(*entry) for entry in answer]
-        if len(answer) < _PENDING:
+    while page := await client.call("XPENDING", key, group, begin, "+", _PENDING):
+        yield page
+        if len(page) < _PENDING:
             return
-        begin = _next_id(answer[-1][0])
+        begin = _next_id(page[-1][0])
 
 
 def _next_id(entry: bytes) -> bytes:
@@ -99,73 +67,81 @@ def _next_id(entry: bytes) -> bytes:
     return b"%s-%d" % (time, int(number) + 1)
 
 
-async def stream_digest(
-    client: Client, key: bytes, *, counts: bool, replica: bool
-) -> tuple[bytes, int] | None:
-    """Returns the stream's digest and length, or None if the key does not exist.
+async def stream_digest(client: Client, key: bytes, *, counts: bool, replica: bool) -> bytes | None:
+    """Returns the stream's digest, or None if the key does not exist.
 
     ``counts``: include the counters added in 7.0. ``replica``: leave out what XREADGROUP changes on the primary only:
     consumers without pending entries, and the numbers of reads and deliveries.
     """
-    state = await state_of(client, key)
-    if state is None:
+    stream = await _stream_info(client, key)
+    if stream is None:
         return None
     digest = hashlib.sha256(b"stream")
 
     def add(*parts: Any) -> None:
         digest.update(repr(parts).encode())
 
-    async for page in entries(client, key):
+    async for page in _entries(client, key):
         for entry, fields in page:
             add(entry, fields)
-    add(state.length, state.last, state.added if counts else None, state.deleted if counts else None)
-    for group in state.groups:
-        add(group.name, group.last)
+    add(stream[b"length"], stream[b"last-generated-id"])
+    if counts:
+        add(stream.get(b"entries-added"), stream.get(b"max-deleted-entry-id"))
+    for group in stream[b"groups"]:
+        add(group[b"name"], group[b"last-delivered-id"])
         if not replica:
-            add(group.read if counts else None, group.consumers)
-        async for batch in pending(client, key, group.name):
-            for item in batch:
-                add(item.entry, item.consumer, None if replica else item.deliveries)
-    return digest.digest(), state.length
+            add(group.get(b"entries-read") if counts else None, group[b"consumers"])
+        async for pending in _pending(client, key, group[b"name"]):
+            for entry, consumer, _, deliveries in pending:
+                add(entry, consumer, None if replica else deliveries)
+    return digest.digest()
 
 
 async def copy_stream(source: Client, target: Client, key: bytes, new: bytes, *, counts: bool) -> int:
     """Copies the stream to the key ``new``. Returns the number of pending entries that could not be recreated."""
-    state = await state_of(source, key)
-    if state is None:
+    stream = await _stream_info(source, key)
+    if stream is None:
         return 0
-    if state.length == 0:
+    if stream[b"length"] == 0:
         await target.call("XADD", new, "0-1", "x", "x")
         await target.call("XTRIM", new, "MAXLEN", 0)
-    async for page in entries(source, key):
+    async for page in _entries(source, key):
         await target.all([("XADD", new, entry, *fields) for entry, fields in page])
-    set_id: list[Any] = ["XSETID", new, state.last]
-    if counts and state.added is not None and state.deleted is not None:
-        set_id += ["ENTRIESADDED", state.added, "MAXDELETEDID", state.deleted]
+    set_id = ["XSETID", new, stream[b"last-generated-id"]]
+    added, deleted = stream.get(b"entries-added"), stream.get(b"max-deleted-entry-id")
+    if counts and added is not None and deleted is not None:
+        set_id += ["ENTRIESADDED", added, "MAXDELETEDID", deleted]
     await target.call(*set_id)
     lost = 0
-    for group in state.groups:
-        create: list[Any] = ["XGROUP", "CREATE", new, group.name, group.last]
-        if counts and group.read is not None:
-            create += ["ENTRIESREAD", group.read]
+    for group in stream[b"groups"]:
+        name = group[b"name"]
+        create = ["XGROUP", "CREATE", new, name, group[b"last-delivered-id"]]
+        if counts and group.get(b"entries-read") is not None:
+            create += ["ENTRIESREAD", group[b"entries-read"]]
         await target.call(*create)
         # Reading its history creates a consumer, also before 6.2, which lacks XGROUP CREATECONSUMER. Only with NOACK
         # is the new consumer replicated.
         history = ("NOACK", "STREAMS", new, 0)
-        await target.all([("XREADGROUP", "GROUP", group.name, name, *history) for name in group.consumers])
-        async for batch in pending(source, key, group.name):
-            lost += await _claim(target, new, group.name, batch)
+        await target.all(
+            [("XREADGROUP", "GROUP", name, consumer, *history) for consumer in group[b"consumers"]]
+        )
+        async for pending in _pending(source, key, name):
+            claims = [
+                (
+                    "XCLAIM",
+                    new,
+                    name,
+                    consumer,
+                    0,
+                    entry,
+                    "IDLE",
+                    idle,
+                    "RETRYCOUNT",
+                    count,
+                    "FORCE",
+                    "JUSTID",
+                )
+                for entry, consumer, idle, count in pending
+            ]
+            lost += sum(not ids for ids in await target.all(claims))
     return lost
-
-
-async def _claim(target: Client, new: bytes, group: bytes, batch: list[Pending]) -> int:
-    claimed = await target.all(
-        [
-            (
-                *("XCLAIM", new, group, p.consumer, 0, p.entry),
-                *("IDLE", p.idle, "RETRYCOUNT", p.deliveries, "FORCE", "JUSTID"),
-            )
-            for p in batch
-        ],
-    )
-    return sum(not ids for ids in claimed)

@@ -46,27 +46,19 @@ def program() -> bytes:
         return step(_RETURN, 0x50000 | error)
 
     allowed, refused = step(_RETURN, 0x7FFF0000), answer(errno.EPERM)
-    first, second = step(_LOAD, 16), step(_LOAD, 24)  # arguments of the call (struct seccomp_data)
+    first, second = step(_LOAD, 16), step(_LOAD, 24)  # load an argument of the call (struct seccomp_data)
+    allow_families = [when(_EQUAL, family, allowed) for family in (_UNIX, _INET, _INET6)]
+    refuse_injection = [when(_EQUAL, request, refused) for request in (_TIOCSTI, _TIOCLINUX)]
     return b"".join(
         [
             *(step(_LOAD, 4), step(_EQUAL, machine, yes=1), refused, step(_LOAD, 0)),
             when(_AT_LEAST, 1 << 30, refused),  # other numbers for the same calls (x32)
-            *(call(one, refused) for one in _DENIED.split(",")),
+            *(call(numbers, refused) for numbers in _DENIED.split(",")),
             # seccomp cannot inspect the flags of clone3. On ENOSYS the C library falls back to clone.
             call("clone3 435 435", answer(errno.ENOSYS)),
             call("clone 56 220", first, when(_ANY_BIT, _NAMESPACES, refused), allowed),
-            call(
-                "socket 41 198",
-                first,
-                *(when(_EQUAL, one, allowed) for one in (_UNIX, _INET, _INET6)),
-                refused,
-            ),
-            call(
-                "ioctl 16 29",
-                second,
-                *(when(_EQUAL, one, refused) for one in (_TIOCSTI, _TIOCLINUX)),
-                allowed,
-            ),
+            call("socket 41 198", first, *allow_families, refused),
+            call("ioctl 16 29", second, *refuse_injection, allowed),
             allowed,
         ]
     )

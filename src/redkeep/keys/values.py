@@ -11,7 +11,7 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections.abc import AsyncIterator, Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from redkeep.errors import ReplyError
@@ -26,7 +26,8 @@ _MODULUS = 1 << 256
 LARGE = 256 << 10
 #: Size of a piece: elements of a collection, bytes of a string.
 PIECE, STRING_PIECE = 512, 1 << 20
-_NEVER = -1
+#: Error codes for a key that changed its type or moved to another node.
+_CHANGED = ("WRONGTYPE", "MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN")
 
 
 @dataclass(slots=True)  # one for each key; a frozen class is slower to create
@@ -43,15 +44,12 @@ class KeyInfo:
         return self.memory > LARGE
 
 
-@dataclass
-class Value:
-    """``texts``: the elements, if requested. ``fields_expiring``: number of hash fields with an expiry."""
+class HashedValue(NamedTuple):
+    """``elements``: the server's reply, for small values only. ``fields_expire``: a hash field has an expiry."""
 
-    head: KeyInfo
     digest: bytes
-    elements: int = 0
-    fields_expiring: int = 0
-    texts: list[bytes] = field(default_factory=list, repr=False)
+    elements: Sequence[bytes] = ()
+    fields_expire: bool = False
 
 
 class ValueFeatures(NamedTuple):
@@ -73,28 +71,28 @@ class ValueHasher:
     """Computes the digest of one value piece by piece. Order matters only for strings and lists."""
 
     def __init__(self, kind: str) -> None:
-        self._kind, self._ordered = kind, kind in ("string", "list")
-        self._run = hashlib.sha256(kind.encode())
-        self._sum = 0
-        self.count = self.fields_expiring = 0
+        self._kind = kind
+        self._ordered = hashlib.sha256(kind.encode())
+        self._sum = self.count = 0
+        self._fields_expire = False
 
-    def add_piece(self, piece: Sequence[bytes], ends: Sequence[int] | None) -> None:
-        """Adds a piece from ``pieces``. ``ends``: expiry times of hash fields."""
+    def add_piece(self, piece: Sequence[bytes], expiries: Sequence[int] | None = None) -> None:
+        """Adds a piece from ``pieces``. ``expiries``: the result of ``field_expiries``."""
         if self._kind == "string":
-            self._run.update(piece[0])
+            self._ordered.update(piece[0])
             self.count = 1
         elif self._kind == "list":
             for element in piece:
-                self._run.update(_hash(element))
+                self._ordered.update(_hash(element))
             self.count += len(piece)
         elif self._kind == "set":
             self._add([(element,) for element in piece])
-        elif self._kind == "zset":  # hash scores as numbers
+        elif self._kind == "zset":  # adding 0.0 turns -0.0 into 0.0
             scores = [struct.pack(">d", float(score) + 0.0) for score in piece[1::2]]
             self._add(zip(piece[::2], scores, strict=True))
         else:
-            times = [(b"%d" % end,) if end > 0 else () for end in ends or [_NEVER] * (len(piece) // 2)]
-            self.fields_expiring += sum(map(len, times))
+            times = [(b"%d" % at,) if at > 0 else () for at in expiries or [-1] * (len(piece) // 2)]
+            self._fields_expire |= any(times)
             self._add((*pair, *time) for *pair, time in zip(piece[::2], piece[1::2], times, strict=True))
 
     def _add(self, elements: Iterable[tuple[bytes, ...]]) -> None:
@@ -102,24 +100,25 @@ class ValueHasher:
             self.count += 1
             self._sum += int.from_bytes(_hash(*parts), "big")
 
-    def value(self, head: KeyInfo, texts: Sequence[bytes]) -> Value | None:
+    def value(self, elements: Sequence[bytes] = ()) -> HashedValue | None:
         """Returns the value, or None if nothing was added because the key no longer exists."""
         if not self.count:
             return None
-        total = b"%d" % self.count, (self._sum % _MODULUS).to_bytes(32, "big")
-        digest = self._run.digest() if self._ordered else _hash(self._kind.encode(), *total)
-        return Value(head, digest, self.count, self.fields_expiring, list(texts))
+        if self._kind in ("string", "list"):
+            return HashedValue(self._ordered.digest(), elements)
+        digest = _hash(self._kind.encode(), b"%d" % self.count, (self._sum % _MODULUS).to_bytes(32, "big"))
+        return HashedValue(digest, elements, self._fields_expire)
 
 
 #: Reads type, expiry and memory of many keys: half the work of three commands per key, for client and server.
 _KEY_INFO_SCRIPT = """
-local found = {}
+local results = {}
 for i, key in ipairs(ARGV) do
-  found[3 * i - 2] = redis.call('TYPE', key).ok
-  found[3 * i - 1] = redis.call('%s', key)
-  found[3 * i] = redis.call('MEMORY', 'USAGE', key)
+  results[3 * i - 2] = redis.call('TYPE', key).ok
+  results[3 * i - 1] = redis.call('%s', key)
+  results[3 * i] = redis.call('MEMORY', 'USAGE', key)
 end
-return found"""
+return results"""
 
 
 async def key_infos(node: Primary, keys: Sequence[bytes]) -> list[KeyInfo | None]:
@@ -127,20 +126,15 @@ async def key_infos(node: Primary, keys: Sequence[bytes]) -> list[KeyInfo | None
     if not keys:
         return []
     command, now = await expiry_command(node)
-    reply = None
-    if node.scripts:
-        reply = await run_script(node, _KEY_INFO_SCRIPT % command, keys)
+    reply = await run_script(node, _KEY_INFO_SCRIPT % command, keys) if node.scripts else None
     if reply is None:
         commands = [(*words, k) for k in keys for words in (("TYPE",), (command,), ("MEMORY", "USAGE"))]
         reply = await node.client.all(commands)
     infos: list[KeyInfo | None] = []
     for key, kind, expires, memory in zip(keys, reply[::3], reply[1::3], reply[2::3], strict=True):
-        if kind == b"none" or expires == -2 or memory is None:
-            infos.append(None)
-        else:
-            infos.append(
-                KeyInfo(key, kind.decode("ascii", "replace"), expires + now if expires >= 0 else -1, memory)
-            )
+        exists = kind != b"none" and expires != -2 and memory is not None
+        expires = expires + now if expires >= 0 else -1
+        infos.append(KeyInfo(key, kind.decode("ascii", "replace"), expires, memory) if exists else None)
     return infos
 
 
@@ -166,105 +160,96 @@ async def run_script(node: Primary, script: str, keys: Sequence[bytes]) -> Any:
         return None
 
 
-#: Type -> the command that reads a whole value: the words before and after the key.
-READ_COMMANDS: dict[str, tuple[tuple[Any, ...], tuple[Any, ...]]] = {
-    "string": (("GET",), ()),
-    "list": (("LRANGE",), (0, -1)),
-    "set": (("SMEMBERS",), ()),
-    "zset": (("ZRANGE",), (0, -1, "WITHSCORES")),
-    "hash": (("HGETALL",), ()),
+#: Type -> the command that reads a whole value, and its arguments after the key.
+READ_COMMANDS: dict[str, tuple[str, tuple[Any, ...]]] = {
+    "string": ("GET", ()),
+    "list": ("LRANGE", (0, -1)),
+    "set": ("SMEMBERS", ()),
+    "zset": ("ZRANGE", (0, -1, "WITHSCORES")),
+    "hash": ("HGETALL", ()),
 }
 
 
-async def values(
-    client: Client, infos: Sequence[KeyInfo], features: ValueFeatures, *, texts: bool = False
-) -> list[Value | ReplyError | None]:
-    """Returns the values in order: None for a missing key, an error for a key that changed its type or moved to
-    another node. Other errors, such as missing permissions, are raised.
+async def read_values(
+    client: Client, infos: Sequence[KeyInfo], features: ValueFeatures
+) -> list[HashedValue | None]:
+    """Returns the values in order. A value is None if its key is missing, changed its type or moved to another node.
 
-    ``texts``: keep the elements (only the first ones of large values).
+    Raises other errors, such as missing permissions.
     """
-    small = [h for h in infos if not h.large and h.kind in READ_COMMANDS]
-    answers: dict[bytes, Any] = {}
-    if small:
-        commands = [(*READ_COMMANDS[h.kind][0], h.key, *READ_COMMANDS[h.kind][1]) for h in small]
-        answers = dict(zip((h.key for h in small), await client.pipeline(commands), strict=True))
-    ends = await _batch_field_expiries(client, small, answers) if features.fields_expire else {}
-    result: list[Value | ReplyError | None] = []
-    for head in infos:
-        answer = answers.get(head.key)
-        if head.key not in answers:
-            result.append(await _read_in_pieces(client, head, features, texts=texts))
-        elif answer is None or isinstance(answer, ReplyError):
-            result.append(answer)
+    small = [info for info in infos if not info.large and info.kind in READ_COMMANDS]
+    answers = await _pipeline_by_key(
+        client, [(READ_COMMANDS[info.kind][0], info.key, *READ_COMMANDS[info.kind][1]) for info in small]
+    )
+    expiries: dict[bytes, list[int] | None] = {}
+    if features.fields_expire:
+        names = {
+            info.key: answers[info.key][::2] for info in small if info.kind == "hash" and answers[info.key]
+        }
+        commands = [("HPEXPIRETIME", key, "FIELDS", len(fields), *fields) for key, fields in names.items()]
+        replies = await client.pipeline(commands) if commands else []
+        expiries = {key: reply for key, reply in zip(names, replies, strict=True) if isinstance(reply, list)}
+    values: list[HashedValue | None] = []
+    for info in infos:
+        if info.key not in answers:
+            values.append(await _read_in_pieces(client, info, features))
+        elif answers[info.key] is None:
+            values.append(None)
         else:
-            piece = [answer] if head.kind == "string" else answer
-            hasher = ValueHasher(head.kind)
-            hasher.add_piece(piece, ends.get(head.key))
-            result.append(hasher.value(head, piece if texts else []))
-    for value in result:
-        if isinstance(value, ReplyError) and value.code not in _CHANGED:
-            raise value
-    return result
+            piece = [answers[info.key]] if info.kind == "string" else answers[info.key]
+            hasher = ValueHasher(info.kind)
+            hasher.add_piece(piece, expiries.get(info.key))
+            values.append(hasher.value(piece))
+    return values
 
 
-async def _batch_field_expiries(
-    client: Client, small: Sequence[KeyInfo], answers: dict[bytes, Any]
-) -> dict[bytes, list[int]]:
-    hashes = [
-        (h.key, answers[h.key][::2]) for h in small if h.kind == "hash" and isinstance(answers[h.key], list)
-    ]
-    hashes = [(key, names) for key, names in hashes if names]
-    commands = [("HPEXPIRETIME", key, "FIELDS", len(names), *names) for key, names in hashes]
-    replies = await client.pipeline(commands) if commands else []
-    return {key: reply for (key, _), reply in zip(hashes, replies, strict=True) if isinstance(reply, list)}
+async def _pipeline_by_key(client: Client, commands: Sequence[tuple[Any, ...]]) -> dict[bytes, Any]:
+    """Returns key -> reply. The reply is None if the key changed its type or moved to another node."""
+    answers = {}
+    for command, answer in zip(commands, await client.pipeline(commands) if commands else [], strict=True):
+        if isinstance(answer, ReplyError) and answer.code not in _CHANGED:
+            raise answer
+        answers[command[1]] = None if isinstance(answer, ReplyError) else answer
+    return answers
 
 
-async def _read_in_pieces(
-    client: Client, head: KeyInfo, features: ValueFeatures, *, texts: bool
-) -> Value | ReplyError | None:
+async def _read_in_pieces(client: Client, info: KeyInfo, features: ValueFeatures) -> HashedValue | None:
     try:
-        if head.kind == "stream":
-            stream = await stream_digest(client, head.key, counts=features.counts, replica=features.replica)
-            return Value(head, stream[0], stream[1]) if stream else None
-        if head.kind == "vectorset":
-            return await _vector_set(client, head)
+        if info.kind == "stream":
+            digest = await stream_digest(client, info.key, counts=features.counts, replica=features.replica)
+            return HashedValue(digest) if digest else None
+        if info.kind == "vectorset":
+            return await _vector_set(client, info.key)
         # A module type is opaque: hash its payload without the trailing version and checksum.
-        if head.kind not in READ_COMMANDS:
-            dump = await client.call("DUMP", head.key)
-            return Value(head, _hash(dump[:-10]), 1) if dump else None
+        if info.kind not in READ_COMMANDS:
+            dump = await client.call("DUMP", info.key)
+            return HashedValue(_hash(dump[:-10])) if dump else None
+        length = {"set": "SCARD", "zset": "ZCARD", "hash": "HLEN"}.get(info.kind)
+        expiring = info.kind == "hash" and features.fields_expire
         # SCAN may return an element twice while the server rehashes the collection. If so, read it again.
         for _ in range(20):
-            hasher = ValueHasher(head.kind)
-            kept: list[bytes] = []
-            async for piece in pieces(client, head):
-                timed = head.kind == "hash" and features.fields_expire
-                hasher.add_piece(piece, await field_expiries(client, head.key, piece) if timed else None)
-                if texts and len(kept) < PIECE:
-                    kept += piece
-            length = _LENGTHS.get(head.kind)
-            if length is None or hasher.count == await client.call(length, head.key):
+            hasher = ValueHasher(info.kind)
+            async for piece in pieces(client, info):
+                hasher.add_piece(piece, await field_expiries(client, info.key, piece) if expiring else None)
+            if length is None or hasher.count == await client.call(length, info.key):
                 break
+        return hasher.value()  # a value that keeps changing shows as a difference
     except ReplyError as error:
-        return error
-    return hasher.value(head, kept)  # a value that keeps changing shows as a difference
+        if error.code not in _CHANGED:
+            raise
+        return None
 
 
-async def _vector_set(client: Client, head: KeyInfo) -> Value | None:
+async def _vector_set(client: Client, key: bytes) -> HashedValue | None:
     """Hashes names, vectors and attributes. DUMP includes the search graph, which each server builds at random."""
-    hasher, key = ValueHasher("set"), head.key
+    hasher = ValueHasher("set")
     names = await client.call("VRANDMEMBER", key, await client.call("VCARD", key))
     for first in range(0, len(names), PIECE):
         piece = names[first : first + PIECE]
         vectors = await client.all([("VEMB", key, name, "RAW") for name in piece])
         attributes = await client.all([("VGETATTR", key, name) for name in piece])
-        hasher.add_piece([repr(row).encode() for row in zip(piece, vectors, attributes, strict=True)], None)
-    return hasher.value(head, ())
-
-
-#: Error codes for a key that changed its type or moved to another node.
-_CHANGED = ("WRONGTYPE", "MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN")
-_LENGTHS = {"set": "SCARD", "zset": "ZCARD", "hash": "HLEN"}
+        hasher.add_piece([repr(row).encode() for row in zip(piece, vectors, attributes, strict=True)])
+    return hasher.value()
 
 
 async def field_expiries(client: Client, key: bytes, piece: Sequence[bytes]) -> list[int]:
@@ -274,22 +259,20 @@ async def field_expiries(client: Client, key: bytes, piece: Sequence[bytes]) -> 
     return times
 
 
-async def pieces(client: Client, head: KeyInfo) -> AsyncIterator[list[bytes]]:
+async def pieces(client: Client, info: KeyInfo) -> AsyncIterator[list[bytes]]:
     """Yields a large value in pieces. Fields and values, or members and scores, alternate as in the reply."""
     offset, cursor = 0, b"0"
-    while head.kind in ("string", "list"):
-        size = STRING_PIECE if head.kind == "string" else PIECE
-        answer = await client.call(
-            "GETRANGE" if head.kind == "string" else "LRANGE", head.key, offset, offset + size - 1
-        )
+    while info.kind in ("string", "list"):
+        command, size = ("GETRANGE", STRING_PIECE) if info.kind == "string" else ("LRANGE", PIECE)
+        answer = await client.call(command, info.key, offset, offset + size - 1)
         if answer:
-            yield [answer] if head.kind == "string" else answer
+            yield [answer] if info.kind == "string" else answer
         if len(answer) < size:
             return
         offset += size
-    command = {"set": "SSCAN", "hash": "HSCAN", "zset": "ZSCAN"}[head.kind]
+    command = {"set": "SSCAN", "hash": "HSCAN", "zset": "ZSCAN"}[info.kind]
     while True:
-        cursor, piece = await client.call(command, head.key, cursor, "COUNT", PIECE)
+        cursor, piece = await client.call(command, info.key, cursor, "COUNT", PIECE)
         if piece:
             yield piece
         if cursor == b"0":

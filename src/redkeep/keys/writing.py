@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from functools import cache
 from typing import Any
 
 from redkeep.errors import WireError
-from redkeep.keys.values import READ_COMMANDS, KeyInfo, Value, field_expiries, pieces
+from redkeep.keys.values import READ_COMMANDS, HashedValue, KeyInfo, field_expiries, pieces
 from redkeep.model.slots import hash_tag, key_slot
 from redkeep.wire.client import Client
 
@@ -39,32 +39,22 @@ def _crc64(two_bytes: int) -> int:
     return checksum
 
 
-def write_commands(info: KeyInfo, value: Value) -> list[tuple[Any, ...]]:
+def write_commands(info: KeyInfo, value: HashedValue) -> list[tuple[Any, ...]]:
     """Strings need one SET with PXAT (6.2). Other types use a temporary key, so that an existing key is kept."""
     if info.kind == "string":
-        return [
-            ("SET", info.key, value.texts[0], "NX", *(("PXAT", info.expires) if info.expires >= 0 else ()))
-        ]
+        expiry = ("PXAT", info.expires) if info.expires >= 0 else ()
+        return [("SET", info.key, value.elements[0], "NX", *expiry)]
     new = temporary_key(info.key)
-    steps = [("UNLINK", new), (*_add_command(info.kind, new), *_arguments(info.kind, value.texts))]
+    steps = [("UNLINK", new), _add_command(info.kind, new, value.elements)]
     steps += [("PEXPIREAT", new, info.expires)] if info.expires >= 0 else []
     return [*steps, ("RENAMENX", new, info.key)]
 
 
-def _add_command(kind: str, key: bytes) -> tuple[Any, ...]:
-    return {
-        "string": ("APPEND", key),
-        "list": ("RPUSH", key),
-        "set": ("SADD", key),
-        "zset": ("ZADD", key),
-        "hash": ("HSET", key),
-    }[kind]
-
-
-def _arguments(kind: str, piece: Sequence[bytes]) -> Iterable[bytes]:
-    if kind != "zset":
-        return piece
-    return [word for i in range(0, len(piece), 2) for word in (piece[i + 1], piece[i])]
+def _add_command(kind: str, key: bytes, piece: Sequence[bytes]) -> tuple[Any, ...]:
+    if kind == "zset":  # replies have the member first, but ZADD takes the score first
+        piece = [word for i in range(0, len(piece), 2) for word in (piece[i + 1], piece[i])]
+    command = {"string": "APPEND", "list": "RPUSH", "set": "SADD", "zset": "ZADD", "hash": "HSET"}[kind]
+    return (command, key, *piece)
 
 
 def temporary_key(key: bytes) -> bytes:
@@ -90,8 +80,7 @@ async def write_pieces(
             next="load the same module there, in the same or a newer version",
         )
     async for piece in pieces(source, info):
-        await target.all([(*_add_command(info.kind, new), *_arguments(info.kind, piece))])
+        await target.call(*_add_command(info.kind, new, piece))
         if info.kind == "hash" and fields_expire:
-            ends = await field_expiries(source, info.key, piece)
-            timed = [(name, end) for name, end in zip(piece[::2], ends, strict=False) if end > 0]
-            await target.all([("HPEXPIREAT", new, end, "FIELDS", 1, name) for name, end in timed])
+            expiries = zip(piece[::2], await field_expiries(source, info.key, piece), strict=False)
+            await target.all([("HPEXPIREAT", new, at, "FIELDS", 1, name) for name, at in expiries if at > 0])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import contextlib
 import hashlib
@@ -236,9 +235,7 @@ async def _report_crash(engine: CleanEngine) -> AsyncIterator[None]:
         yield
     except WireError as error:
         if error.where == "the clean engine":
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(5):
-                    await engine.process.wait()
+            await engine.wait_for_exit(5)
         if engine.process.returncode is not None:
             raise engine.died() from None
         raise
