@@ -19,8 +19,16 @@ _MAX_UNPACKED = 256 << 20
 _MAX_TEXT = 1 << 20
 _MAX_NESTED = 64 << 20
 _MAX_DEPTH = 2
-_MAX_JARS = 200
+_MAX_JARS, _MAX_CONFIGS = 200, 20
 
+_ZIP_ERRORS = (zipfile.BadZipFile, zipfile.LargeZipFile, ValueError, NotImplementedError)
+#: Common libraries, which are numerous and contain no application settings.
+_LIBRARY_JAR = re.compile(
+    r"spring|jackson|tomcat|hibernate|netty|log4j|logback|slf4j|guava|mybatis|mysql|commons|jakarta|byte-buddy|"
+    r"lettuce|jedis|hikari|reactor|snakeyaml|druid|poi|aspectj|kotlin|okhttp|fastjson|hutool|bcp"
+)
+#: Settings files, relative to the directory of a package.json.
+_NODE_CONFIG = re.compile(rb"/config\.(?:[cm]?js|json|ts)|/config/[\w.-]+\.(?:[cm]?js|json|ts|ya?ml)")
 _CONFIG = re.compile(
     r"(?:^|/)(?:application|bootstrap)(?:-(?P<profile>[\w.-]+?))?\.(?:ya?ml|properties)$|(?:^|/)META-INF/MANIFEST\.MF$"
 )
@@ -32,19 +40,17 @@ def applications(scan: DiskScan) -> list[dict[str, Any]]:
         scan.not_looked_at.append(f"{len(scan.index.jars) - _MAX_JARS} more jars")
     directories: dict[bytes, list[bytes]] = {}
     for path, _ in (*scan.index.settings, *scan.index.package_jsons):
-        where = path.rpartition(b"/")[0]
-        paths = directories.setdefault(where, [])
+        directory = path.rpartition(b"/")[0]
+        paths = directories.setdefault(directory, [])
         paths.append(path)
         if path.endswith(b"/package.json"):
-            configs = [p for p in scan.files(where) if _NODE_CONFIG.fullmatch(p.rpartition(b"/")[2])]
-            configs += [
-                p for p in scan.files(where + b"/config") if _NODE_CONFIGS.fullmatch(p.rpartition(b"/")[2])
-            ]
+            files = (*scan.files(directory), *scan.files(directory + b"/config"))
+            configs = [file for file in files if _NODE_CONFIG.fullmatch(file.removeprefix(directory))]
             paths += [config for config in configs[:_MAX_CONFIGS] if config not in paths]
-    for where, paths in directories.items():
-        item = _directory(scan, where, paths)
-        if item["kind"] == "node" or any(part["values"] for part in item["settings"]):
-            apps.append(item)
+    for directory, paths in directories.items():
+        app = _directory(scan, directory, paths)
+        if app["kind"] == "node" or any(part["values"] for part in app["settings"]):
+            apps.append(app)
     return apps
 
 
@@ -62,13 +68,12 @@ def _jar(scan: DiskScan, path: bytes) -> dict[str, Any] | None:
                     manifest = dict(re.findall(r"^([\w-]+): (.+?)\r?$", text, re.MULTILINE))
     except (OSError, EOFError, RuntimeError, _ZipBomb, *_ZIP_ERRORS) as error:
         problem = reason(error) if isinstance(error, OSError) else f"{type(error).__name__}: {error}"
-        scan.not_looked_at.append(f"{text_of(path)}: {problem}")
+        scan.note_unread(path, problem)
     main = manifest.get("Start-Class") or manifest.get("Main-Class", "")
     if not parts and not main and not problem:
         return None
     scan.mark_to_extract(path)
-    title = manifest.get("Implementation-Title", "")
-    return _application(path, "jar", main, title, parts, problem)
+    return _application(path, "jar", main, manifest.get("Implementation-Title", ""), parts, problem)
 
 
 def _application(
@@ -84,17 +89,8 @@ def _settings_entry(name: str, text: str) -> dict[str, Any]:
     return {"file": name, "profile": profile, "values": relevant_settings(read_settings(name, text))}
 
 
-#: Settings files next to a package.json, and in its folder config/.
-_NODE_CONFIG = re.compile(rb"config\.(?:[cm]?js|json|ts)")
-_NODE_CONFIGS = re.compile(rb"[\w.-]+\.(?:[cm]?js|json|ts|ya?ml)")
-_MAX_CONFIGS = 20
-
-
 class _ZipBomb(Exception):
     pass
-
-
-_ZIP_ERRORS = (zipfile.BadZipFile, zipfile.LargeZipFile, ValueError, NotImplementedError)
 
 
 def _texts(file: IO[bytes], inside: str, remaining: list[int], depth: int) -> Iterator[tuple[str, str]]:
@@ -108,7 +104,8 @@ def _texts(file: IO[bytes], inside: str, remaining: list[int], depth: int) -> It
             raise _ZipBomb(f"{len(entries)} entries: more than any application")
         for entry in entries:
             name = entry.filename
-            nested = name.endswith((".jar", ".war")) and depth < _MAX_DEPTH and _is_app_jar(entry)
+            is_app = name.endswith((".jar", ".war")) and not _LIBRARY_JAR.match(name.rpartition("/")[2])
+            nested = is_app and depth < _MAX_DEPTH and entry.file_size <= _MAX_NESTED
             if not nested and not _CONFIG.search(name):
                 continue
             limit = min(_MAX_NESTED if nested else _MAX_TEXT, remaining[0])
@@ -121,17 +118,7 @@ def _texts(file: IO[bytes], inside: str, remaining: list[int], depth: int) -> It
                 with suppress(*_ZIP_ERRORS):
                     yield from _texts(io.BytesIO(data), f"{inside}{name}!/", remaining, depth + 1)
             else:
-                yield inside + name, data.decode("utf-8", "backslashreplace")
-
-
-def _is_app_jar(entry: zipfile.ZipInfo) -> bool:
-    """False for common libraries, which are numerous and contain no application settings."""
-    name = entry.filename.rpartition("/")[2]
-    return entry.file_size <= _MAX_NESTED and not re.match(
-        r"(?:spring|jackson|tomcat|hibernate|netty|log4j|logback|slf4j|guava|mybatis|mysql|commons|jakarta|byte-buddy|"
-        r"lettuce|jedis|hikari|reactor|snakeyaml|druid|poi|aspectj|kotlin|okhttp|fastjson|hutool|bcp)",
-        name,
-    )
+                yield inside + name, text_of(data)
 
 
 class ArchiveFile(io.RawIOBase):
@@ -151,9 +138,6 @@ class ArchiveFile(io.RawIOBase):
         self._at = max(0, offset + (0, self._at, self._content.size)[whence])
         return self._at
 
-    def tell(self) -> int:
-        return self._at
-
     def seekable(self) -> bool:
         return True
 
@@ -161,21 +145,21 @@ class ArchiveFile(io.RawIOBase):
         return True
 
 
-def _directory(scan: DiskScan, where: bytes, paths: list[bytes]) -> dict[str, Any]:
+def _directory(scan: DiskScan, directory: bytes, paths: list[bytes]) -> dict[str, Any]:
     parts: list[dict[str, Any]] = []
     kind, title = "settings", ""
     for path in sorted(paths):
         try:
             text = read_text(scan.tree, path, _MAX_TEXT)
         except OSError as error:
-            scan.not_looked_at.append(f"{text_of(path)}: {reason(error)}")
+            scan.note_unread(path, error)
             continue
         if path.endswith(b"/package.json"):
             kind, title = "node", read_settings("package.json", text).get("name", "")
             continue
         kind = "php" if path.endswith(b".php") else kind
         parts.append(_settings_entry(text_of(path), text))
-    top = where if kind in ("node", "php") or b".env" in b"".join(paths) else b""
-    shared = top.count(b"/") < 2 or top in (b"/usr/local", b"/var/lib", b"/var/www")
-    scan.mark_to_extract(*(paths if shared else [top]))
-    return _application(where, kind, "", title, parts)
+    is_app = kind in ("node", "php") or b".env" in b"".join(paths)
+    shared = directory.count(b"/") < 2 or directory in (b"/usr/local", b"/var/lib", b"/var/www")
+    scan.mark_to_extract(*([directory] if is_app and not shared else paths))
+    return _application(directory, kind, "", title, parts)

@@ -66,7 +66,7 @@ def data_directory(scan: DiskScan, directory: bytes) -> dict[str, Any]:
             schema = _schema(tree, path, tables_left, frm_versions)
             tables_left -= len(schema["tables"])
             schemas.append(schema)
-    state, why = _state(tree, directory)
+    state, why = _mysql_state(tree, directory)
     version, flavor = _mysql_version(scan, directory, frm_versions)
     shared = [n for n in names(tree, directory) if n.startswith((b"ib", b"undo", b"aria_log", b"mysql.ibd"))]
     return {
@@ -77,15 +77,15 @@ def data_directory(scan: DiskScan, directory: bytes) -> dict[str, Any]:
         "why": why,
         "bytes": sum(_size(tree, directory + b"/" + n) for n in shared) + sum(s["bytes"] for s in schemas),
         "schemas": schemas,
-        "settings": _settings(scan),
-        "binary_logs": [text_of(path) for path in binary_logs(scan, directory)],
+        "settings": _mysql_settings(scan),
+        "binary_logs": [text_of(path) for path in _binary_logs(scan, directory)],
     }
 
 
-def binary_logs(scan: DiskScan, directory: bytes) -> list[bytes]:
+def _binary_logs(scan: DiskScan, directory: bytes) -> list[bytes]:
     """Returns the binary logs, oldest first, from the data directory and the ``log_bin`` directory."""
-    named = [s["value"] for s in _settings(scan) if re.search(r"\.log[-_]bin$", s["key"]) and "value" in s]
-    places = [directory, *(raw_of(value).rpartition(b"/")[0] for value in named if value.startswith("/"))]
+    log_bin = [s.get("value", "") for s in _mysql_settings(scan) if re.search(r"\.log[-_]bin$", s["key"])]
+    places = [directory, *(raw_of(value).rpartition(b"/")[0] for value in log_bin if value.startswith("/"))]
     return [
         place + b"/" + name
         for place in dict.fromkeys(places)
@@ -104,8 +104,8 @@ def binlog_command(logs: list[str], top: str) -> str:
 def _schema(tree: Tree, path: bytes, max_tables: int, frm_versions: set[int]) -> dict[str, Any]:
     tables: dict[bytes, dict[str, Any]] = {}
     for name in names(tree, path):
-        base, dot, end = name.rpartition(b".")
-        suffix = dot + end
+        base, dot, extension = name.rpartition(b".")
+        suffix = dot + extension
         if base not in tables and (suffix not in (b".frm", *_ENGINES) or len(tables) >= max_tables):
             continue
         table = tables.setdefault(
@@ -114,11 +114,11 @@ def _schema(tree: Tree, path: bytes, max_tables: int, frm_versions: set[int]) ->
         table["bytes"] += _size(tree, path + b"/" + name)
         table["engine"] = _ENGINES.get(suffix, table["engine"])
         if suffix == b".frm":
-            begin = first_bytes(tree, path + b"/" + name, 64)
-            if begin[:2] == b"\xfe\x01":
-                frm_versions.add(int.from_bytes(begin[0x33:0x37], "little"))
-                table["engine"] = table["engine"] or _FRM_ENGINES.get(begin[3], "")
-            elif begin[:9] == b"TYPE=VIEW":
+            header = first_bytes(tree, path + b"/" + name, 64)
+            if header[:2] == b"\xfe\x01":
+                frm_versions.add(int.from_bytes(header[0x33:0x37], "little"))
+                table["engine"] = table["engine"] or _FRM_ENGINES.get(header[3], "")
+            elif header[:9] == b"TYPE=VIEW":
                 table["engine"] = "view"
     return {
         "name": text_of(raw_of(decode_name(path.rpartition(b"/")[2]))),
@@ -127,14 +127,12 @@ def _schema(tree: Tree, path: bytes, max_tables: int, frm_versions: set[int]) ->
     }
 
 
-def _state(tree: Tree, directory: bytes) -> tuple[str, str]:
+def _mysql_state(tree: Tree, directory: bytes) -> tuple[str, str]:
     """Returns ``crashed`` or ``unknown``, and why. Equal LSNs do not prove a clean shutdown: the log may continue."""
     if pid := next((n for n in names(tree, directory) if n.endswith(b".pid")), b""):
         return "crashed", f"{text_of(pid)} still exists: the server was not shut down"
-    ibdata, log = (
-        first_bytes(tree, directory + b"/ibdata1", 64),
-        first_bytes(tree, directory + b"/ib_logfile0", 2048),
-    )
+    ibdata = first_bytes(tree, directory + b"/ibdata1", 64)
+    log = first_bytes(tree, directory + b"/ib_logfile0", 2048)
     if len(ibdata) == 64 and len(log) == 2048 and log[:4] < b"\0\0\0\x67":
         flushed = struct.unpack_from(">Q", ibdata, 26)[0]
         checkpoint = max(struct.unpack_from(">Q", log, at)[0] for at in (512 + 8, 1536 + 8))
@@ -149,14 +147,10 @@ def _mysql_version(scan: DiskScan, directory: bytes, frm_versions: set[int]) -> 
         if text:
             return text.split("-")[0], "MariaDB" if "mariadb" in text.lower() else "MySQL"
     flavor = "MariaDB" if is_file(scan.tree, directory + b"/aria_log_control") else "MySQL"
-    begin = first_bytes(scan.tree, directory + b"/mysql.ibd", 16)
-    if len(begin) == 16:
-        return _dotted(int.from_bytes(begin[8:12], "big")), flavor
-    return _dotted(max(frm_versions, default=0)), flavor
-
-
-def _dotted(number: int) -> str:
-    return f"{number // 10000}.{number // 100 % 100}.{number % 100}" if 30000 <= number < 200000 else ""
+    header = first_bytes(scan.tree, directory + b"/mysql.ibd", 16)
+    number = int.from_bytes(header[8:12], "big") if len(header) == 16 else max(frm_versions, default=0)
+    version = f"{number // 10000}.{number // 100 % 100}.{number % 100}"
+    return version if 30000 <= number < 200000 else "", flavor
 
 
 def configurations(tree: Tree) -> Iterator[bytes]:
@@ -168,13 +162,13 @@ def configurations(tree: Tree) -> Iterator[bytes]:
             yield path
 
 
-def _settings(scan: DiskScan) -> list[dict[str, Any]]:
-    settings: list[dict[str, Any]] = []
-    for path in configurations(scan.tree):
-        for key, value in from_lines(scan.text(path)).items():
-            if key.startswith(("mysqld.", "server.", "mariadb.")):
-                settings.append(masked_setting(key, value))
-    return settings[:100]
+def _mysql_settings(scan: DiskScan) -> list[dict[str, Any]]:
+    return [
+        masked_setting(key, value)
+        for path in configurations(scan.tree)
+        for key, value in from_lines(scan.text(path)).items()
+        if key.startswith(("mysqld.", "server.", "mariadb."))
+    ][:100]
 
 
 def _size(tree: Tree, path: bytes) -> int:
@@ -185,7 +179,7 @@ def _size(tree: Tree, path: bytes) -> int:
 
 
 #: Marker file -> product, its official image, and the data path in that image.
-MARKER_FILES = {
+_MARKER_FILES = {
     b"WiredTiger": ("MongoDB", "mongo", "/data/db"),
     b"node.lock": ("Elasticsearch", "elasticsearch", "/usr/share/elasticsearch/data"),
     b"influxd.bolt": ("InfluxDB", "influxdb", "/var/lib/influxdb2"),
@@ -197,11 +191,10 @@ _SHUT_DOWN = (1, 2)
 
 def databases(scan: DiskScan) -> list[dict[str, Any]]:
     mysql = mysql_directories(scan)
-    scan.mark_to_extract(
-        *mysql, *configurations(scan.tree), *(log for path in mysql for log in binary_logs(scan, path))
-    )
+    logs = [log for path in mysql for log in _binary_logs(scan, path)]
+    scan.mark_to_extract(*mysql, *configurations(scan.tree), *logs)
     postgres = filter(None, (postgres_directory(scan, path) for path in postgres_directories(scan)))
-    return [*(data_directory(scan, path) for path in mysql), *postgres, *_others(scan)]
+    return [*(data_directory(scan, path) for path in mysql), *postgres, *_other_databases(scan)]
 
 
 def postgres_directories(scan: DiskScan) -> list[bytes]:
@@ -221,13 +214,13 @@ def postgres_directory(scan: DiskScan, directory: bytes) -> dict[str, Any] | Non
     return _describe(scan, directory, "PostgreSQL", version, "clean" if clean else "crashed", why)
 
 
-def _others(scan: DiskScan) -> Iterator[dict[str, Any]]:
+def _other_databases(scan: DiskScan) -> Iterator[dict[str, Any]]:
     for path, _ in scan.index.databases:
         directory, _, name = path.rpartition(b"/")
-        if name not in MARKER_FILES:
+        if name not in _MARKER_FILES:
             continue
-        flavor, image, place = MARKER_FILES[name]
-        version = _version(scan, flavor, directory)
+        flavor, image, place = _MARKER_FILES[name]
+        version = _other_version(scan, flavor, directory)
         why = f"start the image {image}:{version or 'VERSION'} on a copy, mounted at {place}"
         yield _describe(scan, directory, flavor, version, "taken as files", why)
 
@@ -241,7 +234,7 @@ def _describe(
     return entry | {"bytes": size, "schemas": [], "settings": [], "binary_logs": []}
 
 
-def _version(scan: DiskScan, flavor: str, directory: bytes) -> str:
+def _other_version(scan: DiskScan, flavor: str, directory: bytes) -> str:
     """Reads the version from MongoDB's diagnostic data (BSON), or from the name of an Elasticsearch library."""
     if flavor == "MongoDB":
         for name in names(scan.tree, directory + b"/diagnostic.data")[-1:]:

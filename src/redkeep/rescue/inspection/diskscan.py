@@ -16,6 +16,7 @@ from redkeep.rescue.disk.tree import (
     Stat,
     Tree,
     data_of,
+    first_bytes,
     is_directory,
     is_file,
     names,
@@ -32,21 +33,21 @@ from redkeep.rescue.redis.rdb import is_rdb
 MAX_PATHS = 2_000
 #: Kernel interfaces and other runtime-only directories.
 _NOT_ENTERED = {b"/proc", b"/sys", b"/dev/pts", b"/dev/mqueue"}
-_LIBRARY_DIRS = (b"/node_modules/", b"/vendor/", b"/site-packages/", b"/dist-packages/")
+_LIBRARY_DIRS = re.compile(rb"/(?:node_modules|vendor|site-packages|dist-packages)/")
 #: Where programs keep their own test data and documentation.
 _PACKAGE_DIRS = (b"/usr/share/", b"/usr/lib/", b"/usr/src/", b"/snap/", b"/var/lib/docker/overlay2/")
 #: The default web root of nginx on CentOS.
 _WEB_ROOT = b"/usr/share/nginx/html/"
 
 #: Files that mark a data directory.
-_DATABASES = frozenset(
+_DATABASE_MARKERS = frozenset(
     b"ibdata1 user.frm mysql.ibd PG_VERSION WiredTiger node.lock influxd.bolt neostore".split()
 )
 #: Usual file names of database dumps.
 _DUMP = re.compile(rb".+\.(?:sql|dump|bson)(?:\.(?:gz|bz2|xz|zst|zip))?$", re.DOTALL | re.IGNORECASE)
 
 #: Minimum size in bytes of an RDB or append-only file with one key.
-_SMALLEST = 16
+_MIN_REDIS_BYTES = 16
 
 _SETTINGS = re.compile(
     rb"(?:\.env(?:\.\w+)?|(?:application|bootstrap)[\w.-]*\.(?:ya?ml|properties)|wp-config\.php|config\.inc\.php|"
@@ -112,41 +113,30 @@ def index(tree: Tree, on_progress: Callable[[int], None]) -> Index:
 
 def _has_redis_header(tree: Tree, path: bytes, entry: Stat) -> bool:
     """Detects a Redis file by its content, since an intruder or a backup may have renamed it."""
-    if (
-        entry.size < _SMALLEST
-        or path.startswith(_PACKAGE_DIRS)
-        or any(part in path for part in _LIBRARY_DIRS)
-    ):
+    if entry.size < _MIN_REDIS_BYTES or path.startswith(_PACKAGE_DIRS) or _LIBRARY_DIRS.search(path):
         return False
-    try:
-        with tree.open(path) as content:
-            header = content.read(0, 32)
-    except OSError:
-        return False
+    header = first_bytes(tree, path, 32)
     return is_rdb(header) or is_aof(header)
 
 
 def _classify(result: Index, path: bytes, name: bytes, entry: Stat) -> None:
-    packaged = path.startswith(_PACKAGE_DIRS) and not path.startswith(_WEB_ROOT)
-    if name.endswith((b".jar", b".war")) and not packaged:
-        _keep(result.jars, path, entry)
-    elif name == b"nginx.conf" and not packaged:
-        _keep(result.nginx_conf, path, entry)
-    elif name in _DATABASES:
+    if name in _DATABASE_MARKERS:
         _keep(result.databases, path, entry)
-    elif name == b"package.json" and b"/node_modules/" not in path and not packaged:
+    if path.startswith(_PACKAGE_DIRS) and not path.startswith(_WEB_ROOT):
+        return
+    if name.endswith((b".jar", b".war")):
+        _keep(result.jars, path, entry)
+    elif name == b"nginx.conf":
+        _keep(result.nginx_conf, path, entry)
+    elif name == b"package.json" and b"/node_modules/" not in path:
         _keep(result.package_jsons, path, entry)
-    elif (
-        (re.search(rb"redis|valkey|sentinel", name) or name.removesuffix(b".conf").isdigit())
-        and name.endswith(b".conf")
-        and not packaged
-    ):
+    elif name.endswith(b".conf") and re.search(rb"redis|valkey|sentinel|^\d+\.conf$", name):
         _keep(result.redis_conf, path, entry)
-    elif not packaged and _SETTINGS.fullmatch(name) and not any(part in path for part in _LIBRARY_DIRS):
+    elif _SETTINGS.fullmatch(name) and not _LIBRARY_DIRS.search(path):
         _keep(result.settings, path, entry)
-    if (name.endswith(b".sh") or path.endswith(b"/.git/config")) and not packaged:
+    if name.endswith(b".sh") or path.endswith(b"/.git/config"):
         _keep(result.scripts, path, entry)
-    if not packaged and _DUMP.match(name) and entry.size >= 1 << 10:
+    if _DUMP.match(name) and entry.size >= 1 << 10:
         _keep(result.dumps, path, entry)
     if path.startswith((b"/tmp/", b"/var/tmp/", b"/dev/shm/")) and entry.mode & 0o111 and entry.size:
         _keep(result.temp_programs, path, entry)
@@ -165,7 +155,7 @@ class TimeLimitExceeded(BaseException):
     """Not an ``Exception``, because readers catch those for damaged files."""
 
 
-def _raise(number: int, frame: object) -> None:
+def _raise_time_limit(number: int, frame: object) -> None:
     raise TimeLimitExceeded
 
 
@@ -176,27 +166,27 @@ class TimeLimit:
         self.last = b""
         self.skip: set[bytes] = set()
         self._active = False
-        tree.on_access = self._next
+        tree.on_access = self._on_access
 
-    def _next(self, path: bytes) -> None:
+    def _on_access(self, path: bytes) -> None:
         if path in self.skip:
             raise TimeoutError(0, f"not read: it took longer than {SECONDS} seconds")
         self.last = path or self.last
         if self._active:
-            self._set(SECONDS, KILL_SECONDS)
+            self._set_timers(SECONDS, KILL_SECONDS)
 
-    def _set(self, seconds: float, last: float) -> None:
-        signal.setitimer(signal.ITIMER_VIRTUAL, seconds)
-        signal.setitimer(signal.ITIMER_PROF, last)
+    def _set_timers(self, skip_after: float, kill_after: float) -> None:
+        signal.setitimer(signal.ITIMER_VIRTUAL, skip_after)
+        signal.setitimer(signal.ITIMER_PROF, kill_after)
 
     def __enter__(self) -> None:
-        signal.signal(signal.SIGVTALRM, _raise)
+        signal.signal(signal.SIGVTALRM, _raise_time_limit)
         self._active = True
-        self._set(SECONDS, KILL_SECONDS)
+        self._set_timers(SECONDS, KILL_SECONDS)
 
     def __exit__(self, *error: object) -> None:
         self._active = False
-        self._set(0, 0)
+        self._set_timers(0, 0)
 
 
 #: In bytes. Normal crontabs, authorized_keys and profiles are shorter.
@@ -223,6 +213,9 @@ class DiskScan:
     def mark_to_extract(self, *paths: bytes) -> None:
         self.to_extract += paths
 
+    def note_unread(self, path: bytes, why: str | OSError) -> None:
+        self.not_looked_at.append(f"{text_of(path)}: {reason(why) if isinstance(why, OSError) else why}")
+
     def text(self, path: bytes, limit: int = MAX_TEXT) -> str:
         """Returns a file's text, or "" if it is missing or unreadable. Unreadable files are added to ``not_looked_at``."""
         try:
@@ -231,7 +224,7 @@ class DiskScan:
             return ""
         except OSError as error:
             if is_file(self.tree, path):
-                self.not_looked_at.append(f"{path.decode('utf-8', 'backslashreplace')}: {reason(error)}")
+                self.note_unread(path, error)
             return ""
 
     def lines(self, path: bytes) -> list[str]:
@@ -246,13 +239,12 @@ class DiskScan:
                 for _, data, _ in data_of(content):
                     chunks.insert(-1, data)
                     if sum(map(len, chunks)) >= 2 * LONG_FILE:
-                        what = f"{text_of(path)}: read only the start and the end of {human(content.size)}"
-                        self.not_looked_at.append(what)
+                        self.note_unread(path, f"read only the start and the end of {human(content.size)}")
                         break
                 return list(dict.fromkeys(text_of(b"\n".join(chunks)).splitlines()))
         except OSError as error:
             if is_file(self.tree, path):
-                self.not_looked_at.append(f"{text_of(path)}: {reason(error)}")
+                self.note_unread(path, error)
             return []
 
     def files(self, directory: bytes) -> Iterator[bytes]:

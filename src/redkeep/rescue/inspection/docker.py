@@ -35,12 +35,13 @@ def containers(scan: DiskScan) -> list[dict[str, Any]]:
     entries = []
     for name, compose, container in _read_containers(scan):
         directory = _DOCKER_ROOT + b"/containers/" + name
-        mounted = _DOCKER_ROOT + b"/image/overlay2/layerdb/mounts/" + name + b"/mount-id"
-        mount = scan.text(mounted, 200).strip()
+        mount_id_file = _DOCKER_ROOT + b"/image/overlay2/layerdb/mounts/" + name + b"/mount-id"
+        mount = scan.text(mount_id_file, 200).strip()
         files = _DOCKER_ROOT + b"/overlay2/" + raw_of(mount) + b"/diff"
         scan.mark_to_extract(*(path for path in scan.files(directory) if path.endswith(b".json")))
         has_layer = bool(mount) and scan.is_directory(files)
-        scan.mark_to_extract(*([files, mounted] if has_layer else []))
+        if has_layer:
+            scan.mark_to_extract(files, mount_id_file)
         entries.append(
             {
                 "name": container.title.removeprefix("container "),
@@ -58,21 +59,16 @@ def containers(scan: DiskScan) -> list[dict[str, Any]]:
 def _read_containers(scan: DiskScan) -> Iterator[tuple[bytes, str, Container]]:
     """Yields each container's ID, Compose file and description."""
     for name in names(scan.tree, _DOCKER_ROOT + b"/containers"):
+        text = scan.text(_DOCKER_ROOT + b"/containers/" + name + b"/config.v2.json")
         with suppress(ValueError, KeyError, TypeError, AttributeError, RecursionError):
-            document = json.loads(
-                scan.text(_DOCKER_ROOT + b"/containers/" + name + b"/config.v2.json") or "{}"
-            )
+            document = json.loads(text)
             settings, labels = document["Config"], document["Config"].get("Labels") or {}
-            container = Container(
-                f"container {str(document.get('Name', '')).lstrip('/')}", str(settings.get("Image", ""))
-            )
-            container.command = " ".join(
-                [str(document.get("Path", "")), *map(str, document.get("Args") or [])]
-            )
+            title = f"container {str(document.get('Name', '')).lstrip('/')}"
+            command = " ".join(map(str, [document.get("Path", ""), *(document.get("Args") or [])]))
+            container = Container(title, str(settings.get("Image", "")), command)
             for at, mount in document.get("MountPoints", {}).items():
-                container.volumes[str(at)] = str(
-                    mount.get("Source") or f"{text_of(_DOCKER_ROOT)}/volumes/{mount.get('Name')}/_data"
-                )
+                volume = f"{text_of(_DOCKER_ROOT)}/volumes/{mount.get('Name')}/_data"
+                container.volumes[str(at)] = str(mount.get("Source") or volume)
             for port, places in (document.get("NetworkSettings", {}).get("Ports") or {}).items():
                 for place in places or ():
                     container.published[port.partition("/")[0]] = f"{place['HostIp']}:{place['HostPort']}"
@@ -83,9 +79,9 @@ def all_containers(scan: DiskScan) -> Iterator[Container]:
     """Yields Compose services, and containers without a Compose file. Supports the short syntax of volumes and ports
     (docs.docker.com/reference/compose-file/services).
     """
-    yield from (
-        container for _, compose, container in _read_containers(scan) if not scan.text(raw_of(compose))
-    )
+    for _, compose_file, container in _read_containers(scan):
+        if not scan.text(raw_of(compose_file)):
+            yield container
     for path, _ in scan.index.settings:
         if not re.search(rb"/(?:docker-)?compose[\w.-]*\.ya?ml$", path):
             continue

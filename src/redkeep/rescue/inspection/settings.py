@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping
+from itertools import count
 from typing import Any
 
 import yaml
@@ -55,7 +56,7 @@ def masked_setting(key: str, value: str) -> dict[str, Any]:
     if value and (cloud or is_secret(key)) and not _PLACEHOLDER.fullmatch(effective):
         document: dict[str, Any] = {"key": key, "secret": True, "characters": len(effective)}
         return document | ({"cloud": cloud} if cloud else {})
-    return {"key": key, "value": masked_command(masked(value))}
+    return {"key": key, "value": masked_command(_masked_urls(value))}
 
 
 def is_secret(key: str) -> bool:
@@ -68,7 +69,7 @@ def cloud_of(text: str) -> str:
     return next((cloud for cloud, pattern in CLOUD_KEYS.items() if pattern.search(text)), "")
 
 
-def masked(text: str) -> str:
+def _masked_urls(text: str) -> str:
     """Replaces secrets in URLs and URL parameters with their length."""
     for pattern in (_WITHIN_URL, _PARAMETER, _PASSWORD_ONLY_URL):
         text = pattern.sub(lambda m: f"{m['before']}({len(m['secret'])} characters)", text)
@@ -81,29 +82,22 @@ _SECRET_NAME = (
     r"(?:api|access|secret)[-_.]?key)"
 )
 #: Secrets in commands: NAME=value, --NAME value, and the password options of specific programs.
-_IN_COMMANDS = tuple(
-    re.compile(pattern, re.IGNORECASE if i < 2 else 0)
-    for i, pattern in enumerate(
-        (
-            rf"(?P<before>(?<![\w.-]){_SECRET_NAME}=)(?![$(]){_WORD}",
-            rf"(?P<before>(?<!\S)--?{_SECRET_NAME}\s+)(?![$(-]){_WORD}",
-            rf"(?P<before>\b(?:mysql\w*|mariadb[\w-]*|mongo\w*)\b[^|;&\n]*?\s-p)(?![$(]){_WORD}",
-            rf"(?P<before>\b(?:redis-cli|valkey-cli)\b[^|;&\n]*?\s-a\s+)(?![$(]){_WORD}",
-            rf"(?P<before>\bsshpass\s+-p\s*)(?![$(]){_WORD}",
-            rf"(?P<before>\b(?:curl|wget)\b[^|;&\n]*?\s(?:-u|--user)[\s=]*[^\s:]+:)(?![$(]){_WORD}",
-        )
-    )
+_IN_COMMANDS = (
+    re.compile(rf"(?P<before>(?<![\w.-]){_SECRET_NAME}=)(?![$(]){_WORD}", re.IGNORECASE),
+    re.compile(rf"(?P<before>(?<!\S)--?{_SECRET_NAME}\s+)(?![$(-]){_WORD}", re.IGNORECASE),
+    re.compile(rf"(?P<before>\b(?:mysql\w*|mariadb[\w-]*|mongo\w*)\b[^|;&\n]*?\s-p)(?![$(]){_WORD}"),
+    re.compile(rf"(?P<before>\b(?:redis-cli|valkey-cli)\b[^|;&\n]*?\s-a\s+)(?![$(]){_WORD}"),
+    re.compile(rf"(?P<before>\bsshpass\s+-p\s*)(?![$(]){_WORD}"),
+    re.compile(rf"(?P<before>\b(?:curl|wget)\b[^|;&\n]*?\s(?:-u|--user)[\s=]*[^\s:]+:)(?![$(]){_WORD}"),
 )
+_QUOTES = "\"'"
 
 
 def masked_command(text: str) -> str:
     """Replaces the secrets in a command line with their length."""
     for pattern in _IN_COMMANDS:
         text = pattern.sub(lambda m: f"{m['before']}({len(m['secret'].strip(_QUOTES))} characters)", text)
-    return masked(text)
-
-
-_QUOTES = "\"'"
+    return _masked_urls(text)
 
 
 def read_settings(name: str, text: str) -> dict[str, str]:
@@ -114,9 +108,9 @@ def read_settings(name: str, text: str) -> dict[str, str]:
         if name.endswith((".yml", ".yaml")):
             return from_yaml(text)
         if name.endswith(".json"):
-            return _flat(json.loads(text))
+            return dict(_leaves(json.loads(text), "", count(1)))
         if name.endswith((".php", ".py", ".js", ".cjs", ".mjs", ".ts")):
-            return from_code(text)
+            return _from_code(text)
     except (yaml.YAMLError, ValueError, RecursionError, TypeError):
         pass
     if name.endswith(".properties"):
@@ -130,13 +124,11 @@ _ESCAPED = re.compile(r"\\(?:u([0-9A-Fa-f]{4})|(.))")
 
 
 def _unescaped(match: re.Match[str]) -> str:
-    return (
-        chr(int(match[1], 16))
-        if match[1]
-        else {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}.get(match[2], match[2])
-    )
+    controls = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
+    return chr(int(match[1], 16)) if match[1] else controls.get(match[2], match[2])
 
 
+_PROFILE_KEYS = ("spring.profiles", "spring.config.activate.on-profile")
 #: YAML forbids a value that starts with ``@`` or a backquote, but Maven placeholders start with ``@``.
 _RESERVED = re.compile(
     r"^( *+(?:- ++)?(?:[^\s:#\"'][^:#\n]*+: ++)?)([@`](?:[^ \n]++| ++(?!#))*+)( ++#[^\n]*+)?$", re.MULTILINE
@@ -148,10 +140,8 @@ def from_yaml(text: str) -> dict[str, str]:
     quoted = _RESERVED.sub(lambda m: m[1] + "'" + m[2].replace("'", "''") + "'", text.replace("\t", "  "))
     settings: dict[str, str] = {}
     for document in yaml.load_all(quoted, Loader=_BoundedLoader):
-        flat = _flat(document)
-        profile = next(
-            (flat[k] for k in flat if k in ("spring.profiles", "spring.config.activate.on-profile")), ""
-        )
+        flat = dict(_leaves(document, "", count(1)))
+        profile = next((flat[key] for key in flat if key in _PROFILE_KEYS), "")
         for key, value in flat.items():
             settings[f"{key} ({profile})" if profile and key in settings else key] = value
     return settings
@@ -160,9 +150,7 @@ def from_yaml(text: str) -> dict[str, str]:
 class _BoundedLoader(yaml.BaseLoader):
     """Loads all values as text, and limits nesting and aliases against "billion laughs" attacks."""
 
-    _depth = 0
-    _aliases = 0
-    _nodes = 0
+    _depth = _aliases = _nodes = 0
 
     def compose_node(self, parent: Any, index: Any) -> Any:
         if self.check_event(yaml.events.AliasEvent):
@@ -177,21 +165,16 @@ class _BoundedLoader(yaml.BaseLoader):
             self._depth -= 1
 
 
-def _flat(document: Any) -> dict[str, str]:
-    return dict(_leaves(document, "", [0]))
-
-
-def _leaves(value: Any, key: str, count: list[int], depth: int = 0) -> Iterator[tuple[str, str]]:
+def _leaves(value: Any, key: str, counter: Iterator[int], depth: int = 0) -> Iterator[tuple[str, str]]:
     """Yields keys such as ``a.b[0].c`` with their text. Stops silently at the limits."""
-    count[0] += 1
-    if count[0] > MAX_KEYS or depth > MAX_DEPTH:
+    if next(counter) > MAX_KEYS or depth > MAX_DEPTH:
         return
     if isinstance(value, Mapping):
         for name, below in value.items():
-            yield from _leaves(below, f"{key}.{name}" if key else str(name), count, depth + 1)
+            yield from _leaves(below, f"{key}.{name}" if key else str(name), counter, depth + 1)
     elif isinstance(value, list):
         for i, below in enumerate(value):
-            yield from _leaves(below, f"{key}[{i}]", count, depth + 1)
+            yield from _leaves(below, f"{key}[{i}]", counter, depth + 1)
     elif key:
         yield key, "" if value is None else value if isinstance(value, str) else json.dumps(value)
 
@@ -202,24 +185,22 @@ _LINE = re.compile(r"\s*+(?:export\s++)?([A-Za-z_][\w.\[\]-]*+)\s*+[=:](.*)")
 
 
 def from_lines(text: str) -> dict[str, str]:
-    """properties, .env, ini: ``key=value`` or ``key: value``; quotes around a value are left out."""
+    """Parses ``key=value`` and ``key: value`` lines, as in .properties, .env and .ini files."""
     settings: dict[str, str] = {}
     section = ""
     for line in text.splitlines():
         stripped = line.strip()
         if stripped.startswith("[") and stripped.endswith("]"):
             section = stripped[1:-1] + "."
-        if not stripped or stripped[0] in "#!;[" or len(settings) >= MAX_KEYS:
-            continue
-        match = _LINE.match(line)
-        if match:
+        if len(settings) < MAX_KEYS and (match := _LINE.match(line)):
             value = match[2].strip()
-            if quoted := _QUOTED.match(value):
-                value = quoted[1]
-            if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
-                value = value[1:-1]
-            settings[section + match[1]] = value
+            quoted = _QUOTED.match(value)
+            settings[section + match[1]] = without_quotes(quoted[1] if quoted else value)
     return settings
+
+
+def without_quotes(value: str) -> str:
+    return value[1:-1] if len(value) > 1 and value[0] == value[-1] and value[0] in _QUOTES else value
 
 
 #: A name and the literal assigned to it: in a constant, variable, dictionary or array.
@@ -228,7 +209,7 @@ _ASSIGNMENT = re.compile(
 )
 
 
-def from_code(text: str) -> dict[str, str]:
+def _from_code(text: str) -> dict[str, str]:
     """Extracts literals from PHP, Python and JavaScript. The code is not run, so computed values are missed."""
     settings: dict[str, str] = {}
     for name, value, number in _ASSIGNMENT.findall(text):

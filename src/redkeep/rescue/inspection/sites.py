@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from redkeep.rescue.disk.tree import is_directory, is_file, raw_of, text_of
+from redkeep.rescue.disk.tree import is_file, raw_of, text_of
 from redkeep.rescue.inspection.diskscan import DiskScan
 
 _MAX_CONFIGURATIONS = 100
@@ -18,6 +18,8 @@ _MAX_FILES = 2_000
 _MAX_BYTES = 1 << 20
 _MAX_DIRECTIVES = 500_000
 _MAX_SITES = 2_000
+#: Directives that a server inherits from the enclosing block, unless it sets them.
+_INHERITED = {"root", "index", "ssl_certificate", "ssl_certificate_key", "proxy_set_header"}
 
 Directive = dict[str, Any]
 
@@ -29,19 +31,18 @@ def _prefix(scan: DiskScan, main: bytes) -> bytes:
     if last == b"conf":
         return above
     usual = b"/usr/share/nginx"
-    own = is_directory(scan.tree, directory + b"/html")
-    return usual if not own and is_directory(scan.tree, usual + b"/html") else directory
+    has_html = scan.is_directory(directory + b"/html")
+    return usual if not has_html and scan.is_directory(usual + b"/html") else directory
 
 
 def sites(scan: DiskScan) -> list[dict[str, Any]]:
     result: list[dict[str, Any]] = []
     for config in configurations(scan):
-        servers = list(servers_of(config.parsed))
-        result += [_site(server, config) for server in servers[: _MAX_SITES - len(result)]]
+        result += [_site(server, config) for server in config.servers[: _MAX_SITES - len(result)]]
         scan.mark_to_extract(*(path for path in config.files if is_file(scan.tree, path)))
     for site in result:
         for path in filter(None, [*site["roots"], *(a["path"] for a in site["aliases"])]):
-            if is_directory(scan.tree, raw_of(path)) and path.count("/") > 1:
+            if scan.is_directory(raw_of(path)) and path.count("/") > 1:
                 scan.mark_to_extract(raw_of(path))
         scan.mark_to_extract(*map(raw_of, (*site["certificates"], *site["keys"])))
     return result
@@ -58,15 +59,14 @@ def configurations(scan: DiskScan) -> list[NginxConfig]:
     configs = [NginxConfig(scan, main, crossplane.parse) for main in mains]
     for config in configs:
         if config.over_limit:
-            what = "too many files or directives; not all were read"
-            scan.not_looked_at.append(f"{text_of(config.main)}: {what}")
+            scan.note_unread(config.main, "too many files or directives; not all were read")
     return configs
 
 
 class NginxConfig:
     """An nginx.conf with its includes expanded. Each file is parsed separately, so the parser never opens another.
 
-    ``parsed``: the directives, each with ``file`` and ``line``. ``files``: the files that were read. Roots and
+    ``parsed``: the directives, each with ``file`` and ``line``. ``files``: each file's own directives. Roots and
     aliases are relative to ``prefix``; includes, certificates and keys to ``directory``.
     """
 
@@ -74,11 +74,11 @@ class NginxConfig:
         self._scan, self._parse = scan, parse
         self.main, self.directory = main, main.rpartition(b"/")[0]
         self.prefix = _prefix(scan, main)
-        self.files: list[bytes] = []
-        self._parsed_files: dict[bytes, list[Directive]] = {}
+        self.files: dict[bytes, list[Directive]] = {}
         self._include_chain: list[bytes] = []
         self._includes = self._directives = 0
         self.parsed = self._file(main, 0)
+        self.servers = list(_servers(self.parsed))
 
     @property
     def over_limit(self) -> bool:
@@ -89,12 +89,11 @@ class NginxConfig:
         self._includes += 1
         if depth > 20 or self._includes > _MAX_FILES or path in self._include_chain:
             return []
-        if path not in self._parsed_files:
-            self.files.append(path)
+        if path not in self.files:
             text = self._scan.text(path, _MAX_BYTES)
-            self._parsed_files[path] = self._parse_text(path, text) if text else []
+            self.files[path] = self._parse_text(path, text) if text else []
         self._include_chain.append(path)
-        directives = self._expand(self._parsed_files[path], depth)
+        directives = self._expand(self.files[path], depth)
         self._include_chain.pop()
         return directives
 
@@ -111,8 +110,9 @@ class NginxConfig:
                 parsed, errors = [], [{"error": type(error).__name__}]
         if errors:
             message = str(errors[0]["error"]).replace(str(copy), "").strip()
-            self._scan.not_looked_at.append(f"{text_of(path)}: nginx configuration with an error: {message}")
-        _set_file(parsed, text_of(path))
+            self._scan.note_unread(path, f"nginx configuration with an error: {message}")
+        for directive in flatten(parsed):
+            directive["file"] = text_of(path)
         return parsed
 
     def _expand(self, block: list[Directive], depth: int) -> list[Directive]:
@@ -135,36 +135,31 @@ class NginxConfig:
         return expanded
 
 
-def _set_file(block: list[Directive], file: str) -> None:
+def flatten(block: list[Directive]) -> Iterator[Directive]:
     for directive in block:
-        directive["file"] = file
-        _set_file(directive.get("block") or [], file)
+        yield directive
+        yield from flatten(directive.get("block") or [])
 
 
-def servers_of(block: list[Directive], upstreams: dict[str, list[str]] | None = None) -> Iterator[Directive]:
+def _servers(block: list[Directive], upstreams: dict[str, list[str]] | None = None) -> Iterator[Directive]:
     """Yields the server blocks of ``http`` and ``stream``, with their upstreams."""
     for directive in block:
         if directive["directive"] in ("http", "stream"):
-            known = {
+            inner = directive.get("block", [])
+            defined = {
                 d["args"][0]: [
                     s["args"][0] for s in d.get("block", []) if s["directive"] == "server" and s["args"]
                 ]
-                for d in directive.get("block", [])
+                for d in inner
                 if d["directive"] == "upstream" and d["args"]
             }
-            inherited = [d for d in directive.get("block", []) if d["directive"] in _INHERITED]
-            for server in servers_of(directive.get("block", []), known):
+            inheritable = [d for d in inner if d["directive"] in _INHERITED]
+            for server in _servers(inner, defined):
                 overridden = {d["directive"] for d in server["block"]}
-                yield {
-                    **server,
-                    "block": [*(d for d in inherited if d["directive"] not in overridden), *server["block"]],
-                }
+                inherited = [d for d in inheritable if d["directive"] not in overridden]
+                yield server | {"block": inherited + server["block"]}
         elif directive["directive"] == "server" and directive.get("block") is not None:
-            yield {**directive, "upstreams": upstreams or {}}
-
-
-#: Directives that a server inherits from the enclosing block, unless it sets them.
-_INHERITED = {"root", "index", "ssl_certificate", "ssl_certificate_key", "proxy_set_header"}
+            yield directive | {"upstreams": upstreams or {}}
 
 
 def _find_all(block: list[Directive], name: str) -> Iterator[tuple[Directive, list[str]]]:
@@ -177,16 +172,16 @@ def _find_all(block: list[Directive], name: str) -> Iterator[tuple[Directive, li
             yield match, [*location, *where]
 
 
-def _values(server: Directive, name: str) -> list[str]:
-    return list(dict.fromkeys(d["args"][0] for d, _ in _find_all(server["block"], name) if d["args"]))
-
-
 def _site(server: Directive, config: NginxConfig) -> dict[str, Any]:
-    def absolute(path: str, below: bytes = config.directory) -> str:
+    block = server["block"]
+
+    def absolute(path: str, below: bytes) -> str:
         return path if path.startswith("/") else f"{text_of(below)}/{path}"
 
-    block = server["block"]
-    roots = [absolute(p, config.prefix) for p in _values(server, "root")]
+    def paths(name: str, below: bytes) -> list[str]:
+        unique = dict.fromkeys(d["args"][0] for d, _ in _find_all(block, name) if d["args"])
+        return [absolute(path, below) for path in unique]
+
     aliases = [
         {"location": " ".join(where), "path": absolute(d["args"][0], config.prefix)}
         for d, where in _find_all(block, "alias")
@@ -202,11 +197,11 @@ def _site(server: Directive, config: NginxConfig) -> dict[str, Any]:
         "server": "nginx",
         "names": [n for d, _ in _find_all(block, "server_name") for n in d["args"]],
         "listens": [" ".join(d["args"]) for d, _ in _find_all(block, "listen")],
-        "roots": roots,
+        "roots": paths("root", config.prefix),
         "aliases": aliases,
         "proxies": proxies,
-        "certificates": [absolute(p) for p in _values(server, "ssl_certificate")],
-        "keys": [absolute(p) for p in _values(server, "ssl_certificate_key")],
+        "certificates": paths("ssl_certificate", config.directory),
+        "keys": paths("ssl_certificate_key", config.directory),
         "file": text_of(config.main),
     }
 
@@ -224,12 +219,12 @@ _APACHE_DIRS = (
     b"/usr/local/apache/conf/vhost",
     b"/www/server/panel/vhost/apache",
 )
-_HOST = re.compile(r"<VirtualHost\s([^>\n]*)>(.*?)</VirtualHost>", re.DOTALL | re.IGNORECASE)
+_VIRTUAL_HOST = re.compile(r"<VirtualHost\s([^>\n]*)>(.*?)</VirtualHost>", re.DOTALL | re.IGNORECASE)
 
 
 def apache_sites(scan: DiskScan) -> Iterator[dict[str, Any]]:
     for path in (file for place in _APACHE_DIRS for file in scan.files(place)):
-        for listens, block in _HOST.findall(scan.text(path, 1 << 20)):
+        for listens, block in _VIRTUAL_HOST.findall(scan.text(path, 1 << 20)):
             words = re.findall(r"^[ \t]*+(\w+)[ \t]++(\S[^\n]*)", block, re.MULTILINE)
             values = {name.lower(): value.strip().strip('"') for name, value in words}
             names = f"{values.get('servername', '')} {values.get('serveralias', '')}".split()

@@ -11,7 +11,6 @@ import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -23,8 +22,9 @@ from redkeep.rescue.inspection.settings import from_lines, masked_command
 #: Program directories, used by packages and administrators. /bin may be a link to /usr/bin.
 _PROGRAM_DIRS = (b"/bin", b"/sbin", b"/usr/bin", b"/usr/sbin", b"/usr/src")
 _PROGRAMS = re.compile(rb"(?:/usr)?(/s?bin/.+|/src/.+)", re.DOTALL)
-_RPM = ("/var/lib/rpm", "/usr/lib/sysimage/rpm")
+_RPM_DATABASES = (b"/var/lib/rpm", b"/usr/lib/sysimage/rpm")
 _QUERY = r"%{NAME} %{VERSION}-%{RELEASE}\n[ %{FILENAMES}\n]"
+#: Limits for running rpm.
 _SECONDS, _MAX_BYTES = 300, 256 << 20
 
 
@@ -38,28 +38,24 @@ class Packages:
     note: str = ""
 
 
-@lru_cache(maxsize=1)
-def packages(tree: Tree) -> Packages:
+def _packages(tree: Tree) -> Packages:
     if names(tree, b"/var/lib/dpkg"):
         return Packages("dpkg", tuple(sorted(_dpkg_packages(tree))), _programs(_dpkg_files(tree)))
-    for place in map(os.fsencode, _RPM):
+    for place in _RPM_DATABASES:
         if any(is_file(tree, place + b"/" + name) for name in names(tree, place)):
             return _rpm_packages(tree, place)
     return Packages()
 
 
-def unpackaged_programs(tree: Tree) -> list[bytes]:
-    """Returns the programs that no package installed. Empty if the package lists are unreadable."""
-    known = packages(tree).programs
-    paths = []
-    for place in _PROGRAM_DIRS if known else ():
+def _unpackaged_programs(tree: Tree, packaged: frozenset[bytes]) -> Iterator[bytes]:
+    """Yields the programs that no package installed, or nothing if the package lists are unreadable."""
+    for place in _PROGRAM_DIRS if packaged else ():
         with suppress(OSError):
-            if tree.real(place) == place:
-                below = [
-                    path for path, entry in walk(tree, place, skipped=lambda s: None) if entry.kind == "file"
-                ]
-                paths += [path for path in below if path.removeprefix(b"/usr") not in known]
-    return paths
+            if tree.real(place) != place:
+                continue
+            for path, entry in walk(tree, place, skipped=lambda s: None):
+                if entry.kind == "file" and path.removeprefix(b"/usr") not in packaged:
+                    yield path
 
 
 def _programs(files: Iterable[bytes]) -> frozenset[bytes]:
@@ -99,15 +95,24 @@ def _rpm_packages(tree: Tree, place: bytes) -> Packages:
             lines = process.stdout.read(_MAX_BYTES).splitlines()
             process.kill()
     installed = sorted(text_of(line) for line in lines if not line.startswith(b" "))
-    note = (
-        "" if installed else "rpm cannot read the list of packages: unpackaged programs cannot be identified"
-    )
-    return Packages(
-        "rpm", tuple(installed), _programs(line[1:] for line in lines if line.startswith(b" ")), note
-    )
+    programs = _programs(line[1:] for line in lines if line.startswith(b" "))
+    note = "rpm cannot read the list of packages: unpackaged programs cannot be identified"
+    return Packages("rpm", tuple(installed), programs, "" if installed else note)
 
 
-_UNITS = (b"/etc/systemd/system", b"/usr/lib/systemd/system", b"/lib/systemd/system", b"/run/systemd/system")
+_UNIT_DIRS = (
+    b"/etc/systemd/system",
+    b"/usr/lib/systemd/system",
+    b"/lib/systemd/system",
+    b"/run/systemd/system",
+)
+#: Where Debian, CentOS and the BT panel configure Supervisor.
+_SUPERVISOR_DIRS = (
+    b"/etc/supervisor/conf.d",
+    b"/etc/supervisord.d",
+    b"/www/server/panel/plugin/supervisor/profile",
+)
+_SSH_KEY = re.compile(r"\b(ssh-\w+|(?:ecdsa|sk)-[\w@.-]{1,60})\s++([A-Za-z0-9+/=]{40,})\s*(.*)$")
 _CRON_FILES = (b"/etc/crontab", b"/etc/anacrontab")
 _CRON_DIRECTORIES = (
     b"/etc/cron.d",
@@ -118,18 +123,12 @@ _CRON_DIRECTORIES = (
     b"/var/spool/cron",
     b"/var/spool/cron/crontabs",
 )
-_ALWAYS_EXTRACTED = (
-    b"/etc",
-    b"/var/spool/cron",
-    b"/var/lib/dpkg/status",
-    b"/var/lib/rpm",
-    b"/usr/lib/sysimage/rpm",
-)
+_ALWAYS_EXTRACTED = (b"/etc", b"/var/spool/cron", b"/var/lib/dpkg/status", *_RPM_DATABASES)
 
 
 def system(scan: DiskScan) -> dict[str, Any]:
-    release = os_release(scan)
-    users, shadow = accounts(scan), passwords(scan)
+    release = _os_release(scan)
+    users, shadow = accounts(scan), _password_states(scan)
     for user in users:
         user["password"] = shadow.get(user["name"], "none" if shadow else "unknown")
         skipped_before = len(scan.not_looked_at)
@@ -140,12 +139,11 @@ def system(scan: DiskScan) -> dict[str, Any]:
             path = raw_of(user["home"]) + b"/.ssh/" + name
             if names(scan.tree, path.rpartition(b"/")[0]) and scan.text(path):
                 scan.mark_to_extract(path)
-    package_info = packages(scan.tree)
-    unpackaged = unpackaged_programs(scan.tree)
-    scan.mark_to_extract(
-        *unpackaged, *(path for path in scan.files(b"/var/lib/dpkg/info") if path.endswith(b".list"))
-    )
-    scan.not_looked_at += filter(None, [package_info.note])
+    packages = _packages(scan.tree)
+    unpackaged = list(_unpackaged_programs(scan.tree, packages.programs))
+    file_lists = [path for path in scan.files(b"/var/lib/dpkg/info") if path.endswith(b".list")]
+    scan.mark_to_extract(*unpackaged, *file_lists)
+    scan.not_looked_at += filter(None, [packages.note])
     scan.mark_to_extract(*(path for path in _ALWAYS_EXTRACTED if scan.is_directory(path) or scan.text(path)))
     try:
         timezone = text_of(scan.tree.target(b"/etc/localtime")).partition("zoneinfo/")[2]
@@ -163,24 +161,22 @@ def system(scan: DiskScan) -> dict[str, Any]:
         "bytes": scan.index.size,
         "users": users,
         "packages": {
-            "manager": package_info.manager,
-            "count": len(package_info.installed),
-            "installed": package_info.installed,
-            "note": package_info.note,
+            "manager": packages.manager,
+            "count": len(packages.installed),
+            "installed": packages.installed,
+            "note": packages.note,
             "own": [text_of(path) for path in unpackaged],
         },
     }
 
 
-def os_release(scan: DiskScan) -> dict[str, str]:
-    """os-release(5), or what CentOS 6 and older have instead."""
+def _os_release(scan: DiskScan) -> dict[str, str]:
+    """Parses os-release(5), or the files that CentOS 6 and older have instead."""
     text = scan.text(b"/etc/os-release") or scan.text(b"/usr/lib/os-release")
     release = dict(re.findall(r'^(\w+)="?([^"\n]*)"?$', text, re.MULTILINE))
-    for old in (b"/etc/centos-release", b"/etc/redhat-release", b"/etc/debian_version"):
-        exact = scan.text(old).strip()
-        if exact and "release" in exact:
-            release.setdefault("PRETTY_NAME", exact)
-            release["EXACT"] = exact
+    for path in (b"/etc/centos-release", b"/etc/redhat-release"):
+        if "release" in (name := scan.text(path).strip()):
+            release.setdefault("PRETTY_NAME", name)
     return release
 
 
@@ -196,7 +192,7 @@ def accounts(scan: DiskScan) -> list[dict[str, Any]]:
     return users
 
 
-def passwords(scan: DiskScan) -> dict[str, str]:
+def _password_states(scan: DiskScan) -> dict[str, str]:
     """Returns user -> ``set``, ``locked`` or ``empty`` from shadow(5), never hashes. Empty if it is unreadable."""
     states = {}
     for line in scan.text(b"/etc/shadow").splitlines():
@@ -207,15 +203,12 @@ def passwords(scan: DiskScan) -> dict[str, str]:
 
 
 def keys_of(scan: DiskScan, home: str) -> Iterator[dict[str, str]]:
-    """authorized_keys of a user, as sshd(8) reads it."""
+    """Yields a user's authorized SSH keys, as sshd(8) reads them."""
     for name in ("authorized_keys", "authorized_keys2"):
         path = f"{home.rstrip('/')}/.ssh/{name}"
         for line in scan.lines(raw_of(path)):
-            match = re.search(
-                r"\b(ssh-\w+|(?:ecdsa|sk)-[\w@.-]{1,60})\s++([A-Za-z0-9+/=]{40,})\s*(.*)$", line
-            )
-            if match and not line.lstrip().startswith("#"):
-                yield {"file": path, "kind": match[1], "key": match[2], "comment": match[3].strip()}
+            if (match := _SSH_KEY.search(line)) and not line.lstrip().startswith("#"):
+                yield {"file": path, "kind": match[1], "comment": match[3].strip()}
 
 
 def services(scan: DiskScan) -> list[dict[str, Any]]:
@@ -247,12 +240,7 @@ def _pm2(scan: DiskScan) -> Iterator[dict[str, Any]]:
 
 
 def _supervisor(scan: DiskScan) -> Iterator[dict[str, Any]]:
-    """Programs of Supervisor, as Debian, CentOS and the BT panel configure them."""
-    for place in (
-        b"/etc/supervisor/conf.d",
-        b"/etc/supervisord.d",
-        b"/www/server/panel/plugin/supervisor/profile",
-    ):
+    for place in _SUPERVISOR_DIRS:
         for path in scan.files(place):
             for key, value in from_lines(scan.text(path)).items():
                 if program := re.fullmatch(r"program:(.+)\.command", key):
@@ -260,28 +248,23 @@ def _supervisor(scan: DiskScan) -> Iterator[dict[str, Any]]:
 
 
 def _units(scan: DiskScan) -> Iterator[dict[str, Any]]:
-    top = b"/etc/systemd/system"
-    wants_dirs = [name for name in names(scan.tree, top) if name.endswith((b".wants", b".requires"))]
-    enabled = {unit for name in wants_dirs for unit in names(scan.tree, top + b"/" + name)}
+    local_dir = b"/etc/systemd/system"
+    wants_dirs = [name for name in names(scan.tree, local_dir) if name.endswith((b".wants", b".requires"))]
+    enabled = {unit for name in wants_dirs for unit in names(scan.tree, local_dir + b"/" + name)}
     listed: set[bytes] = set()
-    for directory in _UNITS:
+    for directory in _UNIT_DIRS:
         for name in names(scan.tree, directory):
-            wanted = directory == b"/etc/systemd/system" or name in enabled
-            if (
-                name in listed
-                or not wanted
-                or not name.endswith((b".service", b".timer", b".path", b".socket"))
-            ):
+            is_unit = name.endswith((b".service", b".timer", b".path", b".socket"))
+            if name in listed or not is_unit or not (directory == local_dir or name in enabled):
                 continue
             listed.add(name)
             path = directory + b"/" + name
             if text := scan.text(path):
-                runs = next(
-                    filter(None, (_setting(text, k) for k in ("ExecStart", "OnCalendar", "OnBootSec"))), ""
+                runs = (
+                    _setting(text, "ExecStart") or _setting(text, "OnCalendar") or _setting(text, "OnBootSec")
                 )
-                service = _service(
-                    text_of(name), text_of(name.rpartition(b".")[2]), runs, name in enabled, path
-                )
+                kind = text_of(name.rpartition(b".")[2])
+                service = _service(text_of(name), kind, runs, name in enabled, path)
                 yield service | {
                     "user": _setting(text, "User"),
                     "directory": _setting(text, "WorkingDirectory"),
@@ -301,7 +284,7 @@ def cron_lines(scan: DiskScan) -> Iterator[tuple[bytes, str]]:
         for path in scan.files(directory):
             if b".placeholder" in path:
                 continue
-            if directory.endswith((b"ly",)):
+            if directory.endswith(b"ly"):  # hourly, daily, weekly, monthly
                 yield path, text_of(path)
             else:
                 yield from _crontab_lines(scan, path)

@@ -26,6 +26,7 @@ _TOOLS = re.compile(
     r"jenv|kube|linuxbrew|local|m2|nodenv|npm(?:-global)?|nvm|phpbrew|pm2|pnpm|poetry|pyenv|rbenv|rustup|rvm|sdkman|ssh|"
     r"v?env[\w.-]*|virtualenvs?|vscode-server|volta|yarn)/"
 )
+#: A command that runs downloaded or encoded code, or opens a reverse shell.
 _FETCHES = re.compile(
     r"(?:curl|wget|lwp-download|cd1)\b.*(?:\|\s*+(?:sudo\s++(?:-[^\s|]++\s++)*+)?(?:/[^\s|]*/)?"
     r"(?:(?:ba|da|z)?sh|python[\d.]*|perl)\b|;\s*+(?:ba)?sh\b)|"
@@ -56,6 +57,8 @@ _LOADS_MODULE = re.compile(r"\binsmod\s+\S*/")
 _AGENTS = re.compile(r"/usr/local/(?:qcloud|aegis|cloudmonitor|share/(?:aliyun|assist))|/www/server/panel/")
 _SCRIPT_BYTES = 64 << 10
 _PRELOADED = re.compile(r"^[^#\n]*\bLD_PRELOAD=[\"']?([^\s\"':;]+)", re.MULTILINE)
+#: The command of an Exec line in a systemd unit.
+_EXEC = re.compile(r"^[ \t]*+Exec\w++[ \t]*+=[ \t]*+[-@:+!|]*+((?:\\[\s\S]|[^\\\n])*+)$", re.MULTILINE)
 #: Only this many characters of a line are searched, because the patterns are slow.
 _MAX_LINE = 4000
 _STARTUP_FILES = (
@@ -112,13 +115,13 @@ def commands(scan: DiskScan, services: list[dict[str, Any]], users: list[dict[st
         files.setdefault(("cron", path), []).extend(lines)
     for path in _unit_files(scan, services, users):
         files["service", path] = _EXEC.findall("\n".join(scan.lines(path)))
-    for item in services:
-        if item["kind"] in ("pm2", "supervisor"):
-            files.setdefault(("service", raw_of(item["file"])), []).append(item["runs"])
+    for service in services:
+        if service["kind"] in ("pm2", "supervisor"):
+            files.setdefault(("service", raw_of(service["file"])), []).append(service["runs"])
     for path in _startup_files(scan, users):
         files["startup", path] = scan.lines(path)
     for (rule, path), lines in files.items():
-        by_level = {_risk_level(scan, item): masked_command(item.strip()[:200]) for item in reversed(lines)}
+        by_level = {_risk_level(scan, line): masked_command(line.strip()[:200]) for line in reversed(lines)}
         if "high" in by_level:
             yield Sign(rule, path, by_level["high"])
         elif "medium" in by_level:
@@ -160,11 +163,8 @@ def _risk_level(scan: DiskScan, line: str) -> str:
     level = "medium" if _LOADS_MODULE.search(line) else ""
     for match in _RUN.finditer(line):
         program = re.sub("[\"']", "", match[1])
-        if (
-            _WORLD_WRITABLE.match(program)
-            or program.rpartition("/")[2].startswith(".")
-            or _LIBRARY.search(program)
-        ):
+        hidden_file = program.rpartition("/")[2].startswith(".")
+        if hidden_file or _WORLD_WRITABLE.match(program) or _LIBRARY.search(program):
             return "high"
         if _IN_ETC.fullmatch(program):
             level = "medium"
@@ -172,8 +172,8 @@ def _risk_level(scan: DiskScan, line: str) -> str:
                 return "high"
         if not _TOOLS.search(program) and not _AGENTS.match(program) and _is_downloader(scan, program):
             return "high"
-        hidden = "/." in program and "/.." not in program and not _TOOLS.search(program)
-        if hidden or _BIN_SUBDIR.match(program):
+        in_hidden_dir = "/." in program and "/.." not in program and not _TOOLS.search(program)
+        if in_hidden_dir or _BIN_SUBDIR.match(program):
             level = "medium"
     return level
 
@@ -196,13 +196,10 @@ def _is_downloader(scan: DiskScan, path: str) -> bool:
         if _FETCHES.search(line):
             return True
         for saved in _SAVES.findall(line):
-            odd = _IN_ETC.fullmatch(saved) or _WORLD_WRITABLE.match(saved) or "/." in saved
-            if odd and (saved in run or _is_program(scan, saved)):
+            suspicious = _IN_ETC.fullmatch(saved) or _WORLD_WRITABLE.match(saved) or "/." in saved
+            if suspicious and (saved in run or _is_program(scan, saved)):
                 return True
     return False
-
-
-_EXEC = re.compile(r"^[ \t]*+Exec\w++[ \t]*+=[ \t]*+[-@:+!|]*+((?:\\[\s\S]|[^\\\n])*+)$", re.MULTILINE)
 
 
 def _unit_files(scan: DiskScan, services: list[dict[str, Any]], users: list[dict[str, Any]]) -> list[bytes]:

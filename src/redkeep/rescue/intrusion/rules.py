@@ -1,4 +1,4 @@
-"""One sign of a break-in, and what each kind of sign means."""
+"""The kinds of signs of intrusion, with their severity and explanation."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from redkeep.model.finding import Severity
 from redkeep.rescue.disk.tree import text_of
 
 _REINSTALL = "do not repair this system: copy the data (redkeep rescue extract), and install a new system"
-_DROPPERS = "published droppers through Redis"
+_KNOWN_ATTACKS = "published droppers through Redis"
 _RANSOM = "An intruder deleted or copied the data and demands money. Paying rarely helps; look for dumps and snapshots."
 _ANTIREZ = "antirez, A few things about Redis security (2015)"
 
@@ -34,7 +34,7 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     "immutable": (
         "warning",
         "Intruders set this flag to protect their files from removal. Some hardening guides also set it.",
-        f"chattr(1); {_DROPPERS} lock crontabs and authorized_keys",
+        f"chattr(1); {_KNOWN_ATTACKS} lock crontabs and authorized_keys",
     ),
     "kernel-module": (
         "info",
@@ -70,7 +70,7 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     "program-in-tmp": (
         "warning",
         "Malware puts its programs there. Some installers do, too.",
-        f"{_DROPPERS} unpack to /tmp and /var/tmp",
+        f"{_KNOWN_ATTACKS} unpack to /tmp and /var/tmp",
     ),
     "ransom": ("error", _RANSOM, "published attacks on open databases"),
     "redis-data": (
@@ -86,7 +86,7 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     "redis-dir": (
         "error",
         "Redis saves its data there, so cron or sshd reads the values as commands or SSH keys.",
-        _DROPPERS,
+        _KNOWN_ATTACKS,
     ),
     "redis-file": (
         "error",
@@ -96,17 +96,17 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     "redis-flush": (
         "warning",
         "Worms flush before they write their keys, but applications also flush. The earlier data is still in the file.",
-        _DROPPERS,
+        _KNOWN_ATTACKS,
     ),
     "redis-module": (
         "error",
         "Redis loads this module. Intruders send modules through replication, and use them to run commands.",
-        _DROPPERS,
+        _KNOWN_ATTACKS,
     ),
     "redis-primary": (
         "warning",
         "Redis replicates from a server on the internet, and loads whatever it sends. Check that this server is yours.",
-        _DROPPERS,
+        _KNOWN_ATTACKS,
     ),
     "root-user": ("error", "A second user with UID 0 is root under another name.", "passwd(5)"),
     "own-service": (
@@ -137,7 +137,7 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     "wiped-log": (
         "error",
         "An intruder removed the records of logins and commands.",
-        f"{_DROPPERS} empty these",
+        f"{_KNOWN_ATTACKS} empty these",
     ),
 }
 _CONFIDENCE = {"error": "high", "warning": "medium", "info": "low"}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any
 
 from redkeep.planning.analysis.trust import is_public
@@ -35,19 +36,19 @@ def open_docker(scan: DiskScan, services: list[dict[str, Any]], broken_into: boo
         if not daemon.get("tlsverify"):
             sources = [(_DAEMON, str(host)) for host in daemon.get("hosts", [])]
     except (ValueError, TypeError, AttributeError, RecursionError):
-        scan.not_looked_at.append("/etc/docker/daemon.json: not JSON")
+        scan.note_unread(_DAEMON, "not JSON")
     for service in services:
         if "dockerd" in service["runs"] and "--tlsverify" not in service["runs"]:
             sources.append((raw_of(service["file"]), service["runs"]))
     for path, text in sources:
         if host := _REMOTE.search(text):
-            what = f"the Docker API listens on {host[0]} without TLS"
             why = f"This is a likely way in. {RULES['docker-api'][1]}"
-            yield Sign("docker-api", path, what, *(("error", why) if broken_into else ()))
+            sign = Sign("docker-api", path, f"the Docker API listens on {host[0]} without TLS")
+            yield replace(sign, severity="error", why=why) if broken_into else sign
 
 
 #: Directories where packages and panels install Redis modules.
-_INSTALLED = ("/usr/", "/opt/", "/snap/", "/www/server/")
+_MODULE_DIRS = ("/usr/", "/opt/", "/snap/", "/www/server/")
 
 
 def redis_files(files: list[dict[str, Any]], redis_configurations: list[dict[str, Any]]) -> Iterator[Sign]:
@@ -81,7 +82,7 @@ def redis_configurations(configs: list[dict[str, Any]]) -> Iterator[Sign]:
         for setting in config["settings"]:
             key, value = setting["key"], str(setting.get("value", ""))
             word = value.partition(" ")[0]
-            if key == "loadmodule" and not word.startswith(_INSTALLED):
+            if key == "loadmodule" and not word.startswith(_MODULE_DIRS):
                 yield Sign("redis-module", path, f"loadmodule {value}")
             elif key in ("replicaof", "slaveof") and is_public(word):
                 yield Sign("redis-primary", path, f"{key} {value}")
@@ -90,9 +91,6 @@ def redis_configurations(configs: list[dict[str, Any]]) -> Iterator[Sign]:
 def open_redis(configs: list[dict[str, Any]], broken_into: bool) -> Iterator[Sign]:
     for config in configs:
         if config["open"]:
-            path = raw_of(config["path"])
-            if broken_into:
-                why = f"This is the likely way in. {RULES['open-redis'][1]}"
-                yield Sign("open-redis", path, config["open"], "error", why)
-            else:
-                yield Sign("open-redis", path, config["open"])
+            why = f"This is the likely way in. {RULES['open-redis'][1]}"
+            sign = Sign("open-redis", raw_of(config["path"]), config["open"])
+            yield replace(sign, severity="error", why=why) if broken_into else sign

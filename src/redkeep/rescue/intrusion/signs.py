@@ -31,20 +31,17 @@ def signs(scan: DiskScan, document: dict[str, Any]) -> list[dict[str, Any]]:
         *servers.containers(document["containers"]),
         *servers.redis_configurations(document["redis"]["configurations"]),
         *traces.ransom_notes(scan, document["databases"]),
-        *traces.logs(scan, users),
+        *traces.wiped_logs(scan, users),
     ]
     detected += traces.immutable(scan, users, [s.path for s in detected])
-    texts = [s for s in detected if s.rule == "redis-text"]
-    detected = [s for s in detected if s.rule != "redis-text"]
     broken_into = any((s.severity or RULES[s.rule][0]) == "error" for s in detected)
-    if detected:
-        detected += traces.keys(scan, users)
+    if any(s.rule != "redis-text" for s in detected):
+        detected += traces.ssh_keys(scan, users)
     if broken_into:
         detected += persistence.own_services(scan, services)
     detected += servers.open_redis(document["redis"]["configurations"], broken_into)
     detected += servers.open_docker(scan, services, broken_into)
-    detected += texts
-    detected += traces.lines(scan)
+    detected += traces.system_settings(scan)
     scan.not_looked_at += _NOT_CHECKED
     scan.mark_to_extract(*dict.fromkeys(s.path for s in detected))
     # Remove duplicates, since two accounts may share a home directory.

@@ -8,9 +8,10 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
-from redkeep.rescue.disk.tree import first_bytes, is_file, names, raw_of, reason, text_of, walk
+from redkeep.rescue.disk.tree import first_bytes, is_file, names, raw_of, text_of, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.system import keys_of
 from redkeep.rescue.intrusion.rules import Sign
@@ -21,9 +22,9 @@ _SHELLS = re.compile(
     rb"/(?:(?:ba|da|z|k|c|tc)?sh|python[\d.]*|perl[\d.]*|ruby[\d.]*|php[\d.]*|lua[\d.]*|node|find|vi|vim[\w.]*|nano|less|more|"
     rb"awk|gawk|mawk|sed|env|cp|mv|dd|tee|nmap|gdb|tar|zip|curl|wget|socat|nc|busybox|xxd|base64|cat)$"
 )
-_ODD_PLACES = (b"/tmp/", b"/var/tmp/", b"/dev/shm/", b"/home/", b"/root/", b"/var/www/", b"/srv/")
+_USER_DIRS = (b"/tmp/", b"/var/tmp/", b"/dev/shm/", b"/home/", b"/root/", b"/var/www/", b"/srv/")
 #: Harmless files left in /tmp by Java libraries, ``go build``, ``go run`` and PyInstaller programs.
-_UNPACKED = re.compile(
+_HARMLESS_IN_TMP = re.compile(
     rb"/(?:var/)?tmp/(?:go-build\d+/b\d+/.+|_MEI\w+/.+)|"
     rb"/(?:var/)?tmp/(?:[^/]+/)?(?:snappy-|sqlite-|jna|jffi|lib(?:netty|rocksdbjni|conscrypt|lz4-java|zstd-jni|jansi|leveldbjni|"
     rb"tcnative|snappyjava))[\w.-]*\.(?:so|tmp)"
@@ -37,7 +38,7 @@ _MINERS = re.compile(rb"/\.?(?:kinsing\d*|kdevtmpfsi\d*|xmrig|xmr-stak|minerd|kw
 def suid(scan: DiskScan) -> Iterator[Sign]:
     for path, entry in scan.index.suid:
         shell = _SHELLS.search(path) and not path.startswith((b"/usr/lib/", b"/usr/share/"))
-        if entry.mode & 0o4000 and entry.uid == 0 and (shell or path.startswith(_ODD_PLACES)):
+        if entry.mode & 0o4000 and entry.uid == 0 and (shell or path.startswith(_USER_DIRS)):
             what = "an interpreter or tool" if shell else "a program"
             yield Sign("suid", path, f"{what} that runs as root for everybody (mode {entry.mode:04o})")
 
@@ -51,15 +52,15 @@ def in_tmp(scan: DiskScan, containers: list[dict[str, Any]]) -> Iterator[Sign]:
                 if entry.kind == "file" and entry.mode & 0o111:
                     files.append((path, path.removeprefix(top), entry))
     for path, inside, entry in files:
-        if not _UNPACKED.fullmatch(inside) and first_bytes(scan.tree, path)[:4] == b"\x7fELF":
+        if not _HARMLESS_IN_TMP.fullmatch(inside) and first_bytes(scan.tree, path)[:4] == b"\x7fELF":
             what = f"a program of {entry.size} bytes in a directory that all users can write to"
-            is_miner = _MINERS.search(path)
-            yield Sign(
-                "program-in-tmp", path, what, *(("error", "A known miner has this name.") if is_miner else ())
-            )
+            if _MINERS.search(path):
+                yield Sign("program-in-tmp", path, what, "error", "A known miner has this name.")
+            else:
+                yield Sign("program-in-tmp", path, what)
 
 
-#: Lines to report, and the files and directories that have them.
+#: Rule -> the pattern of the lines to report, and the file and the directory to search.
 _LINES = {
     "sudo": (r"\s*[^#\s].*\bNOPASSWD:", b"/etc/sudoers", b"/etc/sudoers.d"),
     "key-file": (
@@ -85,7 +86,7 @@ def accounts(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
                 yield Sign("key-by-redis", path, "it begins with an RDB header")
 
 
-def keys(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
+def ssh_keys(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
     """Reports every authorized SSH key. Used only if there are other signs."""
     for user in users:
         for key in keys_of(scan, str(user["home"])):
@@ -94,7 +95,7 @@ def keys(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
             yield Sign("key", path, _with_date(scan, path, what))
 
 
-def lines(scan: DiskScan) -> Iterator[Sign]:
+def system_settings(scan: DiskScan) -> Iterator[Sign]:
     for rule, (pattern, *places) in _LINES.items():
         for place in places:
             for path in scan.files(place) if scan.is_directory(place) else [place]:
@@ -110,14 +111,17 @@ def _with_date(scan: DiskScan, path: bytes, what: str) -> str:
         return what
 
 
-_NOTE = re.compile(rb"read_?me|recover|restore|warning|ransom|hacked|btc|bitcoin", re.IGNORECASE)
+#: Tables with such names are searched for a ransom note.
+_SUSPICIOUS_NAME = re.compile(rb"read_?me|recover|restore|warning|ransom|hacked|btc|bitcoin", re.IGNORECASE)
 _NOTE_BYTES = 1 << 20
 #: Typical ransom note names for tables, schemas and collections. Does not match ``unread_messages``.
 NOTE_NAME = re.compile(
     rb"[\w.-]*(?:(?<![a-z])read_+me(?![a-z])|readme_to|recover_your|how_to_recover|ransom)[\w.-]*",
     re.IGNORECASE,
 )
-_GUARDED = (
+_CRON_DIRS = (b"/etc/cron.d", b"/var/spool/cron", b"/var/spool/cron/crontabs")
+#: Files that intruders make immutable after they have changed them.
+_OFTEN_LOCKED = (
     b"/etc/ld.so.preload",
     b"/etc/passwd",
     b"/etc/shadow",
@@ -128,16 +132,13 @@ _GUARDED = (
     b"/root/.ssh/authorized_keys",
     b"/root/.bashrc",
     b"/root/.ssh",
-    b"/etc/cron.d",
-    b"/var/spool/cron",
-    b"/var/spool/cron/crontabs",
 )
+_LOGS = (b"wtmp", b"btmp", b"lastlog", b"secure", b"auth.log", b"messages", b"syslog")
 
 
 def immutable(scan: DiskScan, users: list[dict[str, Any]], suspects: list[bytes]) -> Iterator[Sign]:
     """Reports immutable and append-only files. ``suspects``: files from other signs, which are also checked."""
-    paths = [*_GUARDED, *scan.files(b"/etc/cron.d"), *scan.files(b"/var/spool/cron")]
-    paths += list(scan.files(b"/var/spool/cron/crontabs"))
+    paths = [*_OFTEN_LOCKED, *_CRON_DIRS, *(path for place in _CRON_DIRS for path in scan.files(place))]
     for user in users:
         if user["logs_in"]:
             directory = raw_of(f"{str(user['home']).rstrip('/')}/.ssh")
@@ -147,20 +148,14 @@ def immutable(scan: DiskScan, users: list[dict[str, Any]], suspects: list[bytes]
             yield Sign("immutable", path, f"it is {' and '.join(sorted(flags))}")
 
 
-def logs(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
-    paths = [
-        b"/var/log/" + n
-        for n in (b"wtmp", b"btmp", b"lastlog", b"secure", b"auth.log", b"messages", b"syslog")
-    ]
-    paths += [raw_of(f"{u['home']}/.bash_history") for u in users if u["logs_in"]]
-    for path in paths:
-        try:
-            target = scan.tree.target(path)
-        except OSError:
-            continue
-        if target == b"/dev/null":
-            yield Sign("wiped-log", path, "it leads to /dev/null")
-    empty = [p for p in paths[:7] if is_file(scan.tree, p) and not scan.tree.stat(p).size]
+def wiped_logs(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
+    logs = [b"/var/log/" + name for name in _LOGS]
+    histories = [raw_of(f"{user['home']}/.bash_history") for user in users if user["logs_in"]]
+    for path in (*logs, *histories):
+        with suppress(OSError):
+            if scan.tree.target(path) == b"/dev/null":
+                yield Sign("wiped-log", path, "it leads to /dev/null")
+    empty = [path for path in logs if is_file(scan.tree, path) and not scan.tree.stat(path).size]
     uses_rsyslog = scan.text(b"/etc/rsyslog.conf") and not names(scan.tree, b"/var/log/journal")
     logins = {b"/var/log/secure", b"/var/log/auth.log"} & set(empty)
     if uses_rsyslog and len(empty) >= 3 and b"/var/log/wtmp" in empty and logins:
@@ -179,15 +174,16 @@ def ransom_notes(scan: DiskScan, databases: list[dict[str, Any]]) -> Iterator[Si
         for schema in names(scan.tree, top):
             for name in names(scan.tree, top + b"/" + schema):
                 path = top + b"/" + schema + b"/" + name
-                if not name.endswith((b".ibd", b".MYD", b".MAD")) or not _NOTE.search(schema + b"/" + name):
+                if not name.endswith((b".ibd", b".MYD", b".MAD")) or not _SUSPICIOUS_NAME.search(
+                    schema + b"/" + name
+                ):
                     continue
                 # After a crash, the text may be in the redo log alone.
                 if line := payload_in(_read_start(scan, path)):
                     yield Sign("ransom", path, line)
                 elif NOTE_NAME.search(schema + b"/" + name):
-                    yield Sign(
-                        "ransom", path, "its name looks like a ransom note; redkeep rescue mysql reads it"
-                    )
+                    what = "its name looks like a ransom note; redkeep rescue mysql reads it"
+                    yield Sign("ransom", path, what)
 
 
 def _read_start(scan: DiskScan, path: bytes) -> bytes:
@@ -195,5 +191,5 @@ def _read_start(scan: DiskScan, path: bytes) -> bytes:
         with scan.tree.open(path) as content:
             return content.read(0, _NOTE_BYTES)
     except OSError as error:
-        scan.not_looked_at.append(f"{text_of(path)}: {reason(error)}")
+        scan.note_unread(path, error)
         return b""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, get_args
@@ -52,14 +53,18 @@ class RescuedDeployment:
     def port(self) -> int:
         return self.new_port or _port(self.first)
 
+    @property
+    def sources(self) -> list[str]:
+        return [configuration["path"] for configuration in self.configurations]
+
     def as_json(self) -> dict[str, Any]:
         return {
             "file": self.file,
             "mode": self.mode,
             "port": self.port,
-            "sources": [item["path"] for item in self.configurations],
-            "data": [item.path for item in self.data],
-            "undecided": [item.path for item in self.undecided],
+            "sources": self.sources,
+            "data": [data.path for data in self.data],
+            "undecided": [data.path for data in self.undecided],
             "changes": self.changes,
             "notes": self.notes,
         }
@@ -68,37 +73,39 @@ class RescuedDeployment:
 def deployments(facts: dict[str, Any], hosts: Sequence[dict[str, str]]) -> list[RescuedDeployment]:
     """``hosts`` come from ``init.parse_host``; placeholders are used if empty. Raises ``UsageError`` if unsuitable."""
     redis = facts["inspect"]["redis"]
-    data = [DataSet(**item) for item in redis["data"]]
-    size = {item["path"]: 0 for item in redis["configurations"]} | {"": 0}
+    data = [DataSet(**document) for document in redis["data"]]
+    size: Counter[str] = Counter()
     for file in redis["files"]:
         size[file["configuration"]] += file["bytes"]
 
-    def bytes_of(item: RescuedDeployment) -> int:
-        return sum(size[configuration["path"]] for configuration in item.configurations)
+    def bytes_of(deployment: RescuedDeployment) -> int:
+        return sum(size[path] for path in deployment.sources)
 
-    planned = sorted(_group_configs(redis), key=lambda item: -bytes_of(item) - (item.mode != "standalone"))
+    planned = sorted(
+        _group_configs(redis),
+        key=lambda deployment: -bytes_of(deployment) - (deployment.mode != "standalone"),
+    )
     planned = _assign_ports(planned, bytes_of)[:_MAX_DEPLOYMENTS]
     if not planned and data:  # started without a configuration file, as is usual in containers
         planned = [RescuedDeployment("standalone", [])]
     hostname = str(facts["inspect"]["system"].get("hostname", "")).lower()
-    for number, item in enumerate(planned, start=1):
+    for number, deployment in enumerate(planned, start=1):
         suffix = "" if number == 1 else f"-{number}"
-        base = item.name or hostname
-        item.name = (base if _NAME.fullmatch(base) else "rescued") + suffix
-        item.file = f"redkeep{suffix}.yaml"
-        paths = [configuration["path"] for configuration in item.configurations] or [
-            d.configuration for d in data
-        ]
-        has_aof = any(d.kind == "aof" and d.configuration in paths for d in data)
-        item.text = "\n".join([*_lines(item, hosts, has_aof=has_aof), ""])
+        base = deployment.name or hostname
+        deployment.name = (base if _NAME.fullmatch(base) else "rescued") + suffix
+        deployment.file = f"redkeep{suffix}.yaml"
+        has_aof = any(
+            d.kind == "aof" and (d.configuration in deployment.sources or not deployment.sources)
+            for d in data
+        )
+        deployment.text = "\n".join([*_lines(deployment, hosts, has_aof=has_aof), ""])
         _describe(
-            item,
-            [f for f in redis["files"] if f["configuration"] in {c["path"] for c in item.configurations}],
+            deployment, [file for file in redis["files"] if file["configuration"] in deployment.sources]
         )
         try:
-            load(item.text, item.file)
+            load(deployment.text, deployment.file)
         except SpecError as error:  # only --host can cause this
-            what = f"{item.file}, mode {item.mode}: {error.what}"
+            what = f"{deployment.file}, mode {deployment.mode}: {error.what}"
             raise UsageError(what, where="--host", next=error.next.split("\n")[0]) from None
     _assign_data(data, planned)
     return planned
@@ -136,17 +143,16 @@ def _assign_data(data: Sequence[DataSet], planned: Sequence[RescuedDeployment]) 
     because an intruder may have changed the configured path.
     """
     servers = [
-        (deployment, [configuration["path"] for configuration in group])
+        (deployment, paths)
         for deployment in planned
-        for group in (
-            [[c] for c in deployment.configurations]
-            if deployment.mode == "cluster"
-            else [deployment.configurations]
+        for paths in (
+            [[p] for p in deployment.sources] if deployment.mode == "cluster" else [deployment.sources]
         )
     ]
     per_server = [[d for d in data if len(servers) == 1 or d.configuration in paths] for _, paths in servers]
     unassigned = [d for d in data if not any(d in sets for sets in per_server)]
     max_keys = max((d.recoverable for sets in per_server for d in sets), default=0)
+    # Servers without usable data of their own: an intruder may have changed where they save.
     redirected = [
         sets for sets in per_server if sets and not any(d.recoverable and not d.strange_place for d in sets)
     ]
@@ -175,18 +181,15 @@ def _group_configs(redis: Mapping[str, Any]) -> Iterator[RescuedDeployment]:
         yield RescuedDeployment("cluster", members, replicas=1, notes=notes)
     rest = [config for config in rest if config not in members]
     for sentinel in redis["sentinels"]:
-        monitored = [
-            config for config in rest if sentinel["port"] in (str(_port(config)), _primary(config)[1])
-        ]
+        monitored = [c for c in rest if sentinel["port"] in (str(_port(c)), _primary(c)[1])]
         rest = [config for config in rest if config not in monitored]
         notes = [f"{one_line(sentinel['path'])} watched it: a replica and 3 Sentinels are planned"]
         yield RescuedDeployment("sentinel", monitored, replicas=1, name=sentinel["name"], notes=notes)
     for config in rest:
         host, port = _primary(config)
         note = f"this server was a replica of {host} {port}: if it still runs, it has newer data and was exposed too"
-        yield RescuedDeployment(
-            "standalone", [config], replicas=int(bool(host)), notes=[note] if host else []
-        )
+        notes = [note] if host else []
+        yield RescuedDeployment("standalone", [config], replicas=1 if host else 0, notes=notes)
 
 
 def _values(config: Configuration, key: str) -> list[str]:
@@ -231,23 +234,18 @@ def _persistence(config: Configuration, *, has_aof: bool = False) -> str:
     """
     saves = _values(config, "save")
     rdb = not saves or any(value.strip() for value in saves)
-    return (
-        "+".join(
-            ["rdb"] * rdb + ["aof"] * ((_last(config, "appendonly") or ("yes" if has_aof else "no")) == "yes")
-        )
-        or "none"
-    )
+    aof = (_last(config, "appendonly") or ("yes" if has_aof else "no")) == "yes"
+    return "+".join(["rdb"] * rdb + ["aof"] * aof) or "none"
 
 
 def _lines(deployment: RescuedDeployment, hosts: Sequence[dict[str, str]], *, has_aof: bool) -> Iterator[str]:
     """Yields the lines of the deployment file."""
     first, port = deployment.first, deployment.port
-    fallback = (
-        "a Sentinel's configuration"
-        if deployment.mode == "sentinel"
-        else "its data alone; it had no configuration file"
-    )
-    sources = ", ".join(c["path"] for c in deployment.configurations) or fallback
+    sources = ", ".join(deployment.sources)
+    if not sources and deployment.mode == "sentinel":
+        sources = "a Sentinel's configuration"
+    elif not sources:
+        sources = "its data alone; it had no configuration file"
     yield f"# The Redis that was on the rescued disk, with access secured. From: {one_line(sources)}"
     yield "# What changed, and what applications must change: REBUILD.md. redkeep plan says what apply will do."
     yield f"\nname: {scalar(deployment.name)}"
@@ -258,13 +256,11 @@ def _lines(deployment: RescuedDeployment, hosts: Sequence[dict[str, str]], *, ha
         yield "shards: 3"
     if deployment.replicas or deployment.mode != "standalone":
         yield f"replicas: {deployment.replicas}"
-    memory, eviction = _memory(first), _last(first, "maxmemory-policy")
-    yield (
-        f"maxmemory: {format_size(memory)}"
-        if memory
-        else "# maxmemory: 2GiB           # it had none: set one"
-    )
-    if eviction in get_args(Eviction):
+    if memory := _memory(first):
+        yield f"maxmemory: {format_size(memory)}"
+    else:
+        yield "# maxmemory: 2GiB           # it had none: set one"
+    if (eviction := _last(first, "maxmemory-policy")) in get_args(Eviction):
         yield f"eviction: {eviction}"
     yield f"persistence: {_persistence(first, has_aof=has_aof)}"
     if _last(first, "appendfsync") in ("always", "no"):
@@ -311,26 +307,22 @@ _CHANGES = {
 
 
 def _describe(deployment: RescuedDeployment, files: Sequence[Mapping[str, Any]]) -> None:
+    """Adds the changes and notes that follow from the old configurations and data files."""
+    changes, notes = deployment.changes, deployment.notes
     for configuration in deployment.configurations:
         where, reason = one_line(configuration["path"]), one_line(configuration["open"])
         if reason:
-            deployment.changes.append(f"{where} was open ({reason}): every connection now needs a password")
+            changes.append(f"{where} was open ({reason}): every connection now needs a password")
         present = {setting["key"] for setting in configuration["settings"]}
-        deployment.changes += [
-            f"{where}: {text}" for keys, text in _CHANGES.items() if present.intersection(keys.split())
-        ]
+        changes += [f"{where}: {text}" for keys, text in _CHANGES.items() if present & set(keys.split())]
         if _persistence(configuration) == "none":
-            deployment.notes.append(
-                "it did not save its data to disk: set persistence: rdb unless it is only a cache"
-            )
+            notes.append("it did not save its data to disk: set persistence: rdb unless it is only a cache")
         if not _memory(configuration):
-            deployment.notes.append("it had no maxmemory, so it could exhaust the host's memory: set one")
+            notes.append("it had no maxmemory, so it could exhaust the host's memory: set one")
     if any(file.get("flushes") for file in files):
-        deployment.notes.append(
-            "its append-only file holds a FLUSHALL or FLUSHDB, from a worm or from the application"
-        )
+        notes.append("its append-only file holds a FLUSHALL or FLUSHDB, from a worm or from the application")
     if versions := [int(file["rdb_version"]) for file in files if file.get("rdb_version")]:
-        deployment.notes.append(
+        notes.append(
             f"its data is RDB version {max(versions)}, so the new engine must read that version; "
             "redkeep rescue redis lists such engines"
         )

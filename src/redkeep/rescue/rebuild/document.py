@@ -23,7 +23,7 @@ from redkeep.rescue.skipped import NAME_ALL_DISKS, extract_command, largest_entr
 from redkeep.usecases.init import one_line
 
 #: How to replace each kind of secret, most urgent first.
-ROTATION: dict[str, str] = {
+_ROTATION: dict[str, str] = {
     "cloud key": "It gives access to the whole account: disable it in the console now (CAM, RAM, IAM), and check\n"
     "in the audit log what it was used for. Create the new key for a user with few rights.",
     "account elsewhere": "Revoke it where it is used (Git host, registry, cluster), and check the latest logins there.",
@@ -85,9 +85,7 @@ def rebuild(facts: dict[str, Any], planned: Sequence[RescuedDeployment], paths: 
         "hostname": _code(str(system.get("hostname") or "the server")),
         "evidence": _code(paths.evidence),
         "system": _code(str(system.get("name") or "no known system")),
-        "signs": [
-            f"{_code(item['subject'])}: {_text(item['evidence'][:200])}" for item in signs[:_MAX_LINES]
-        ],
+        "signs": [f"{_code(s['subject'])}: {_text(s['evidence'][:200])}" for s in signs[:_MAX_LINES]],
         "more_signs": max(0, len(signs) - _MAX_LINES),
         "journal": _text(journal["what"]),
         "journal_next": _text(journal["next"]),
@@ -111,7 +109,7 @@ def rebuild(facts: dict[str, Any], planned: Sequence[RescuedDeployment], paths: 
         "jobs": list(_jobs(inspected["services"])),
         "exposed": [
             {"kind": kind, "count": len(places), "how": how, "places": places}
-            for kind, how in ROTATION.items()
+            for kind, how in _ROTATION.items()
             if (places := [_where(item) for item in exposed if item["kind"] == kind])
         ],
         "not_looked_at": list(map(_text, facts["not_looked_at"][:100])),
@@ -189,10 +187,7 @@ def _databases(inspected: dict[str, Any], paths: RebuildPaths) -> dict[str, Any]
     compose = dict.fromkeys(item["compose"] for item in inspected["containers"] if item["compose"])
     return {
         "databases": databases,
-        "dumps": [
-            f"{_code(item['path'])}: {human(item['bytes'])}, {item['date']}"
-            for item in inspected["dumps"][:20]
-        ],
+        "dumps": [f"{_code(d['path'])}: {human(d['bytes'])}, {d['date']}" for d in inspected["dumps"][:20]],
         "containers": containers,
         "compose": list(map(paths.file, list(compose)[:20])),
     }
@@ -208,10 +203,10 @@ def _users(owners: dict[str, Any]) -> Iterator[str]:
         yield f"getent passwd {name}{numbered} || {make} {name}"
 
 
-def _copy_command(paths: Iterable[str], at: RebuildPaths) -> str:
+def _copy_command(sources: Iterable[str], paths: RebuildPaths) -> str:
     """Returns a command that copies files from the bundle to the new host."""
-    words = " ".join(quote(path) for path in paths if path.isprintable())
-    return f"redkeep rescue tar {at.quoted_bundle} {words} | {_on_new_host('tar -x -C /')}"
+    words = " ".join(quote(source) for source in sources if source.isprintable())
+    return f"redkeep rescue tar {paths.quoted_bundle} {words} | {_on_new_host('tar -x -C /')}"
 
 
 def _on_new_host(command: str) -> str:
@@ -224,11 +219,8 @@ def redis_settings(facts: dict[str, Any]) -> list[dict[str, Any]]:
     """Returns the names of each application's Redis settings."""
     result = []
     for app in facts["inspect"]["applications"]:
-        names = {value["key"] for part in app["settings"] for value in part["values"]}
-        redis_names = [
-            name for name in sorted(names) if re.search("redis|valkey|jedis|lettuce", name, re.IGNORECASE)
-        ]
-        if redis_names:
+        names = sorted({value["key"] for part in app["settings"] for value in part["values"]})
+        if redis_names := [name for name in names if re.search("(?i)redis|valkey|jedis|lettuce", name)]:
             result.append({"path": app["path"], "settings": redis_names[:100]})
     return result
 
@@ -237,15 +229,10 @@ def _jobs(services: Iterable[dict[str, Any]]) -> Iterator[str]:
     """Yields cron jobs and locally created services, grouped by file."""
     jobs: dict[str, list[str]] = {}
     for service in services:
-        own = service["kind"] in ("cron", "pm2", "supervisor") or service["file"].startswith(
-            "/etc/systemd/system/"
-        )
-        if (
-            own
-            and not re.search(r"\brun-parts\b", service["runs"])
-            and not _PACKAGE_JOBS.fullmatch(service["file"])
-        ):
-            jobs.setdefault(service["file"], []).append(_code(shorten(service["runs"])))
+        file, command = service["file"], service["runs"]
+        own = service["kind"] in ("cron", "pm2", "supervisor") or file.startswith("/etc/systemd/system/")
+        if own and not re.search(r"\brun-parts\b", command) and not _PACKAGE_JOBS.fullmatch(file):
+            jobs.setdefault(file, []).append(_code(shorten(command)))
     for file, runs in jobs.items():
         yield f"{_code(file)}: {', '.join(runs[:10])}"
 
@@ -299,15 +286,15 @@ def _not_extracted(not_taken: dict[str, Any] | None, paths: RebuildPaths) -> dic
             "Everything that is not in the bundle. An older version made it: run `extract` again for a list."
         )
         return {"left": [what], "take": []}
-    shown, count, rest = largest_entries(not_taken, _MAX_LINES)
-    boxes = []
+    shown, count, rest_bytes = largest_entries(not_taken, _MAX_LINES)
+    checklist = []
     for entry in shown:
         about = filter(None, [human(entry["bytes"]) if entry["bytes"] else "", _text(entry["what"])])
-        boxes.append(f"{_code(entry['path'])}: {', '.join(about)}")
+        checklist.append(f"{_code(entry['path'])}: {', '.join(about)}")
     if count:
         where = "`not-taken.json` of the bundle" if paths.is_bundle else "`redkeep rescue inspect --json`"
-        boxes.append(f"{count:,} more, {human(rest)} in all: listed in {where}")
+        checklist.append(f"{count:,} more, {human(rest_bytes)} in all: listed in {where}")
     if not_taken["installed"]:
         what = "Programs, logs, caches, temporary files and container images"
-        boxes.append(f"{what}: {_text(skipped_summary(not_taken))}")
-    return {"left": boxes, "take": extract_command(not_taken)}
+        checklist.append(f"{what}: {_text(skipped_summary(not_taken))}")
+    return {"left": checklist, "take": extract_command(not_taken)}

@@ -12,7 +12,7 @@ from typing import Any
 
 from redkeep.model.events import Emit
 from redkeep.rescue.disk.source import open_disk
-from redkeep.rescue.disk.tree import is_directory, is_file, names, raw_of, text_of, walk
+from redkeep.rescue.disk.tree import is_file, names, raw_of, text_of, walk
 from redkeep.rescue.inspection.databases import configurations
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.redis import sentinel_files
@@ -53,13 +53,23 @@ _SYSTEM_SECRETS = {
     "/etc/openvpn": "VPN key",
     "/etc/wireguard": "VPN key",
 }
-
-
+#: Kind of secret -> pattern for the name of a setting. The first match counts.
+_KINDS_BY_NAME = {
+    "Redis password": r"redis|jedis|lettuce|valkey",
+    "cloud key": r"access[-_.]?key|secret[-_.]?id|\b(?:oss|cos|aliyun|tencent|qcloud|aws|s3)\b",
+    "database password": r"datasource|jdbc|mysql|maria|mongo|postgres|(?:^|[._])db|database|druid|hikari|^password$",
+    "mail password": r"mail|smtp",
+    "password of another service": r"rabbit|kafka|nacos|consul|elastic|zookeeper|mqtt",
+    "TLS key": r"keystore|truststore|ssl|tls",
+}
+_SENTINEL_PASSWORD = re.compile(
+    r"^[ \t]*+(?:sentinel[ \t]++(auth-pass|sentinel-pass)|(requirepass))\s", re.MULTILINE
+)
 #: Location, description, kind.
 Secret = tuple[str, str, str]
 
 
-def exposed_secrets(scan: DiskScan, document: dict[str, Any]) -> list[dict[str, str]]:
+def _exposed_secrets(scan: DiskScan, document: dict[str, Any]) -> list[dict[str, str]]:
     """Returns each exposed secret once, as ``where``, ``what`` and ``kind``. ``document`` comes from ``inspect``."""
     secrets = dict.fromkeys(
         (
@@ -82,7 +92,7 @@ def _app_secrets(document: dict[str, Any]) -> Iterator[Secret]:
             where = inside if inside.startswith("/") else f"{application['path']}!/{inside}"
             for value in part["values"]:
                 if value.get("secret") or re.search(r"\(\d+ characters\)", str(value.get("value", ""))):
-                    yield where, value["key"], _kind(value)
+                    yield where, value["key"], "cloud key" if value.get("cloud") else _kind(value["key"])
 
 
 def _env_secrets(scan: DiskScan) -> Iterator[Secret]:
@@ -90,33 +100,14 @@ def _env_secrets(scan: DiskScan) -> Iterator[Secret]:
     for path, _ in scan.index.settings:
         if b"/.env" in path and not path.endswith((b".example", b".sample", b".php")):
             for key, value in from_lines(scan.text(path, 1 << 20)).items():
-                plain = re.fullmatch(r"\d{1,5}|true|false|null|on|off|yes|no", value, re.IGNORECASE)
-                if (
-                    value
-                    and not plain
-                    and not re.search(r"(?:HOST|PORT|ENV|DRIVER|CONNECTION|NAME|TZ)$", key)
-                ):
-                    yield text_of(path), key, _kind({"key": key, "cloud": cloud_of(value)})
+                harmless = re.fullmatch(r"|\d{1,5}|true|false|null|on|off|yes|no", value, re.IGNORECASE)
+                if not harmless and not re.search(r"(?:HOST|PORT|ENV|DRIVER|CONNECTION|NAME|TZ)$", key):
+                    yield text_of(path), key, "cloud key" if cloud_of(value) else _kind(key)
 
 
-def _kind(value: dict[str, Any]) -> str:
-    key = str(value["key"]).lower()
-    for pattern, kind in (
-        (r"redis|jedis|lettuce|valkey", "Redis password"),
-        (r"access[-_.]?key|secret[-_.]?id|\b(?:oss|cos|aliyun|tencent|qcloud|aws|s3)\b", "cloud key"),
-        (
-            r"datasource|jdbc|mysql|maria|mongo|postgres|(?:^|[._])db|database|druid|hikari|^password$",
-            "database password",
-        ),
-        (r"mail|smtp", "mail password"),
-        (r"rabbit|kafka|nacos|consul|elastic|zookeeper|mqtt", "password of another service"),
-        (r"keystore|truststore|ssl|tls", "TLS key"),
-    ):
-        if value.get("cloud"):
-            return "cloud key"
-        if re.search(pattern, key):
-            return kind
-    return "application secret"
+def _kind(key: str) -> str:
+    kinds = (kind for kind, pattern in _KINDS_BY_NAME.items() if re.search(pattern, key.lower()))
+    return next(kinds, "application secret")
 
 
 def _redis_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secret]:
@@ -125,11 +116,7 @@ def _redis_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secret]
             if setting["key"] in ("requirepass", "masterauth", "user"):
                 yield config["path"], setting["key"], "Redis password"
     for path in sentinel_files(scan):
-        for match in re.finditer(
-            r"^[ \t]*+(?:sentinel[ \t]++(auth-pass|sentinel-pass)|(requirepass))\s",
-            scan.text(path),
-            re.MULTILINE,
-        ):
+        for match in _SENTINEL_PASSWORD.finditer(scan.text(path)):
             yield text_of(path), match[1] or match[2], "Redis password"
 
 
@@ -166,7 +153,7 @@ def _account_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secre
         yield from _home_secrets(scan, home)
     for place, kind in _SYSTEM_SECRETS.items():
         raw = place.encode()
-        if is_file(scan.tree, raw) or (is_directory(scan.tree, raw) and names(scan.tree, raw)):
+        if is_file(scan.tree, raw) or (scan.is_directory(raw) and names(scan.tree, raw)):
             yield place, "", kind
 
 
@@ -210,10 +197,10 @@ def _home_secrets(scan: DiskScan, home: bytes) -> Iterator[Secret]:
 
 
 #: User names that useradd(8) accepts on Debian and CentOS.
-_NAME = re.compile(r"[a-z_][a-z0-9_.-]{0,31}", re.ASCII | re.IGNORECASE)
+_USER_NAME = re.compile(r"[a-z_][a-z0-9_.-]{0,31}", re.ASCII | re.IGNORECASE)
 
 
-def owners(scan: DiskScan, paths: Iterable[str], named: Iterable[str]) -> dict[str, Any]:
+def _owners(scan: DiskScan, paths: Iterable[str], named: Iterable[str]) -> dict[str, Any]:
     """Returns the owners of all files below ``paths``, plus the ``named`` users, except root. ``groups``: name ->
     GID. ``users``: name -> UID and group.
     """
@@ -227,11 +214,15 @@ def owners(scan: DiskScan, paths: Iterable[str], named: Iterable[str]) -> dict[s
     groups = {}
     for line in scan.text(b"/etc/group").splitlines():
         name, _, number, *_ = [*line.split(":"), "", ""]
-        if number.isdecimal() and int(number) and _NAME.fullmatch(name):
+        if number.isdecimal() and int(number) and _USER_NAME.fullmatch(name):
             groups[int(number)] = name
-    users = {name: {"uid": None, "group": ""} for name in named if _NAME.fullmatch(name)}
+    users = {name: {"uid": None, "group": ""} for name in named if _USER_NAME.fullmatch(name)}
     for user in accounts(scan):
-        if user["uid"] and (user["uid"] in uids or user["name"] in users) and _NAME.fullmatch(user["name"]):
+        if (
+            user["uid"]
+            and (user["uid"] in uids or user["name"] in users)
+            and _USER_NAME.fullmatch(user["name"])
+        ):
             users[user["name"]] = {"uid": user["uid"], "group": groups.get(user["gid"], "")}
             gids.add(user["gid"])
     return {"groups": {groups[gid]: gid for gid in sorted(gids & groups.keys())}, "users": users}
@@ -247,10 +238,10 @@ def job(source: str, partition: str, emit: Emit) -> dict[str, Any]:
         return {
             "form": disk.form,
             "inspect": document,
-            "exposed": try_section(scan, "secrets", lambda scan: exposed_secrets(scan, document), []),
+            "exposed": try_section(scan, "secrets", lambda scan: _exposed_secrets(scan, document), []),
             "published": public,
             "nginx": web,
-            "owners": owners(scan, public["linked"], web["users"]),
+            "owners": _owners(scan, public["linked"], web["users"]),
             "not_finished": scan.not_finished,
             "not_looked_at": list(dict.fromkeys([*document["not_looked_at"], *scan.not_looked_at])),
         }

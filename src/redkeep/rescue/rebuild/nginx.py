@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 import re
 import stat
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import PurePosixPath
 from posixpath import dirname, join, normpath
@@ -13,7 +13,7 @@ from typing import Any
 
 from redkeep.rescue.disk.tree import Tree, is_directory, raw_of, text_of, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
-from redkeep.rescue.inspection.sites import Directive, NginxConfig, configurations, servers_of
+from redkeep.rescue.inspection.sites import Directive, NginxConfig, configurations, flatten
 
 _MAX_NOTES = 1_000
 #: Limits for links in site directories: links followed, paths added to a command line, and depth.
@@ -43,7 +43,7 @@ _MODULES = {
     "http-xslt-filter": r"xslt_\w+",
 }
 #: The prefix of the distributions' nginx builds, against which relative paths are resolved.
-PREFIX = "/usr/share/nginx"
+_PREFIX = "/usr/share/nginx"
 
 #: Never copy to these paths: the new host has its own files there, and runs some of them. Below /usr and /var, only
 #: known site directories are allowed.
@@ -74,7 +74,7 @@ _REVIEW_RULES = (
     (r"\w+_param PHP_(ADMIN_)?VALUE .*", "a setting of PHP; auto_prepend_file runs a program on every page"),
     (r"proxy_set_header (Proxy-)?Authorization .*", "a password that was exposed"),
     (r"pid (?!(/var)?/run/nginx\.pid).*", "the new host's service expects /run/nginx.pid: use that path"),
-    (r"(root|alias) [^/$].*", f"the new nginx looks for it below {PREFIX}: write the whole path"),
+    (r"(root|alias) [^/$].*", f"the new nginx looks for it below {_PREFIX}: write the whole path"),
 )
 
 
@@ -85,17 +85,18 @@ def nginx(scan: DiskScan) -> dict[str, Any]:
     ``line``, ``directive`` and ``why``. ``certificates``: includes keys and links. ``users`` and ``directories``:
     must exist for nginx to start. ``modules``: the ``_MODULES`` that it uses but does not load.
     """
-    config = max(configurations(scan), key=lambda c: len(list(servers_of(c.parsed))), default=None)
-    if config is None or not list(servers_of(config.parsed)):
+    config = max(configurations(scan), key=lambda c: len(c.servers), default=None)
+    if config is None or not config.servers:
         return NO_NGINX
     files, notes = {}, []
-    for path in dict.fromkeys(config.files):
+    for path in config.files:
         if why := _skip_reason(scan, path):
             notes.append({"file": text_of(path), "line": 0, "directive": "", "why": why})
         else:
             files[text_of(path)] = scan.text(path)
-    notes += _review_notes(config.parsed, _own_names(config, files))
-    flat = list(_flatten(config.parsed))
+    flat = list(flatten(config.parsed))
+    naming = [d for d in flat if d["directive"] in ("server_name", "upstream") and d["file"] in files]
+    notes += _review_notes(config.parsed, {name.lower() for d in naming for name in d["args"]})
     loaded = " ".join(word for d in flat if d["directive"] == "load_module" for word in d["args"])
     logs = {
         _directory(d["args"][0])
@@ -106,7 +107,7 @@ def nginx(scan: DiskScan) -> dict[str, Any]:
         "directory": text_of(config.directory),
         "files": files,
         "look_at": notes[:_MAX_NOTES],
-        "certificates": with_links(scan.tree, _certificates(scan, config, flat), _may_be_certificate),
+        "certificates": _with_links(scan.tree, _certificates(scan, config, flat), _may_be_certificate),
         "users": sorted({d["args"][0] for d in flat if d["directive"] == "user" and d["args"]} - {"root"}),
         "directories": sorted(logs - {"", "/var/log/nginx"}),
         "modules": [
@@ -122,7 +123,7 @@ def module_file(module: str) -> str:
     return f"ngx_{module.replace('-', '_')}_module.so"
 
 
-def may_be_copied(path: str) -> bool:
+def _may_be_copied(path: str) -> bool:
     """Whether a directory of the old disk may be copied to the same path on a new host."""
     parts = path.split("/")
     return (
@@ -138,7 +139,7 @@ def _skip_reason(scan: DiskScan, path: bytes) -> str:
     """Returns why a file is not copied, or ""."""
     text = text_of(path)
     plain = not _TEMP_OR_HIDDEN.search(text) and ".." not in text
-    if not (may_be_copied(text) or (plain and _NGINX_PATHS.match(text))):
+    if not (_may_be_copied(text) or (plain and _NGINX_PATHS.match(text))):
         return "not copied: nginx configuration does not belong there; remove the line that includes it"
     if scan.tree.stat(scan.tree.real(path)).mode & stat.S_IWOTH:
         return "not copied: every user could write it; remove the line that includes it"
@@ -155,14 +156,16 @@ def site_directories(scan: DiskScan, sites: Sequence[dict[str, Any]]) -> dict[st
     for path in sorted(named):
         raw = raw_of(path)
         real = text_of(scan.tree.real(raw)) if scan.is_directory(raw) else ""
-        if not (may_be_copied(path) and may_be_copied(real)):  # a link may lead to a system directory
+        if not (_may_be_copied(path) and _may_be_copied(real)):  # a link may lead to a system directory
             not_copied.append(path)
         elif not any(path.startswith(f"{above}/") for above in copies):
             copies.append(path)
-    return {"linked": with_links(scan.tree, copies), "not_copied": not_copied}
+    return {"linked": _with_links(scan.tree, copies), "not_copied": not_copied}
 
 
-def with_links(tree: Tree, paths: Iterable[str], allowed: Callable[[str], bool] = may_be_copied) -> list[str]:
+def _with_links(
+    tree: Tree, paths: Iterable[str], allowed: Callable[[str], bool] = _may_be_copied
+) -> list[str]:
     """Returns the real paths and the links that lead to them, and recursively the targets of links below them."""
     result: list[bytes] = []
     pending = [raw_of(path) for path in paths]
@@ -200,43 +203,24 @@ def _certificates(scan: DiskScan, config: NginxConfig, flat: list[Directive]) ->
     for directive in flat:
         if directive["directive"] in ("ssl_certificate", "ssl_certificate_key") and directive["args"]:
             path = str(PurePosixPath(text_of(config.directory), directive["args"][0]))
-            if not _may_be_certificate(path):
-                continue
-            raw = raw_of(path)
-            if scan.text(raw).lstrip().startswith("-----BEGIN "):
+            if _may_be_certificate(path) and scan.text(raw_of(path)).lstrip().startswith("-----BEGIN "):
                 yield path
 
 
 def _may_be_certificate(path: str) -> bool:
-    return (
-        "//" not in path and ".." not in path and bool(_CERTIFICATE_DIRS.match(path) or may_be_copied(path))
-    )
-
-
-def _flatten(block: list[Directive]) -> Iterator[Directive]:
-    for directive in block:
-        yield directive
-        yield from _flatten(directive.get("block") or [])
+    plain = "//" not in path and ".." not in path
+    return plain and bool(_CERTIFICATE_DIRS.match(path) or _may_be_copied(path))
 
 
 def _directory(log: str) -> str:
     """Returns the directory that a log or cache needs; "" for ``off``, syslog and paths with variables."""
     if not re.fullmatch(r"[\w./-]*/[\w./-]*", log, re.ASCII) or ".." in log:
         return ""
-    return str(PurePosixPath(PREFIX, log).parent)
-
-
-def _own_names(config: NginxConfig, files: Container[str]) -> set[str]:
-    """Returns the server and upstream names defined in ``files``, which count as local destinations."""
-    named = [
-        d
-        for d in _flatten(config.parsed)
-        if d["directive"] in ("server_name", "upstream") and d["file"] in files
-    ]
-    return {name.lower() for directive in named for name in directive["args"]}
+    return str(PurePosixPath(_PREFIX, log).parent)
 
 
 def _review_notes(block: list[Directive], own_names: set[str], inside: str = "") -> Iterator[dict[str, Any]]:
+    """``own_names``: of servers and upstreams. ``inside``: the enclosing location, or the enclosing block's name."""
     for directive in block:
         name, words = directive["directive"], directive["args"]
         if why := _review_reason(directive, inside, own_names):
@@ -260,18 +244,14 @@ def _review_reason(directive: Directive, inside: str, own_names: set[str]) -> st
             return why
     if name == "alias" and text.endswith("/") and inside.startswith("/") and not inside.endswith("/"):
         return f"visitors reach the directory above it through {inside}../: write location {inside}/"
-    if (
-        name in ("root", "alias")
-        and not text.partition("$")[0].endswith(" ")
-        and not may_be_copied(words[0].partition("$")[0])
-    ):
+    has_fixed_start = not text.partition("$")[0].endswith(" ")
+    if name in ("root", "alias") and has_fixed_start and not _may_be_copied(words[0].partition("$")[0]):
         return "visitors would see files of the system, or of every user"
+    targets = []
     if name.endswith("_pass") or (name == "server" and inside == "upstream"):
         targets = words[:1]
-    else:
-        targets = (
-            [word for word in words if "://" in word] if name in ("return", "rewrite", "error_page") else []
-        )
+    elif name in ("return", "rewrite", "error_page"):
+        targets = [word for word in words if "://" in word]
     if any(_is_external(target, own_names) for target in targets):
         return "it sends visitors or their requests to another host: check that this host is yours"
     return ""

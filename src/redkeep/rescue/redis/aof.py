@@ -16,12 +16,28 @@ from typing import Any
 
 from redkeep.model.commands import commands_in
 from redkeep.rescue.disk.tree import CHUNK, Content, chunks, text_of
-from redkeep.rescue.redis.payloads import Suspect, collect
+from redkeep.rescue.redis.payloads import Suspect, add_suspect
 from redkeep.rescue.redis.rdb import TOO_LONG, RdbRecord
 from redkeep.rescue.redis.reader import Reader, UnexpectedEnd
 
 #: Limit on stored key hashes, at about 100 bytes each. Beyond it, the count is a lower bound.
 _MAX_KEYS = 10_000_000
+_MAX_WORD_BYTES, _MAX_SEARCH_BYTES = 64 << 10, 1 << 30
+_MAX_LISTED = 1000
+#: Prefix of the problem text for a file that a crash truncated but that is otherwise intact.
+TRUNCATED = "it ends in the middle of a command"
+
+#: RESP: an array of strings (https://redis.io/docs/latest/develop/reference/protocol-spec/)
+_HEADER = re.compile(rb"\*[1-9]\d{0,6}\r\n\$\d{1,9}\r\n|#TS:\d+\r\n")
+#: The start of a command, used to resume after damage.
+_BEGIN = re.compile(rb"\r\n(\*[1-9]\d{0,6}\r\n\$\d{1,9}\r\n)")
+
+#: Write commands, plus PFCOUNT, which updates a counter. Migrated hash slots arrive by RESTORE-ASKING.
+_WRITES = {name.partition("|")[0] for name in commands_in("@write")} | {"pfcount"}
+_WRITES -= {"cluster", "function", "migrate", "pfdebug"}
+SCRIPT_COMMANDS = frozenset({"eval", "evalsha", "script", "function", "fcall"})
+#: Commands that can be dropped without losing data.
+_HARMLESS = frozenset({"publish", "spublish", "ping", "replconf"})
 
 
 class KeyCounter:
@@ -31,7 +47,6 @@ class KeyCounter:
         self._keys: dict[int, set[int]] = {}
         #: by database: keys of an RDB file that are known only by count, not by name
         self.unnamed: Counter[int] = Counter()
-        #: whether the count is complete
         self.count_complete = True
         #: the most keys that one flush removed
         self.most_flushed = 0
@@ -68,11 +83,6 @@ class KeyCounter:
             keys.add(hash(key))
 
 
-_MAX_WORD_BYTES = 64 << 10
-#: Prefix of the problem text for a file that a crash truncated but that is otherwise intact.
-TRUNCATED = "it ends in the middle of a command"
-
-
 @dataclass
 class ParseState:
     """``problem``: why parsing stopped. ``timestamp``: the last timestamp in seconds since 1970, or 0."""
@@ -84,10 +94,6 @@ class ParseState:
 def is_aof(header: bytes) -> bool:
     """Whether the first 32 bytes begin a command or a timestamp. False for a file with an RDB preamble."""
     return _HEADER.match(header) is not None
-
-
-#: RESP: an array of strings (https://redis.io/docs/latest/develop/reference/protocol-spec/)
-_HEADER = re.compile(rb"\*[1-9]\d{0,6}\r\n\$\d{1,9}\r\n|#TS:\d+\r\n")
 
 
 def commands(content: Content, begin: int, state: ParseState) -> Iterator[tuple[int, int, list[bytes]]]:
@@ -130,23 +136,10 @@ def _word(reader: Reader) -> bytes:
     return word
 
 
-#: Write commands, plus PFCOUNT, which updates a counter. Migrated hash slots arrive by RESTORE-ASKING.
-_WRITES = {name.partition("|")[0] for name in commands_in("@write")} | {"pfcount"}
-_WRITES -= {"cluster", "function", "migrate", "pfdebug"}
-_FLUSHES = frozenset({"flushall", "flushdb"})
-_SCRIPTS = frozenset({"eval", "evalsha", "script", "function", "fcall"})
-#: Commands that can be dropped without losing data.
-_HARMLESS = frozenset({"publish", "spublish", "ping", "replconf"})
-#: The start of a command, used to resume after damage.
-_BEGIN = re.compile(rb"(?:^|\r\n)(\*[1-9]\d{0,6}\r\n\$\d{1,9}\r\n)")
-_MAX_LISTED = 1000
-_MAX_SEARCH_BYTES = 1 << 30
-
-
 @dataclass(frozen=True)
 class Flush:
     """A FLUSHALL or FLUSHDB. ``number`` starts at 1. ``keys``: roughly how many it removed. ``commands``, ``copied``
-    (bytes) and ``damaged`` (pieces) are the counts before it.
+    (bytes) and ``damaged`` (ranges) are the counts before it. ``at``: seconds since 1970, or 0 if unknown.
     """
 
     number: int
@@ -157,7 +150,7 @@ class Flush:
     keys: int
     copied: int
     damaged: int
-    at: int = 0
+    at: int
 
 
 @dataclass
@@ -178,43 +171,37 @@ class AofSummary:
     suspects: list[Suspect] = field(default_factory=list)
 
 
+@dataclass
 class AofReader:
     """Reads and optionally copies the files of a data set.
 
     ``keys``: the count so far. ``write`` writes the copy. ``keep_script`` receives the code of scripts and functions,
-    which are copied only ``with_scripts``. ``seconds``: time limit per file. ``find_suspects``: collect suspicious values.
+    which are copied only ``with_scripts``. ``seconds``: time limit per file.
     """
 
-    def __init__(
-        self,
-        keys: KeyCounter,
-        *,
-        write: Callable[[bytes], object] | None = None,
-        keep_script: Callable[[str, bytes], object] = lambda kind, code: None,
-        with_scripts: bool = False,
-        on_progress: Callable[[int], object] = lambda done: None,
-        seconds: float = float("inf"),
-        find_suspects: bool = False,
-    ) -> None:
-        self.summary = AofSummary()
-        self._write_copy, self._keep_script, self._on_progress = write, keep_script, on_progress
-        self._with_scripts = with_scripts
-        self._keys, self._seconds, self._find_suspects = keys, seconds, find_suspects
-        self._database = self._copied = 0
+    keys: KeyCounter
+    write: Callable[[bytes], object] | None = None
+    keep_script: Callable[[str, bytes], object] = lambda kind, code: None
+    with_scripts: bool = False
+    on_progress: Callable[[int], object] = lambda done: None
+    seconds: float = float("inf")
+    summary: AofSummary = field(default_factory=AofSummary)
+    _database: int = 0
+    _copied: int = 0
 
     def read(self, content: Content, begin: int, name: str) -> None:
         """Reads one file from offset ``begin``. Raises ``OSError`` if it is unreadable."""
         self._content, self._name = content, name
         self._pending_ranges: list[tuple[int, int]] = []  # byte ranges to keep, not written yet
         self._in_transaction: list[tuple[int, int]] | None = None
-        at, deadline = begin, time.monotonic() + self._seconds
+        at, deadline = begin, time.monotonic() + self.seconds
         while True:
             state = ParseState()
             for offset, end, words in commands(content, at, state):
-                self._handle(offset, end, words, state)
+                self._handle(offset, end, words, state.timestamp)
                 at = end
                 if self.summary.commands % 4096 == 0:
-                    self._on_progress(end)
+                    self.on_progress(end)
                     if time.monotonic() > deadline:
                         self.summary.problem = TOO_LONG
                         return
@@ -232,39 +219,36 @@ class AofReader:
             self._damaged(at, resume_at)
             at = resume_at
         self._drop_transaction()
-        self._write()
+        self._write_pending()
 
-    def _handle(self, offset: int, end: int, words: list[bytes], state: ParseState) -> None:
+    def _handle(self, offset: int, end: int, words: list[bytes], timestamp: int) -> None:
         summary = self.summary
         name = text_of(words[0][:32]).lower()
         summary.commands += 1
-        if name in _FLUSHES:
-            keys = self._keys.flush(name, self._database)
+        if name in ("flushall", "flushdb"):
+            keys = self.keys.flush(name, self._database)
             if len(summary.flushes) < _MAX_LISTED:
-                before = summary.commands - 1, keys, self._copied, len(summary.damaged)
                 number = len(summary.flushes) + 1
-                summary.flushes.append(
-                    Flush(number, name.upper(), self._name, offset, *before, state.timestamp)
-                )
+                counts = summary.commands - 1, keys, self._copied, len(summary.damaged)
+                summary.flushes.append(Flush(number, name.upper(), self._name, offset, *counts, timestamp))
         if name == "multi":
             self._drop_transaction()
             self._in_transaction = [(offset, end)]
         elif name == "exec":
             transaction, self._in_transaction = self._in_transaction, None
-            for piece in (
-                [*transaction, (offset, end)] if transaction else ()
-            ):  # an EXEC without MULTI results from damage
-                self._keep(*piece)
+            if transaction:  # an EXEC without MULTI results from damage
+                for piece in (*transaction, (offset, end)):
+                    self._keep(*piece)
         elif name == "select" and len(words) > 1 and words[1].isdigit() and len(words[1]) < 9:
             self._database = int(words[1])
             summary.databases = max(summary.databases, self._database + 1)
             self._keep(offset, end)
         elif name in _WRITES:
-            self._keys.add_command(self._database, name, words)
+            self.keys.add_command(self._database, name, words)
             self._keep(offset, end)
-            if self._find_suspects and len(words) > 2:
-                collect(summary.suspects, self._database, words[1], words[2], string=name == "set")
-        elif name in _SCRIPTS:
+            if len(words) > 2:
+                add_suspect(summary.suspects, self._database, words[1], words[2], string=name == "set")
+        elif name in SCRIPT_COMMANDS:
             self._script(name, words, offset, end)
         elif name not in _HARMLESS:
             self._leave_out(name)
@@ -273,8 +257,8 @@ class AofReader:
         self.summary.scripts_and_functions += 1
         code = words[-1] if name in ("script", "function") else words[1] if len(words) > 1 else b""
         if name in ("eval", "script", "function"):
-            self._keep_script(name, code)
-        if self._with_scripts:
+            self.keep_script(name, code)
+        if self.with_scripts:
             self._keep(offset, end)
         else:
             self._leave_out(name)
@@ -292,7 +276,7 @@ class AofReader:
         else:
             ranges.append((begin, end))
             if ranges is self._pending_ranges and len(ranges) > 1000:
-                self._write()
+                self._write_pending()
 
     def _drop_transaction(self) -> None:
         """Discards a transaction without EXEC, as a server would."""
@@ -309,11 +293,11 @@ class AofReader:
                 {"file": self._name, "from": begin, "to": end, "database_unsure": b"select" in piece}
             )
 
-    def _write(self) -> None:
-        if self._write_copy is not None:
+    def _write_pending(self) -> None:
+        if self.write is not None:
             for begin, end in self._pending_ranges:
                 for data in chunks(self._content, begin, end):
-                    self._write_copy(data)
+                    self.write(data)
         self._pending_ranges.clear()
 
 
@@ -323,10 +307,7 @@ def _next_command(content: Content, after: int) -> int | None:
     while at < min(content.size, after + _MAX_SEARCH_BYTES):
         piece = content.read(at, CHUNK)
         for match in _BEGIN.finditer(piece):
-            begin = at + match.start(1)
-            if match.start() == 0 and not match[0].startswith(b"\r\n"):
-                continue  # the start of the chunk, not of a line
-            if _is_command(content, begin):
+            if _is_command(content, begin := at + match.start(1)):
                 return begin
         if len(piece) < CHUNK:
             return None

@@ -10,13 +10,13 @@ import re
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from pathlib import Path
 from shlex import quote
 from typing import Any
 
 from redkeep.errors import UnreadableData, UsageError
-from redkeep.rescue.disk.tree import Content, Tree, is_file, names, read_text, reason, text_of
+from redkeep.rescue.disk.tree import Content, Tree, is_file, names, raw_of, read_text, reason, text_of
 from redkeep.rescue.redis.aof import is_aof
 from redkeep.rescue.redis.rdb import is_rdb, read_rdb
 
@@ -26,7 +26,8 @@ class DataSet:
     """An RDB file, or an append-only file with all its parts. ``files`` are in reading order.
 
     ``whole``: the key count is complete. ``before_flush``: the most keys that one FLUSHALL or FLUSHDB removed; an
-    append-only file still has them. ``configuration``: the file that refers to this data. ``notes``: for the user.
+    append-only file still has them. ``configuration``: the file that refers to this data. ``strange_place``: it is
+    where only an intruder makes Redis save. ``suspects``: the number of the intruder's keys. ``notes``: for the user.
     """
 
     path: str
@@ -57,12 +58,11 @@ class DataSet:
             return f"{self.path} (cannot be read)"
         when = time.strftime("%Y-%m-%d %H:%M", time.gmtime(self.modified))
         flushed = " before a flush" if self.flushed else ""
-        return (
-            f"{self.path} ({'' if self.whole else 'at least '}{self.recoverable:,} keys{flushed}, {when} UTC)"
-        )
+        at_least = "" if self.whole else "at least "
+        return f"{self.path} ({at_least}{self.recoverable:,} keys{flushed}, {when} UTC)"
 
     def as_json(self) -> dict[str, Any]:
-        return {f.name: getattr(self, f.name) for f in fields(self)[:9]}
+        return {name: value for name, value in vars(self).items() if name not in ("files", "notes")}
 
 
 def choose(datasets: Iterable[DataSet]) -> list[DataSet]:
@@ -70,17 +70,17 @@ def choose(datasets: Iterable[DataSet]) -> list[DataSet]:
     with fewer keys, and incompletely counted ones. Ties go to a configured one in a normal directory, then the
     newest.
     """
-    best, *others = sorted(
-        datasets,
-        key=lambda data: (
+
+    def rank(data: DataSet) -> tuple[int, ...]:
+        return (
             data.recoverable,
             not data.strange_place,
             bool(data.configuration),
             data.modified,
             data.kind == "aof",
-        ),
-        reverse=True,
-    )
+        )
+
+    best, *others = sorted(datasets, key=rank, reverse=True)
     others = [data for data in others if data.recoverable != best.recoverable and not data.strange_place]
     # A newer data set with less than half the keys is no alternative: it dates from after the loss.
     newer = [d for d in others if d.modified > best.modified and d.recoverable * 2 >= best.recoverable]
@@ -107,9 +107,16 @@ def default_dataset(datasets: Sequence[DataSet], where: str) -> DataSet:
 
 
 #: A line of a manifest (Redis 7.0, aof.c): ``file appendonly.aof.1.base.rdb seq 1 type b``. Names have no ``/``.
-_LINE = re.compile(r"file (?P<name>\"(?:[^\"\\]|\\.)*\"|\S+) seq (?P<seq>\d+) type (?P<type>[bhi])\b.*")
+_MANIFEST_LINE = re.compile(
+    r"file (?P<name>\"(?:[^\"\\]|\\.)*\"|\S+) seq (?P<seq>\d+) type (?P<type>[bhi])\b.*"
+)
 _PART = re.compile(rb"(?P<stem>.+)\.(?P<seq>\d+)\.(?P<type>base\.rdb|base\.aof|incr\.aof)")
 _MAX_PARTS = 10_000
+
+
+def unreadable(tree: Tree, path: bytes, error: OSError) -> UnreadableData:
+    what, where = f"cannot be read: {reason(error)}", f"{tree.where}: {text_of(path)}"
+    return UnreadableData(what, where=where, next="repair a copy of the file system")
 
 
 def _dataset(kind: str, where: bytes, files: Iterable[bytes], notes: Iterable[str] = ()) -> DataSet:
@@ -130,41 +137,41 @@ def dataset_at(tree: Tree, path: bytes) -> DataSet:
     """Returns the data set at a path: an RDB or append-only file, a manifest, or their directory."""
     path = b"/" + path.strip(b"/")
     where = f"{tree.where}: {text_of(path)}"
+    hint = "redkeep rescue inspect shows what is on the disk"
     try:
         kind = tree.stat(path).kind
     except OSError as error:
-        raise UsageError(
-            f"no such path there: {reason(error)}",
-            where=where,
-            next="redkeep rescue inspect shows what is on the disk",
-        ) from None
+        raise UsageError(f"no such path there: {reason(error)}", where=where, next=hint) from None
     if kind == "directory":
-        return _require_one(list(_from_directory(tree, path)), where)
+        datasets = list(_from_directory(tree, path))
+        if len(datasets) > 1:
+            paths = ", ".join(d.path for d in datasets[:8]) + (" ..." if len(datasets) > 8 else "")
+            what = f"data of {len(datasets)} servers or points in time"
+            raise UsageError(what, where=where, next=f"choose one: {paths}")
+        return default_dataset(datasets, where)
     if path.endswith(b".manifest"):
         return _from_manifest(tree, path)
     try:
         with tree.open(path) as content:
             header, size = content.read(0, 32), content.size
-            is_log = bool(size) and is_aof_file(content, path)
+            append_only = bool(size) and is_aof_file(content, path)
     except OSError as error:
-        raise UnreadableData(
-            f"cannot be read: {reason(error)}", where=where, next="repair a copy of the file system"
-        ) from None
+        raise unreadable(tree, path, error) from None
     if not size:
-        raise UnreadableData(
-            "the file is empty", where=where, next="use another file, or an older copy of this one"
-        )
-    if is_log and (is_rdb(header) or is_aof(header)):
-        part = "this is one part of a data set of several files; give the path of its manifest or directory to get all parts"
-        notes = (part,) if _PART.fullmatch(path.rpartition(b"/")[2]) else ()
-        return _dataset("aof", path, (path,), notes)
+        hint = "use another file, or an older copy of this one"
+        raise UnreadableData("the file is empty", where=where, next=hint)
+    if append_only and (is_rdb(header) or is_aof(header)):
+        note = "this is one part of a data set of several files; give the path of its manifest or directory to get all parts"
+        return _dataset("aof", path, [path], [note] if _is_part(path) else [])
     if is_rdb(header):
-        return _dataset("rdb", path, (path,))
-    raise UnreadableData(
-        "neither an RDB nor an append-only file of Redis or Valkey",
-        where=where,
-        next="redkeep rescue inspect shows what is on the disk; a compressed backup must be unpacked first",
-    )
+        return _dataset("rdb", path, [path])
+    what = "neither an RDB nor an append-only file of Redis or Valkey"
+    raise UnreadableData(what, where=where, next=f"{hint}; a compressed backup must be unpacked first")
+
+
+def _is_part(path: bytes) -> bool:
+    """Whether the file is named like a part of an append-only file."""
+    return bool(_PART.fullmatch(path.rpartition(b"/")[2]))
 
 
 def group_files(tree: Tree, paths: Sequence[bytes]) -> Iterator[DataSet]:
@@ -175,9 +182,10 @@ def group_files(tree: Tree, paths: Sequence[bytes]) -> Iterator[DataSet]:
     for path in manifests:
         with suppress(UnreadableData):  # none of its files exists
             datasets.append(_from_manifest(tree, path))
-    parts = {path.rpartition(b"/")[0] for path in ungrouped if _PART.fullmatch(path.rpartition(b"/")[2])}
-    for directory in sorted(parts - {path.rpartition(b"/")[0] for path in manifests}):
-        datasets += _without_manifest(tree, directory)
+    directories = {path.rpartition(b"/")[0] for path in ungrouped if _is_part(path)}
+    for directory in sorted(directories - {path.rpartition(b"/")[0] for path in manifests}):
+        if data := _without_manifest(tree, directory):
+            datasets.append(data)
     for data in datasets:
         yield data
         for path in data.files:
@@ -188,23 +196,9 @@ def group_files(tree: Tree, paths: Sequence[bytes]) -> Iterator[DataSet]:
 def is_aof_file(content: Content, path: bytes) -> bool:
     """Whether it is an append-only file. Since Redis 4 it may have an RDB preamble, marked ``aof-preamble``."""
     header = content.read(0, 32)
-    if not is_rdb(header):
-        return is_aof(header) or path.endswith(b".aof")
-    return (
-        path.endswith(b".aof")
-        or read_rdb(content, seconds=0, find_suspects=False).aux.get("aof-preamble") == "1"
-    )
-
-
-def _require_one(datasets: list[DataSet], where: str) -> DataSet:
-    if len(datasets) == 1:
-        return datasets[0]
-    if not datasets:
-        return default_dataset([], where)
-    paths = ", ".join(d.path for d in datasets[:8]) + (" ..." if len(datasets) > 8 else "")
-    raise UsageError(
-        f"data of {len(datasets)} servers or points in time", where=where, next=f"choose one: {paths}"
-    )
+    if path.endswith(b".aof") or is_aof(header):
+        return True
+    return is_rdb(header) and read_rdb(content, seconds=0, find_suspects=False).aux.get("aof-preamble") == "1"
 
 
 def _from_directory(tree: Tree, directory: bytes) -> Iterator[DataSet]:
@@ -215,7 +209,7 @@ def _from_directory(tree: Tree, directory: bytes) -> Iterator[DataSet]:
     for data in group_files(tree, [p for p in paths if tree.stat(p).size]):
         if len(data.files) > 1 or data.path != text_of(data.files[0]):
             yield data
-        elif not _PART.fullmatch(data.files[0].rpartition(b"/")[2]):
+        elif not _is_part(data.files[0]):
             yield dataset_at(tree, data.files[0])
 
 
@@ -229,11 +223,11 @@ def _from_manifest(tree: Tree, path: bytes) -> DataSet:
     except OSError as error:
         text, notes = "", [f"the manifest cannot be read: {reason(error)}"]
     for line in text.splitlines()[:_MAX_PARTS]:
-        match = _LINE.fullmatch(line.strip())
+        match = _MANIFEST_LINE.fullmatch(line.strip())
         if match is None:
             notes.append(f"an invalid line in the manifest: {line[:80]}")
             continue
-        name = match["name"].strip('"').encode("utf-8", "surrogateescape")
+        name = raw_of(match["name"].strip('"'))
         if b"/" in name or name in (b"", b".", b".."):
             notes.append(f"a name in the manifest that leads elsewhere: {line[:80]}")
         elif match["type"] == "b":
@@ -244,28 +238,21 @@ def _from_manifest(tree: Tree, path: bytes) -> DataSet:
     missing = [f for f in files if not is_file(tree, f)]
     notes += [f"{text_of(f)} is in the manifest but not on the disk: its data is lost" for f in missing]
     files = [f for f in files if f not in missing]
-    if not files:
-        rest = list(_without_manifest(tree, directory))
-        if rest:
-            return _dataset("aof", path, rest[0].files, (*notes, *rest[0].notes))
-        raise UnreadableData(
-            "none of the manifest's files exists",
-            where=f"{tree.where}: {text_of(path)}",
-            next="give the path of the RDB file, if there is one",
-        )
-    return _dataset("aof", path, files, notes)
+    if files:
+        return _dataset("aof", path, files, notes)
+    if data := _without_manifest(tree, directory):
+        return _dataset("aof", path, data.files, (*notes, *data.notes))
+    where, hint = f"{tree.where}: {text_of(path)}", "give the path of the RDB file, if there is one"
+    raise UnreadableData("none of the manifest's files exists", where=where, next=hint)
 
 
-def _without_manifest(tree: Tree, directory: bytes) -> Iterator[DataSet]:
+def _without_manifest(tree: Tree, directory: bytes) -> DataSet | None:
     """Builds a data set from parts without a manifest: the newest base, then the increments."""
-    parts = []
+    bases: list[tuple[int, bytes]] = []
+    increments: list[tuple[int, bytes]] = []
     for name in names(tree, directory):
         if match := _PART.fullmatch(name):
-            parts.append((int(match["seq"]), match["type"] == b"incr.aof", directory + b"/" + name))
-    if not parts:
-        return
-    bases = sorted(p for p in parts if not p[1])
-    increments = sorted(p for p in parts if p[1])
-    files = [*(p[2] for p in bases[-1:]), *(p[2] for p in increments)]
+            (increments if match["type"] == b"incr.aof" else bases).append((int(match["seq"]), name))
+    files = [directory + b"/" + name for _, name in sorted(bases)[-1:] + sorted(increments)]
     note = "the manifest is missing or unusable; the files are read in the order of their numbers"
-    yield _dataset("aof", directory, files, [note])
+    return _dataset("aof", directory, files, [note]) if files else None

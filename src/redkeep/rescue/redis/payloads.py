@@ -1,4 +1,4 @@
-"""Values that an intruder may have written into an open Redis. Applications store such texts as well."""
+"""Recognizes values that an intruder may have written into an open Redis. Applications store such texts as well."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _PAYLOAD = re.compile(
     rb"|\bssh-(?:rsa|ed25519)\s+AAAA[^\n]{20,}",
     re.IGNORECASE | re.MULTILINE,
 )
-_NOTE = re.compile(
+_RANSOM_NOTE = re.compile(
     rb"\byour\s++(?:\w++\s++){0,2}(?:data|databases?|db|files|server)\b[^\0]{0,80}?\b(?:btc|bitcoins?|monero|xmr)\b"
     rb"|\b(?:btc|bitcoins?|monero|xmr)\b[^\0]{0,80}?\byour\s++(?:\w++\s++){0,2}(?:data|databases?|db|files|server)\b",
     re.IGNORECASE,
@@ -43,7 +43,7 @@ class Suspect(NamedTuple):
 
 def payload_in(data: bytes) -> str:
     """Returns the suspicious line in the data, or ""."""
-    match = _PAYLOAD.search(data) or _NOTE.search(data)
+    match = _PAYLOAD.search(data) or _RANSOM_NOTE.search(data)
     return _line(data[match.start() :]) if match else ""
 
 
@@ -58,7 +58,7 @@ def classify_value(value: bytes, *, string: bool = True) -> tuple[str, Kind] | N
     if string and _is_file_to_plant(value):
         return _line(value.lstrip()), "file to plant"
     if line := payload_in(value):
-        return line, "ransom note" if _NOTE.search(value) else "text"
+        return line, "ransom note" if _RANSOM_NOTE.search(value) else "text"
     return None
 
 
@@ -70,11 +70,13 @@ def _is_file_to_plant(value: bytes) -> bool:
     before, _, after = value.partition(lines)
     if not lines or b"\n" not in before or b"\n" not in after:
         return False
-    each = [line.strip() for line in lines.splitlines() if line.strip()]
-    return any(all(pattern.fullmatch(line) for line in each) for pattern in (_CRON_LINE, _KEY_LINE))
+    stripped = [line.strip() for line in lines.splitlines() if line.strip()]
+    return any(all(pattern.fullmatch(line) for line in stripped) for pattern in (_CRON_LINE, _KEY_LINE))
 
 
-def collect(suspects: list[Suspect], database: int, key: bytes, value: bytes, *, string: bool = True) -> None:
+def add_suspect(
+    suspects: list[Suspect], database: int, key: bytes, value: bytes, string: bool = True
+) -> None:
     """Records a suspicious value. Other kinds have a lower limit, so that they cannot crowd out files to plant."""
     match = classify_value(value, string=string) if len(suspects) < _MAX_PLANTED else None
     if match and (match[1] == "file to plant" or len(suspects) < _MAX_SUSPECTS):

@@ -13,22 +13,23 @@ import os
 import re
 import time
 from base64 import b64encode
-from collections.abc import Callable, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
-from dataclasses import asdict, replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import IO, Any
 
 from redkeep.errors import RedkeepError, UnreadableData, UsageError
 from redkeep.model.events import Emit, Note
-from redkeep.rescue.disk.source import OldDisk, open_disk
-from redkeep.rescue.disk.tree import Content, chunks, raw_of, reason, text_of
+from redkeep.rescue.disk.source import open_disk
+from redkeep.rescue.disk.tree import Content, Tree, chunks, raw_of, reason, text_of
 from redkeep.rescue.inspection.diskscan import DiskScan, index
 from redkeep.rescue.inspection.redis import redis_data, saved_for_intruder
 from redkeep.rescue.output import open_private, refuse_inside, require_space
-from redkeep.rescue.redis.aof import AofReader, AofSummary, KeyCounter
-from redkeep.rescue.redis.datasets import DataSet, dataset_at, default_dataset, is_redis_file
-from redkeep.rescue.redis.rdb import DamagedRdb, Rdb, RdbRecord, is_rdb, select_ranges, write_ranges
+from redkeep.rescue.redis.aof import SCRIPT_COMMANDS, AofReader, AofSummary, KeyCounter
+from redkeep.rescue.redis.datasets import DataSet, dataset_at, default_dataset, is_redis_file, unreadable
+from redkeep.rescue.redis.rdb import Rdb, RdbRecord, is_rdb, select_ranges, write_ranges
+from redkeep.rescue.redis.reader import DamagedRdb
 from redkeep.run.progress import ProgressMeter
 
 RDB, AOF, SCRIPTS = "engine/dump.rdb", "engine/appendonly.aof", "engine/scripts.jsonl"
@@ -56,52 +57,45 @@ def job(
     Raises ``UsageError`` if the choice of data is ambiguous, ``UnreadableData`` if it is unreadable, and
     ``RefusedError`` if ``work`` is inside the old disk.
     """
-    where, inner = Path(source), path
-    if where.is_file() and is_redis_file(where):
-        where, inner = where.parent, where.name
+    where, data_path = Path(source), path
+    single_file = is_redis_file(where)
+    if single_file and where.is_file():
+        where, data_path = where.parent, where.name
     with open_disk(where, partition=partition) as disk:
-        if not is_redis_file(Path(source)):
+        tree = disk.tree
+        if not single_file:
             refuse_inside(disk.where, Path(work), "working directory")
         configurations: list[dict[str, Any]] = []
         files: list[dict[str, Any]] = []
         datasets: list[DataSet] = []
-        if not inner or (find_attack and path):
+        if not data_path or (find_attack and path):
             emit(Note("looking for data of Redis"))
-            disk_index = index(disk.tree, lambda n: emit(Note(f"looked at {n:,} files")))
-            configurations, files, datasets = redis_data(DiskScan(disk.tree, disk_index))
-        data = (
-            dataset_at(disk.tree, os.fsencode(inner)) if inner else default_dataset(datasets, disk.tree.where)
-        )
-        others = (
-            []
-            if inner
-            else sorted((item for item in datasets if item is not data), key=lambda item: -item.recoverable)
-        )
-        notes = [
-            *data.notes,
-            *(f"there is also {item.title}; pass that path to use it" for item in others[:5]),
-        ]
-        if data.kind == "rdb" and not inner and any(item["appendonly"] == "yes" for item in configurations):
+            disk_index = index(tree, lambda n: emit(Note(f"looked at {n:,} files")))
+            configurations, files, datasets = redis_data(DiskScan(tree, disk_index))
+        if data_path:
+            data, others = dataset_at(tree, os.fsencode(data_path)), []
+        else:
+            data = default_dataset(datasets, tree.where)
+            others = sorted((d for d in datasets if d is not data), key=lambda d: -d.recoverable)
+        notes = [*data.notes, *(f"there is also {d.title}; pass that path to use it" for d in others[:5])]
+        if data.kind == "rdb" and not data_path and any(c["appendonly"] == "yes" for c in configurations):
             notes.append(
                 "the old configuration says appendonly yes: a server with that setting and only an RDB file starts empty. "
                 "Start it with appendonly no, then CONFIG SET appendonly yes"
             )
-        data = replace(data, notes=tuple(notes))
+        preparation = _Preparation(tree, data, Path(work), with_scripts, with_modules, notes)
         try:
-            prepared = _Preparation(disk, data, Path(work), with_scripts, with_modules, emit).run(flush)
-            return prepared | {
-                "unreplayed_journal": disk.journal,
-                "other_data": [item.as_json() for item in others],
-                "attacked": saved_for_intruder(configurations, [raw_of(item["path"]) for item in files]),
-            }
+            prepared = preparation.run(flush, emit)
         except OSError as error:
             if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
                 raise
-            raise RedkeepError(
-                f"cannot write: {reason(error)}",
-                where=work,
-                next="free some disk space, or choose another directory with --work",
-            ) from None
+            hint = "free some disk space, or choose another directory with --work"
+            raise RedkeepError(f"cannot write: {reason(error)}", where=work, next=hint) from None
+        return prepared | {
+            "unreplayed_journal": disk.journal,
+            "other_data": [other.as_json() for other in others],
+            "attacked": saved_for_intruder(configurations, [raw_of(file["path"]) for file in files]),
+        }
 
 
 class _ReadablePrefix(Content):
@@ -124,137 +118,118 @@ class _ReadablePrefix(Content):
             return data
 
 
+@dataclass
 class _Preparation:
-    def __init__(
-        self,
-        disk: OldDisk,
-        data: DataSet,
-        work: Path,
-        with_scripts: bool,
-        with_modules: bool,
-        emit: Emit,
-    ) -> None:
-        self._tree, self._data, self._work, self._emit = disk.tree, data, work, emit
-        self._with_scripts, self._with_modules = with_scripts, with_modules
-        self._notes = list(data.notes)
-        self._keys = KeyCounter()
-        self._done = 0
+    """``notes``: for the user. ``done``: bytes in the files that are already copied."""
 
-    def run(self, flush: int) -> dict[str, Any]:
-        if flush and self._data.kind == "rdb":
+    tree: Tree
+    data: DataSet
+    work: Path
+    with_scripts: bool
+    with_modules: bool
+    notes: list[str]
+    keys: KeyCounter = field(default_factory=KeyCounter)
+    done: int = 0
+
+    def run(self, flush: int, emit: Emit) -> dict[str, Any]:
+        if flush and self.data.kind == "rdb":
             raise UsageError(
                 "an RDB file does not contain the keys from before a flush",
-                where=self._data.path,
+                where=self.data.path,
                 next="use an append-only file or an older RDB file, or remove --before-flush",
             )
         with ExitStack() as stack:
-            contents = [(text_of(p), stack.enter_context(self._open(p))) for p in self._data.files]
+            contents = [(text_of(p), stack.enter_context(self._open(p))) for p in self.data.files]
             total = sum(content.size for _, content in contents)
-            self._progress = ProgressMeter("copying", total, self._emit)
+            self._progress = ProgressMeter("copying", total, emit)
             # Space for the copy and for the engine's saved file, both compressed like the original.
-            require_space(
-                self._work, total * 2 + (16 << 20), "choose a directory on a larger disk with --work"
-            )
-            with open_private(self._work / SCRIPTS) as scripts:
-                self._scripts = scripts
+            needed = total * 2 + (16 << 20)
+            require_space(self.work, needed, "choose a directory on a larger disk with --work")
+            with open_private(self.work / SCRIPTS) as self._scripts:
                 document = self._copy(contents, flush)
             for path, content in contents:
                 if content.problem:
                     document["damaged"] = True
-                    self._notes.append(
+                    self.notes.append(
                         f"{path} cannot be read from byte {content.size:,} on ({content.problem}): the rest is lost"
                     )
             return document | {
-                "kind": self._data.kind,
+                "kind": self.data.kind,
                 "files": [{"path": path, "bytes": content.size} for path, content in contents],
-                "configuration": self._data.configuration,
-                "notes": self._notes,
+                "configuration": self.data.configuration,
+                "notes": self.notes,
             }
 
     def _copy(self, contents: Sequence[tuple[str, Content]], flush: int) -> dict[str, Any]:
         """Writes the copy and describes it. An append-only file may begin with an RDB preamble."""
-        is_log = self._data.kind == "aof"
-        base, log = None, None
+        append_only = self.data.kind == "aof"
+        rdb, aof = None, None
         dropped = {"functions": 0, "scripts": 0, "module keys": 0, "modules": 0}
-        with open_private(self._work / (AOF if is_log else RDB)) as file:
-            if not is_log or is_rdb(contents[0][1].read(0, 9)):
-                base = self._copy_rdb(*contents[0], file, dropped)
-            if is_log:
+        with open_private(self.work / (AOF if append_only else RDB)) as file:
+            if not append_only or is_rdb(contents[0][1].read(0, 9)):
+                rdb = self._copy_rdb(*contents[0], file, dropped)
+            if append_only:
                 begin = file.tell()
-                log = self._commands(contents, base, file.write)
+                aof = self._copy_commands(contents, rdb, file)
                 if flush:
-                    flush, copied = self._cut(log, flush)
+                    flush, copied = self._cut(aof, flush)
                     file.truncate(begin + copied)
-        if log:
-            self._add_aof_notes(log)
-        lost = base is not None and bool(base.problem) and (is_log or not base.newer_format)
-        databases = max(
-            16, log.databases if log else 0, *(number + 1 for number in (base.keys if base else ()))
-        )
+        if aof:
+            self.notes += _aof_notes(aof, self.with_scripts)
+        lost = rdb is not None and bool(rdb.problem) and (append_only or not rdb.newer_format)
+        databases = max(16, aof.databases if aof else 0, max(rdb.keys, default=0) + 1 if rdb else 0)
         if databases > _MAX_DATABASES:
             raise UnreadableData(
                 f"it names database {databases - 1}, which is implausibly high",
                 where="the data",
                 next="the file is damaged: try an older copy",
             )
+        suspects = dict.fromkeys((s.database, s.key) for part in (rdb, aof) if part for s in part.suspects)
         return {
-            "rdb": base.as_json() if base else None,
-            "aof": asdict(replace(log, suspects=[])) | {"cut_before_flush": flush or None} if log else None,
+            "rdb": rdb.as_json() if rdb else None,
+            "aof": asdict(replace(aof, suspects=[])) | {"cut_before_flush": flush or None} if aof else None,
             "suspects": [
-                {
-                    "database": suspect.database,
-                    "key": text_of(suspect.key),
-                    "key_base64": b64encode(suspect.key).decode(),
-                }
-                for suspect in {
-                    (s.database, s.key): s for record in (base, log) if record for s in record.suspects
-                }.values()
+                {"database": database, "key": text_of(key), "key_base64": b64encode(key).decode()}
+                for database, key in suspects
             ],
-            "own_types": sorted(base.flavor_types) if base else [],
+            "flavor_types": sorted(rdb.flavor_types) if rdb else [],
             "dropped": dropped,
             "databases": databases,
-            "damaged": lost or bool(log and log.damaged),
+            "damaged": lost or bool(aof and aof.damaged),
         }
 
     def _open(self, path: bytes) -> _ReadablePrefix:
         try:
-            return _ReadablePrefix(self._tree.open(path))
+            return _ReadablePrefix(self.tree.open(path))
         except OSError as error:
-            where = f"{self._tree.where}: {text_of(path)}"
-            raise UnreadableData(
-                f"cannot be read: {reason(error)}", where=where, next="repair a copy of the file system"
-            ) from None
+            raise unreadable(self.tree, path, error) from None
 
     def _on_progress(self, done: int) -> None:
-        self._progress.add(self._done + done - self._progress.done)
+        self._progress.add(self.done + done - self._progress.done)
 
     def _keep_script(self, kind: str, code: bytes) -> None:
         self._scripts.write(json.dumps({"what": kind, "code": text_of(code)}).encode() + b"\n")
 
     def _copy_rdb(self, path: str, content: Content, file: IO[bytes], dropped: dict[str, int]) -> Rdb:
-        """Copies an RDB file unchanged, or without checksum if parts are damaged or left out (counted in
-        ``dropped``).
-        """
+        """Copies an RDB file. If parts are damaged or left out (counted in ``dropped``), the copy has no checksum."""
 
         def keep(record: RdbRecord) -> bool:
-            if self._data.kind == "aof":
-                self._keys.add_record(record)
+            if self.data.kind == "aof":
+                self.keys.add_record(record)
+            wanted = self.with_modules or record.kind not in ("module", "module key")
             if record.kind in ("function", "script"):
                 self._keep_script(record.kind, record.name)
-            code = record.kind in ("function", "script") and not self._with_scripts
-            module = record.kind in ("module", "module key") and not self._with_modules
-            if code or module:
+                wanted = self.with_scripts
+            if not wanted:
                 dropped[f"{record.kind}s"] += 1
             self._on_progress(record.end)
-            return not (code or module)
+            return wanted
 
         try:
             rdb, kept = select_ranges(content, keep)
         except DamagedRdb as error:
-            where = f"{self._tree.where}: {path}"
-            raise UnreadableData(
-                f"not an RDB file: {error}", where=where, next="choose another file"
-            ) from None
+            what, where = f"not an RDB file: {error}", f"{self.tree.where}: {path}"
+            raise UnreadableData(what, where=where, next="choose another file") from None
         if rdb.newer_format and not rdb.reached_end:
             file.writelines(chunks(content, 0, content.size))
         elif not rdb.reached_end or any(dropped.values()):
@@ -263,98 +238,77 @@ class _Preparation:
             file.writelines(chunks(content, 0, rdb.end))
         if rdb.problem and not rdb.newer_format:
             declared = sum(rdb.declared_keys.values())
-            of = f" of the {declared:,} that it says it had" if declared else ""
-            self._notes.append(
-                f"{path} is damaged ({rdb.problem}): {sum(rdb.keys.values()):,} keys before that were read{of}; "
+            of_all = f" of the {declared:,} that it says it had" if declared else ""
+            self.notes.append(
+                f"{path} is damaged ({rdb.problem}): {sum(rdb.keys.values()):,} keys before that were read{of_all}; "
                 "the rest is lost"
             )
         if dropped["module keys"]:
-            self._notes.append(
+            self.notes.append(
                 f"{dropped['module keys']:,} keys of modules ({', '.join(sorted(rdb.modules))}) are not in the copy: "
                 "only a server with that module reads them (--server)"
             )
         return rdb
 
-    def _commands(
-        self, contents: Sequence[tuple[str, Content]], base: Rdb | None, write: Callable[[bytes], object]
+    def _copy_commands(
+        self, contents: Sequence[tuple[str, Content]], rdb: Rdb | None, file: IO[bytes]
     ) -> AofSummary:
-        """Copies the commands that follow ``base``, the RDB preamble of the first file."""
-        reader = AofReader(
-            self._keys,
-            write=write,
-            keep_script=self._keep_script,
-            with_scripts=self._with_scripts,
-            on_progress=self._on_progress,
-            find_suspects=True,
-        )
-        self._done = begin = 0
-        if base:
-            begin = base.end if base.reached_end else contents[0][1].size
+        """Copies the commands that follow ``rdb``, the preamble of the first file."""
+        reader = AofReader(self.keys, file.write, self._keep_script, self.with_scripts, self._on_progress)
+        begin = 0
+        if rdb:
+            begin = rdb.end if rdb.reached_end else contents[0][1].size
         for path, content in contents:
-            try:
-                reader.read(content, begin, path)
-            except OSError as error:
-                what, hint = f"cannot be read: {reason(error)}", "repair a copy of the file system"
-                raise UnreadableData(what, where=path, next=hint) from None
+            reader.read(content, begin, path)
             begin = 0
-            self._done += content.size
+            self.done += content.size
         return reader.summary
 
-    def _cut(self, log: AofSummary, number: int) -> tuple[int, int]:
+    def _cut(self, aof: AofSummary, number: int) -> tuple[int, int]:
         """Returns the number of the chosen flush, and the number of bytes copied before it."""
-        worst = max(log.flushes, key=lambda f: (f.keys, -f.number), default=None)
-        flush = worst if number < 0 else next((f for f in log.flushes if f.number == number), None)
+        largest = max(aof.flushes, key=lambda f: f.keys, default=None)
+        flush = largest if number < 0 else next((f for f in aof.flushes if f.number == number), None)
         if flush is None:
-            what = (
-                f"there is no flush {number} in it"
-                if log.flushes
-                else "there is no FLUSHALL or FLUSHDB in it"
-            )
-            raise UsageError(what, where=self._data.path, next="remove --before-flush or --flush")
-        log.commands_after_the_cut = log.commands - flush.commands
-        log.cut_tail_bytes = 0
-        del log.damaged[flush.damaged :]
+            wanted = f"flush {number}" if aof.flushes else "FLUSHALL or FLUSHDB"
+            what = f"there is no {wanted} in it"
+            raise UsageError(what, where=self.data.path, next="remove --before-flush or --flush")
+        aof.commands_after_the_cut = aof.commands - flush.commands
+        aof.cut_tail_bytes = 0
+        del aof.damaged[flush.damaged :]
         return flush.number, flush.copied
 
-    def _add_aof_notes(self, copied: AofSummary) -> None:
-        note = self._notes.append
-        if copied.damaged:
-            listing = ", ".join(f"{p['file']} {p['from']}-{p['to']}" for p in copied.damaged[:5])
-            note(
-                f"{len(copied.damaged)} damaged pieces, {copied.damaged_bytes:,} bytes, are not in the copy ({listing}); "
-                "the changes in them are lost"
-            )
-            if any(p["database_unsure"] for p in copied.damaged):
-                note("a damaged piece held a SELECT: the keys after it may be in the wrong database")
-        if copied.cut_tail_bytes:
-            note(
-                f"it ends in the middle of a command: the last {copied.cut_tail_bytes:,} bytes are not in the copy"
-            )
-        if copied.transactions_cut:
-            note(f"{copied.transactions_cut} transactions without an end are not in the copy")
-        if copied.flushes and not copied.commands_after_the_cut:
-            flushes = []
-            for f in copied.flushes[:5]:
-                at = f" at {time.strftime('%Y-%m-%d %H:%M:%S', time.gmtime(f.at))} UTC" if f.at else ""
-                flushes.append(f"number {f.number}, {f.name}{at}, about {f.keys:,} keys")
-            listing = "; ".join(flushes)
-            note(f"it was flushed: {listing}. --before-flush cuts at the one that removed the most keys")
-        if copied.commands_after_the_cut:
-            note(
-                f"cut before the flush: {copied.commands_after_the_cut:,} commands from there on are not in the copy"
-            )
-        unexpected = {
-            k: v
-            for k, v in copied.left_out.items()
-            if k not in ("eval", "evalsha", "script", "function", "fcall")
-        }
-        if unexpected:
-            listing = ", ".join(
-                f"{re.sub(r'[^a-z0-9_.|-]', '?', k).upper()} {v:,}" for k, v in list(unexpected.items())[:8]
-            )
-            note(f"unexpected commands and commands of modules are not in the copy: {listing}")
-        if copied.scripts_and_functions and not self._with_scripts:
-            note(
-                f"{copied.scripts_and_functions:,} scripts and functions were not run, so their writes may be missing "
-                "(--with-functions runs them)"
-            )
+
+def _aof_notes(aof: AofSummary, with_scripts: bool) -> Iterator[str]:
+    """Yields a note for each kind of content that is not in the copy."""
+    if aof.damaged:
+        listing = ", ".join(f"{p['file']} {p['from']}-{p['to']}" for p in aof.damaged[:5])
+        yield (
+            f"{len(aof.damaged)} damaged pieces, {aof.damaged_bytes:,} bytes, are not in the copy ({listing}); "
+            "the changes in them are lost"
+        )
+        if any(p["database_unsure"] for p in aof.damaged):
+            yield "a damaged piece held a SELECT: the keys after it may be in the wrong database"
+    if aof.cut_tail_bytes:
+        yield f"it ends in the middle of a command: the last {aof.cut_tail_bytes:,} bytes are not in the copy"
+    if aof.transactions_cut:
+        yield f"{aof.transactions_cut} transactions without an end are not in the copy"
+    if aof.commands_after_the_cut:
+        yield f"cut before the flush: {aof.commands_after_the_cut:,} commands from there on are not in the copy"
+    elif aof.flushes:
+        flushes = []
+        for f in aof.flushes[:5]:
+            at = f" at {time.strftime('%Y-%m-%d %H:%M:%S', time.gmtime(f.at))} UTC" if f.at else ""
+            flushes.append(f"number {f.number}, {f.name}{at}, about {f.keys:,} keys")
+        yield f"it was flushed: {'; '.join(flushes)}. --before-flush cuts at the one that removed the most keys"
+    unexpected = [
+        f"{re.sub(r'[^a-z0-9_.|-]', '?', name).upper()} {count:,}"
+        for name, count in aof.left_out.items()
+        if name not in SCRIPT_COMMANDS
+    ]
+    if unexpected:
+        yield f"unexpected commands and commands of modules are not in the copy: {', '.join(unexpected[:8])}"
+    if aof.scripts_and_functions and not with_scripts:
+        yield (
+            f"{aof.scripts_and_functions:,} scripts and functions were not run, so their writes may be missing "
+            "(--with-functions runs them)"
+        )

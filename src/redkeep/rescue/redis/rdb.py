@@ -7,6 +7,7 @@ two. An unknown type from a later version stops the count and marks it incomplet
 
 from __future__ import annotations
 
+import itertools
 import re
 import time
 from collections import Counter
@@ -18,11 +19,11 @@ from typing import IO, Any, Literal, NamedTuple
 from redkeep.model.events import Emit
 from redkeep.rescue.disk.tree import Content, chunks, directory_tree, text_of
 from redkeep.rescue.output import open_private
-from redkeep.rescue.redis.payloads import Suspect, collect
+from redkeep.rescue.redis.payloads import Suspect, add_suspect
 from redkeep.rescue.redis.reader import DamagedRdb, Reader
 
-__all__ = ["DamagedRdb", "Rdb", "RdbRecord", "is_rdb", "read_rdb"]
-
+#: Valkey has its own magic string since 9.0, when the formats diverged.
+_HEADER = re.compile(rb"REDIS(\d{4})|VALKEY(\d{3})")
 #: Values up to this size are checked for suspicious content.
 _MAX_CHECKED_BYTES = 64 << 10
 _MAX_MODULES = 50
@@ -34,7 +35,7 @@ _LAST_COMMON_TYPE = 21
 
 #: Type -> layout. ``s``: a string, ``n``: a number, ``8``: eight bytes, ``d``: a number in the old format, ``(...)``:
 #: a count, then that many repetitions.
-_LAYOUTS = dict.fromkeys((9, 10, 11, 12, 13, 16, 17, 20), "s") | {
+_LAYOUTS = dict.fromkeys((0, 9, 10, 11, 12, 13, 16, 17, 20), "s") | {
     1: "(s)",
     2: "(s)",
     3: "(sd)",
@@ -48,7 +49,7 @@ _LAYOUTS = dict.fromkeys((9, 10, 11, 12, 13, 16, 17, 20), "s") | {
 }
 _VALKEY_LAYOUTS = {22: "(ss8)"}  # 9.0: hashes with expiring fields
 _REDIS_LAYOUTS = {24: "8(nss)", 25: "8s"}  # 7.4: hashes with expiring fields
-_MODULE = 7
+_STRING, _MODULE = 0, 7
 ValueLayout = tuple[Any, ...]
 
 #: The latest RDB versions whose types are all supported here.
@@ -71,7 +72,7 @@ class RdbRecord(NamedTuple):
 
 @dataclass
 class Rdb:
-    """``keys``: count per database. ``reached_end``: the end was reached. ``suspects``: keys with suspicious values."""
+    """``keys``: count per database. ``end``: the offset at which reading stopped. ``aux``: the file's metadata."""
 
     version: int
     flavor: Literal["redis", "valkey"] = "redis"
@@ -101,11 +102,8 @@ class Rdb:
     @property
     def total(self) -> int:
         """The number of keys counted, or the number the file declares if counting stopped early."""
-        return (
-            sum(self.keys.values())
-            if self.reached_end
-            else max(sum(self.keys.values()), sum(self.declared_keys.values()))
-        )
+        counted = sum(self.keys.values())
+        return counted if self.reached_end else max(counted, sum(self.declared_keys.values()))
 
     @property
     def may_have_more_keys(self) -> bool:
@@ -137,10 +135,6 @@ def is_rdb(header: bytes) -> bool:
     return _HEADER.fullmatch(header[:9]) is not None
 
 
-#: Valkey has its own magic string since 9.0, when the formats diverged.
-_HEADER = re.compile(rb"REDIS(\d{4})|VALKEY(\d{3})")
-
-
 def read_rdb(
     content: Content,
     *,
@@ -157,11 +151,10 @@ def read_rdb(
     if header is None:
         raise DamagedRdb("not an RDB file")
     rdb = Rdb(int(header[1] or header[2]), "redis" if header[1] else "valkey")
-    deadline = time.monotonic() + seconds
     try:
-        _BodyParser(reader, rdb, find_suspects, on_record).run(deadline)
+        _BodyParser(reader, rdb, on_record).run(time.monotonic() + seconds, find_suspects)
     except (DamagedRdb, OSError, OverflowError, MemoryError) as error:
-        rdb.problem = rdb.problem or str(error) or type(error).__name__
+        rdb.problem = str(error) or type(error).__name__
     rdb.end = reader.at
     return rdb
 
@@ -169,14 +162,8 @@ def read_rdb(
 class _BodyParser:
     """Parses everything after the header."""
 
-    def __init__(
-        self,
-        reader: Reader,
-        rdb: Rdb,
-        find_suspects: bool,
-        on_record: Callable[[RdbRecord], None] | None = None,
-    ) -> None:
-        self._r, self._rdb, self._find_suspects, self._on_record = reader, rdb, find_suspects, on_record
+    def __init__(self, reader: Reader, rdb: Rdb, on_record: Callable[[RdbRecord], None] | None) -> None:
+        self._reader, self._rdb, self._on_record = reader, rdb, on_record
         self._database = 0
         self._begin = reader.at  # start of the current record
         self._steps = {
@@ -197,112 +184,109 @@ class _BodyParser:
     def _skip(self, layout: ValueLayout) -> None:
         for step in layout:
             if isinstance(step, tuple):
-                for _ in range(self._r.count()):
+                for _ in range(self._reader.count()):
                     self._skip(step)
             else:
                 step()
 
-    def run(self, deadline: float) -> None:
-        r, rdb = self._r, self._rdb
-        steps = 0
-        while True:
-            steps += 1
+    def run(self, deadline: float, find_suspects: bool) -> None:
+        reader, rdb = self._reader, self._rdb
+        for steps in itertools.count(1):
             if steps % 4096 == 0 and time.monotonic() > deadline:
                 rdb.problem = TOO_LONG
                 return
-            code = r.byte()
+            code = reader.byte()
             if code == 0xFF:
                 if rdb.version >= 5:
-                    r.take(8)
+                    reader.take(8)  # checksum
                 rdb.reached_end = True
                 return
             if code >= 0xF4:
                 self._opcode(code)
                 continue
-            key = r.string(1024)
-            if code == 0 and self._find_suspects:
-                if value := r.string(_MAX_CHECKED_BYTES):
-                    collect(rdb.suspects, self._database, key or b"?", value)
-            elif code == 0:
-                r.skip_string()
+            key = reader.string(1024)
+            if code == _STRING and find_suspects:
+                if value := reader.string(_MAX_CHECKED_BYTES):
+                    add_suspect(rdb.suspects, self._database, key or b"?", value)
             elif code == _MODULE:
                 self._module()
             elif code in self._layouts:
                 self._skip(self._layouts[code])
             else:
-                raise DamagedRdb(f"values of type {code}, whose format differs between servers, at {r.at}")
+                what = f"values of type {code}, whose format differs between servers, at {reader.at}"
+                raise DamagedRdb(what)
             if code > _LAST_COMMON_TYPE:
                 rdb.flavor_types.add(code)
             rdb.keys[self._database] = rdb.keys.get(self._database, 0) + 1
             self._end_record("module key" if code == _MODULE else "key", key or b"")
 
     def _end_record(self, kind: RecordKind, name: bytes = b"") -> None:
-        begin, self._begin = self._begin, self._r.at
+        begin, self._begin = self._begin, self._reader.at
         if self._on_record is not None:
             self._on_record(RdbRecord(kind, begin, self._begin, self._database, name))
 
     def _opcode(self, code: int) -> None:
         """Handles an opcode. Expiry, idle time and frequency belong to the next key; others are separate records."""
-        r = self._r
-        if code in (0xFC, 0xFD):
-            r.skip(8 if code == 0xFC else 4)
+        reader = self._reader
+        if code in (0xFC, 0xFD):  # expiry in milliseconds, in seconds
+            reader.skip(8 if code == 0xFC else 4)
             self._rdb.expiring += 1
-        elif code == 0xF9:
-            r.skip(1)
-        elif code == 0xF8:
-            r.count()
+        elif code == 0xF9:  # frequency
+            reader.skip(1)
+        elif code == 0xF8:  # idle time
+            reader.count()
         elif code == 0xFA:
             self._aux_field()
         elif code == 0xFE:
-            self._database = r.count()
+            self._database = reader.count()
             self._end_record("database")
         elif code == 0xF7:
             self._end_record("module", self._module().encode())
         elif code == 0xF5:
-            source = r.string(_MAX_SCRIPT_BYTES if self._on_record else 0)
+            self._script("function")
             self._rdb.functions += 1
-            self._end_record("function", source or b"")
-        elif code in (0xFB, 0xF4):
-            counts = [r.count() for _ in range(2 if code == 0xFB else 3)]
+        elif code in (0xFB, 0xF4):  # the size of a database, of a hash slot
+            counts = [reader.count() for _ in range(2 if code == 0xFB else 3)]
             if code == 0xFB:
                 self._rdb.declared_keys[self._database] = counts[0]
             self._end_record("other")
         else:
-            raise DamagedRdb(f"an unknown mark {code:#x}, at {r.at}")
+            raise DamagedRdb(f"an unknown opcode {code:#x}, at {reader.at}")
+
+    def _script(self, kind: RecordKind) -> None:
+        self._end_record(kind, self._reader.string(_MAX_SCRIPT_BYTES if self._on_record else 0) or b"")
 
     def _aux_field(self) -> None:
-        r = self._r
-        key = r.string(256)
-        if key == b"lua":  # scripts, in files of Redis 4 to 6
-            source = r.string(_MAX_SCRIPT_BYTES if self._on_record else 0)
-            self._end_record("script", source or b"")
+        key = self._reader.string(256)
+        if key == b"lua":  # in files of Redis 4 to 6
+            self._script("script")
             return
-        value = r.string(256)
+        value = self._reader.string(256)
         if key is not None and value is not None and len(self._rdb.aux) < 64:
             self._rdb.aux[text_of(key)] = text_of(value)
         self._end_record("other")
 
     def _old_number(self) -> None:
-        size = self._r.byte()
+        size = self._reader.byte()
         if size < 253:
-            self._r.skip(size)
+            self._reader.skip(size)
 
     def _module(self) -> str:
         """Skips a module value and returns the module's name."""
-        r = self._r
-        number = r.count()
+        reader = self._reader
+        number = reader.count()
         name = "".join(_LETTERS[number >> shift & 63] for shift in range(58, 9, -6))
         if len(self._rdb.modules) < _MAX_MODULES:
             self._rdb.modules.add(name)
-        while code := r.count():
+        while code := reader.count():
             if code in (1, 2):
-                r.count()
+                reader.count()
             elif code in (3, 4):
-                r.skip(4 if code == 3 else 8)
+                reader.skip(4 if code == 3 else 8)
             elif code == 5:
-                r.skip_string()
+                reader.skip_string()
             else:
-                raise DamagedRdb(f"an invalid module value, at {r.at}")
+                raise DamagedRdb(f"an invalid module value, at {reader.at}")
         return name
 
 
@@ -337,10 +321,10 @@ def without_key(work: str, file: str, offset: int, emit: Emit) -> dict[str, Any]
     dropped: list[RdbRecord] = []
 
     def keep(record: RdbRecord) -> bool:
-        if record.kind == "key" and record.begin < offset <= record.end:
+        damaged = record.kind == "key" and record.begin < offset <= record.end
+        if damaged:
             dropped.append(record)
-            return False
-        return True
+        return not damaged
 
     rdb, kept = select_ranges(content, keep)
     if not dropped:

@@ -71,7 +71,7 @@ class Reader:
         return self.take(1)[0]
 
     def length(self) -> tuple[int, bool]:
-        """A length, and whether it is a special encoding instead."""
+        """Returns a length and False, or the number of a special string encoding and True."""
         first = self.byte()
         kind = first >> 6
         if kind == 0:
@@ -80,10 +80,8 @@ class Reader:
             return ((first & 0x3F) << 8) | self.byte(), False
         if kind == 3:
             return first & 0x3F, True
-        if first == 0x80:
-            return int.from_bytes(self.take(4), "big"), False
-        if first == 0x81:
-            return int.from_bytes(self.take(8), "big"), False
+        if first in (0x80, 0x81):
+            return int.from_bytes(self.take(4 if first == 0x80 else 8), "big"), False
         raise DamagedRdb(f"an invalid length, at {self.at}")
 
     def count(self) -> int:
@@ -100,9 +98,9 @@ class Reader:
                 return self.take(size)
             self.skip(size)
             return None
-        if size in (0, 1, 2):
+        if size in (0, 1, 2):  # an integer of 1, 2 or 4 bytes
             return str(int.from_bytes(self.take(1 << size), "little", signed=True)).encode()
-        if size != 3:
+        if size != 3:  # 3: compressed
             raise DamagedRdb(f"an invalid string, at {self.at}")
         packed, unpacked = self.count(), self.count()
         if unpacked > limit or packed > limit:
@@ -111,17 +109,7 @@ class Reader:
         return lzf_decompress(self.take(packed), unpacked)
 
     def skip_string(self) -> None:
-        size, special = self.length()
-        if not special:
-            self.skip(size)
-        elif size in (0, 1, 2):
-            self.skip(1 << size)
-        elif size == 3:
-            packed = self.count()
-            self.count()
-            self.skip(packed)
-        else:
-            raise DamagedRdb(f"an invalid string, at {self.at}")
+        self.string(-1)
 
 
 def lzf_decompress(data: bytes, size: int) -> bytes:
@@ -144,7 +132,7 @@ def lzf_decompress(data: bytes, size: int) -> bytes:
             at += 1
             begin = len(out) - back
             if begin < 0:
-                raise DamagedRdb("a compressed string that is damaged")
+                raise IndexError
             for i in range(length + 2):
                 out.append(out[begin + i])
     except IndexError:

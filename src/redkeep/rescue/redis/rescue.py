@@ -22,7 +22,7 @@ from redkeep.keys.primaries import Primaries
 from redkeep.model.engine import Capability, Engine, Version, oldest_that_reads
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.helperhost import absolute, parse_remote
-from redkeep.rescue.disk.tree import text_of
+from redkeep.rescue.disk.tree import reason, text_of
 from redkeep.rescue.isolation import run_isolated
 from redkeep.rescue.output import lock_output, open_private, refuse_inside, require_same, write_atomic
 from redkeep.rescue.redis.datasets import DataSet, is_redis_file
@@ -30,91 +30,76 @@ from redkeep.rescue.redis.payloads import classify_value
 
 #: Values that the engine rejects are dropped one at a time. Give up on the file after this many.
 _MAX_REFUSED = 32
+_MAX_LISTED, _MAX_DIFFERING = 100, 1000
+#: Files in the working directory.
+RESULT, REPORT, DATA = "clean.rdb", "report.json", "data.json"
+SCRIPTS, INTRUDERS, CONFLICTS = "scripts.jsonl", "intruders.jsonl", "conflicts.jsonl"
 
 
 @dataclass
 class LoadState:
     """Load options and the problems so far. ``refused``: keys whose values the engine rejected as damaged."""
 
-    load: LoadOptions
+    options: LoadOptions
     refused: list[dict[str, Any]] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
 
 
-def plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
+def _plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
     """Chooses load options. Raises ``UnreadableData``, naming a suitable version, if the engine cannot read the file."""
     loading = LoadState(LoadOptions(prepared["kind"] == "aof", prepared["databases"]))
     rdb = prepared["rdb"]
     if rdb is None:
         return loading
-    writer = Engine(rdb["flavor"], Version(0))
-    max_version = engine.reads_rdb_of(writer)
+    flavor, max_version = rdb["flavor"].capitalize(), engine.reads_rdb_of(Engine(rdb["flavor"], Version(0)))
     if rdb["rdb_version"] <= max_version:
         return loading
-    origin = f"RDB version {rdb['rdb_version']}, written by {rdb['flavor'].capitalize()} {rdb['written_by'] or '(unknown)'}"
-    nothing_new = not prepared["own_types"] and not prepared["damaged"] and rdb["keys_exact"]
+    origin = f"RDB version {rdb['rdb_version']}, written by {flavor} {rdb['written_by'] or '(unknown)'}"
+    nothing_new = not prepared["flavor_types"] and not prepared["damaged"] and rdb["keys_exact"]
     if nothing_new and engine.supports(Capability.RELAXED_RDB):
-        loading.load = replace(loading.load, relaxed=True)
-        loading.notes.append(
-            f"{origin}, is newer than {engine.name} supports, but uses no new features; it was loaded"
-        )
-        return loading
+        note = f"{origin}, is newer than {engine.name} supports, but uses no new features; it was loaded"
+        return LoadState(replace(loading.options, relaxed=True), notes=[note])
     oldest = oldest_that_reads(rdb["flavor"], rdb["rdb_version"])
-    which = (
-        f"{rdb['flavor'].capitalize()} {oldest.major}.{oldest.minor} or later"
-        if oldest
-        else "the one that wrote it"
-    )
-    raise UnreadableData(
-        f"{origin}: {engine.name} reads {rdb['flavor'].capitalize()}'s up to version {max_version}",
-        where=prepared["files"][0]["path"],
-        next=f"use a server that reads it, {which}: --server PATH"
-        + (
-            " (or remove --server: the bundled server reads it)"
-            if oldest and rdb["flavor"] == "valkey"
-            else ""
-        ),
-    )
+    suitable = f"{flavor} {oldest.major}.{oldest.minor} or later" if oldest else "the one that wrote it"
+    hint = f"use a server that reads it, {suitable}: --server PATH"
+    if oldest and rdb["flavor"] == "valkey":
+        hint += " (or remove --server: the bundled server reads it)"
+    what = f"{origin}: {engine.name} reads {flavor}'s up to version {max_version}"
+    raise UnreadableData(what, where=prepared["files"][0]["path"], next=hint)
 
 
-async def load_copy(
+async def _load_copy(
     stack: AsyncExitStack, work: Path, binary: Binary, loading: LoadState, emit: Emit
 ) -> CleanEngine:
     """Starts an engine on the copy. Values that it rejects are removed from the copy and recorded in ``loading``."""
+    folder = work / "engine"
     while True:
         try:
-            return await stack.enter_async_context(run_engine(work / "engine", binary, loading.load, emit))
+            return await stack.enter_async_context(run_engine(folder, binary, loading.options, emit))
         except ReadingFailed as failed:
             # Since 7.0, a server moves a single append-only file into a folder before reading it.
-            folder = work / "engine"
             if (moved := folder / "appendonlydir" / "appendonly.aof").exists():
                 moved.replace(folder / "appendonly.aof")
             shutil.rmtree(folder / "appendonlydir", ignore_errors=True)
-            reason = failed.reason.lower()
-            if "checksum" in reason and loading.load.checksum:
-                loading.load = replace(loading.load, checksum=False)
+            if "checksum" in failed.reason.lower() and loading.options.checksum:
+                loading.options = replace(loading.options, checksum=False)
                 loading.notes.append(
                     "the checksum of the file is wrong; the file was loaded anyway, so values may be damaged"
                 )
                 continue
-            if "handle rdb format" in reason:
+            if "handle rdb format" in failed.reason.lower():
                 what = f"the file is of a later version than the engine reads: {failed.reason}"
                 hint = "use the server that wrote it, or a later one: --server PATH"
                 raise UnreadableData(what, where=failed.where, next=hint) from None
             if failed.offset is None or len(loading.refused) >= _MAX_REFUSED:
                 raise
-            file = "engine/appendonly.aof" if loading.load.aof else "engine/dump.rdb"
+            file = "engine/appendonly.aof" if loading.options.aof else "engine/dump.rdb"
             arguments = {"work": str(work), "file": file, "offset": failed.offset}
             dropped = await run_isolated("redkeep.rescue.redis.rdb:without_key", arguments, emit)
             if not dropped:
                 raise
             loading.refused.append(dropped | {"why": failed.reason})
             emit(Note(f"the engine refuses the value of {dropped['key'][:60]!r}; loading without it"))
-
-
-RESULT, REPORT, DATA = "clean.rdb", "report.json", "data.json"
-SCRIPTS, INTRUDERS, CONFLICTS = "scripts.jsonl", "intruders.jsonl", "conflicts.jsonl"
-_MAX_LISTED, _MAX_DIFFERING = 100, 1000
 
 
 @dataclass(frozen=True)
@@ -160,7 +145,7 @@ async def rescue_redis(
     """Returns the ``--json`` document. Without a target, only writes the file. A rerun copies what the target lacks.
 
     Raises ``UsageError`` if the choice of data is ambiguous, ``UnreadableData`` if it is unreadable, ``RefusedError``
-    (working directory inside the evidence, no space, database missing in a Cluster), and errors from the target.
+    (working directory inside the old disk, no space, database missing in a Cluster), and errors from the target.
     """
     began = time.monotonic()
     if not options.source.exists() and not parse_remote(str(options.source)):
@@ -178,19 +163,16 @@ async def rescue_redis(
             document = await _rescue(options, binary, primaries, emit)
             document["seconds"] = round(time.monotonic() - began, 2)
             write_atomic(options.work / REPORT, json.dumps(document, indent=1) + "\n")
-        except OSError as error:  # from our own files: only the isolated process reads the evidence
-            raise RedkeepError(
-                f"cannot write: {error.strerror or error}",
-                where=str(options.work),
-                next="free some disk space, then run the command again",
-            ) from None
+        except OSError as error:  # from our own files: only the isolated process reads the old disk
+            hint = "free some disk space, then run the command again"
+            raise RedkeepError(f"cannot write: {reason(error)}", where=str(options.work), next=hint) from None
         return document
 
 
 async def _rescue(
     options: RescueOptions, binary: Binary, target: Primaries | None, emit: Emit
 ) -> dict[str, Any]:
-    """Writes the clean file from the evidence, then copies from the same engine to the target."""
+    """Writes the clean file from the old disk, then copies from the same engine to the target."""
     shutil.rmtree(options.work / "engine", ignore_errors=True)
     (options.work / "engine").mkdir(mode=0o700)
     arguments = {
@@ -211,20 +193,19 @@ async def _rescue(
         require_same(options.work / DATA, data, "--work NEW-DIRECTORY")
     write_atomic(options.work / DATA, json.dumps(data) + "\n")
     (options.work / "engine" / SCRIPTS).replace(options.work / SCRIPTS)
-    loading = plan_load(prepared, binary.engine)
+    loading = _plan_load(prepared, binary.engine)
     async with contextlib.AsyncExitStack() as stack:
-        engine = await load_copy(stack, options.work, binary, loading, emit)
+        engine = await _load_copy(stack, options.work, binary, loading, emit)
         await stack.enter_async_context(_report_crash(engine))
         source = await engine.primaries()
         info = source.nodes[0].info
+        expired = int(info.get("rdb_last_load_keys_expired", 0)) + int(info.get("expired_keys", 0))
         suspects = await _suspects(options, source, prepared)
         await source.refresh()
         await engine.save(options.work / RESULT)
-        document = _document(options, binary, prepared, loading, info, source, suspects)
+        document = _document(options, binary.engine, prepared, loading, expired, source, suspects)
         if target:
             document["into"] = await _import(options, source, target, emit)
-            lost = source.fields_expire and not target.supports(Capability.FIELD_TTL)
-            document["into"]["field_expiry_lost"] = lost
         return document
 
 
@@ -273,26 +254,23 @@ async def _import(options: RescueOptions, source: Primaries, target: Primaries, 
     if target.cluster and len(options.databases) == 1:
         databases = {options.databases[0]: 0}
     copied = await copy(source, target, databases=databases, replace=options.replace, emit=emit)
-    #: differing: keys that should be equal but are not. conflicts: existing keys with another value, which were kept.
+    # differing: keys that should be equal but are not. conflicts: existing keys with another value, which were kept.
     listed: dict[str, list[dict[str, Any]]] = {"differing": [], "conflicts": []}
     counts = dict.fromkeys(listed, 0)
     with open_private(options.work / CONFLICTS) as file:
 
-        def note(difference: Difference) -> None:
-            kind = "differing" if options.replace or difference.what == "missing" else "conflicts"
-            entry = {
-                "database": difference.database,
-                "key": text_of(difference.key),
-                "difference": difference.what,
-            }
+        def record(difference: Difference) -> None:
+            database, key, what = difference.database, difference.key, difference.what
+            kind = "differing" if options.replace or what == "missing" else "conflicts"
+            entry = {"database": database, "key": text_of(key), "difference": what}
             counts[kind] += 1
             if counts[kind] <= _MAX_DIFFERING:
                 listed[kind].append(entry)
             if kind == "conflicts":
-                raw = {"key_base64": base64.b64encode(difference.key).decode()}
+                raw = {"key_base64": base64.b64encode(key).decode()}
                 file.write(json.dumps(entry | raw).encode() + b"\n")
 
-        compared = await compare(source, target, databases=databases, extra=False, each=note, emit=emit)
+        compared = await compare(source, target, databases=databases, extra=False, each=record, emit=emit)
     if copied.same:
         emit(Note(f"{copied.same:,} keys were there already, with the same value"))
     document = {
@@ -311,6 +289,7 @@ async def _import(options: RescueOptions, source: Primaries, target: Primaries, 
         "differing": listed["differing"],
         "differing_count": counts["differing"],
         "complete": not compared.different,
+        "field_expiry_lost": source.fields_expire and not target.supports(Capability.FIELD_TTL),
     }
     if options.with_functions:
         functions = await copy_functions(source, target, replace=options.replace)
@@ -320,27 +299,24 @@ async def _import(options: RescueOptions, source: Primaries, target: Primaries, 
 
 def _document(
     options: RescueOptions,
-    binary: Binary,
+    engine: Engine,
     prepared: dict[str, Any],
     loading: LoadState,
-    info: dict[str, str],
+    expired: int,
     source: Primaries,
     suspects: list[dict[str, Any]],
 ) -> dict[str, Any]:
     result = options.work / RESULT
     with result.open("rb") as file:
         digest = hashlib.file_digest(file, "sha256").hexdigest()
-    scripts = options.work / SCRIPTS
     planted = [s for s in suspects if s["planted"]]
     others = [s for s in suspects if not s["planted"]]
     left_out = len(planted) if options.without_intruders else 0
     keys = sum(source.databases.values())
-    notes = [*prepared["notes"], *loading.notes]
-    if not binary.engine.supports(Capability.SANITIZE):
-        notes.append(f"{binary.engine.name} does not check values when it loads them; 6.2 and later do")
-    expired = int(info.get("rdb_last_load_keys_expired", 0)) + int(info.get("expired_keys", 0))
     missing = list(_missing(options, prepared, keys + left_out + expired))
-    notes = [*missing, *notes]
+    notes = [*missing, *prepared["notes"], *loading.notes]
+    if not engine.supports(Capability.SANITIZE):
+        notes.append(f"{engine.name} does not check values when it loads them; 6.2 and later do")
     damaged = bool(missing or prepared["damaged"] or loading.refused or prepared["unreplayed_journal"])
     return {
         "source": str(options.source),
@@ -351,7 +327,7 @@ def _document(
         "written_by": prepared["rdb"],
         "aof": prepared["aof"],
         "dropped": prepared["dropped"],
-        "engine": str(binary.engine),
+        "engine": str(engine),
         "expired_at_load": expired,
         "refused_values": loading.refused,
         "contents": {
@@ -366,7 +342,7 @@ def _document(
         "intruders_left_out": left_out,
         "look_at": _list_keys(others),
         "look_at_count": len(others),
-        "scripts": sum(1 for _ in scripts.open(encoding="ascii")) if scripts.exists() else 0,
+        "scripts": sum(1 for _ in (options.work / SCRIPTS).open(encoding="ascii")),
         "scripts_loaded": options.with_functions,
         "notes": notes,
         "complete": not damaged,
@@ -374,8 +350,8 @@ def _document(
             "rdb": str(result),
             "bytes": result.stat().st_size,
             "sha256": digest,
-            "rdb_version": binary.engine.rdb_version,
-            "loads_on": _loads_on(binary.engine),
+            "rdb_version": engine.rdb_version,
+            "loads_on": _loads_on(engine),
         },
         "into": None,
     }
