@@ -144,7 +144,7 @@ async def _connect_server(
     def way(ip: str, port: int) -> Opener:
         return lambda: source.connect(ip, port, timeout=10.0)
 
-    primaries = await stack.enter_async_context(primaries_at_url(url, access, write=True, way=way))
+    primaries = await stack.enter_async_context(primaries_at_url(url, access, write=True, route=way))
     if primaries.databases and not options.allow_keys:
         raise RefusedError(
             f"the server has {sum(primaries.databases.values()):,} keys: the test would slow applications down",

@@ -148,11 +148,12 @@ class _Copier:
         self.copied.gone += infos.count(None)
         for portion in split_by_size(infos):
             small = [info for info in portion if not info.large]
-            left = await self._restore(node, small) if self.copied.restored else small
-            rest = await self._write_by_commands(node, [info for info in left if info.kind in READ_COMMANDS])
-            rest += [info for info in left if info.kind not in READ_COMMANDS]
-            rest += [info for info in portion if info.large]
-            for info in rest:
+            remaining = await self._restore(node, small) if self.copied.restored else small
+            simple = [info for info in remaining if info.kind in READ_COMMANDS]
+            one_by_one = await self._write_by_commands(node, simple)
+            one_by_one += [info for info in remaining if info.kind not in READ_COMMANDS]
+            one_by_one += [info for info in portion if info.large]
+            for info in one_by_one:
                 await self._build(node, info)
 
     async def _restore(self, node: Primary, infos: Sequence[KeyInfo]) -> list[KeyInfo]:
@@ -230,12 +231,12 @@ class _Copier:
         if not infos:
             return []
         jobs: list[tuple[KeyInfo, list[tuple[Any, ...]]]] = []
-        rest: list[KeyInfo] = []
+        one_by_one: list[KeyInfo] = []
         for info, value in zip(infos, await read_values(node.client, infos, self.features), strict=True):
             if value is None:
                 self.copied.gone += 1
             elif value.fields_expire or (info.kind == "string" and not self.has_pxat):
-                rest.append(info)
+                one_by_one.append(info)
             else:
                 jobs.append((info, write_commands(info, value)))
 
@@ -247,14 +248,14 @@ class _Copier:
                 if refused is None and results[-1] in (1, b"OK"):
                     self.copied.written += 1
                 elif refused is None or refused.code in REDIRECTED or "no such key" in refused.what:
-                    rest.append(info)  # the key exists, or its hash slot is moving
+                    one_by_one.append(info)  # the key exists, or its hash slot is moving
                 else:
                     raise _write_error(refused, info.key)
 
         await asyncio.gather(
             *(write_to(n, indexes) for n, indexes in self.target.by_node([info.key for info, _ in jobs]))
         )
-        return rest
+        return one_by_one
 
     async def _build(self, node: Primary, info: KeyInfo) -> None:
         """Builds the value in pieces under a temporary name, then renames it."""
@@ -299,11 +300,11 @@ class _Copier:
 def _write_error(error: ReplyError, key: bytes) -> RedkeepError:
     hints = {
         "OOM": "raise maxmemory there, and run it again to resume",
-        "READONLY": "that is a replica now: name the primary, and run it again",
+        "READONLY": "the target is a replica now: name the primary, and run it again",
         "NOPERM": "use an account that may write all keys: --user",
         "NOREPLICAS": "its replicas are behind (min-replicas-to-write): wait for them, and run it again",
-        "MISCONF": "it cannot save (its disk?): fix that, and run it again",
-        "LOADING": "it is starting: run it again in a moment",
+        "MISCONF": "the target cannot save its data: check its disk, and run it again",
+        "LOADING": "the target is starting: run it again in a moment",
     }
     return WireError(
         f"the target refuses {key[:60]!r}: {error.what}",

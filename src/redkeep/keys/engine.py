@@ -59,8 +59,9 @@ async def binary_at(path: Path | None, emit: Emit, flavor: Flavor = "valkey") ->
         return Binary(Path(build.server), build.engine)
     # Do not resolve links: the binary chooses its mode by its name (redis-check-rdb).
     path = path.expanduser().absolute()  # noqa: ASYNC240
+    hint = "--server PATH of a redis-server"
     if not path.is_file() or not os.access(path, os.X_OK):
-        raise EngineError("not an executable file", where=str(path), next="--server PATH of a redis-server")
+        raise EngineError("not an executable file", where=str(path), next=hint)
     try:
         process = await asyncio.create_subprocess_exec(
             *(str(path), "--version"),
@@ -72,9 +73,9 @@ async def binary_at(path: Path | None, emit: Emit, flavor: Flavor = "valkey") ->
             banner, _ = await process.communicate()
         return Binary(path, Engine.from_banner(banner.decode(errors="replace")))
     except (OSError, TimeoutError) as error:
-        raise EngineError(f"it does not run: {error}", where=str(path), next="name another") from None
+        raise EngineError(f"this program does not start: {error}", where=str(path), next=hint) from None
     except EngineError as error:
-        raise EngineError(error.what, where=str(path), next="--server PATH of a redis-server") from None
+        raise EngineError(error.what, where=str(path), next=hint) from None
 
 
 @dataclass(frozen=True)

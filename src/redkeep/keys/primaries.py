@@ -7,24 +7,21 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from redkeep.errors import RefusedError, ReplyError, UsageError, WireError
 from redkeep.model.engine import Capability, Engine
+from redkeep.model.events import Approve
 from redkeep.model.slots import SLOTS, key_slot
+from redkeep.model.spec import Spec
 from redkeep.model.targets import Access, Target, parse_target
 from redkeep.model.topology import Address, ClusterNode, NodeView
 from redkeep.observe.visits import Route, Visitor, visitor_for
+from redkeep.planning.desired import DesiredNode
+from redkeep.run.deployment import State
 from redkeep.run.opening import open_deployment
 from redkeep.wire import replies
-from redkeep.wire.client import direct
-
-if TYPE_CHECKING:
-    from redkeep.model.events import Approve
-    from redkeep.model.spec import Spec
-    from redkeep.planning.desired import DesiredNode
-    from redkeep.run.deployment import State
-    from redkeep.wire.client import Client
+from redkeep.wire.client import Client, direct
 
 #: Timeout in seconds for one batch of commands.
 _TIMEOUT = 60.0
@@ -154,7 +151,7 @@ class Primaries:
                     what = f"there are keys in database {database}, and this Cluster has only database 0"
                     hint = "--db N copies one database into database 0; repeat it for each one if no key names overlap"
                 else:
-                    what = f"there are keys in database {database}, which is not there: {error.what}"
+                    what = f"there are keys in database {database}, and this server has no such database: {error.what}"
                     hint = f"raise `databases` there above {database} and restart it, or take one database: --db N"
                 raise RefusedError(what, where=node.name, next=hint) from None
             node.database = database
@@ -180,17 +177,17 @@ class Primaries:
 
 @contextlib.asynccontextmanager
 async def primaries_at_url(
-    url: str, access: Access, *, write: bool = False, way: Route = direct
+    url: str, access: Access, *, write: bool = False, route: Route = direct
 ) -> AsyncIterator[Primaries]:
     """Connects to the deployment at a URL: a single server, any node of a Cluster, or a Sentinel.
 
-    ``write``: refuse a replica. ``way``: how to connect (default: directly from this machine).
+    ``write``: refuse a replica. ``route``: how to connect (default: directly from this machine).
 
     Raises ``UsageError``, ``WireError`` and ``RefusedError``.
     """
     target = parse_target(url)
     visitor = visitor_for([target], access)
-    visitor.route = way
+    visitor.route = route
     async with contextlib.AsyncExitStack() as stack:
 
         async def connect(address: Address) -> Primary:

@@ -178,14 +178,12 @@ async def read_values(
     Raises other errors, such as missing permissions.
     """
     small = [info for info in infos if not info.large and info.kind in READ_COMMANDS]
-    answers = await _pipeline_by_key(
-        client, [(READ_COMMANDS[info.kind][0], info.key, *READ_COMMANDS[info.kind][1]) for info in small]
-    )
-    expiries: dict[bytes, list[int] | None] = {}
+    commands = [(READ_COMMANDS[info.kind][0], info.key, *READ_COMMANDS[info.kind][1]) for info in small]
+    answers = await _pipeline_by_key(client, commands)
+    expiries: dict[bytes, list[int]] = {}
     if features.fields_expire:
-        names = {
-            info.key: answers[info.key][::2] for info in small if info.kind == "hash" and answers[info.key]
-        }
+        hashes = [info.key for info in small if info.kind == "hash" and answers[info.key]]
+        names = {key: answers[key][::2] for key in hashes}
         commands = [("HPEXPIRETIME", key, "FIELDS", len(fields), *fields) for key, fields in names.items()]
         replies = await client.pipeline(commands) if commands else []
         expiries = {key: reply for key, reply in zip(names, replies, strict=True) if isinstance(reply, list)}

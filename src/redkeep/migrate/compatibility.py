@@ -83,7 +83,7 @@ def _usage(stats: dict[str, str], names: Sequence[str]) -> str:
 
 async def _sample(sides: Sides, seconds: float) -> list[_Call]:
     calls: list[_Call] = []
-    async with primaries_at_url(sides.migration.url, sides.access, way=sides.route) as source:
+    async with primaries_at_url(sides.migration.url, sides.access, route=sides.route) as source:
         client = source.nodes[0].client
         await client.call("MONITOR")
         end = time.monotonic() + seconds

@@ -236,7 +236,7 @@ async def open_sides(
             )
             try:
                 sides.source = await stack.enter_async_context(
-                    primaries_at_url(migration.primary or migration.url, access, way=sides.route)
+                    primaries_at_url(migration.primary or migration.url, access, route=sides.route)
                 )
             except WireError as error:
                 # A server that refuses the password may still accept writes, so do not treat it as down.

@@ -17,8 +17,9 @@ from redkeep.rescue.inspection.databases import databases
 from redkeep.rescue.inspection.diskscan import DiskScan, TimeLimitExceeded, index
 from redkeep.rescue.inspection.docker import containers
 from redkeep.rescue.inspection.redis import redis
+from redkeep.rescue.inspection.services import services
 from redkeep.rescue.inspection.sites import apache_sites, sites
-from redkeep.rescue.inspection.system import services, system
+from redkeep.rescue.inspection.system import system
 from redkeep.rescue.intrusion.signs import signs
 from redkeep.rescue.skipped import WEB_ROOT, not_taken
 

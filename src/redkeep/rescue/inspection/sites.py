@@ -1,6 +1,4 @@
-"""Finds nginx and Apache sites: names, roots, aliases, proxied ports and certificates. Includes are resolved inside
-the victim's root.
-"""
+"""Finds nginx and Apache sites: their names, directories, proxied ports and certificates."""
 
 from __future__ import annotations
 

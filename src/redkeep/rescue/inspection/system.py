@@ -1,8 +1,7 @@
-"""Describes the operating system: version, packages, accounts and keys, services, timers and cron jobs."""
+"""Describes the operating system: its version, packages, accounts and their SSH keys."""
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import shutil
@@ -17,12 +16,13 @@ from typing import Any
 from redkeep.rescue import sandbox
 from redkeep.rescue.disk.tree import Tree, is_file, names, raw_of, read_all, text_of, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
-from redkeep.rescue.inspection.settings import from_lines, masked_command
 
 #: Program directories, used by packages and administrators. /bin may be a link to /usr/bin.
 _PROGRAM_DIRS = (b"/bin", b"/sbin", b"/usr/bin", b"/usr/sbin", b"/usr/src")
 _PROGRAMS = re.compile(rb"(?:/usr)?(/s?bin/.+|/src/.+)", re.DOTALL)
 _RPM_DATABASES = (b"/var/lib/rpm", b"/usr/lib/sysimage/rpm")
+_ALWAYS_EXTRACTED = (b"/etc", b"/var/spool/cron", b"/var/lib/dpkg/status", *_RPM_DATABASES)
+_SSH_KEY = re.compile(r"\b(ssh-\w+|(?:ecdsa|sk)-[\w@.-]{1,60})\s++([A-Za-z0-9+/=]{40,})\s*(.*)$")
 _QUERY = r"%{NAME} %{VERSION}-%{RELEASE}\n[ %{FILENAMES}\n]"
 #: Limits for running rpm.
 _SECONDS, _MAX_BYTES = 300, 256 << 20
@@ -98,32 +98,6 @@ def _rpm_packages(tree: Tree, place: bytes) -> Packages:
     programs = _programs(line[1:] for line in lines if line.startswith(b" "))
     note = "rpm cannot read the list of packages: unpackaged programs cannot be identified"
     return Packages("rpm", tuple(installed), programs, "" if installed else note)
-
-
-_UNIT_DIRS = (
-    b"/etc/systemd/system",
-    b"/usr/lib/systemd/system",
-    b"/lib/systemd/system",
-    b"/run/systemd/system",
-)
-#: Where Debian, CentOS and the BT panel configure Supervisor.
-_SUPERVISOR_DIRS = (
-    b"/etc/supervisor/conf.d",
-    b"/etc/supervisord.d",
-    b"/www/server/panel/plugin/supervisor/profile",
-)
-_SSH_KEY = re.compile(r"\b(ssh-\w+|(?:ecdsa|sk)-[\w@.-]{1,60})\s++([A-Za-z0-9+/=]{40,})\s*(.*)$")
-_CRON_FILES = (b"/etc/crontab", b"/etc/anacrontab")
-_CRON_DIRECTORIES = (
-    b"/etc/cron.d",
-    b"/etc/cron.hourly",
-    b"/etc/cron.daily",
-    b"/etc/cron.weekly",
-    b"/etc/cron.monthly",
-    b"/var/spool/cron",
-    b"/var/spool/cron/crontabs",
-)
-_ALWAYS_EXTRACTED = (b"/etc", b"/var/spool/cron", b"/var/lib/dpkg/status", *_RPM_DATABASES)
 
 
 def system(scan: DiskScan) -> dict[str, Any]:
@@ -209,93 +183,3 @@ def keys_of(scan: DiskScan, home: str) -> Iterator[dict[str, str]]:
         for line in scan.lines(raw_of(path)):
             if (match := _SSH_KEY.search(line)) and not line.lstrip().startswith("#"):
                 yield {"file": path, "kind": match[1], "comment": match[3].strip()}
-
-
-def services(scan: DiskScan) -> list[dict[str, Any]]:
-    """Returns enabled or locally created systemd units, pm2 and Supervisor programs, cron jobs and SysV scripts."""
-    result = [*_units(scan), *_pm2(scan), *_supervisor(scan)]
-    result += [_service(text_of(path), "cron", line, True, path) for path, line in cron_lines(scan)]
-    for name in names(scan.tree, b"/etc/init.d"):
-        if name not in (b"functions", b"netconsole", b"network", b"README", b"skeleton"):
-            path = b"/etc/init.d/" + name
-            result.append(_service(text_of(name), "sysv", text_of(path), None, path))
-    return result
-
-
-def _service(name: str, kind: str, runs: str, enabled: bool | None, file: bytes) -> dict[str, Any]:
-    about = {"name": name, "kind": kind, "runs": masked_command(runs)}
-    return about | {"enabled": enabled, "file": text_of(file)}
-
-
-def _pm2(scan: DiskScan) -> Iterator[dict[str, Any]]:
-    """Yields each user's processes saved by ``pm2 save``."""
-    for user in accounts(scan):
-        file = raw_of(f"{user['home'].rstrip('/')}/.pm2/dump.pm2")
-        try:
-            for process in json.loads(scan.text(file) or "[]"):
-                words = [str(process["pm_exec_path"]), *map(str, process.get("args") or [])]
-                yield _service(str(process["name"]), "pm2", " ".join(words)[:500], True, file)
-        except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
-            continue
-
-
-def _supervisor(scan: DiskScan) -> Iterator[dict[str, Any]]:
-    for place in _SUPERVISOR_DIRS:
-        for path in scan.files(place):
-            for key, value in from_lines(scan.text(path)).items():
-                if program := re.fullmatch(r"program:(.+)\.command", key):
-                    yield _service(program[1], "supervisor", value, True, path)
-
-
-def _units(scan: DiskScan) -> Iterator[dict[str, Any]]:
-    local_dir = b"/etc/systemd/system"
-    wants_dirs = [name for name in names(scan.tree, local_dir) if name.endswith((b".wants", b".requires"))]
-    enabled = {unit for name in wants_dirs for unit in names(scan.tree, local_dir + b"/" + name)}
-    listed: set[bytes] = set()
-    for directory in _UNIT_DIRS:
-        for name in names(scan.tree, directory):
-            is_unit = name.endswith((b".service", b".timer", b".path", b".socket"))
-            if name in listed or not is_unit or not (directory == local_dir or name in enabled):
-                continue
-            listed.add(name)
-            path = directory + b"/" + name
-            if text := scan.text(path):
-                runs = (
-                    _setting(text, "ExecStart") or _setting(text, "OnCalendar") or _setting(text, "OnBootSec")
-                )
-                kind = text_of(name.rpartition(b".")[2])
-                service = _service(text_of(name), kind, runs, name in enabled, path)
-                yield service | {
-                    "user": _setting(text, "User"),
-                    "directory": _setting(text, "WorkingDirectory"),
-                }
-
-
-def _setting(text: str, key: str) -> str:
-    match = re.search(rf"^[ \t]*+{key}[ \t]*+=[ \t]*+((?:\\[\s\S]|[^\\\n])++)$", text, re.MULTILINE)
-    return re.sub(r"\\\n\s*", "", match[1]).strip()[:500] if match else ""
-
-
-def cron_lines(scan: DiskScan) -> Iterator[tuple[bytes, str]]:
-    """Yields each cron line with its file. For scripts in cron.daily and the like, the line is the script's path."""
-    for path in _CRON_FILES:
-        yield from _crontab_lines(scan, path)
-    for directory in _CRON_DIRECTORIES:
-        for path in scan.files(directory):
-            if b".placeholder" in path:
-                continue
-            if directory.endswith(b"ly"):  # hourly, daily, weekly, monthly
-                yield path, text_of(path)
-            else:
-                yield from _crontab_lines(scan, path)
-
-
-#: The schedule at the start of a crontab(5) or anacrontab(5) line.
-_SCHEDULE = re.compile(r"(?:@\w+|(?:[\w*/,~?-]+\s+){4}[\w*/,~?-]+|\d+\s+\d+\s+[\w.-]+)\s+\S")
-
-
-def _crontab_lines(scan: DiskScan, path: bytes) -> Iterator[tuple[bytes, str]]:
-    """Yields valid lines only, as cron does. This skips the rest of an RDB file that a worm made Redis save here."""
-    for line in scan.lines(path):
-        if _SCHEDULE.match(stripped := line.strip()):
-            yield path, stripped[:500]

@@ -9,8 +9,8 @@ from typing import Any
 
 from redkeep.rescue.disk.tree import first_bytes, kind_at, raw_of, text_of
 from redkeep.rescue.inspection.diskscan import DiskScan
+from redkeep.rescue.inspection.services import cron_lines
 from redkeep.rescue.inspection.settings import masked_command
-from redkeep.rescue.inspection.system import cron_lines
 from redkeep.rescue.intrusion.rules import Sign
 
 #: Captures a program's path: at the start of a line, after a separator, or after a wrapper such as sudo.

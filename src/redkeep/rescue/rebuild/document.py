@@ -53,15 +53,15 @@ _PACKAGE_JOBS = re.compile(
 
 @dataclass(frozen=True)
 class RebuildPaths:
-    """``evidence`` and ``out`` are absolute."""
+    """``source``: the old disk or its bundle. ``out``: the plan's directory. Both are absolute."""
 
-    evidence: str
+    source: str
     out: str
     is_bundle: bool
 
     @property
     def bundle(self) -> str:
-        return self.evidence if self.is_bundle else f"{self.out.rpartition('/')[0]}/bundle"
+        return self.source if self.is_bundle else f"{self.out.rpartition('/')[0]}/bundle"
 
     @property
     def quoted_bundle(self) -> str:
@@ -83,7 +83,7 @@ def rebuild(facts: dict[str, Any], planned: Sequence[RescuedDeployment], paths: 
     programs = "-type f -iregex '.*\\.\\(php[0-9]*\\|phtml\\|phar\\|jsp\\|sh\\|py\\|pl\\)'"
     values = {
         "hostname": _code(str(system.get("hostname") or "the server")),
-        "evidence": _code(paths.evidence),
+        "source": _code(paths.source),
         "system": _code(str(system.get("name") or "no known system")),
         "signs": [f"{_code(s['subject'])}: {_text(s['evidence'][:200])}" for s in signs[:_MAX_LINES]],
         "more_signs": max(0, len(signs) - _MAX_LINES),
@@ -93,9 +93,9 @@ def rebuild(facts: dict[str, Any], planned: Sequence[RescuedDeployment], paths: 
         "name_all_disks": _text(NAME_ALL_DISKS),
         "bundle": paths.quoted_bundle,
         "bundle_name": _code(paths.bundle),
-        "extract": "" if paths.is_bundle else quote(one_line(paths.evidence)),
-        "urgent": [f"{item['kind']}: {_where(item)}" for item in exposed if item["kind"] in _URGENT][:50],
-        "deployments": [_deployment(item, len(planned), paths) for item in planned],
+        "extract": "" if paths.is_bundle else quote(one_line(paths.source)),
+        "urgent": [f"{s['kind']}: {_where(s)}" for s in exposed if s["kind"] in _URGENT][:50],
+        "deployments": [_deployment(deployment, len(planned), paths) for deployment in planned],
         "users": list(map(_on_new_host, _users(facts["owners"]))),
         "not_copied": list(map(_code, published["not_copied"])),
         "published": _copy_command(published["linked"], paths) if linked else "",
@@ -103,14 +103,14 @@ def rebuild(facts: dict[str, Any], planned: Sequence[RescuedDeployment], paths: 
         "other": "other " if published["not_copied"] else "",
         "programs": list(map(_code, system["packages"]["own"][:_MAX_LINES])),
         "applications": [
-            f"{_code(item['path'])}: {', '.join(map(_code, item['settings'][:12]))}"
-            for item in redis_settings(facts)
+            f"{_code(app['path'])}: {', '.join(map(_code, app['settings'][:12]))}"
+            for app in redis_settings(facts)
         ],
         "jobs": list(_jobs(inspected["services"])),
         "exposed": [
             {"kind": kind, "count": len(places), "how": how, "places": places}
             for kind, how in _ROTATION.items()
-            if (places := [_where(item) for item in exposed if item["kind"] == kind])
+            if (places := [_where(secret) for secret in exposed if secret["kind"] == kind])
         ],
         "not_looked_at": list(map(_text, facts["not_looked_at"][:100])),
         **_databases(inspected, paths),
@@ -161,30 +161,31 @@ def _deployment(deployment: RescuedDeployment, count: int, paths: RebuildPaths) 
 
 def _databases(inspected: dict[str, Any], paths: RebuildPaths) -> dict[str, Any]:
     databases, containers = [], []
-    for number, item in enumerate(inspected["databases"], start=1):
-        about = " ".join(map(_text, filter(None, [item["flavor"], item["version"]])))
-        kind = {"MySQL": "mysql", "MariaDB": "mysql", "PostgreSQL": "postgres"}.get(item["flavor"])
-        words = f"{kind} {paths.quoted_bundle} --datadir {quote(item['path'])} --out dumps-{number}"
-        changes = binlog_command(item["binary_logs"], f"{one_line(paths.bundle)}/files") if kind else ""
+    for number, database in enumerate(inspected["databases"], start=1):
+        path, flavor = database["path"], database["flavor"]
+        about = " ".join(map(_text, filter(None, [flavor, database["version"]])))
+        kind = {"MySQL": "mysql", "MariaDB": "mysql", "PostgreSQL": "postgres"}.get(flavor)
+        dump = f"{kind} {paths.quoted_bundle} --datadir {quote(path)} --out dumps-{number}"
+        changes = binlog_command(database["binary_logs"], f"{one_line(paths.bundle)}/files") if kind else ""
         replay = changes.replace("--verbose", "--stop-datetime='DATE TIME'").replace("| less", "| mariadb")
         databases.append(
             {
-                "path": _code(item["path"]),
-                "about": about + (", which had crashed" if kind and item["state"] == "crashed" else ""),
-                "files": "" if kind else paths.file(item["path"]),
-                "why": _text(item["why"]),
-                "dump": words if kind and item["path"].isprintable() else "",
+                "path": _code(path),
+                "about": about + (", which had crashed" if kind and database["state"] == "crashed" else ""),
+                "files": "" if kind else paths.file(path),
+                "why": _text(database["why"]),
+                "dump": dump if kind and path.isprintable() else "",
                 "changes": changes,
                 "repeat": replay,
             }
         )
-    for item in inspected["containers"][:50]:
-        parts = [f"{_code(item['name'])}: {_code(item['image'])}"]
-        parts += [f", {_code(m['at'])} is {_code(m['from'])}" for m in item["mounts"][:20]]
-        if item["files"]:
-            parts.append(f"; files that it wrote elsewhere are in {paths.file(item['files'])}")
-        containers.append("".join(parts))
-    compose = dict.fromkeys(item["compose"] for item in inspected["containers"] if item["compose"])
+    for container in inspected["containers"][:50]:
+        line = f"{_code(container['name'])}: {_code(container['image'])}"
+        line += "".join(f", {_code(m['at'])} is {_code(m['from'])}" for m in container["mounts"][:20])
+        if container["files"]:
+            line += f"; files that it wrote elsewhere are in {paths.file(container['files'])}"
+        containers.append(line)
+    compose = dict.fromkeys(c["compose"] for c in inspected["containers"] if c["compose"])
     return {
         "databases": databases,
         "dumps": [f"{_code(d['path'])}: {human(d['bytes'])}, {d['date']}" for d in inspected["dumps"][:20]],

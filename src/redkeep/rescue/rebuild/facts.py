@@ -233,15 +233,16 @@ def job(source: str, partition: str, emit: Emit) -> dict[str, Any]:
     with open_disk(Path(source), partition=partition) as disk:
         document, scan = survey(disk, emit)
         scan.not_looked_at.clear()
-        public = try_section(scan, "sites", lambda scan: site_directories(scan, document["sites"]), NO_SITES)
-        web = try_section(scan, "nginx", nginx, NO_NGINX)
+        sites = document["sites"]
+        published = try_section(scan, "sites", lambda scan: site_directories(scan, sites), NO_SITES)
+        nginx_facts = try_section(scan, "nginx", nginx, NO_NGINX)
         return {
             "form": disk.form,
             "inspect": document,
             "exposed": try_section(scan, "secrets", lambda scan: _exposed_secrets(scan, document), []),
-            "published": public,
-            "nginx": web,
-            "owners": _owners(scan, public["linked"], web["users"]),
+            "published": published,
+            "nginx": nginx_facts,
+            "owners": _owners(scan, published["linked"], nginx_facts["users"]),
             "not_finished": scan.not_finished,
             "not_looked_at": list(dict.fromkeys([*document["not_looked_at"], *scan.not_looked_at])),
         }

@@ -1,4 +1,4 @@
-"""Prepares a victim's nginx for a new host: the unchanged configuration, and the directives to review first."""
+"""Prepares an old server's nginx for a new host: the unchanged configuration, and the directives to review first."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ _REVIEW_RULES = (
     (r"load_module .*", "a module is a program inside nginx: take it from the distribution only"),
     (r"(\w+_by_lua|lua_|js_|perl).*", "a program inside nginx, which the intruder may have written"),
     (r"env .*", "an environment variable of nginx, such as LD_PRELOAD"),
-    (r"user root.*", "whoever breaks into nginx is root: use another user"),
+    (r"user root.*", "an intruder who takes over nginx becomes root: use another user"),
     (r"(sub_filter|add_before_body|add_after_body) .*", "it changes pages on their way to visitors"),
     (r"mirror /.*", "it sends a copy of each request elsewhere"),
     (r"dav_methods (?!off).*", "visitors can write and delete files"),
@@ -94,26 +94,28 @@ def nginx(scan: DiskScan) -> dict[str, Any]:
             notes.append({"file": text_of(path), "line": 0, "directive": "", "why": why})
         else:
             files[text_of(path)] = scan.text(path)
-    flat = list(flatten(config.parsed))
-    naming = [d for d in flat if d["directive"] in ("server_name", "upstream") and d["file"] in files]
+    directives = list(flatten(config.parsed))
+    naming = [d for d in directives if d["directive"] in ("server_name", "upstream") and d["file"] in files]
     notes += _review_notes(config.parsed, {name.lower() for d in naming for name in d["args"]})
-    loaded = " ".join(word for d in flat if d["directive"] == "load_module" for word in d["args"])
+    loaded = " ".join(word for d in directives if d["directive"] == "load_module" for word in d["args"])
+    users = {d["args"][0] for d in directives if d["directive"] == "user" and d["args"]}
+    used = {d["directive"] for d in directives}
     logs = {
         _directory(d["args"][0])
-        for d in flat
+        for d in directives
         if re.fullmatch(r"(access|error)_log|\w+_(temp|cache)_path", d["directive"]) and d["args"]
     }
     return {
         "directory": text_of(config.directory),
         "files": files,
         "look_at": notes[:_MAX_NOTES],
-        "certificates": _with_links(scan.tree, _certificates(scan, config, flat), _may_be_certificate),
-        "users": sorted({d["args"][0] for d in flat if d["directive"] == "user" and d["args"]} - {"root"}),
+        "certificates": _with_links(scan.tree, _certificates(scan, config, directives), _may_be_certificate),
+        "users": sorted(users - {"root"}),
         "directories": sorted(logs - {"", "/var/log/nginx"}),
         "modules": [
             name
             for name, pattern in _MODULES.items()
-            if module_file(name) not in loaded and any(re.fullmatch(pattern, d["directive"]) for d in flat)
+            if module_file(name) not in loaded and any(re.fullmatch(pattern, word) for word in used)
         ],
     }
 
@@ -198,9 +200,9 @@ def _link_chain(tree: Tree, path: bytes, depth: int = 0) -> Iterator[bytes]:
     yield at
 
 
-def _certificates(scan: DiskScan, config: NginxConfig, flat: list[Directive]) -> Iterator[str]:
+def _certificates(scan: DiskScan, config: NginxConfig, directives: list[Directive]) -> Iterator[str]:
     """Yields only PEM files, because the configuration could name any file to get it onto the new host."""
-    for directive in flat:
+    for directive in directives:
         if directive["directive"] in ("ssl_certificate", "ssl_certificate_key") and directive["args"]:
             path = str(PurePosixPath(text_of(config.directory), directive["args"][0]))
             if _may_be_certificate(path) and scan.text(raw_of(path)).lstrip().startswith("-----BEGIN "):

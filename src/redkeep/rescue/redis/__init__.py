@@ -1,1 +1,1 @@
-"""Reads a victim's RDB and append-only files, groups them by server, and makes clean copies."""
+"""Reads an old server's RDB and append-only files, groups them by server, and makes clean copies."""

@@ -1,4 +1,4 @@
-"""Groups the Redis files on a victim's disk into data sets, and chooses the one with the owner's data.
+"""Groups the Redis files on an old server's disk into data sets, and chooses the one with the owner's data.
 
 The key count decides, not the configuration: an intruder changes ``dir`` and ``dbfilename`` (CONFIG SET and CONFIG
 REWRITE), while the owner's file stays in place. Keys that look like an intruder's are not counted.

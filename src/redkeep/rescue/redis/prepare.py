@@ -289,7 +289,7 @@ def _aof_notes(aof: AofSummary, with_scripts: bool) -> Iterator[str]:
         if any(p["database_unsure"] for p in aof.damaged):
             yield "a damaged piece held a SELECT: the keys after it may be in the wrong database"
     if aof.cut_tail_bytes:
-        yield f"it ends in the middle of a command: the last {aof.cut_tail_bytes:,} bytes are not in the copy"
+        yield f"the file ends in the middle of a command: the last {aof.cut_tail_bytes:,} bytes are not in the copy"
     if aof.transactions_cut:
         yield f"{aof.transactions_cut} transactions without an end are not in the copy"
     if aof.commands_after_the_cut:
@@ -299,7 +299,8 @@ def _aof_notes(aof: AofSummary, with_scripts: bool) -> Iterator[str]:
         for f in aof.flushes[:5]:
             at = f" at {time.strftime('%Y-%m-%d %H:%M:%S', time.gmtime(f.at))} UTC" if f.at else ""
             flushes.append(f"number {f.number}, {f.name}{at}, about {f.keys:,} keys")
-        yield f"it was flushed: {'; '.join(flushes)}. --before-flush cuts at the one that removed the most keys"
+        listing = "; ".join(flushes)
+        yield f"the data was flushed: {listing}. --before-flush cuts at the flush that removed the most keys"
     unexpected = [
         f"{re.sub(r'[^a-z0-9_.|-]', '?', name).upper()} {count:,}"
         for name, count in aof.left_out.items()

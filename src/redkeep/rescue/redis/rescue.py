@@ -64,7 +64,7 @@ def _plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
     hint = f"use a server that reads it, {suitable}: --server PATH"
     if oldest and rdb["flavor"] == "valkey":
         hint += " (or remove --server: the bundled server reads it)"
-    what = f"{origin}: {engine.name} reads {flavor}'s up to version {max_version}"
+    what = f"{origin}: {engine.name} reads {flavor} files up to version {max_version}"
     raise UnreadableData(what, where=prepared["files"][0]["path"], next=hint)
 
 
