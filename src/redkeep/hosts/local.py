@@ -6,7 +6,6 @@ import asyncio
 import os
 import pwd
 import signal
-import socket
 import time
 from asyncio.subprocess import Process
 from collections.abc import Sequence
@@ -15,10 +14,11 @@ from dataclasses import replace
 from pathlib import Path
 from shutil import which
 from subprocess import DEVNULL, PIPE
-from typing import IO, Any
+from typing import IO
 
 from redkeep.errors import ForeignListener
 from redkeep.hosts.base import Host, Result, Session, Streams
+from redkeep.hosts.ports import socket_owners
 from redkeep.hosts.shell import GRACE, timed_out, with_timeout
 
 
@@ -46,7 +46,7 @@ class LocalHost(Host):
         peer, local = writer.get_extra_info("peername"), writer.get_extra_info("sockname")
         if self.server_user is not None and peer:  # no peer: the connection is already closed
             ours = {0, os.geteuid(), *(u.pw_uid for u in pwd.getpwall() if u.pw_name == self.server_user)}
-            if others := _socket_owners(peer, local) - ours:
+            if others := socket_owners(peer, local) - ours:
                 writer.close()
                 raise ForeignListener(
                     f"another user of this machine (ID {min(others)}) listens on port {port}"
@@ -121,22 +121,3 @@ async def _terminate(child: Process) -> None:
     with suppress(TimeoutError):
         async with asyncio.timeout(GRACE):
             await child.communicate()
-
-
-def _socket_owners(server: tuple[Any, ...], client: tuple[Any, ...]) -> set[int]:
-    """Returns the user IDs of two sockets at the server's address: the listening one, and the one that ``client`` is
-    connected to. The connected socket alone is not enough: it shows user 0 until the server accepts it.
-    """
-    family = socket.AF_INET6 if ":" in server[0] else socket.AF_INET
-    packed = socket.inet_pton(family, server[0].partition("%")[0])
-    hex_address = b"".join(packed[i : i + 4][::-1] for i in range(0, len(packed), 4)).hex().upper()
-    user_ids = set()
-    for table in filter(Path.exists, (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))):
-        for line in table.read_text().splitlines()[1:]:
-            _, local, remote, state, _, _, _, user_id, *_ = line.split()
-            address, port = local.split(":")
-            at_address = address.endswith(hex_address) or not address.strip("0")  # zeros: all addresses
-            relevant = state == "0A" or int(remote.split(":")[1], 16) == client[1]  # 0A: listening
-            if int(port, 16) == server[1] and at_address and relevant:
-                user_ids.add(int(user_id))
-    return user_ids

@@ -1,12 +1,19 @@
-"""Finds free ports for several servers on this machine."""
+"""TCP ports of this machine: finds free ones, and the users who own the others."""
 
 from __future__ import annotations
 
+import errno
 import random
 import socket
+import struct
+from typing import Any
 
 from redkeep.errors import RedkeepError
 from redkeep.model.topology import BUS_OFFSET
+
+#: From sock_diag(7): the netlink protocol, the message type, and the offset of ``idiag_uid`` in the reply.
+_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _UID_OFFSET = 4, 20, 80
+_NLM_F_REQUEST, _ALL_BITS = 1, 0xFFFFFFFF
 
 
 def free_block(count: int) -> int:
@@ -33,3 +40,34 @@ def _is_free(port: int) -> bool:
         except OSError:
             return False
         return True
+
+
+def socket_owners(server: tuple[Any, ...], client: tuple[Any, ...]) -> set[int]:
+    """Returns the user IDs of the socket that listens at ``server``, and of the one that ``client`` is connected to.
+
+    The connected socket alone is not enough: it can show user 0 until the server accepts it. Asks the kernel for
+    these two sockets, because reading /proc/net/tcp takes 10 ms or more. Returns no IDs without Linux's sock_diag.
+    """
+    try:
+        kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG)
+    except AttributeError:  # macOS
+        return set()
+    except OSError as error:
+        if error.errno in (errno.EPROTONOSUPPORT, errno.EAFNOSUPPORT):
+            return set()
+        raise
+    family = socket.AF_INET6 if ":" in server[0] else socket.AF_INET
+    ours, theirs = (socket.inet_pton(family, end[0].partition("%")[0]) for end in (client, server))
+    interface = server[3] if family == socket.AF_INET6 else 0
+    user_ids = set()
+    with kernel:
+        for client_port in (client[1], 0):  # no connection has port 0, so the kernel returns the listener
+            request = struct.pack("=BBxxI", family, socket.IPPROTO_TCP, _ALL_BITS)  # in any state
+            request += struct.pack("!HH16s16s", server[1], client_port, theirs, ours)
+            request += struct.pack("=III", interface, _ALL_BITS, _ALL_BITS)  # with any cookie
+            header = struct.pack("=IHH8x", 16 + len(request), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST)
+            kernel.send(header + request)
+            reply = kernel.recv(4096)
+            if reply[4:6] == header[4:6]:  # otherwise an error: there is no such socket
+                user_ids.add(struct.unpack_from("=I", reply, _UID_OFFSET)[0])
+    return user_ids
