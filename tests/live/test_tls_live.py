@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 import subprocess
 from contextlib import ExitStack
@@ -16,6 +17,8 @@ import redis.cluster
 
 from redkeep.run.pki import RENEW_BEFORE, VALID, Pki, certificate_names
 from redkeep.run.vault import Vault
+from redkeep.wire.client import Client, direct
+from redkeep.wire.tls import tls_context
 from tests.live.doctor.diagnosis import doctor
 from tests.live.doctor.fixes import run_fix
 from tests.live.servers import Binary, Server, available, free_port, running, until
@@ -76,6 +79,22 @@ def test_clients_verify_the_server(binary: Binary, pki: Pki, tmp_path: Path) -> 
             client.ping()
         with CLIENTS.Redis(port=server.port, socket_timeout=2) as clear, pytest.raises(redis.RedisError):
             clear.ping()
+
+
+async def test_idle_connection_that_the_server_closed_is_not_usable(
+    binary: Binary, pki: Pki, tmp_path: Path
+) -> None:
+    """The server sends a TLS alert before it closes the connection, so there is something to read."""
+    with running(binary, tmp_path, settings(pki, tmp_path, "sz-1"), tls=True) as server:
+        context = tls_context(tmp_path / "ca.crt")
+        async with await Client.open(direct("127.0.0.1", server.port), where="sz-1", tls=context) as client:
+            for _ in range(2):
+                assert await client.is_usable()
+                assert await client.call("PING") == b"PONG"
+            assert trusting(server).client().client_kill_filter(_type="normal") == 1
+            async with asyncio.timeout(30):
+                while await client.is_usable():  # noqa: ASYNC110
+                    await asyncio.sleep(0.01)
 
 
 @pytest.mark.skipif(not shutil.which("redis-cli"), reason="no redis-cli here")

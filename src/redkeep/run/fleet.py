@@ -143,7 +143,7 @@ class Fleet:
         Raises ``NodeUnreachable`` or ``ReplyError``.
         """
         client = self._clients.get(node.name)
-        if client is None or client.closed:
+        if client is None or not await client.is_usable():
             self._clients[node.name] = client = await self.new_client(node)
         return client
 

@@ -11,6 +11,7 @@ import hashlib
 import re
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import field
 from functools import partial
 from typing import Any, cast
@@ -187,6 +188,19 @@ class Client:
         except (OSError, EOFError) as error:
             self.close()
             raise _unreachable(self._where, error) from error
+
+    async def is_usable(self) -> bool:
+        """Returns false if either side has closed the connection. Sends nothing, and does not wait for the network.
+
+        Servers close idle connections too: a Sentinel runs CLIENT KILL on each server whose role it changes.
+        """
+        if not self.closed and not self._turn.locked():
+            with suppress(TimeoutError):  # there is nothing to read, as expected
+                async with self._turn, asyncio.timeout(0):
+                    with suppress(OSError, EOFError):
+                        await self._reader.read(1)
+                    self.close()
+        return not self.closed
 
     @property
     def was_answered(self) -> bool:

@@ -23,6 +23,8 @@ from redkeep.hosts.ssh import SshHost
 from redkeep.model.engine import EngineRequest
 from redkeep.model.files import RemoteFile
 from redkeep.run import engines
+from redkeep.wire.client import Client
+from tests.live.servers import available, running
 from tests.live.sshd import Sshd, fingerprint, free_port, keygen
 
 pytestmark = [
@@ -227,6 +229,23 @@ async def test_a_connection_from_the_host(operator: Operator, login: str) -> Non
         await writer.wait_closed()
         with pytest.raises(ConnectionRefusedError):
             await host.connect("127.0.0.1", free_port(), timeout=5)
+
+
+async def test_idle_connection_that_the_server_closed_is_not_usable(
+    operator: Operator, login: str, tmp_path: Path
+) -> None:
+    with running(available()[0], tmp_path / "server") as server:
+        async with operator.host(login) as host:
+            client = await Client.open(
+                lambda: host.connect("127.0.0.1", server.port, timeout=5), where="sz-1"
+            )
+            for _ in range(2):
+                assert await client.is_usable()
+                assert await client.call("PING") == b"PONG"
+            assert server.client().client_kill_filter(_type="normal") == 1
+            async with asyncio.timeout(30):
+                while await client.is_usable():  # noqa: ASYNC110
+                    await asyncio.sleep(0.01)
 
 
 async def test_first_use_asks_once_and_remembers(operator: Operator, sshd: Sshd, login: str) -> None:
