@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 from fnmatch import fnmatch
@@ -22,6 +23,9 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # Always cache bytecode. Otherwise thousands of processes would each compile all modules.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
+# As in the command line. With the default threshold, collecting garbage takes a tenth of the tests' time.
+gc.set_threshold(50_000, 20, 20)
+
 ROOT = Path(__file__).parent.parent
 
 
@@ -29,6 +33,11 @@ ROOT = Path(__file__).parent.parent
 def root() -> Path:
     """The project's folder."""
     return ROOT
+
+
+def pytest_collection_finish() -> None:
+    """Excludes the imported modules and collected tests from garbage collection, which would scan them many times."""
+    gc.freeze()
 
 
 @pytest.hookimpl(tryfirst=True)

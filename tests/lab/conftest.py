@@ -43,9 +43,9 @@ def pytest_sessionfinish() -> None:
         gc.collect()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def lab_factory() -> Iterator[LabFactory]:
-    """Starts labs that last for the session, for tests that change nothing or clean up."""
+    """Starts labs that last for one test file, for tests that change nothing or clean up."""
     yield from _factory()
 
 
@@ -55,9 +55,9 @@ def fresh_lab() -> Iterator[LabFactory]:
     yield from _factory()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def lab(lab_factory: LabFactory) -> Lab:
-    """The standard lab of seven hosts, shared by the session: leave it as you found it."""
+    """The standard lab of seven hosts, shared by the tests of one file: leave it as you found it."""
     return lab_factory()
 
 

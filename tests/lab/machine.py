@@ -135,12 +135,13 @@ class Machine:
         leader = self.leader
         if leader is None:
             return False
+        run = Path(f"/proc/{leader}/root/run")
         try:
-            sockets = Path(f"/proc/{leader}/net/tcp").read_text()
-            closed = Path(f"/proc/{leader}/root/run/nologin").exists()
+            return (run / "sshd.pid").exists() and not (
+                run / "nologin"
+            ).exists()  # sshd writes it once it listens
         except OSError:
             return False
-        return not closed and any(":0016 " in line and " 0A " in line for line in sockets.splitlines())
 
     def kill(self) -> None:
         """End all processes of the host at once, and wait until they are gone."""

@@ -184,14 +184,16 @@ def until(condition: Callable[[], Any], *, seconds: float = 15.0, what: str = ""
 
     ``seconds`` is the maximum time on an idle machine.
     """
-    deadline, last = time.monotonic() + seconds * TIMEOUT_FACTOR, None
-    while time.monotonic() < deadline:
+    started, last = time.monotonic(), None
+    while (waited := time.monotonic() - started) < seconds * TIMEOUT_FACTOR:
         try:
             if found := condition():
                 return found
         except redis.RedisError as error:
             last = error
-        time.sleep(0.02)
+        time.sleep(
+            min(0.02 + waited / 10, 0.25)
+        )  # long waits poll less often, to leave the CPU to other tests
     raise AssertionError(
         f"not within {seconds * TIMEOUT_FACTOR:g} s: {what or condition}; last error: {last}"
     )
