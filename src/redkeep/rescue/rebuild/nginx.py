@@ -61,7 +61,7 @@ _REVIEW_RULES = (
     (r"load_module .*", "a module is a program inside nginx: take it from the distribution only"),
     (r"(\w+_by_lua|lua_|js_|perl).*", "a program inside nginx, which the intruder may have written"),
     (r"env .*", "an environment variable of nginx, such as LD_PRELOAD"),
-    (r"user root.*", "an intruder who takes over nginx becomes root: use another user"),
+    (r"user root.*", "an intruder who takes over nginx is root: use another user"),
     (r"(sub_filter|add_before_body|add_after_body) .*", "it changes pages on their way to visitors"),
     (r"mirror /.*", "it sends a copy of each request elsewhere"),
     (r"dav_methods (?!off).*", "visitors can write and delete files"),
