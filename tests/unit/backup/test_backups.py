@@ -7,48 +7,54 @@ from typing import Any
 from redkeep.backup.backups import backups
 
 
-def stored(
+def stored_records(
     id_: str, name: str, slots: str, keys: int = 5, kind: str = "timer", installation: str = "a"
 ) -> list[dict[str, Any]]:
     """Returns a receipt and its verification record."""
-    about = {"id": id_, "name": name}
+    identity = {"id": id_, "name": name}
     receipt = {"kind": kind, "slots": slots, "time": "2026-12-22T10:00:00Z", "seconds": 1}
     return [
-        about | receipt | {"bytes": 9, "sha256": "00", "installation": installation},
-        about | {"proved": "2026-12-22T10:00:09Z", "keys": keys},
+        identity | receipt | {"bytes": 9, "sha256": "00", "installation": installation},
+        identity | {"proved": "2026-12-22T10:00:09Z", "keys": keys},
     ]
 
 
 def test_backup_is_not_verified_if_two_nodes_stored_the_same_slot() -> None:
-    shards = stored("20261222-100000", "a11-7000", "0-8000") + stored(
+    shards = stored_records("20261222-100000", "a11-7000", "0-8000") + stored_records(
         "20261222-100000", "a12-7000", "8001-16383"
     )
-    (whole,) = backups(shards)
-    assert whole.keys == 10
-    (doubled,) = backups([*shards, *stored("20261222-100000", "a13-7000", "8000")])
-    assert (doubled.verified, doubled.has_duplicate_slots) == (False, True)
-    assert not backups(stored("20261222-100000", "a11-7000", "0-8000,8002-16383"))
+    (complete,) = backups(shards)
+    assert complete.keys == 10
+    (overlapping,) = backups([*shards, *stored_records("20261222-100000", "a13-7000", "8000")])
+    assert (overlapping.verified, overlapping.has_duplicate_slots) == (False, True)
+    assert not backups(stored_records("20261222-100000", "a11-7000", "0-8000,8002-16383"))
 
 
 def test_new_hosts_do_not_complete_a_backup_of_lost_hosts() -> None:
-    lost = stored("20261222-100000", "a11-7000", "0-8000")
-    assert not backups(lost + stored("20261222-100000", "a22-7000", "8001-16383", keys=0, installation="b"))
+    lost = stored_records("20261222-100000", "a11-7000", "0-8000")
+    assert not backups(
+        lost + stored_records("20261222-100000", "a22-7000", "8001-16383", keys=0, installation="b")
+    )
 
 
-def test_restore_without_an_id_takes_no_empty_replaced_or_future_state() -> None:
-    found = backups(
+def test_default_backup_is_not_empty_not_made_by_a_restore_and_not_from_the_future() -> None:
+    listed = backups(
         [
-            *stored("20261222-100000", "a11-7000", "all"),
-            *stored("20261222-110000", "a11-7000", "all", kind="restore"),
-            *stored("20261222-120000", "a11-7000", "all", keys=0),
-            *stored("29991222-120000", "a11-7000", "all"),  # a host's clock was ahead
+            *stored_records("20261222-100000", "a11-7000", "all"),
+            *stored_records("20261222-110000", "a11-7000", "all", kind="restore"),
+            *stored_records("20261222-120000", "a11-7000", "all", keys=0),
+            *stored_records("29991222-120000", "a11-7000", "all"),  # a host's clock was ahead
         ]
     )
-    assert [b.id for b in found if b.can_be_default] == ["20261222-100000"]
+    assert [b.id for b in listed if b.can_be_default] == ["20261222-100000"]
 
 
 def test_invalid_files_in_the_store_hide_no_backup() -> None:
-    rubbish = [{}, {"id": "20261222-110000", "name": "a11-7000"}, *stored("20261222-120000", "a11-7000", "x")]
-    assert [b.id for b in backups([*rubbish, *stored("20261222-100000", "a11-7000", "all")])] == [
+    invalid = [
+        {},
+        {"id": "20261222-110000", "name": "a11-7000"},
+        *stored_records("20261222-120000", "a11-7000", "x"),
+    ]
+    assert [b.id for b in backups([*invalid, *stored_records("20261222-100000", "a11-7000", "all")])] == [
         "20261222-100000"
     ]

@@ -14,47 +14,50 @@ from redkeep.bench.target import BenchTarget
 
 
 def verdict(
-    chance: random.Random,
+    rng: random.Random,
     noise: float,
-    better: float,
+    advantage: float,
     *,
     drift: float = 0,
     busy: float = 1,
-    most: float = math.inf,
+    max_gain: float = math.inf,
 ) -> str:
-    """Returns the verdict for rounds where B is ``better`` than A. Throughput varies by ``noise``, with some drops."""
-    nothing = cast(BenchTarget, None)
-    found = BenchComparison(nothing, nothing, [])
+    """Returns the verdict for rounds in which B is faster than A by the fraction ``advantage``.
+
+    Throughput varies by ``noise``, with some drops. The load limits B's gain in throughput to ``max_gain``.
+    """
+    no_target = cast(BenchTarget, None)
+    comparison = BenchComparison(no_target, no_target, [])
     for number in range(1, CHECKPOINTS[-1] + 1):
-        for of in "abba" if number % 2 else "baab":
+        for side in "abba" if number % 2 else "baab":
 
             def noisy(noise: float = noise) -> float:
-                return chance.gauss(0, noise) - (chance.expovariate(5) if chance.random() < 0.1 else 0)
+                return rng.gauss(0, noise) - (rng.expovariate(5) if rng.random() < 0.1 else 0)
 
-            edge = math.log(1 + better) if of == "b" else 0
-            slower = drift * len(found.rounds)
+            gain = math.log(1 + advantage) if side == "b" else 0
+            slowdown = drift * len(comparison.rounds)
             values: dict[str, Any] = {
-                "throughput": math.exp(noisy() + min(edge, most) - slower),
-                "cpu_us": math.exp(noisy(noise / 2) - edge + slower),
+                "throughput": math.exp(noisy() + min(gain, max_gain) - slowdown),
+                "cpu_us": math.exp(noisy(noise / 2) - gain + slowdown),
                 "server_busy": busy,
             }
-            found.rounds.append({"of": of, **values})
-        if number in CHECKPOINTS and found.decision[0] != "undecided":
+            comparison.rounds.append({"of": side, **values})
+        if number in CHECKPOINTS and comparison.decision[0] != "undecided":
             break
-    return found.decision[0]
+    return comparison.decision[0]
 
 
 @pytest.mark.parametrize("noise", [0.02, 0.1, 0.3])
 def test_equal_servers_are_rarely_called_different(noise: float) -> None:
-    chance = random.Random(1)
-    found = Counter(verdict(chance, noise, 0) for _ in range(300))
-    assert found["a"] + found["b"] <= 6, found
+    rng = random.Random(1)
+    verdicts = Counter(verdict(rng, noise, 0) for _ in range(300))
+    assert verdicts["a"] + verdicts["b"] <= 6, verdicts
 
 
 def test_a_difference_of_a_tenth_is_found() -> None:
-    chance = random.Random(2)
-    assert Counter(verdict(chance, 0.05, 0.1) for _ in range(100)) == {"b": 100}
-    assert Counter(verdict(chance, 0.05, -0.1) for _ in range(100)) == {"a": 100}
+    rng = random.Random(2)
+    assert Counter(verdict(rng, 0.05, 0.1) for _ in range(100)) == {"b": 100}
+    assert Counter(verdict(rng, 0.05, -0.1) for _ in range(100)) == {"a": 100}
 
 
 def test_no_verdict_if_a_server_slows_down() -> None:
@@ -69,11 +72,11 @@ def test_no_verdict_if_servers_were_not_at_their_limit() -> None:
 
 def test_a_difference_that_the_load_hides_is_found() -> None:
     """The better server could do more, but there is no more load."""
-    assert verdict(random.Random(5), 0.01, 0.1, most=0.01) == "b"
+    assert verdict(random.Random(5), 0.01, 0.1, max_gain=0.01) == "b"
 
 
-def test_the_interval_is_that_of_the_signed_rank_test() -> None:
+def test_interval_matches_the_signed_rank_test() -> None:
     """The critical value for n = 12 at 1% is 7, so the interval spans the 8th lowest to 8th highest pairwise mean."""
-    found = interval([math.exp(i / 100) for i in range(12)], error=0.01)
-    assert [round(100 * math.log(1 + end / 100), 9) for end in (found.low, found.high)] == [2, 9]
+    bounds = interval([math.exp(i / 100) for i in range(12)], error=0.01)
+    assert [round(100 * math.log(1 + end / 100), 9) for end in (bounds.low, bounds.high)] == [2, 9]
     assert interval([1.2] * 5, error=0.01).verdict == "undecided"

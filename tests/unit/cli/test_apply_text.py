@@ -19,15 +19,17 @@ from redkeep.usecases.url import Endpoint
 
 
 def test_apply_reports_a_full_disk_like_status() -> None:
-    well = observe(WATCHED, WATCHED_UP)
-    full = replace(well, hosts={name: replace(facts, disk_free=-1) for name, facts in well.facts.items()})
-    assert list(problems_of(well)) == []
+    healthy = observe(WATCHED, WATCHED_UP)
+    full = replace(
+        healthy, hosts={name: replace(facts, disk_free=-1) for name, facts in healthy.facts.items()}
+    )
+    assert list(problems_of(healthy)) == []
     problems = tuple(problems_of(full))
     assert problems == tuple(p.text for p in pressures(full)) != ()
     endpoint = Endpoint("h1:6379", "server", Address("10.0.0.1", 6379))
-    said = _text(ApplyResult(False, 1.0, (), (), (endpoint,), problems=problems), "shop")
-    assert "has problems:" in said
-    assert "of disk are free" in said
+    output = _text(ApplyResult(False, 1.0, (), (), (endpoint,), problems=problems), "shop")
+    assert "has problems:" in output
+    assert "of disk are free" in output
 
 
 def test_restart_of_a_former_primary_is_listed_once() -> None:

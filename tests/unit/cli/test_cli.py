@@ -1,4 +1,4 @@
-"""The command as a user runs it: a process, its output and its exit status."""
+"""The command line, run as a process: its output and its exit status."""
 
 from __future__ import annotations
 
@@ -68,18 +68,18 @@ def use_case(kind: str, *arguments: str, cwd: Path) -> subprocess.CompletedProce
 
 
 @pytest.mark.parametrize("arguments", [(), ("--help",), ("-h",)])
-def test_help(arguments: tuple[str, ...], tmp_path: Path) -> None:
-    done = redkeep(*arguments, cwd=tmp_path)
-    assert done.returncode == 0
-    assert "init" in done.stdout
-    assert done.stderr == ""
+def test_help_lists_the_commands(arguments: tuple[str, ...], tmp_path: Path) -> None:
+    result = redkeep(*arguments, cwd=tmp_path)
+    assert result.returncode == 0
+    assert "init" in result.stdout
+    assert result.stderr == ""
 
 
-def test_version(tmp_path: Path) -> None:
+def test_version_is_printed(tmp_path: Path) -> None:
     assert redkeep("--version", cwd=tmp_path).stdout == "redkeep 0.1.0\n"
 
 
-def test_help_imports_nothing_heavy(tmp_path: Path) -> None:
+def test_help_imports_no_slow_library(tmp_path: Path) -> None:
     code = (
         "import sys\nfrom redkeep.cli.main import main\n"
         "try: main(['--help'])\n"
@@ -89,9 +89,9 @@ def test_help_imports_nothing_heavy(tmp_path: Path) -> None:
     assert redkeep(cwd=tmp_path, code=code).stderr == "[]\n"
 
 
-def test_init_and_its_refusal(tmp_path: Path) -> None:
-    done = redkeep("init", "--mode", "cluster", "--host", "local", cwd=tmp_path)
-    assert (done.returncode, done.stderr) == (0, "")
+def test_init_overwrites_a_file_only_with_force(tmp_path: Path) -> None:
+    result = redkeep("init", "--mode", "cluster", "--host", "local", cwd=tmp_path)
+    assert (result.returncode, result.stderr) == (0, "")
     assert "hosts: [local]" in (tmp_path / "redkeep.yaml").read_text()
     again = redkeep("init", "--mode", "cluster", "--host", "local", cwd=tmp_path)
     assert (again.returncode, again.stdout) == (4, "")
@@ -103,9 +103,9 @@ def test_init_and_its_refusal(tmp_path: Path) -> None:
     assert redkeep("init", "--mode", "cluster", "--host", "local", "--force", cwd=tmp_path).returncode == 0
 
 
-def test_init_json(tmp_path: Path) -> None:
-    done = redkeep("init", "--mode", "cluster", "--host", "local", "--json", cwd=tmp_path)
-    assert json.loads(done.stdout) == {
+def test_init_prints_json(tmp_path: Path) -> None:
+    result = redkeep("init", "--mode", "cluster", "--host", "local", "--json", cwd=tmp_path)
+    assert json.loads(result.stdout) == {
         "file": "redkeep.yaml",
         "name": "main",
         "mode": "cluster",
@@ -113,53 +113,53 @@ def test_init_json(tmp_path: Path) -> None:
     }
 
 
-def test_init_without_answers(tmp_path: Path) -> None:
-    done = redkeep("init", cwd=tmp_path)
-    assert done.returncode == 2
-    assert done.stderr.splitlines() == [
+def test_init_without_a_terminal_names_the_missing_options(tmp_path: Path) -> None:
+    result = redkeep("init", cwd=tmp_path)
+    assert result.returncode == 2
+    assert result.stderr.splitlines() == [
         "missing: --host and --mode; this is not an interactive terminal",
         "redkeep init",
         "redkeep init --mode sentinel --host root@10.0.0.1 --host root@10.0.0.2 ...",
     ]
 
 
-def test_init_asks(tmp_path: Path) -> None:
+def test_init_prompts_at_a_terminal(tmp_path: Path) -> None:
     """A terminal prompt accepts an abbreviation, and repeats after an invalid answer."""
-    operator, terminal = pty.openpty()
+    keyboard, terminal = pty.openpty()
     command = [sys.executable, "-c", COMMAND, "init"]
     with subprocess.Popen(command, cwd=tmp_path, stdin=terminal, stderr=terminal, stdout=terminal) as process:
         os.close(terminal)
-        os.write(operator, b"root@203.0.113.1 root@10.0.0.2 web3\n\nhere\npub\n198.51.100.2 198.51.100.3\n")
+        os.write(keyboard, b"root@203.0.113.1 root@10.0.0.2 web3\n\nhere\npub\n198.51.100.2 198.51.100.3\n")
         assert process.wait(60) == 0
-    os.close(operator)
+    os.close(keyboard)
     spec = load((tmp_path / "redkeep.yaml").read_text())
     assert (spec.mode, spec.clients) == ("sentinel", "public")
     assert [h.public for h in spec.hosts] == ["203.0.113.1", "198.51.100.2", "198.51.100.3"]
 
 
-def test_schema(tmp_path: Path) -> None:
+def test_schema_lists_the_required_keys(tmp_path: Path) -> None:
     assert json.loads(redkeep("schema", cwd=tmp_path).stdout)["required"] == ["mode", "hosts"]
 
 
-def test_unknown_option(tmp_path: Path) -> None:
-    done = redkeep("init", "--xyzzy", cwd=tmp_path)
-    assert (done.returncode, done.stdout) == (2, "")
-    assert done.stderr.splitlines() == [
+def test_unknown_option_is_a_usage_error(tmp_path: Path) -> None:
+    result = redkeep("init", "--xyzzy", cwd=tmp_path)
+    assert (result.returncode, result.stdout) == (2, "")
+    assert result.stderr.splitlines() == [
         "No such option: --xyzzy",
         "redkeep init",
         "redkeep init --help",
     ]
 
 
-def test_errors_as_json(tmp_path: Path) -> None:
-    done = redkeep("nonsense", "--json", cwd=tmp_path)
-    assert (done.returncode, done.stderr) == (2, "")
-    error = json.loads(done.stdout)["error"]
+def test_errors_are_printed_as_json(tmp_path: Path) -> None:
+    result = redkeep("nonsense", "--json", cwd=tmp_path)
+    assert (result.returncode, result.stderr) == (2, "")
+    error = json.loads(result.stdout)["error"]
     assert set(error) == {"what", "where", "next"}
     assert "nonsense" in error["what"]
 
 
-def test_traceback_only_when_asked(tmp_path: Path) -> None:
+def test_traceback_is_shown_only_with_verbose(tmp_path: Path) -> None:
     code = (
         "from redkeep.cli import main as cli, commandline\n@commandline.app.command()\n"
         "def fail(v: bool = False): 1 / 0\ncli.main({})"
@@ -174,7 +174,7 @@ def test_traceback_only_when_asked(tmp_path: Path) -> None:
     assert verbose.returncode == 2
 
 
-def test_load_spec(tmp_path: Path) -> None:
+def test_errors_in_the_deployment_file_name_their_location(tmp_path: Path) -> None:
     code = (
         "import sys\nfrom pathlib import Path\nfrom redkeep.cli import main as cli, commandline, output, session\n"
         "@commandline.app.command()\ndef show(): output.out(session.load_spec(Path('redkeep.yaml')).mode)\n"
@@ -196,15 +196,15 @@ def test_load_spec(tmp_path: Path) -> None:
     assert redkeep(cwd=tmp_path, code=code).stdout == "cluster\n"
 
 
-def test_events_as_lines(tmp_path: Path) -> None:
+def test_events_are_printed_as_lines(tmp_path: Path) -> None:
     assert use_case("ordinary", "--yes", cwd=tmp_path).stderr.splitlines() == [
         "start servers: sz-1:6379",
         "copying  12/12 MiB",
         "half way",
     ]
-    done = use_case("ordinary", "--yes", "-v", cwd=tmp_path)
-    assert (done.returncode, done.stdout) == (0, "worked\n")
-    assert done.stderr.splitlines() == [
+    result = use_case("ordinary", "--yes", "-v", cwd=tmp_path)
+    assert (result.returncode, result.stdout) == (0, "worked\n")
+    assert result.stderr.splitlines() == [
         "start servers: sz-1:6379",
         "copying  12/12 MiB",
         "done  sz-1  start  sz-1:6379  0.21 s",
@@ -221,10 +221,12 @@ def test_events_as_lines(tmp_path: Path) -> None:
         ("clear-text", True, "write accept_risk: true"),
     ],
 )
-def test_confirmation_without_a_terminal(kind: str, yes: bool, hint: str, tmp_path: Path) -> None:
-    done = use_case(kind, *(["--yes"] if yes else []), cwd=tmp_path)
-    assert done.returncode == 4
-    assert done.stderr.splitlines()[-3:] == [
+def test_confirmation_without_a_terminal_fails_with_a_hint(
+    kind: str, yes: bool, hint: str, tmp_path: Path
+) -> None:
+    result = use_case(kind, *(["--yes"] if yes else []), cwd=tmp_path)
+    assert result.returncode == 4
+    assert result.stderr.splitlines()[-3:] == [
         "confirmation needed, but this is not an interactive terminal: Go on?",
         "It is far.",
         hint,
@@ -252,47 +254,51 @@ def test_confirmation_without_a_terminal(kind: str, yes: bool, hint: str, tmp_pa
         ),
     ],
 )
-def test_question_of_several_lines_without_a_terminal(kind: str, error: list[str], tmp_path: Path) -> None:
-    done = use_case(kind, "--far", cwd=tmp_path)
-    assert done.returncode == 4
-    lines = done.stderr.splitlines()
+def test_question_of_several_lines_becomes_an_error_of_three_lines(
+    kind: str, error: list[str], tmp_path: Path
+) -> None:
+    result = use_case(kind, "--far", cwd=tmp_path)
+    assert result.returncode == 4
+    lines = result.stderr.splitlines()
     assert lines[lines.index("half way") + 1 :] == error
 
 
 @pytest.mark.parametrize(("answer", "status"), [("yes", 0), ("no", 4), ("", 4)])
-def test_asks_at_a_terminal(answer: str, status: int, tmp_path: Path) -> None:
-    ours, theirs = pty.openpty()
+def test_risk_needs_confirmation_at_a_terminal_even_with_yes(
+    answer: str, status: int, tmp_path: Path
+) -> None:
+    keyboard, terminal = pty.openpty()
     process = subprocess.Popen(
         [sys.executable, "-c", f"KIND = 'risk'\n{USE_CASE}", "--yes"],
         cwd=tmp_path,
-        stdin=theirs,
+        stdin=terminal,
         stdout=subprocess.PIPE,
-        stderr=theirs,
+        stderr=terminal,
         env={**os.environ, "TERM": "xterm"},
     )
-    os.close(theirs)
+    os.close(terminal)
     try:
-        seen = _read_until(ours, "[yes/no]")
-        assert "start servers: sz-1:6379" in seen
-        assert "It is far." in seen
-        os.write(ours, answer.encode() + b"\n")
+        output = _read_until(keyboard, "[yes/no]")
+        assert "start servers: sz-1:6379" in output
+        assert "It is far." in output
+        os.write(keyboard, answer.encode() + b"\n")
         assert process.wait(timeout=20) == status
     finally:
         process.kill()
         process.communicate()
-        os.close(ours)
+        os.close(keyboard)
 
 
 def _read_until(descriptor: int, text: str) -> str:
-    seen = ""
-    while text not in seen:
+    output = ""
+    while text not in output:
         chunk = os.read(descriptor, 4096).decode()
-        assert chunk, f"it ended: {seen}"
-        seen += chunk
-    return seen
+        assert chunk, f"the output ended early: {output}"
+        output += chunk
+    return output
 
 
-def test_interrupted(tmp_path: Path) -> None:
+def test_interrupt_tells_the_user_to_run_the_command_again(tmp_path: Path) -> None:
     process = subprocess.Popen(
         [sys.executable, "-c", f"KIND = 'sleep'\n{USE_CASE}"],
         cwd=tmp_path,
@@ -304,17 +310,17 @@ def test_interrupted(tmp_path: Path) -> None:
     while "sleeping" not in process.stderr.readline():
         time.sleep(0)
     process.send_signal(signal.SIGINT)
-    out, rest = process.communicate(timeout=60)
+    stdout, stderr = process.communicate(timeout=60)
     assert process.returncode == 130
-    assert rest == "interrupted; run the same command again to finish\n"
-    assert out == ""
+    assert stderr == "interrupted; run the same command again to finish\n"
+    assert stdout == ""
 
 
-def test_closed_output_pipe(tmp_path: Path) -> None:
+def test_closed_output_pipe_ends_the_command_silently(tmp_path: Path) -> None:
     reading, writing = os.pipe()
     os.close(reading)
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             [sys.executable, "-c", COMMAND, "schema"],
             cwd=tmp_path,
             stdout=writing,
@@ -323,13 +329,13 @@ def test_closed_output_pipe(tmp_path: Path) -> None:
         )
     finally:
         os.close(writing)
-    assert (done.returncode, done.stderr) == (141, b"")
+    assert (result.returncode, result.stderr) == (141, b"")
 
 
 @pytest.mark.parametrize("arguments", [("schema",), ("schema", "--json"), ("--help",)])
-def test_output_to_a_full_disk(arguments: tuple[str, ...], tmp_path: Path) -> None:
+def test_output_to_a_full_disk_is_an_error(arguments: tuple[str, ...], tmp_path: Path) -> None:
     with Path("/dev/full").open("w") as full:
-        done = subprocess.run(
+        result = subprocess.run(
             [sys.executable, "-c", COMMAND, *arguments],
             cwd=tmp_path,
             stdout=full,
@@ -337,18 +343,18 @@ def test_output_to_a_full_disk(arguments: tuple[str, ...], tmp_path: Path) -> No
             text=True,
             timeout=30,
         )
-    assert done.returncode == 1
-    assert "No space left on device" in done.stderr
-    assert len(done.stderr.splitlines()) == 3
+    assert result.returncode == 1
+    assert "No space left on device" in result.stderr
+    assert len(result.stderr.splitlines()) == 3
 
 
-def test_terminal_with_a_limited_encoding(tmp_path: Path) -> None:
+def test_output_works_with_a_limited_encoding(tmp_path: Path) -> None:
     (tmp_path / "redkeep.yaml").write_text(
         "mode: \u201cstandalone\u201d\U0001f600\u00e9\nhosts: [local]\n", encoding="utf-8"
     )
     for encoding in ("ascii", "latin-1"):
         for arguments in (("plan",), ("plan", "--json"), ("explain", "--lang", "zh", "no-password")):
-            done = subprocess.run(
+            result = subprocess.run(
                 [sys.executable, "-c", COMMAND, *arguments],
                 cwd=tmp_path,
                 env={**os.environ, "PYTHONIOENCODING": encoding},
@@ -357,72 +363,72 @@ def test_terminal_with_a_limited_encoding(tmp_path: Path) -> None:
                 encoding=encoding,
                 timeout=30,
             )
-            assert "codec" not in done.stderr
-            assert done.returncode == (2 if arguments[0] == "plan" else 0)
+            assert "codec" not in result.stderr
+            assert result.returncode == (2 if arguments[0] == "plan" else 0)
             if "--json" in arguments:
-                assert "\u201cstandalone\u201d\U0001f600\u00e9" in json.loads(done.stdout)["error"]["what"]
+                assert "\u201cstandalone\u201d\U0001f600\u00e9" in json.loads(result.stdout)["error"]["what"]
 
 
 @pytest.mark.parametrize("kind", ["file", "taken"])
-def test_a_folder_for_passwords_that_cannot_be_used(kind: str, tmp_path: Path) -> None:
+def test_unusable_secrets_folder_is_named_in_the_error(kind: str, tmp_path: Path) -> None:
     (tmp_path / "redkeep.yaml").write_text("mode: standalone\nhosts: [local]\n")
     folder = tmp_path / ".redkeep"
     if kind == "file":
         folder.write_text("")
     else:
         (folder / "main/secrets.json").mkdir(parents=True)
-    done = redkeep("status", cwd=tmp_path)
-    assert done.returncode == 1
-    what, where, next = done.stderr.splitlines()
+    result = redkeep("status", cwd=tmp_path)
+    assert result.returncode == 1
+    what, where, next = result.stderr.splitlines()
     assert "not possible on this computer" in what
     assert str(folder) in where
     assert "permissions" in next
 
 
-def test_without_standard_input(tmp_path: Path) -> None:
+def test_closed_standard_input_is_not_a_terminal(tmp_path: Path) -> None:
     script = f"exec {sys.executable} -c '{COMMAND}' init <&-"
-    done = subprocess.run(["sh", "-c", script], cwd=tmp_path, capture_output=True, text=True, timeout=30)
-    assert (done.returncode, done.stderr.splitlines()[0]) == (
+    result = subprocess.run(["sh", "-c", script], cwd=tmp_path, capture_output=True, text=True, timeout=30)
+    assert (result.returncode, result.stderr.splitlines()[0]) == (
         2,
         "missing: --host and --mode; this is not an interactive terminal",
     )
 
 
-def test_deleted_working_directory(tmp_path: Path) -> None:
+def test_deleted_working_directory_is_named_in_the_error(tmp_path: Path) -> None:
     gone = tmp_path / "gone"
     gone.mkdir()
     script = f"cd {gone} && rmdir {gone} && exec {sys.executable} -c '{COMMAND}' plan"
-    done = subprocess.run(["sh", "-c", script], capture_output=True, text=True, timeout=30)
-    assert done.returncode == 2
-    assert done.stderr.splitlines()[:2] == [
+    result = subprocess.run(["sh", "-c", script], capture_output=True, text=True, timeout=30)
+    assert result.returncode == 2
+    assert result.stderr.splitlines()[:2] == [
         "no redkeep.yaml here",
         "the current folder, which was deleted",
     ]
 
 
 def test_the_list_of_client_libraries_needs_no_file(tmp_path: Path) -> None:
-    done = redkeep("client", "--json", cwd=tmp_path)
-    assert done.returncode == 0
-    names = [library["name"] for library in json.loads(done.stdout)["libraries"]]
+    result = redkeep("client", "--json", cwd=tmp_path)
+    assert result.returncode == 0
+    names = [library["name"] for library in json.loads(result.stdout)["libraries"]]
     assert {"lettuce", "spring-boot", "django", "go-redis", "ioredis", "stackexchange"} <= {*names}
 
 
-def test_an_unknown_client_library_is_named_before_anything_else(tmp_path: Path) -> None:
-    done = redkeep("client", "letuce", cwd=tmp_path)
-    assert (done.returncode, done.stdout) == (2, "")
-    assert "did you mean lettuce?" in done.stderr
+def test_unknown_client_library_is_reported_before_the_missing_file(tmp_path: Path) -> None:
+    result = redkeep("client", "letuce", cwd=tmp_path)
+    assert (result.returncode, result.stdout) == (2, "")
+    assert "did you mean lettuce?" in result.stderr
 
 
-def test_client_settings_before_the_first_apply(tmp_path: Path) -> None:
+def test_client_settings_before_the_first_apply_suggest_apply(tmp_path: Path) -> None:
     (tmp_path / "redkeep.yaml").write_text("mode: standalone\nhosts: [local]\n")
-    done = redkeep("client", "jedis", cwd=tmp_path)
-    assert done.returncode == 2
-    assert done.stderr.splitlines()[-1] == "redkeep apply"
+    result = redkeep("client", "jedis", cwd=tmp_path)
+    assert result.returncode == 2
+    assert result.stderr.splitlines()[-1] == "redkeep apply"
 
 
 def test_no_warning_of_a_library_reaches_the_user(tmp_path: Path) -> None:
     """Regression: importing asyncssh made cryptography print 20 lines before every command that uses SSH."""
     noisy = "import warnings; from redkeep.cli import commandline\n"
     noisy += "def run(arguments): import redkeep.hosts.ssh; warnings.warn('old', UserWarning); return 0\n"
-    done = redkeep("status", cwd=tmp_path, code=noisy + "commandline.run = run\n" + COMMAND)
-    assert (done.returncode, done.stderr) == (0, "")
+    result = redkeep("status", cwd=tmp_path, code=noisy + "commandline.run = run\n" + COMMAND)
+    assert (result.returncode, result.stderr) == (0, "")

@@ -28,15 +28,15 @@ def test_links_lead_to_files_and_headings(page: Path) -> None:
 
 @pytest.mark.parametrize("name", ["commands", "findings"])
 def test_reference_pages_match_the_code(name: str) -> None:
-    made = runpy.run_path(str(ROOT / "docs/generate.py"))[name]()
-    assert (ROOT / f"docs/{name}.md").read_text(encoding="utf-8") == made, "run: make docs"
+    generated = runpy.run_path(str(ROOT / "docs/generate.py"))[name]()
+    assert (ROOT / f"docs/{name}.md").read_text(encoding="utf-8") == generated, "run: make docs"
 
 
 def test_commands_and_options_in_documents_exist() -> None:
     reference = (ROOT / "docs/commands.md").read_text(encoding="utf-8")
-    helps = dict(re.findall(r"## redkeep ([a-z ]+)\n\n```text\n(.*?)```", reference, flags=re.DOTALL))
-    assert len(helps) == reference.count("\n## redkeep ")
-    seen = 0
+    help_texts = dict(re.findall(r"## redkeep ([a-z ]+)\n\n```text\n(.*?)```", reference, flags=re.DOTALL))
+    assert len(help_texts) == reference.count("\n## redkeep ")
+    checked = 0
     for page in [*PAGES, *ROOT.glob("src/redkeep/pages/*/*.md")]:
         for line in re.findall(
             r"(?:^ {4}|^|`|^\$ |Example: )(?:\.venv/bin/)?redkeep ([a-z][^`\n]*)",
@@ -44,12 +44,12 @@ def test_commands_and_options_in_documents_exist() -> None:
             flags=re.MULTILINE,
         ):
             words = line.split("  ")[0].split()
-            name = " ".join(words[:2]) if " ".join(words[:2]) in helps else words[0]
-            assert name in helps, f"{page.name}: redkeep {line}"
+            name = " ".join(words[:2]) if " ".join(words[:2]) in help_texts else words[0]
+            assert name in help_texts, f"{page.name}: redkeep {line}"
             for option in re.findall(r"(?<!\S)--?[a-z][a-z-]*", " ".join(words)):
-                assert option in helps[name], f"{page.name}: redkeep {line}"
-            seen += 1
-    assert seen > 50
+                assert option in help_texts[name], f"{page.name}: redkeep {line}"
+            checked += 1
+    assert checked > 50
 
 
 @pytest.mark.parametrize("file", EXAMPLES, ids=lambda p: p.name)

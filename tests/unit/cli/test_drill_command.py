@@ -11,9 +11,9 @@ from tests.cli import Redkeep
 
 @pytest.fixture
 def run(tmp_path: Path) -> Redkeep:
-    found = Redkeep(tmp_path)
-    found.write("name: shop\nmode: standalone\nhosts: [local]\ndrills: allowed\n")
-    return found
+    redkeep = Redkeep(tmp_path)
+    redkeep.write("name: shop\nmode: standalone\nhosts: [local]\ndrills: allowed\n")
+    return redkeep
 
 
 def test_damaged_drill_records_are_skipped(run: Redkeep) -> None:
@@ -41,13 +41,13 @@ def test_damaged_drill_records_are_skipped(run: Redkeep) -> None:
     assert "primary-kill" in run("drill", "--history").ok().stdout
 
 
-def test_missing_report_directory(run: Redkeep) -> None:
-    place = run.folder / "nowhere" / "drill.html"
-    run("drill", "primary-kill", "--html", str(place), "--yes").error(
-        2, "cannot be written to this path", str(place), "nothing was broken"
+def test_missing_report_directory_is_refused_before_the_drill(run: Redkeep) -> None:
+    report = run.folder / "nowhere" / "drill.html"
+    run("drill", "primary-kill", "--html", str(report), "--yes").error(
+        2, "cannot be written to this path", str(report), "nothing was broken"
     )
 
 
-def test_a_sequence_names_its_faults(run: Redkeep) -> None:
+def test_sequence_needs_known_faults(run: Redkeep) -> None:
     run("drill", "sequence", "--yes").error(2, "give either a fault")
     run("drill", "sequence", "primary-kill", "luck", "--yes").error(2, "no such fault: luck")

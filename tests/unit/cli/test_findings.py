@@ -1,4 +1,4 @@
-"""Findings as text."""
+"""How the command line prints findings."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ def finding(subject: str, *, fix: str = "do it", evidence: str = "seen") -> Find
 
 
 def test_equal_findings_of_several_nodes_are_merged() -> None:
-    (one,) = merge_findings([finding(f"n{i}", fix=f"do {i}") for i in range(8)])
-    assert one.subject == "n0, n1, n2, n3, n4, n5 and 2 more"
-    assert one.fix == "do 0\n(repeat for the others)"
+    (merged,) = merge_findings([finding(f"n{i}", fix=f"do {i}") for i in range(8)])
+    assert merged.subject == "n0, n1, n2, n3, n4, n5 and 2 more"
+    assert merged.fix == "do 0\n(repeat for the others)"
     assert [
         f.subject for f in merge_findings([finding("a"), finding("b", evidence="else"), finding("c")])
     ] == [
@@ -24,14 +24,14 @@ def test_equal_findings_of_several_nodes_are_merged() -> None:
 
 
 def test_similar_findings_of_several_nodes_are_merged() -> None:
-    (one,) = merge_findings([finding(f"n{i}", evidence=f"announces 127.0.0.{i}") for i in range(6)])
-    assert one.evidence == "announces 127.0.0.0; the others are similar (--json)"
+    (merged,) = merge_findings([finding(f"n{i}", evidence=f"announces 127.0.0.{i}") for i in range(6)])
+    assert merged.evidence == "announces 127.0.0.0; the others are similar (--json)"
 
 
 def test_consequences_are_listed_below_their_cause() -> None:
     cause = Finding("host-down", "error", "a", "a does not answer", "why", "fix")
-    follower = Finding("replication-broken", "error", "b", "link down", "why", "fix", "host-down a")
-    text = checked_text(_checked(cause, follower, _found("keepalive-off", "0")))
+    consequence = Finding("replication-broken", "error", "b", "link down", "why", "fix", "host-down a")
+    text = checked_text(_check_result(cause, consequence, _node_finding("keepalive-off", "0")))
     assert "This problem causes other findings: replication-broken" in text
     assert "link down" not in text
     assert "Not urgent (details: --json): keepalive-off" in text
@@ -47,29 +47,36 @@ def test_text_from_servers_is_escaped_and_wrapped() -> None:
     assert "some-rule  z: we know" in text
 
 
-def test_a_command_is_one_line_of_its_own() -> None:
+def test_command_is_printed_on_one_separate_line() -> None:
     command = Command(f"redis-cli {'x ' * 60}PING 'a\n  reboot'")
-    one = finding("a", fix=fix_lines(("first look\n  rm -rf /", command, "then rest")))
-    assert one.commands == (f"redis-cli {'x ' * 60}PING 'a\\x0a  reboot'",)
-    lines = checked_text(CheckResult(Report("a", (one,)), 1, 0)).splitlines()
+    with_command = finding("a", fix=fix_lines(("first look\n  rm -rf /", command, "then rest")))
+    assert with_command.commands == (f"redis-cli {'x ' * 60}PING 'a\\x0a  reboot'",)
+    lines = checked_text(CheckResult(Report("a", (with_command,)), 1, 0)).splitlines()
     begin = lines.index("    fix   first look\\x0a  rm -rf /")
-    assert lines[begin + 1 : begin + 3] == [f"{' ' * 10}{one.commands[0]}", f"{' ' * 10}then rest"]
+    assert lines[begin + 1 : begin + 3] == [f"{' ' * 10}{with_command.commands[0]}", f"{' ' * 10}then rest"]
 
 
-def _found(rule: str, evidence: str, severity: Severity = "warning") -> Finding:
+def _node_finding(rule: str, evidence: str, severity: Severity = "warning") -> Finding:
     return Finding(rule, severity, "10.0.0.11:6379", evidence, "why", "fix")
 
 
-def _checked(*findings: Finding) -> CheckResult:
+def _check_result(*findings: Finding) -> CheckResult:
     return CheckResult(Report("a", findings), 1, 0)
 
 
-def test_changed_numbers_are_no_new_findings() -> None:
-    before = _checked(_found("keepalive-off", "0"), _found("replication-lag", "1.0 MiB behind"))
-    assert "no change. 2 warnings." in changes_text(before, _checked(*before.report.findings))
-    same = _checked(_found("keepalive-off", "0"), _found("replication-lag", "2.0 MiB behind"))
+def test_finding_with_a_changed_number_is_not_new() -> None:
+    before = _check_result(
+        _node_finding("keepalive-off", "0"), _node_finding("replication-lag", "1.0 MiB behind")
+    )
+    assert "no change. 2 warnings." in changes_text(before, _check_result(*before.report.findings))
+    same = _check_result(
+        _node_finding("keepalive-off", "0"), _node_finding("replication-lag", "2.0 MiB behind")
+    )
     assert "no change. " in changes_text(before, same)
-    told = changes_text(before, _checked(_found("keepalive-off", "0"), _found("no-replica", "none", "error")))
-    assert "1 new, 1 gone. 1 error, 1 warning." in told
-    assert "  no-replica  10.0.0.11:6379\n    seen  none" in told
-    assert "  gone: replication-lag  10.0.0.11:6379" in told
+    text = changes_text(
+        before,
+        _check_result(_node_finding("keepalive-off", "0"), _node_finding("no-replica", "none", "error")),
+    )
+    assert "1 new, 1 gone. 1 error, 1 warning." in text
+    assert "  no-replica  10.0.0.11:6379\n    seen  none" in text
+    assert "  gone: replication-lag  10.0.0.11:6379" in text

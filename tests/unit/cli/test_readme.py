@@ -1,4 +1,4 @@
-"""Both languages of the README have the same commands."""
+"""The English and the Chinese README have the same commands."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-TYPED: dict[str, Callable[[str], set[str]]] = {
+EXTRACTORS: dict[str, Callable[[str], set[str]]] = {
     "commands": lambda text: set(re.findall(r"`(redkeep [^`]+)`", text)),
     "options": lambda text: set(re.findall(r"--[a-z][a-z-]+", text)),
     "words of code": lambda text: set(re.findall(r"`([a-z][\w-]+)`", text)),
@@ -18,9 +18,9 @@ TYPED: dict[str, Callable[[str], set[str]]] = {
 }
 
 
-@pytest.mark.parametrize("what", TYPED)
-def test_both_readmes_have_the_command(root: Path, what: str) -> None:
+@pytest.mark.parametrize("kind", EXTRACTORS)
+def test_both_readmes_have_the_same_commands(root: Path, kind: str) -> None:
     english, chinese = ((root / name).read_text(encoding="utf-8") for name in ("README.md", "README.zh.md"))
-    assert TYPED[what](english)
-    assert TYPED[what](english) == TYPED[what](chinese)
+    assert EXTRACTORS[kind](english)
+    assert EXTRACTORS[kind](english) == EXTRACTORS[kind](chinese)
     assert english.count("\n## ") == chinese.count("\n## ")

@@ -1,3 +1,5 @@
+"""The settings that ``redkeep client`` prints for client libraries, and the templates behind them."""
+
 from __future__ import annotations
 
 import re
@@ -54,10 +56,10 @@ def test_every_library_gets_the_right_addresses(library: Library, mode: str) -> 
 
 
 @pytest.mark.parametrize("library", LIBRARIES, ids=lambda lib: lib.name)
-def test_the_password_is_there_only_when_it_was_asked_for(library: Library) -> None:
-    found = settings(library, facts(password=SECRET))
-    assert any(quoted(SECRET, library) in file.text for file in found)
-    assert SECRET not in repr(found)
+def test_password_is_printed_but_hidden_from_repr(library: Library) -> None:
+    files = settings(library, facts(password=SECRET))
+    assert any(quoted(SECRET, library) in file.text for file in files)
+    assert SECRET not in repr(files)
     assert SECRET not in repr(facts(password=SECRET))
 
 
@@ -85,12 +87,12 @@ def test_a_password_that_spring_would_expand_is_not_revealed() -> None:
     assert "a${b}" not in str(error.value)
 
 
-def test_names() -> None:
+def test_library_is_found_by_alternative_names() -> None:
     assert [find(name).name for name in ("Spring_Boot", "spring")] == ["spring-boot"] * 2
     assert find("spring-boot-2.1").name == "spring-boot-2.1"
 
 
-def test_an_unknown_name_gets_the_list() -> None:
+def test_unknown_library_error_lists_the_libraries() -> None:
     with pytest.raises(UsageError) as error:
         find("letuce")
     assert "did you mean lettuce?" in error.value.next
@@ -101,14 +103,14 @@ def test_an_unknown_name_gets_the_list() -> None:
 @pytest.mark.parametrize("cluster", [True, False])
 def test_timeout_is_short_and_retries_outlast_a_failover(failover: str | int, cluster: bool) -> None:
     timing = timing_of(failover, cluster=cluster)
-    found = client_timeouts(timing)
-    assert 1_000 <= found["command_ms"] <= 3_000
-    assert found["command_ms"] < found["user_timeout_ms"]
-    assert found["retry_for_ms"] > timing.detection_ms + 1_000
-    assert found["retry_for_ms"] > found["command_ms"]
+    timeouts = client_timeouts(timing)
+    assert 1_000 <= timeouts["command_ms"] <= 3_000
+    assert timeouts["command_ms"] < timeouts["user_timeout_ms"]
+    assert timeouts["retry_for_ms"] > timing.detection_ms + 1_000
+    assert timeouts["retry_for_ms"] > timeouts["command_ms"]
 
 
-def test_templates() -> None:
+def test_templates_render_conditions_and_loops() -> None:
     text = "%% if a or b\nyes {{x}}\n%% else\nno\n%% end\n%% each l\n{{n}}{{,}} {{x}}\n%% if not last\n-\n%% end\n%% end\n"
     rows = [{"n": 1, "last": False}, {"n": 2, "last": True}]
     assert render(text, {"a": False, "b": True, "x": 9, "l": rows}) == "yes 9\n1, 9\n-\n2 9\n"

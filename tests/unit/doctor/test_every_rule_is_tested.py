@@ -1,6 +1,6 @@
 """Every rule has a test with real servers, in which its finding appears and is gone after the fix.
 
-Detected from the source code: such a test names the rule, and asserts that something is absent.
+The check reads the source code: such a test names the rule, and asserts that something is absent.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ ABSENCE = frozenset({"whole"})
 
 @cache
 def covering_tests() -> dict[str, list[str]]:
-    found: dict[str, list[str]] = {}
+    tests_by_string: dict[str, list[str]] = {}
     for path in sorted([*(TESTS / "live").rglob("test_*.py"), *(TESTS / "lab").glob("test_*.py")]):
         for test in _tests(ast.parse(path.read_text())):
             if any(map(_is_absence, ast.walk(test))):
                 for word in {c.value for c in ast.walk(test) if isinstance(c, ast.Constant)}:
                     if isinstance(word, str):
-                        found.setdefault(word, []).append(f"{path.name}::{test.name}")
-    return found
+                        tests_by_string.setdefault(word, []).append(f"{path.name}::{test.name}")
+    return tests_by_string
 
 
 def _tests(tree: ast.Module) -> Iterator[ast.FunctionDef]:
@@ -39,7 +39,7 @@ def _tests(tree: ast.Module) -> Iterator[ast.FunctionDef]:
 
 
 def _is_absence(node: ast.AST) -> bool:
-    """``assert not ...``, ``... not in ...``, ``lambda: not ...``, ``== []``, or a call of what asserts it."""
+    """Matches ``not ...``, ``... not in ...``, ``== []``, and calls of the helpers in ``ABSENCE``."""
     if isinstance(node, ast.UnaryOp):
         return isinstance(node.op, ast.Not)
     if isinstance(node, ast.Compare):
@@ -50,4 +50,4 @@ def _is_absence(node: ast.AST) -> bool:
 
 @pytest.mark.parametrize("rule", [*RULES, NOT_CHECKED])
 def test_rule_is_tested(rule: str) -> None:
-    assert covering_tests().get(rule), f"no test in tests/live or tests/lab sees {rule} and its end"
+    assert covering_tests().get(rule), f"no test in tests/live or tests/lab causes and then fixes {rule}"

@@ -1,3 +1,5 @@
+"""The pages of ``redkeep explain``: their structure, commands and translations, and how a page is chosen."""
+
 from __future__ import annotations
 
 import re
@@ -13,7 +15,7 @@ from redkeep.doctor.rules import RULES
 from redkeep.errors import UsageError
 
 #: The pages that explain how the engine and Redkeep behave.
-OTHERS = [
+GENERAL_TOPICS = [
     "bind",
     "clients",
     "consistency",
@@ -32,14 +34,14 @@ OTHERS = [
     "switchover",
     "upgrade",
 ]
-TOPICS = sorted([*RULES, *OTHERS])
+TOPICS = sorted([*RULES, *GENERAL_TOPICS])
 
 HEADINGS = {
     "en": ["What it means", "Background", "Check it yourself", "Fix it", "Prevent it"],
     "zh": ["含义", "背景", "手工查看", "修复", "预防"],
 }
 #: Commands that stop a server, lose data, refuse clients, or are one of several alternatives.
-ALONE = re.compile(
+RISKY_COMMAND = re.compile(
     r"SHUTDOWN NOSAVE|REPLICAOF NO ONE|SET port 0|min-replicas-to-write 1|requirepass$|<\$OLD|swapoff|--cluster fix"
     r"|SENTINEL FAILOVER|systemctl stop|start-anyway|redkeep (switchover|reshard|rotate|restart|drill|apply --lost)",
     re.MULTILINE,
@@ -53,7 +55,7 @@ def columns(text: str) -> int:
 
 
 def lines(text: str) -> Iterator[tuple[bool, str]]:
-    """Each line, and whether it is inside a block of code."""
+    """Yields each line, and whether it is inside a code block."""
     code = False
     for line in text.splitlines():
         if line.startswith("```"):
@@ -62,31 +64,31 @@ def lines(text: str) -> Iterator[tuple[bool, str]]:
             yield code, line
 
 
-def test_a_page_for_every_rule_and_no_other() -> None:
+def test_topics_are_the_rules_and_the_general_topics() -> None:
     assert topics() == TOPICS
 
 
-def test_translations_are_of_english_pages() -> None:
+def test_every_translation_has_an_english_page() -> None:
     assert {topic for _, topic in EVERY_PAGE} == set(TOPICS)
 
 
 @pytest.mark.parametrize(("lang", "topic"), EVERY_PAGE)
-def test_shape(lang: str, topic: str) -> None:
-    found = page(topic, lang)
-    assert (found.lang, found.note, found.title) == (lang, "", topic)
-    assert found.summary
-    assert columns(found.summary) <= 100
-    assert [line[3:] for code, line in lines(found.text) if not code and line.startswith("## ")] == HEADINGS[
+def test_page_has_the_standard_structure(lang: str, topic: str) -> None:
+    loaded = page(topic, lang)
+    assert (loaded.lang, loaded.note, loaded.title) == (lang, "", topic)
+    assert loaded.summary
+    assert columns(loaded.summary) <= 100
+    assert [line[3:] for code, line in lines(loaded.text) if not code and line.startswith("## ")] == HEADINGS[
         lang
     ]
-    assert 15 <= found.text.count("\n") <= 56
-    assert found.text.count("```") % 2 == 0
-    assert found.text.endswith("\n")
-    assert not re.search(r"[ \t]\n|\n\n\n", found.text)
+    assert 15 <= loaded.text.count("\n") <= 56
+    assert loaded.text.count("```") % 2 == 0
+    assert loaded.text.endswith("\n")
+    assert not re.search(r"[ \t]\n|\n\n\n", loaded.text)
 
 
 @pytest.mark.parametrize(("lang", "topic"), EVERY_PAGE)
-def test_fits_a_terminal(lang: str, topic: str) -> None:
+def test_page_fits_a_terminal(lang: str, topic: str) -> None:
     for code, line in lines(page(topic, lang).text):
         assert columns(line) <= (100 if code else 80), line
         assert len(line) <= 120
@@ -106,10 +108,10 @@ def test_commands_are_in_code_blocks(lang: str, topic: str) -> None:
 @pytest.mark.parametrize("topic", TOPICS)
 def test_a_block_is_safe_to_copy_as_a_whole(topic: str) -> None:
     for block in re.findall(r"```sh\n(.*?)```", page(topic).text, flags=re.DOTALL):
-        assert not ALONE.search(block) or block.count("\n") == 1, block
+        assert not RISKY_COMMAND.search(block) or block.count("\n") == 1, block
 
 
-def test_no_page_overwrites_a_file_of_another_one() -> None:
+def test_no_two_pages_write_the_same_file() -> None:
     written = [file for topic in TOPICS for file in re.findall(r" > (/etc/\S+)", page(topic).text)]
     assert len(written) == len({*written}) > 1
 
@@ -117,17 +119,17 @@ def test_no_page_overwrites_a_file_of_another_one() -> None:
 @pytest.mark.parametrize(("lang", "topic"), EVERY_PAGE)
 def test_translations_show_the_same_commands(lang: str, topic: str) -> None:
     english, translated = (
-        [line for code, line in lines(page(topic, one).text) if code] for one in ("en", lang)
+        [line for code, line in lines(page(topic, page_lang).text) if code] for page_lang in ("en", lang)
     )
     assert english == translated
 
 
 @pytest.mark.parametrize(("lang", "topic"), EVERY_PAGE)
-def test_references_lead_somewhere(lang: str, topic: str) -> None:
-    for named in re.findall(
+def test_referenced_pages_exist(lang: str, topic: str) -> None:
+    for references in re.findall(
         r"(?:\b[Ss]ee|见)\s`([a-z-]+)`(?:\s(?:and|和)\s`([a-z-]+)`)?", page(topic, lang).text
     ):
-        assert {*named} <= {*topics(), ""}
+        assert {*references} <= {*topics(), ""}
 
 
 @pytest.mark.parametrize("lang", LANGUAGES)
@@ -140,7 +142,7 @@ def test_pages_on_stopped_servers_fit_deployments_of_redkeep(lang: str) -> None:
     assert "redkeep apply --lost HOST" in page("host-down", lang).text
 
 
-def test_explain_is_the_page() -> None:
+def test_page_is_found_despite_case_spaces_and_underscores() -> None:
     assert page("no-password", "zh").text.startswith("# no-password\n")
     assert page(" No_Password ").text.startswith("# no-password\n")
 
@@ -151,15 +153,15 @@ def test_unknown_topic_suggests_a_similar_one() -> None:
     assert raised.value.next == "did you mean no-password or weak-password?"
 
 
-def test_unknown_topic_without_a_suggestion() -> None:
+def test_unknown_topic_without_a_similar_one_points_to_the_list() -> None:
     with pytest.raises(UsageError) as raised:
         page("../../errors")
     assert raised.value.next == "redkeep explain lists the pages"
 
 
 def test_missing_translation_shows_english_with_a_note() -> None:
-    found = page("gate", "fr")
-    assert found == Page(
+    loaded = page("gate", "fr")
+    assert loaded == Page(
         "gate", "en", page("gate").text, "There is no page in 'fr'; this is the English one."
     )
 
@@ -179,11 +181,13 @@ def test_missing_translation_shows_english_with_a_note() -> None:
         ("zh", {}, "zh"),
     ],
 )
-def test_language(wanted: str | None, environment: dict[str, str], expected: str) -> None:
+def test_language_comes_from_the_option_or_the_locale(
+    wanted: str | None, environment: dict[str, str], expected: str
+) -> None:
     assert language(wanted, environment) == expected
 
 
-def test_unknown_language() -> None:
+def test_unknown_language_is_an_error() -> None:
     with pytest.raises(UsageError, match="no pages in 'fr'"):
         language("fr", {})
 
@@ -195,5 +199,5 @@ def test_summaries_are_the_first_paragraph() -> None:
     assert [p.topic for p in pages("zh")] == topics()
 
 
-def test_join_lines() -> None:
+def test_lines_are_joined_without_spaces_around_chinese() -> None:
     assert join_lines(["a", "b", "", "中", "文", "c"]) == "a b中文c"

@@ -14,8 +14,8 @@ from redkeep.doctor.figures.shape import DeploymentShape, Figure, Member, exampl
 from redkeep.model.slots import SlotRange
 
 
-def one(found: tuple[Figure, ...], key: str) -> Figure:
-    (figure,) = [f for f in found if f.key == key]
+def figure_with_key(candidates: tuple[Figure, ...], key: str) -> Figure:
+    (figure,) = [f for f in candidates if f.key == key]
     return figure
 
 
@@ -40,17 +40,23 @@ def replica(name: str, offset: int = 1000, priority: int = 100, *, id: str = "",
         ((replica("a", barred="replica-priority 0"), replica("b", 1)), "only", "b"),
     ],
 )
-def test_replica_that_sentinels_promote(replicas: tuple[Member, ...], reason: str, successor: str) -> None:
-    found = figures("election", sentinel(*replicas))
-    assert one(found, f"election.{reason}").values["successor"] == successor
+def test_sentinels_choose_by_priority_then_offset_then_run_id(
+    replicas: tuple[Member, ...], reason: str, successor: str
+) -> None:
+    computed = figures("election", sentinel(*replicas))
+    assert figure_with_key(computed, f"election.{reason}").values["successor"] == successor
 
 
 def test_no_replica_can_be_elected() -> None:
-    assert one(figures("election", sentinel()), "election.nobody").values["primary"] == "p"
+    assert figure_with_key(figures("election", sentinel()), "election.nobody").values["primary"] == "p"
     barred = sentinel(replica("a", barred="replica-priority 0"))
-    assert one(figures("election", barred), "election.all-barred").key
-    assert one(figures("election", barred), "election.barred").values["why"] == "replica-priority 0"
-    assert one(figures("election", replace(sentinel(replica("a")), mode="standalone")), "election.none").key
+    assert figure_with_key(figures("election", barred), "election.all-barred").key
+    assert (
+        figure_with_key(figures("election", barred), "election.barred").values["why"] == "replica-priority 0"
+    )
+    assert figure_with_key(
+        figures("election", replace(sentinel(replica("a")), mode="standalone")), "election.none"
+    ).key
 
 
 def cluster(offsets: tuple[int, ...], *, at_once: bool) -> DeploymentShape:
@@ -62,52 +68,57 @@ def cluster(offsets: tuple[int, ...], *, at_once: bool) -> DeploymentShape:
     )
 
 
-def test_ranks_and_waits_in_a_cluster() -> None:
-    found = figures("election", cluster((900, 1000, 950), at_once=False))
-    ranks = [f.values for f in found if f.key == "election.cluster-rank"]
+def test_cluster_replicas_wait_according_to_their_rank() -> None:
+    computed = figures("election", cluster((900, 1000, 950), at_once=False))
+    ranks = [f.values for f in computed if f.key == "election.cluster-rank"]
     assert [(r["node"], r["rank"], r["wait"], r["behind"]) for r in ranks] == [
         ("r1", 0, "500-1000", 0),
         ("r2", 1, "1500-2000", 50),
         ("r0", 2, "2500-3000", 100),
     ]
-    assert one(found, "election.cluster-time").values["soonest"] == 2500
+    assert figure_with_key(computed, "election.cluster-time").values["soonest"] == 2500
     newer = figures("election", cluster((900, 1000), at_once=True))
     assert [f.values["wait"] for f in newer if f.key == "election.cluster-rank"] == ["0", "1500-2000"]
-    assert one(newer, "election.cluster-time").values["soonest"] == 2000
+    assert figure_with_key(newer, "election.cluster-time").values["soonest"] == 2000
 
 
-def test_replicas_with_equal_offsets() -> None:
+def test_equal_offsets_are_decided_by_node_id_or_by_chance() -> None:
     assert (
-        one(figures("election", cluster((7, 7), at_once=True)), "election.by-node-id").values["successor"]
+        figure_with_key(figures("election", cluster((7, 7), at_once=True)), "election.by-node-id").values[
+            "successor"
+        ]
         == "r1"
     )
-    assert one(figures("election", cluster((7, 7), at_once=False)), "election.by-chance").key
+    assert figure_with_key(figures("election", cluster((7, 7), at_once=False)), "election.by-chance").key
 
 
-def test_votes() -> None:
-    found = figures("quorum", example())
-    assert one(found, "quorum.cluster").values == {"voters": 3, "needed": 2, "spare": 1}
-    assert one(found, "quorum.one-dead").values["left"] == 2
-    assert [f.key for f in found].count("quorum.host-ok") == 3
-    crowded = replace(example(), voters={"a": "h1", "b": "h1", "c": "h2"})
-    assert one(figures("quorum", crowded), "quorum.host-stops").values["host"] == "h1"
-    lone = replace(example(), voters={"a": "h1", "b": "h2"})
-    assert one(figures("quorum", lone), "quorum.one-dead-stops").values == {"left": 1, "needed": 2}
-    assert one(figures("quorum", lone), "quorum.even").key
-    high = replace(sentinel(replica("a")), quorum=3)
-    assert one(figures("quorum", high), "quorum.sentinel").values["spare"] == 0
+def test_quorum_figures_count_the_needed_and_spare_votes() -> None:
+    computed = figures("quorum", example())
+    assert figure_with_key(computed, "quorum.cluster").values == {"voters": 3, "needed": 2, "spare": 1}
+    assert figure_with_key(computed, "quorum.one-dead").values["left"] == 2
+    assert [f.key for f in computed].count("quorum.host-ok") == 3
+    shared_host = replace(example(), voters={"a": "h1", "b": "h1", "c": "h2"})
+    assert figure_with_key(figures("quorum", shared_host), "quorum.host-stops").values["host"] == "h1"
+    two_voters = replace(example(), voters={"a": "h1", "b": "h2"})
+    assert figure_with_key(figures("quorum", two_voters), "quorum.one-dead-stops").values == {
+        "left": 1,
+        "needed": 2,
+    }
+    assert figure_with_key(figures("quorum", two_voters), "quorum.even").key
+    high_quorum = replace(sentinel(replica("a")), quorum=3)
+    assert figure_with_key(figures("quorum", high_quorum), "quorum.sentinel").values["spare"] == 0
 
 
 def test_new_shard_takes_its_share_of_the_existing_slots() -> None:
-    found = one(figures("slots", example()), "slots.change").values
-    assert (found["shards"], found["wanted"], found["slots"]) == (3, 4, 4096)
+    change = figure_with_key(figures("slots", example()), "slots.change").values
+    assert (change["shards"], change["wanted"], change["slots"]) == (3, 4, 4096)
     members = (
         Member("a", "h", "primary", 0, (SlotRange(0, 12287),)),
         Member("b", "h", "primary", 1, (SlotRange(12288, 16000),)),
     )
-    lopsided = replace(example(), members=members)
-    assert one(figures("slots", lopsided), "slots.uncovered").values["count"] == 383
-    keys = {f.values["key"]: f.values["node"] for f in figures("slots", lopsided) if f.key == "slots.key"}
+    uneven = replace(example(), members=members)
+    assert figure_with_key(figures("slots", uneven), "slots.uncovered").values["count"] == 383
+    keys = {f.values["key"]: f.values["node"] for f in figures("slots", uneven) if f.key == "slots.key"}
     assert keys == {"user:1000": "a", "{user:1000}.cart": "a", "{user:1000}.orders": "a", "user:1001": "a"}
 
 
@@ -121,23 +132,27 @@ def test_share_of_keys_that_each_method_moves() -> None:
     assert compare_hashing(1, 2)["slots"].moved == pytest.approx(1 / 2, abs=0.02)
 
 
-def test_lost_writes_of_the_last_drill_of_each_fault() -> None:
-    def drilled(fault: str, began: str, lost: int) -> dict[str, object]:
+def test_lost_writes_come_from_the_last_drill_of_each_fault() -> None:
+    def drill_record(fault: str, began: str, lost: int) -> dict[str, object]:
         runs = [{"lost": lost, "acknowledged": 500}]
         return {"fault": fault, "began": began, "runs": runs, "median_window_ms": 80.4}
 
-    drills = [drilled("partition", "1", 9), drilled("primary-kill", "2", 0), drilled("partition", "3", 12)]
-    found = [f.values for f in figures("consistency", example(), drills) if f.key == "consistency.drill"]
-    assert [(f["fault"], f["lost"], f["window"]) for f in found] == [
+    drills = [
+        drill_record("partition", "1", 9),
+        drill_record("primary-kill", "2", 0),
+        drill_record("partition", "3", 12),
+    ]
+    values = [f.values for f in figures("consistency", example(), drills) if f.key == "consistency.drill"]
+    assert [(f["fault"], f["lost"], f["window"]) for f in values] == [
         ("primary-kill", 0, "80"),
         ("partition", 12, "80"),
     ]
-    seen = replace(example(), source="seen")
-    assert one(figures("consistency", seen), "consistency.no-drill").key
-    bound = replace(
-        seen, settings={"min-replicas-to-write": "1", "appendonly": "yes", "appendfsync": "always"}
+    observed = replace(example(), source="seen")
+    assert figure_with_key(figures("consistency", observed), "consistency.no-drill").key
+    bounded = replace(
+        observed, settings={"min-replicas-to-write": "1", "appendonly": "yes", "appendfsync": "always"}
     )
-    keys = {f.key for f in figures("consistency", bound)}
+    keys = {f.key for f in figures("consistency", bounded)}
     assert {"consistency.bounded", "consistency.fsync-always"} <= keys
 
 
@@ -146,10 +161,10 @@ def placeholders(text: str) -> set[str]:
 
 
 @pytest.mark.parametrize("lang", LANGUAGES)
-def test_every_sentence_in_every_language(lang: str) -> None:
-    english, its = sentences("en"), sentences(lang)
-    assert its.keys() == english.keys()
-    for key, text in its.items():
+def test_every_language_has_the_same_sentences_and_placeholders(lang: str) -> None:
+    english, translated = sentences("en"), sentences(lang)
+    assert translated.keys() == english.keys()
+    for key, text in translated.items():
         assert placeholders(text) == placeholders(english[key]), key
 
 
@@ -165,8 +180,8 @@ def test_every_figure_has_its_sentence() -> None:
     texts = sentences("en")
     for topic in TOPICS:
         for shape in shapes:
-            found = figures(topic, shape)
-            assert found, (topic, shape)
-            for figure in found:
+            computed = figures(topic, shape)
+            assert computed, (topic, shape)
+            for figure in computed:
                 assert placeholders(texts[figure.key]) <= figure.values.keys(), figure
                 texts[figure.key].format(**figure.values)

@@ -30,11 +30,11 @@ from redkeep.model.topology import (
 )
 from redkeep.planning.analysis.trust import PasswordPolicy
 
-STRONG = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
-OTHER = "0d7f61e5a8b94c2f9e33c7d1b6a2f480"
+STRONG_PASSWORD = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
+OTHER_PASSWORD = "0d7f61e5a8b94c2f9e33c7d1b6a2f480"
 REDIS = Engine("redis", Version(7, 0, 15))
 VALKEY = Engine("valkey", Version(9, 1, 2))
-KNOWN = Visit("open", ping="NOAUTH Authentication required.", login="ok")
+LOGGED_IN = Visit("open", ping="NOAUTH Authentication required.", login="ok")
 OPEN = Visit("open", ping="PONG", anonymous_info=True)
 
 
@@ -43,29 +43,31 @@ def node(
 ) -> Node:
     config = {"port": str(port), **view.pop("config", {})}
     info = {"tcp_port": str(port), "config_file": "/etc/redis.conf", **view.pop("info", {})}
-    seen = NodeView("primary", engine, f"run-{host}-{port}", info, config)
+    base_view = NodeView("primary", engine, f"run-{host}-{port}", info, config)
     address = Address(host, port)
-    return Node(str(address), address, host, replace(seen, **view), details or Details())
+    return Node(str(address), address, host, replace(base_view, **view), details or Details())
 
 
-def checkup(*nodes: Node, visit: Visit = KNOWN, visits: dict[Address, Visit] | None = None) -> Checkup:
-    found = {n.address: replace(visit, run_id=n.live_view.run_id if n.live_view else "") for n in nodes}
-    return Checkup("test", datetime(2026, 1, 1, tzinfo=UTC), nodes, {**found, **(visits or {})})
+def checkup(*nodes: Node, visit: Visit = LOGGED_IN, visits: dict[Address, Visit] | None = None) -> Checkup:
+    default_visits = {
+        n.address: replace(visit, run_id=n.live_view.run_id if n.live_view else "") for n in nodes
+    }
+    return Checkup("test", datetime(2026, 1, 1, tzinfo=UTC), nodes, {**default_visits, **(visits or {})})
 
 
-def case(*nodes: Node, **more: Any) -> RepairInput:
+def repair_input(*nodes: Node, **more: Any) -> RepairInput:
     given = more.pop("given", None)
     named = frozenset(more.pop("named", (n.address for n in nodes)))
     policy = more.pop("policy", PasswordPolicy(frozenset(a.host for a in named)))
-    return RepairInput(seen := checkup(*nodes, **more), findings(seen), given, policy, named)
+    return RepairInput(snapshot := checkup(*nodes, **more), findings(snapshot), given, policy, named)
 
 
-def findings(seen: Checkup) -> tuple[Finding, ...]:
-    return run_rules(seen).report.findings
+def findings(snapshot: Checkup) -> tuple[Finding, ...]:
+    return run_rules(snapshot).report.findings
 
 
-def planned_repairs(found: RepairInput) -> list[tuple[str, str, str]]:
-    return [(r.rule, r.node, r.shown) for r in repairs(found)]
+def planned_repairs(inputs: RepairInput) -> list[tuple[str, str, str]]:
+    return [(r.rule, r.node, r.shown) for r in repairs(inputs)]
 
 
 def acl(*passwords: str) -> tuple[str, ...]:
@@ -73,7 +75,9 @@ def acl(*passwords: str) -> tuple[str, ...]:
     return (f"user default on {digests} ~* &* +@all",)
 
 
-def pair(primary_auth: str = "", replica_auth: str = STRONG, accepts: str = STRONG) -> tuple[Node, Node]:
+def pair(
+    primary_auth: str = "", replica_auth: str = STRONG_PASSWORD, accepts: str = STRONG_PASSWORD
+) -> tuple[Node, Node]:
     """Returns a primary and its replica with the given ``masterauth`` values. Both accept ``accepts``."""
     primary = node("10.0.0.1", config={"masterauth": primary_auth}, acl=acl(accepts))
     replica = node(
@@ -88,23 +92,23 @@ def pair(primary_auth: str = "", replica_auth: str = STRONG, accepts: str = STRO
 
 class TestLogins:
     def test_primary_gets_the_masterauth_of_its_replica(self) -> None:
-        found = case(*pair())
-        (repair,) = repairs(found)
+        inputs = repair_input(*pair())
+        (repair,) = repairs(inputs)
         assert repair.rule == "primary-cannot-rejoin"
         assert repair.commands == (
             ("CONFIG", "SET", "masterauth", Secret("setting", "10.0.0.2:6379")),
             ("CONFIG", "REWRITE"),
         )
-        assert found.resolve(repair.commands[0][3]) == STRONG
+        assert inputs.resolve(repair.commands[0][3]) == STRONG_PASSWORD
         assert "/etc/redis.conf" in repair.keeps
 
     def test_steps_and_their_descriptions_contain_no_secret(self) -> None:
-        found = case(*pair())
-        plan, by_id = steps(found, repairs(found))
-        assert STRONG not in f"{list(plan)}{by_id}{plan.ids}"
+        inputs = repair_input(*pair())
+        plan, by_id = steps(inputs, repairs(inputs))
+        assert STRONG_PASSWORD not in f"{list(plan)}{by_id}{plan.ids}"
         (step,) = plan
         assert step.args["commands"] == "CONFIG SET masterauth PASSWORD; CONFIG REWRITE"
-        (repair,) = repairs(found)
+        (repair,) = repairs(inputs)
         assert by_id[step.id] == repair
         assert repair.sensitive
 
@@ -112,61 +116,72 @@ class TestLogins:
         primary, replica = pair()
         assert isinstance(replica.view, NodeView)
         users = (
-            f"user copy on #{sha256(STRONG.encode()).hexdigest()} &* +psync +replconf +ping",
-            *acl(OTHER),
+            f"user copy on #{sha256(STRONG_PASSWORD.encode()).hexdigest()} &* +psync +replconf +ping",
+            *acl(OTHER_PASSWORD),
         )
         view = replace(replica.view, acl=users, config={**replica.view.config, "masteruser": "copy"})
         assert "CONFIG SET masteruser copy; CONFIG SET masterauth PASSWORD" in str(
-            planned_repairs(case(primary, replace(replica, view=view)))
+            planned_repairs(repair_input(primary, replace(replica, view=view)))
         )
 
     def test_no_masterauth_that_the_replicas_would_refuse(self) -> None:
-        assert planned_repairs(case(*pair(replica_auth=OTHER))) == []
+        assert planned_repairs(repair_input(*pair(replica_auth=OTHER_PASSWORD))) == []
 
-    def test_the_users_password_where_no_server_knows_it(self) -> None:
-        found = case(*pair(primary_auth=STRONG, replica_auth=""), given=ReplicaLogin("", STRONG))
-        assert planned_repairs(found) == [
+    def test_given_password_is_used_if_no_server_has_it_and_it_is_correct(self) -> None:
+        inputs = repair_input(
+            *pair(primary_auth=STRONG_PASSWORD, replica_auth=""), given=ReplicaLogin("", STRONG_PASSWORD)
+        )
+        assert planned_repairs(inputs) == [
             ("replication-auth", "10.0.0.2:6379", "CONFIG SET masterauth PASSWORD; CONFIG REWRITE")
         ]
-        assert planned_repairs(case(*pair(primary_auth=STRONG, replica_auth=""))) == []
+        assert planned_repairs(repair_input(*pair(primary_auth=STRONG_PASSWORD, replica_auth=""))) == []
         assert (
-            planned_repairs(case(*pair(primary_auth=STRONG, replica_auth=""), given=ReplicaLogin("", OTHER)))
+            planned_repairs(
+                repair_input(
+                    *pair(primary_auth=STRONG_PASSWORD, replica_auth=""),
+                    given=ReplicaLogin("", OTHER_PASSWORD),
+                )
+            )
             == []
         )
 
     def test_no_password_for_a_server_that_is_not_trusted(self) -> None:
         rogue = {Address("10.0.0.1", 6379): Visit("open", ping="PONG")}
         named = [Address("10.9.9.9", 6379)]
-        assert planned_repairs(case(*pair(), visits=rogue, named=named)) == []
+        assert planned_repairs(repair_input(*pair(), visits=rogue, named=named)) == []
 
-    def test_in_clear_text_over_a_public_address_only_with_consent(self) -> None:
+    def test_password_crosses_a_public_network_in_clear_text_only_with_consent(self) -> None:
         sentinel = node("203.0.113.5", 26379, role="sentinel")
         open_ = {sentinel.address: OPEN}
-        assert not case(sentinel, visits=open_).trusts(sentinel)
+        assert not repair_input(sentinel, visits=open_).trusts(sentinel)
         agreed = PasswordPolicy(frozenset({"203.0.113.5"}), allow_clear_text=True)
-        assert case(sentinel, visits=open_, policy=agreed).trusts(sentinel)
+        assert repair_input(sentinel, visits=open_, policy=agreed).trusts(sentinel)
 
 
 class TestSettings:
-    def test_keepalive(self) -> None:
-        assert planned_repairs(case(node("10.0.0.1", config={"tcp-keepalive": "0"}))) == [
+    def test_keepalive_is_turned_on(self) -> None:
+        assert planned_repairs(repair_input(node("10.0.0.1", config={"tcp-keepalive": "0"}))) == [
             ("keepalive-off", "10.0.0.1:6379", "CONFIG SET tcp-keepalive 60; CONFIG REWRITE")
         ]
 
     def test_change_without_a_config_file_lasts_until_the_restart(self) -> None:
         server = node("10.0.0.1", config={"tcp-keepalive": "0"}, info={"config_file": ""})
-        (repair,) = repairs(case(server))
+        (repair,) = repairs(repair_input(server))
         assert repair.shown == "CONFIG SET tcp-keepalive 60"
         assert repair.keeps.startswith("until the next restart only")
 
-    @pytest.mark.parametrize(("visit", "count"), [(KNOWN, 1), (OPEN, 0), (replace(KNOWN, ping=""), 0)])
-    def test_protected_mode_only_where_a_password_is_asked_for(self, visit: Visit, count: int) -> None:
+    @pytest.mark.parametrize(
+        ("visit", "count"), [(LOGGED_IN, 1), (OPEN, 0), (replace(LOGGED_IN, ping=""), 0)]
+    )
+    def test_protected_mode_is_turned_on_only_if_the_server_requires_a_password(
+        self, visit: Visit, count: int
+    ) -> None:
         server = node("203.0.113.1", config={"protected-mode": "no", "bind": "*"})
-        assert len(repairs(case(server, visit=visit))) == count
+        assert len(repairs(repair_input(server, visit=visit))) == count
 
     def test_rules_that_found_nothing_or_were_accepted_are_left_alone(self) -> None:
-        found = case(node("10.0.0.1", config={"tcp-keepalive": "0"}))
-        assert repairs(replace(found, findings=())) == ()
+        inputs = repair_input(node("10.0.0.1", config={"tcp-keepalive": "0"}))
+        assert repairs(replace(inputs, findings=())) == ()
 
 
 def entry(address: Address, **more: Any) -> SentinelEntry:
@@ -179,25 +194,24 @@ def stale_entry(host: str) -> SentinelPeer:
     return SentinelPeer(Address(host, 6379), "", frozenset({"slave", "s_down"}), {})
 
 
-#: A Sentinel that was retired.
-GONE = SentinelPeer(Address("10.0.0.8", 26379), "gone", frozenset({"sentinel", "s_down"}), {})
+RETIRED_SENTINEL = SentinelPeer(Address("10.0.0.8", 26379), "gone", frozenset({"sentinel", "s_down"}), {})
 
 
 def sentinel_nodes(*entries: SentinelEntry, count: int = 3) -> list[Node]:
     """Returns Sentinels that know each other and have the same view."""
     names = [(f"10.0.0.{i}", f"id-{i}") for i in range(11, 11 + count)]
-    found = []
-    for host, own in names:
+    sentinels = []
+    for host, own_id in names:
         peers = tuple(
             SentinelPeer(Address(other, 26379), other_id, frozenset({"sentinel"}), {})
             for other, other_id in names
             if other != host
         )
         monitored = tuple(replace(e, sentinel_details=(*peers, *e.sentinel_details)) for e in entries)
-        found.append(
-            node(host, 26379, role="sentinel", monitored=monitored, details=Details(sentinel_id=own))
+        sentinels.append(
+            node(host, 26379, role="sentinel", monitored=monitored, details=Details(sentinel_id=own_id))
         )
-    return found
+    return sentinels
 
 
 class TestSentinels:
@@ -208,42 +222,45 @@ class TestSentinels:
         settings = {"runid": "run-10.0.0.1-6379", **more.pop("settings", {})}
         return entry(address or self.PRIMARY.address, settings=settings, **more)
 
-    def case(self, *entries: SentinelEntry, **more: Any) -> RepairInput:
-        return case(self.PRIMARY, self.REPLICA, *sentinel_nodes(*entries), **more)
+    def repair_input(self, *entries: SentinelEntry, **more: Any) -> RepairInput:
+        return repair_input(self.PRIMARY, self.REPLICA, *sentinel_nodes(*entries), **more)
 
     def test_stale_entries_are_removed_one_sentinel_at_a_time(self) -> None:
-        resets = repairs(self.case(self.entry(sentinel_details=(GONE,))))
+        resets = repairs(self.repair_input(self.entry(sentinel_details=(RETIRED_SENTINEL,))))
         assert [r.shown for r in resets] == ["SENTINEL RESET shop"] * 3
         assert {r.stage for r in resets} == {"in-turn"}
         assert resets[0].settled == SentinelReady(resets[0].node, "shop", replicas=1, sentinels=2)
 
-    def test_a_server_that_is_off_may_be_a_former_primary(self) -> None:
-        """Only a Sentinel that lists it makes it a replica when it comes back."""
-        off = self.entry(replica_details=(stale_entry("10.0.0.7"),), sentinel_details=(GONE,))
-        assert "RESET" not in str(planned_repairs(self.case(off)))
+    def test_no_reset_while_a_listed_server_is_down(self) -> None:
+        """The server may be a former primary. When it returns, only a Sentinel that lists it makes it a replica."""
+        off = self.entry(replica_details=(stale_entry("10.0.0.7"),), sentinel_details=(RETIRED_SENTINEL,))
+        assert "RESET" not in str(planned_repairs(self.repair_input(off)))
 
     @pytest.mark.parametrize("flag", ["s_down", "o_down", "failover_in_progress"])
     def test_no_reset_while_the_primary_is_down(self, flag: str) -> None:
         flags = frozenset({"master", flag})
-        assert planned_repairs(self.case(self.entry(flags=flags, sentinel_details=(GONE,)))) == []
+        assert (
+            planned_repairs(self.repair_input(self.entry(flags=flags, sentinel_details=(RETIRED_SENTINEL,))))
+            == []
+        )
 
     def test_sentinel_that_still_sends_hello_messages_is_not_stale(self) -> None:
-        def listed(silent: str) -> RepairInput:
-            fields = {"last-hello-message": silent}
+        def with_last_hello(silent_ms: str) -> RepairInput:
+            fields = {"last-hello-message": silent_ms}
             alive = SentinelPeer(Address("127.0.0.1", 26379), "b" * 40, frozenset({"sentinel"}), fields)
-            return self.case(self.entry(sentinel_details=(alive,)))
+            return self.repair_input(self.entry(sentinel_details=(alive,)))
 
-        assert "SENTINEL RESET shop" not in str(planned_repairs(listed("900")))
-        assert "SENTINEL RESET shop" in str(planned_repairs(listed("90000")))
+        assert "SENTINEL RESET shop" not in str(planned_repairs(with_last_hello("900")))
+        assert "SENTINEL RESET shop" in str(planned_repairs(with_last_hello("90000")))
 
     def test_no_reset_by_a_name_that_is_a_pattern(self) -> None:
-        entry = replace(self.entry(sentinel_details=(GONE,)), name="*")
-        assert "RESET" not in str(planned_repairs(self.case(entry)))
+        entry = replace(self.entry(sentinel_details=(RETIRED_SENTINEL,)), name="*")
+        assert "RESET" not in str(planned_repairs(self.repair_input(entry)))
 
-    def test_no_quorum_unless_all_sentinels_were_asked(self) -> None:
-        """A Sentinel that just began to watch does not know the others yet."""
+    def test_quorum_is_not_changed_unless_all_sentinels_were_queried(self) -> None:
+        """A Sentinel that just began to monitor the primary has not discovered the other Sentinels yet."""
         (sentinel, *_) = sentinel_nodes(self.entry())
-        assert planned_repairs(case(self.PRIMARY, self.REPLICA, sentinel)) == []
+        assert planned_repairs(repair_input(self.PRIMARY, self.REPLICA, sentinel)) == []
 
     def test_no_reset_if_the_primary_still_lists_the_replica(self) -> None:
         """The replica must announce another address first."""
@@ -251,27 +268,31 @@ class TestSentinels:
         primary = node("10.0.0.1", replicas=(line,))
         alive = SentinelPeer(line.address, "", frozenset({"slave"}), {})
         sentinels = sentinel_nodes(self.entry(replica_details=(alive,)))
-        assert "SENTINEL RESET shop" not in str(planned_repairs(case(primary, *sentinels)))
+        assert "SENTINEL RESET shop" not in str(planned_repairs(repair_input(primary, *sentinels)))
 
     def test_quorum_becomes_the_majority_after_stale_entries_are_removed(self) -> None:
-        found = planned_repairs(self.case(self.entry(quorum=1)))
-        assert found[0] == ("quorum-too-low", "10.0.0.11:26379", "SENTINEL SET shop quorum 2")
-        assert len(found) == 3
-        haunted = self.entry(quorum=1, sentinel_details=(GONE,))
-        assert {rule for rule, _, _ in planned_repairs(self.case(haunted))} == {"sentinel-ghost"}
-        # a replica that is off stays in the list, and has no vote
-        off = self.entry(quorum=1, replica_details=(stale_entry("10.0.0.7"),))
-        assert {rule for rule, _, _ in planned_repairs(self.case(off))} == {"quorum-too-low"}
+        planned = planned_repairs(self.repair_input(self.entry(quorum=1)))
+        assert planned[0] == ("quorum-too-low", "10.0.0.11:26379", "SENTINEL SET shop quorum 2")
+        assert len(planned) == 3
+        with_stale_sentinel = self.entry(quorum=1, sentinel_details=(RETIRED_SENTINEL,))
+        assert {rule for rule, _, _ in planned_repairs(self.repair_input(with_stale_sentinel))} == {
+            "sentinel-ghost"
+        }
+        # A stopped replica stays in the list, and has no vote.
+        with_stopped_replica = self.entry(quorum=1, replica_details=(stale_entry("10.0.0.7"),))
+        assert {rule for rule, _, _ in planned_repairs(self.repair_input(with_stopped_replica))} == {
+            "quorum-too-low"
+        }
         # The primary lists the replica too, so a reset would not help. It has no vote.
-        stays = self.entry(quorum=1, replica_details=(stale_entry("127.0.0.1"),))
+        with_listed_replica = self.entry(quorum=1, replica_details=(stale_entry("127.0.0.1"),))
         lines = [ReplicaLine(Address(host, 6379), "online", 1, 0) for host in ("10.0.0.2", "127.0.0.1")]
         primary = node("10.0.0.1", replicas=tuple(lines))
-        staying = case(primary, self.REPLICA, *sentinel_nodes(stays))
-        assert {rule for rule, _, _ in planned_repairs(staying)} == {"quorum-too-low"}
+        still_listed = repair_input(primary, self.REPLICA, *sentinel_nodes(with_listed_replica))
+        assert {rule for rule, _, _ in planned_repairs(still_listed)} == {"quorum-too-low"}
 
     def test_sentinel_monitors_the_right_address_and_keeps_its_settings(self) -> None:
         wrong = self.entry(Address("127.0.0.1", 6379))
-        first, *_ = repairs(self.case(wrong, given=ReplicaLogin("", STRONG)))
+        first, *_ = repairs(self.repair_input(wrong, given=ReplicaLogin("", STRONG_PASSWORD)))
         assert first.rule == "announce-loopback"
         assert first.shown == (
             "SENTINEL REMOVE shop; SENTINEL MONITOR shop 10.0.0.1 6379 2; SENTINEL SET shop auth-pass PASSWORD; "
@@ -291,30 +312,30 @@ class TestSentinels:
     )
     def test_no_repair_that_would_lose_settings_of_the_sentinel(self, more: dict[str, Any]) -> None:
         wrong = self.entry(Address("127.0.0.1", 6379), **more)
-        assert planned_repairs(self.case(wrong, given=ReplicaLogin("", STRONG))) == []
+        assert planned_repairs(self.repair_input(wrong, given=ReplicaLogin("", STRONG_PASSWORD))) == []
 
     def test_no_repair_without_the_password_of_the_primary(self) -> None:
         wrong = self.entry(Address("127.0.0.1", 6379))
-        assert planned_repairs(self.case(wrong)) == []  # a password is needed, and it is not known
-        assert "PASSWORD" not in str(planned_repairs(self.case(wrong, visit=OPEN)))
+        assert planned_repairs(self.repair_input(wrong)) == []  # a password is needed, and it is not known
+        assert "PASSWORD" not in str(planned_repairs(self.repair_input(wrong, visit=OPEN)))
 
     def test_password_from_the_sentinels_file_is_used(self) -> None:
-        lines = (f'auth-pass shop "{STRONG}"', "auth-user shop watcher")
+        lines = (f'auth-pass shop "{STRONG_PASSWORD}"', "auth-user shop watcher")
         sentinels = [
             replace(s, process=ProcessFacts(settings={"sentinel": lines}))
             for s in sentinel_nodes(self.entry(Address("127.0.0.1", 6379)))
         ]
-        found = case(self.PRIMARY, self.REPLICA, *sentinels)
-        (secret,) = {w for r in repairs(found)[:1] for c in r.commands for w in c if isinstance(w, Secret)}
+        inputs = repair_input(self.PRIMARY, self.REPLICA, *sentinels)
+        (secret,) = {w for r in repairs(inputs)[:1] for c in r.commands for w in c if isinstance(w, Secret)}
         assert secret.source == "file"
-        assert found.resolve(secret) == STRONG
-        assert "auth-user watcher" in repairs(found)[0].shown
+        assert inputs.resolve(secret) == STRONG_PASSWORD
+        assert "auth-user watcher" in repairs(inputs)[0].shown
 
 
 class TestAnnouncements:
     def replica(self, **config: str) -> tuple[Node, Node]:
-        told = config.get("replica-announce-ip", "")
-        line = ReplicaLine(Address(told or "127.0.0.1", 6379), "online", 1, 0)
+        announced = config.get("replica-announce-ip", "")
+        line = ReplicaLine(Address(announced or "127.0.0.1", 6379), "online", 1, 0)
         primary = node("10.0.0.1", replicas=(line,), config={"replica-announce-ip": ""})
         replica = node(
             "10.0.0.2",
@@ -325,30 +346,30 @@ class TestAnnouncements:
         return primary, replica
 
     def test_replica_announces_the_address_that_answered(self) -> None:
-        (repair,) = repairs(case(*self.replica()))
+        (repair,) = repairs(repair_input(*self.replica()))
         assert repair.shown == (
             "CONFIG SET replica-announce-ip 10.0.0.2; CONFIG REWRITE; CLIENT KILL TYPE master"
         )
         assert repair.settled == LinkUp("10.0.0.2:6379", "10.0.0.1:6379", Address("10.0.0.2", 6379))
 
-    def test_an_address_that_leads_to_another_server(self) -> None:
+    def test_announced_address_that_leads_to_another_server_is_corrected(self) -> None:
         other = {Address("10.0.0.9", 6379): replace(OPEN, run_id="run-10.0.0.1-6379")}
         _, replica = self.replica(**{"replica-announce-ip": "10.0.0.9"})
         peer = SentinelPeer(Address("10.0.0.9", 6379), "run-10.0.0.2-6379", frozenset({"slave"}), {})
         lines = (ReplicaLine(peer.address, "online", 1, 0),)
         primary = node("10.0.0.1", replicas=lines, config={"replica-announce-ip": "10.0.0.1"})
         sentinels = sentinel_nodes(entry(primary.address, replica_details=(peer,)))
-        (repair,) = repairs(case(primary, replica, *sentinels, visits=other))
+        (repair,) = repairs(repair_input(primary, replica, *sentinels, visits=other))
         assert repair.rule == "announce-unroutable"
         assert "replica-announce-ip 10.0.0.2" in repair.shown
 
     def test_no_repair_of_a_replica_behind_a_port_mapping(self) -> None:
-        assert planned_repairs(case(*self.replica(**{"replica-announce-port": "7000"}))) == []
+        assert planned_repairs(repair_input(*self.replica(**{"replica-announce-port": "7000"}))) == []
 
     def test_no_repair_if_only_loopback_is_known(self) -> None:
         primary, replica = self.replica()
         here = replace(replica, address=Address("127.0.0.1", 6379))
-        assert planned_repairs(case(primary, here)) == []
+        assert planned_repairs(repair_input(primary, here)) == []
 
 
 def cluster_node(host: str, mine: str, lines: list[ClusterNode], **more: Any) -> Node:
@@ -356,10 +377,10 @@ def cluster_node(host: str, mine: str, lines: list[ClusterNode], **more: Any) ->
 
 
 def line(node_id: str, host: str, first: int, last: int, **more: Any) -> ClusterNode:
-    made = ClusterNode(
+    default = ClusterNode(
         node_id, Address(host, 6379), 16379, frozenset({"master"}), "", 1, True, (SlotRange(first, last),)
     )
-    return replace(made, **more)
+    return replace(default, **more)
 
 
 class TestCluster:
@@ -372,11 +393,11 @@ class TestCluster:
         )
 
     def test_valkey_gets_a_separate_address_for_clients(self) -> None:
-        found = repairs(case(*self.nodes(("127.0.0.1", "127.0.0.1"), engine=VALKEY)))
-        assert "cluster-announce-client-ipv4 10.0.0.1" in found[0].shown
+        planned = repairs(repair_input(*self.nodes(("127.0.0.1", "127.0.0.1"), engine=VALKEY)))
+        assert "cluster-announce-client-ipv4 10.0.0.1" in planned[0].shown
 
     def test_redis_nodes_get_new_addresses_one_by_one(self) -> None:
-        first, second = repairs(case(*self.nodes(("127.0.0.1", "127.0.0.1"))))
+        first, second = repairs(repair_input(*self.nodes(("127.0.0.1", "127.0.0.1"))))
         assert (first.stage, first.shown) == (
             "in-turn",
             "CONFIG SET cluster-announce-ip 10.0.0.1; CONFIG REWRITE",
@@ -385,55 +406,55 @@ class TestCluster:
         assert first.undo[0] == ("CONFIG", "SET", "cluster-announce-ip", "")
         assert second.node == "10.0.0.2:6379"
 
-    def test_no_repair_unless_all_nodes_were_asked(self) -> None:
+    def test_no_repair_unless_all_nodes_were_queried(self) -> None:
         first, _ = self.nodes(("127.0.0.1", "127.0.0.1"))
-        assert planned_repairs(case(first)) == []
+        assert planned_repairs(repair_input(first)) == []
 
-    def moved(self, keys: dict[str, int], *, both: bool = True, owner: str = "a") -> RepairInput:
+    def open_slot(self, keys: dict[str, int], *, both: bool = True, owner: str = "a") -> RepairInput:
         lines = [line("a", "10.0.0.1", 0, 8191), line("b", "10.0.0.2", 8192, 16383)]
         if owner == "b":
             lines = [line("a", "10.0.0.1", 1, 8191), line("b", "10.0.0.2", 0, 0)]
         source = [replace(lines[0], migrating={0: "b"} if both else {}), lines[1]]
         target = [lines[0], replace(lines[1], importing={0: "a"})]
         counts = {name: Details(open_slot_keys={0: n}) for name, n in keys.items()}
-        return case(
+        return repair_input(
             cluster_node("10.0.0.1", "a", source, details=counts.get("a")),
             cluster_node("10.0.0.2", "b", target, details=counts.get("b")),
         )
 
     def test_an_open_slot_stays_where_its_keys_are(self) -> None:
-        source, target = repairs(self.moved({"a": 5, "b": 0}))
+        source, target = repairs(self.open_slot({"a": 5, "b": 0}))
         assert (source.node, source.shown) == ("10.0.0.1:6379", "CLUSTER SETSLOT 0 STABLE")
         assert source.guards == ((("CLUSTER", "COUNTKEYSINSLOT", "0"), "5"),)
         assert (target.node, target.guards[0][1]) == ("10.0.0.2:6379", "0")
         assert (source.stage, target.stage) == ("slots", "settings")
 
-    def test_slot_that_is_open_on_one_side_only(self) -> None:
-        (left,) = repairs(self.moved({"b": 0}, both=False))
+    def test_slot_that_is_open_on_one_side_is_closed_there(self) -> None:
+        (left,) = repairs(self.open_slot({"b": 0}, both=False))
         assert left.node == "10.0.0.2:6379"
 
     @pytest.mark.parametrize("keys", [{"a": 5, "b": 1}, {"a": 0, "b": 5}, {"a": 5}, {}])
     def test_no_repair_if_the_importing_side_may_have_keys(self, keys: dict[str, int]) -> None:
-        assert planned_repairs(self.moved(keys)) == []
+        assert planned_repairs(self.open_slot(keys)) == []
 
     def test_no_repair_if_nodes_disagree_on_the_owner(self) -> None:
-        assert planned_repairs(self.moved({"a": 0, "b": 0}, owner="b")) == []
+        assert planned_repairs(self.open_slot({"a": 0, "b": 0}, owner="b")) == []
 
-    def stale(
+    def stale_node(
         self, *, flags: str = "fail", slots: tuple[SlotRange, ...] = (), known_to: int = 1, keys: int = 9
     ) -> RepairInput:
         gone = ClusterNode(
             "c", Address("10.0.0.3", 6379), 16379, frozenset({"slave", flags}), "a", 1, False, slots
         )
         lines = [line("a", "10.0.0.1", 0, 8191), line("b", "10.0.0.2", 8192, 16383)]
-        return case(
+        return repair_input(
             cluster_node("10.0.0.1", "a", [*lines, gone], keys=keys),
             cluster_node("10.0.0.2", "b", [*lines, *([gone] if known_to == 2 else [])]),
         )
 
     def test_node_forgotten_by_some_is_removed_from_all(self) -> None:
-        assert planned_repairs(self.stale()) == [("node-stale", "10.0.0.1:6379", "CLUSTER FORGET c")]
-        assert len(planned_repairs(self.stale(flags="noaddr", known_to=2))) == 2
+        assert planned_repairs(self.stale_node()) == [("node-stale", "10.0.0.1:6379", "CLUSTER FORGET c")]
+        assert len(planned_repairs(self.stale_node(flags="noaddr", known_to=2))) == 2
 
     @pytest.mark.parametrize(
         "more",
@@ -442,11 +463,11 @@ class TestCluster:
             {"flags": "handshake"},
             {"slots": (SlotRange(0, 1),)},
             {"known_to": 2},  # down, but may return
-            {"keys": 0},  # its primary is empty, so that it may be the last copy
+            {"keys": 0},  # its primary is empty, so the node may have the last copy
         ],
     )
     def test_node_that_may_come_back_is_not_forgotten(self, more: dict[str, Any]) -> None:
-        assert planned_repairs(self.stale(**more)) == []
+        assert planned_repairs(self.stale_node(**more)) == []
 
 
 def test_all_replicas_announce_an_address_or_none() -> None:
@@ -462,9 +483,11 @@ def test_all_replicas_announce_an_address_or_none() -> None:
         link_up=True,
         config={"replica-announce-ip": "203.0.113.2"},
     )
-    found = [t for t in planned_repairs(case(sentinel, primary, replica)) if t[0] == "announce-differs"]
-    say = "CONFIG SET replica-announce-ip 203.0.113.1; CONFIG REWRITE"
-    assert found == [("announce-differs", "203.0.113.1:6379", say)]
+    planned = [
+        t for t in planned_repairs(repair_input(sentinel, primary, replica)) if t[0] == "announce-differs"
+    ]
+    commands = "CONFIG SET replica-announce-ip 203.0.113.1; CONFIG REWRITE"
+    assert planned == [("announce-differs", "203.0.113.1:6379", commands)]
 
 
 class TestData:
@@ -475,19 +498,19 @@ class TestData:
         line = ReplicaLine(Address("10.0.0.2", 6379), "online", 0, 0)
         primary = node("10.0.0.1", info=info, config=config, details=later, replicas=(line,))
         replica = node("10.0.0.2", role="replica", primary=primary.address, config=config, link_up=True)
-        found = [t for t in planned_repairs(case(primary, replica)) if t[0] == "backlog-too-small"]
-        say = f"CONFIG SET repl-backlog-size {2**24}; CONFIG REWRITE"
-        assert [(n, s) for _, n, s in found] == [("10.0.0.1:6379", say), ("10.0.0.2:6379", say)]
+        planned = [t for t in planned_repairs(repair_input(primary, replica)) if t[0] == "backlog-too-small"]
+        commands = f"CONFIG SET repl-backlog-size {2**24}; CONFIG REWRITE"
+        assert [(n, s) for _, n, s in planned] == [("10.0.0.1:6379", commands), ("10.0.0.2:6379", commands)]
 
     def replica(self, **settings: tuple[str, ...]) -> RepairInput:
         primary = node("10.0.0.1")
         replica = node("10.0.0.2", role="replica", primary=primary.address, link_up=True)
         process = ProcessFacts(1, "/etc/redis.conf", settings)
-        return case(primary, replace(replica, process=process))
+        return repair_input(primary, replace(replica, process=process))
 
-    def test_a_replica_whose_file_names_no_primary(self) -> None:
-        (found,) = planned_repairs(self.replica(port=("6379",)))
-        assert found == ("replication-not-persisted", "10.0.0.2:6379", "CONFIG REWRITE")
+    def test_missing_replicaof_is_written_to_the_file(self) -> None:
+        (planned,) = planned_repairs(self.replica(port=("6379",)))
+        assert planned == ("replication-not-persisted", "10.0.0.2:6379", "CONFIG REWRITE")
 
     @pytest.mark.parametrize(
         "settings",
@@ -500,60 +523,66 @@ class TestData:
         assert not planned_repairs(self.replica(**settings))
 
     def test_only_the_nodes_of_a_finding_are_repaired(self) -> None:
-        """The second replica gets its primary from the command line, so that its file is correct."""
+        """The second replica gets its primary from the command line, so its file is correct."""
         primary, replica = self.replica(port=("6379",)).checkup.nodes
         process = ProcessFacts(1, "/etc/redis.conf", {}, options=frozenset({"replicaof"}))
         second = replace(node("10.0.0.3", role="replica", primary=primary.address), process=process)
-        assert [repair.node for repair in repairs(case(primary, replica, second))] == [replica.name]
+        assert [repair.node for repair in repairs(repair_input(primary, replica, second))] == [replica.name]
 
     def test_no_replicaof_to_an_unverified_server(self) -> None:
-        found = self.replica(port=("6379",))
-        stranger = RepairInput(found.checkup, found.findings, named=frozenset({Address("10.0.0.2", 6379)}))
-        seen = {a: replace(v, login="none") for a, v in found.checkup.visits.items()}
-        assert not repairs(replace(stranger, checkup=replace(found.checkup, visits=seen)))
+        inputs = self.replica(port=("6379",))
+        unverified = RepairInput(
+            inputs.checkup, inputs.findings, named=frozenset({Address("10.0.0.2", 6379)})
+        )
+        visits = {a: replace(v, login="none") for a, v in inputs.checkup.visits.items()}
+        assert not repairs(replace(unverified, checkup=replace(inputs.checkup, visits=visits)))
 
 
 class TestMachines:
-    def case(self, *, is_here: bool = True, root: bool = True, login: str = "", **kernel: str) -> RepairInput:
+    def repair_input(
+        self, *, is_here: bool = True, root: bool = True, login: str = "", **kernel: str
+    ) -> RepairInput:
         server = node("127.0.0.1", config={"tcp-backlog": "511"})
         facts = host_facts(root=root, kernel={k.replace("__", "."): v for k, v in kernel.items()})
-        seen = replace(checkup(server), hosts={"127.0.0.1": HostView(facts, login=login)})
-        return RepairInput(seen, findings(seen), is_here=is_here)
+        snapshot = replace(checkup(server), hosts={"127.0.0.1": HostView(facts, login=login)})
+        return RepairInput(snapshot, findings(snapshot), is_here=is_here)
 
-    def test_kernel_settings_now_and_at_every_start(self) -> None:
-        found = list(machine_repairs(self.case(vm__overcommit_memory="0", transparent_hugepage="always")))
-        assert [r.rule for r in found] == ["overcommit", "transparent-huge-pages"]
-        assert "vm.overcommit_memory=1" in found[0].script
-        assert "/etc/sysctl.d/" in found[0].script
-        assert "madvise" in found[1].script
-        plan, by_id = steps(self.case(), found)
+    def test_kernel_settings_are_changed_now_and_at_every_boot(self) -> None:
+        planned = list(
+            machine_repairs(self.repair_input(vm__overcommit_memory="0", transparent_hugepage="always"))
+        )
+        assert [r.rule for r in planned] == ["overcommit", "transparent-huge-pages"]
+        assert "vm.overcommit_memory=1" in planned[0].script
+        assert "/etc/sysctl.d/" in planned[0].script
+        assert "madvise" in planned[1].script
+        plan, by_id = steps(self.repair_input(), planned)
         assert [s.stage for s in plan] == ["host", "host"]
         assert set(by_id) == plan.ids
 
-    def test_a_host_whose_login_was_given_and_is_root(self) -> None:
-        asked = {"is_here": False, "login": "app", "vm__overcommit_memory": "0"}
-        (found,) = machine_repairs(self.case(**asked))  # type: ignore[arg-type]
-        assert (found.node, found.login) == ("127.0.0.1", "app")
-        assert not list(machine_repairs(self.case(**asked, root=False)))  # type: ignore[arg-type]
+    def test_remote_host_is_repaired_only_with_a_given_root_login(self) -> None:
+        options = {"is_here": False, "login": "app", "vm__overcommit_memory": "0"}
+        (repair,) = machine_repairs(self.repair_input(**options))  # type: ignore[arg-type]
+        assert (repair.node, repair.login) == ("127.0.0.1", "app")
+        assert not list(machine_repairs(self.repair_input(**options, root=False)))  # type: ignore[arg-type]
 
-    def test_the_backlog_that_the_servers_ask_for(self) -> None:
-        (found,) = machine_repairs(self.case(net__core__somaxconn="128"))
-        assert found.rule == "listen-backlog"
-        assert "net.core.somaxconn=511" in found.script
-        assert not list(machine_repairs(self.case(net__core__somaxconn="4096")))
+    def test_somaxconn_is_raised_to_the_tcp_backlog_of_the_servers(self) -> None:
+        (repair,) = machine_repairs(self.repair_input(net__core__somaxconn="128"))
+        assert repair.rule == "listen-backlog"
+        assert "net.core.somaxconn=511" in repair.script
+        assert not list(machine_repairs(self.repair_input(net__core__somaxconn="4096")))
 
     @pytest.mark.parametrize(
         "more",
         [
             {"is_here": False},  # the login of a server does not allow changes to its machine
             {"root": False},
-            {"vm__overcommit_memory": "2"},  # this value was chosen
+            {"vm__overcommit_memory": "2"},  # an administrator chose this value
             {"vm__overcommit_memory": "1"},
             {"vm__overcommit_memory:read-only": ""},
         ],
     )
     def test_kernel_settings_that_are_not_changed(self, more: dict[str, Any]) -> None:
-        assert not list(machine_repairs(self.case(**{"vm__overcommit_memory": "0", **more})))
+        assert not list(machine_repairs(self.repair_input(**{"vm__overcommit_memory": "0", **more})))
 
 
 def host_facts(*, root: bool, kernel: dict[str, str]) -> HostFacts:
@@ -582,8 +611,8 @@ def host_facts(*, root: bool, kernel: dict[str, str]) -> HostFacts:
 
 
 def test_a_step_has_the_same_identifier_in_the_next_plan() -> None:
-    found = case(node("10.0.0.1", config={"tcp-keepalive": "0"}))
-    first, _ = steps(found, repairs(found))
-    again, _ = steps(found, repairs(found))
+    inputs = repair_input(node("10.0.0.1", config={"tcp-keepalive": "0"}))
+    first, _ = steps(inputs, repairs(inputs))
+    again, _ = steps(inputs, repairs(inputs))
     assert first.ids == again.ids
-    assert all(isinstance(r, Repair) for r in repairs(found))
+    assert all(isinstance(r, Repair) for r in repairs(inputs))

@@ -49,8 +49,8 @@ def spec(more: str = "") -> Spec:
     return load(f"mode: standalone\nhosts: [local]\n{more}")
 
 
-def rules(found: Checkup) -> dict[str, str]:
-    return {f.rule: f.severity for f in run_rules(found).report.findings}
+def rules(snapshot: Checkup) -> dict[str, str]:
+    return {f.rule: f.severity for f in run_rules(snapshot).report.findings}
 
 
 def test_accepted_findings_become_info_with_their_reason() -> None:
@@ -64,41 +64,41 @@ def test_accepted_findings_become_info_with_their_reason() -> None:
 
 def test_suppressed_findings_keep_their_reason() -> None:
     suppress = 'suppress: [{rule: no-password, subject: "203.0.113.11:*", because: a test server}]\n'
-    judged = run_rules(checkup(node(6379), node(6380, host="203.0.113.12"), spec=spec(suppress)))
-    assert [(f.subject, because) for f, because in judged.suppressed] == [
+    result = run_rules(checkup(node(6379), node(6380, host="203.0.113.12"), spec=spec(suppress)))
+    assert [(f.subject, because) for f, because in result.suppressed] == [
         ("203.0.113.11:6379", "a test server")
     ]
-    assert [f.subject for f in judged.report.findings if f.rule == "no-password"] == ["203.0.113.12:6380"]
+    assert [f.subject for f in result.report.findings if f.rule == "no-password"] == ["203.0.113.12:6380"]
 
 
 def test_data_in_the_program_folder_is_no_sign_of_intrusion() -> None:
-    """Many recipes end with ``cd /usr/local/bin && redis-server``: untidy, and no sign of an intrusion."""
+    """Many tutorials end with ``cd /usr/local/bin && redis-server``, which stores the data there."""
 
-    def told(folder: str, file: str, program: str) -> bool:
-        one = node(6379, config={"dir": folder, "dbfilename": file}, info={"executable": program})
-        return "signs-of-intrusion" in rules(checkup(one))
+    def is_reported(folder: str, file: str, program: str) -> bool:
+        server = node(6379, config={"dir": folder, "dbfilename": file}, info={"executable": program})
+        return "signs-of-intrusion" in rules(checkup(server))
 
     program = "/usr/local/bin/redis-server"
-    assert not told("/usr/local/bin", "dump.rdb", program)
-    assert told("/usr/local/bin", "redis.so", program)
-    assert told("/usr/lib", "dump.rdb", program)
-    assert told("/var/spool/cron", "dump.rdb", program)
-    assert told("/usr/local/bin", "dump.rdb", "")
+    assert not is_reported("/usr/local/bin", "dump.rdb", program)
+    assert is_reported("/usr/local/bin", "redis.so", program)
+    assert is_reported("/usr/lib", "dump.rdb", program)
+    assert is_reported("/var/spool/cron", "dump.rdb", program)
+    assert is_reported("/usr/local/bin", "dump.rdb", "")
 
 
 def test_refused_command_is_reported_once_for_all_nodes() -> None:
     refused = [
         replace(node(p, config={}), details=Details(refused={"config": "NOPERM no"})) for p in (6379, 6380)
     ]
-    told = [f for f in run_rules(checkup(*refused)).report.findings if f.rule == "not-checked"]
-    (config,) = (f for f in told if f.evidence.startswith("CONFIG GET"))
+    not_checked = [f for f in run_rules(checkup(*refused)).report.findings if f.rule == "not-checked"]
+    (config,) = (f for f in not_checked if f.evidence.startswith("CONFIG GET"))
     assert config.evidence == "CONFIG GET: NOPERM no"
     assert config.subject == "203.0.113.11:6379, 203.0.113.11:6380"
     assert "keepalive-off" in config.why
 
 
 #: Values that are not numbers, or are out of range.
-NONSENSE = (
+INVALID_NUMBERS = (
     "\u00b2",
     "9" * 5000,
     "-1",
@@ -112,7 +112,7 @@ NONSENSE = (
     "[::1",
     "99999999999999999999999",
 )
-NUMBERS = (
+INFO_FIELDS = (
     *(
         "used_memory",
         "repl_backlog_size",
@@ -134,8 +134,8 @@ SETTINGS = (
 )
 
 
-@pytest.mark.parametrize("nonsense", NONSENSE)
-def test_invalid_numbers_do_not_break_rules(nonsense: str) -> None:
+@pytest.mark.parametrize("invalid", INVALID_NUMBERS)
+def test_invalid_numbers_do_not_break_rules(invalid: str) -> None:
     """A failed rule would be reported as ``not-checked``."""
     replicas = (ReplicaLine(Address("203.0.113.12", 6379), "online", 1, 1),)
     fields: dict[str, Any] = dict.fromkeys(HostFacts.__annotations__, ()) | {
@@ -148,25 +148,23 @@ def test_invalid_numbers_do_not_break_rules(nonsense: str) -> None:
     }
     facts = HostFacts(**fields)
     hosts = {"203.0.113.11": HostView(facts)}
-    details = Details(second_sample={"master_repl_offset": nonsense}, sample_seconds=1.0)
+    details = Details(second_sample={"master_repl_offset": invalid}, sample_seconds=1.0)
     process = ProcessFacts(
-        pid=1, settings={"maxclients": (nonsense,)}, open_files=1024, restart="always", file_changed=1.0
+        pid=1, settings={"maxclients": (invalid,)}, open_files=1024, restart="always", file_changed=1.0
     )
-    for name in (*NUMBERS, ""):
-        info = {"repl_backlog_size": "1", "rdb_last_bgsave_status": "err"} | (
-            {name: nonsense} if name else {}
-        )
+    for name in (*INFO_FIELDS, ""):
+        info = {"repl_backlog_size": "1", "rdb_last_bgsave_status": "err"} | ({name: invalid} if name else {})
         for setting in SETTINGS if not name else ("port",):
-            one = node(
+            server = node(
                 6379,
-                config={"save": "60 1", "appendonly": "no", setting: nonsense},
+                config={"save": "60 1", "appendonly": "no", setting: invalid},
                 info=info,
                 replicas=replicas,
             )
-            found = run_rules(
-                replace(checkup(replace(one, details=details, process=process)), hosts=hosts)
+            findings = run_rules(
+                replace(checkup(replace(server, details=details, process=process)), hosts=hosts)
             ).report.findings
-            assert not [f for f in found if "unexpected reply" in f.evidence], (name, setting, found)
+            assert not [f for f in findings if "unexpected reply" in f.evidence], (name, setting, findings)
 
 
 def test_failed_rule_is_reported_and_others_continue() -> None:
@@ -178,43 +176,45 @@ def test_failed_rule_is_reported_and_others_continue() -> None:
         findings = run_rules(checkup(node(6379))).report.findings
     finally:
         del RULES["broken"]
-    (found,) = (f for f in findings if "broken" in f.why)
-    assert (found.rule, found.severity) == ("not-checked", "info")
-    assert "what is this?" in found.evidence, found
+    (failure,) = (f for f in findings if "broken" in f.why)
+    assert (failure.rule, failure.severity) == ("not-checked", "info")
+    assert "what is this?" in failure.evidence, failure
     assert "public-exposure" in {f.rule for f in findings}
 
 
-def test_a_primary_that_would_refuse_its_own_login() -> None:
+def test_primary_whose_masterauth_differs_from_its_password_is_reported() -> None:
     """The replicas were not queried, but usually have the primary's password."""
     replicas = (ReplicaLine(Address("10.0.0.2", 6379), "online", 1, 1),)
-    for login, wrong in (("", True), ("another", True), ("secret", False)):
-        one = node(6379, config={"requirepass": "secret", "masterauth": login}, replicas=replicas)
-        found = [f for f in run_rules(checkup(one)).report.findings if f.rule == "primary-cannot-rejoin"]
-        assert bool(found) is wrong
-        assert all("its replicas could not be asked" in f.evidence for f in found)
+    for login, is_reported in (("", True), ("another", True), ("secret", False)):
+        server = node(6379, config={"requirepass": "secret", "masterauth": login}, replicas=replicas)
+        findings = [
+            f for f in run_rules(checkup(server)).report.findings if f.rule == "primary-cannot-rejoin"
+        ]
+        assert bool(findings) is is_reported
+        assert all("its replicas could not be asked" in f.evidence for f in findings)
     alone = node(6379, config={"requirepass": "secret", "masterauth": ""})
     assert "primary-cannot-rejoin" not in rules(checkup(alone))
 
 
 def test_restart_policy_of_a_container_is_unknown() -> None:
-    def told(supervisor: str) -> list[str]:
-        one = replace(node(6379), process=ProcessFacts(pid=1, supervisor=supervisor))
-        every = run_rules(checkup(one)).report.findings
-        return [f.why for f in every if f.evidence.startswith("the server's restart policy")]
+    def reasons(supervisor: str) -> list[str]:
+        server = replace(node(6379), process=ProcessFacts(pid=1, supervisor=supervisor))
+        findings = run_rules(checkup(server)).report.findings
+        return [f.why for f in findings if f.evidence.startswith("the server's restart policy")]
 
-    (why,) = told("container")
+    (why,) = reasons("container")
     assert all(rule in why for rule in ("restart-rollback", "empty-restart-wipe", "not-supervised"))
-    assert not told("redis.service")
+    assert not reasons("redis.service")
 
 
 def test_replicaof_in_the_unit_counts_as_persisted() -> None:
-    """``ExecStart=... --replicaof``: it is the same after every start."""
+    """``--replicaof`` in ``ExecStart`` applies at every start."""
     view: dict[str, Any] = {
         "role": "replica",
         "primary": Address("203.0.113.12", 6379),
         "info": {"role": "slave"},
     }
-    for options, wrong in (
+    for options, is_reported in (
         (frozenset[str](), True),
         (frozenset({"replicaof"}), False),
         (frozenset({"slaveof"}), False),
@@ -222,56 +222,56 @@ def test_replicaof_in_the_unit_counts_as_persisted() -> None:
         process = ProcessFacts(
             pid=1, config_file="/etc/redis.conf", settings={}, supervisor="redis.service", options=options
         )
-        one = replace(node(6379, **view), process=process)
-        assert ("replication-not-persisted" in rules(checkup(one))) is wrong
+        server = replace(node(6379, **view), process=process)
+        assert ("replication-not-persisted" in rules(checkup(server))) is is_reported
 
 
 def test_an_unreachable_node_is_named() -> None:
     lost = Node("b", Address("203.0.113.12", 6379), "203.0.113.12", Unreachable("no answer in time"))
-    told = [f for f in run_rules(checkup(node(6379), lost)).report.findings if f.rule == "not-checked"]
-    assert any(f.subject == "b" and f.evidence == "no answer in time" for f in told)
+    not_checked = [f for f in run_rules(checkup(node(6379), lost)).report.findings if f.rule == "not-checked"]
+    assert any(f.subject == "b" and f.evidence == "no answer in time" for f in not_checked)
 
 
-def test_sentinels_without_a_known_id() -> None:
+def test_sentinel_without_a_known_id_is_not_reported_as_unroutable() -> None:
     """Redis 5.0 and 6.0 have no SENTINEL MYID."""
 
     def sentinel(host: str, other: str, sentinel_id: str) -> Node:
         address = Address(other, 26379)
-        watched = SentinelPeer(address, "d" * 40, frozenset({"sentinel"}), {})
+        peer = SentinelPeer(address, "d" * 40, frozenset({"sentinel"}), {})
         primary = Address("10.0.0.9", 6379)
-        entry = SentinelEntry("shop", primary, frozenset(), 2, 0, (), (address,), {}, (), (watched,))
+        entry = SentinelEntry("shop", primary, frozenset(), 2, 0, (), (address,), {}, (), (peer,))
         view = NodeView(
             "sentinel", Engine("redis", Version(5, 0, 6)), f"run-{host}", {}, {}, monitored=(entry,)
         )
         return Node(f"{host}:26379", Address(host, 26379), host, view, Details(sentinel_id=sentinel_id))
 
-    for sentinel_id, alarmed in (("", False), ("e" * 40, True)):
+    for sentinel_id, is_reported in (("", False), ("e" * 40, True)):
         nodes = [sentinel(a, b, sentinel_id) for a, b in (("10.0.0.1", "10.0.0.2"), ("10.0.0.2", "10.0.0.1"))]
-        assert ("announce-unroutable" in rules(checkup(*nodes))) is alarmed
+        assert ("announce-unroutable" in rules(checkup(*nodes))) is is_reported
 
 
 def line(node_id: str, address: Address, *flags: str) -> ClusterNode:
     return ClusterNode(node_id, address, address.port + 10_000, frozenset(flags), "", 1, True, ())
 
 
-def test_nodes_of_a_cluster_that_disagree_are_one_finding_for_each_node() -> None:
-    """200 views, half of which have another address for one node."""
+def test_differing_addresses_of_one_cluster_node_are_one_finding() -> None:
+    """Half of the 200 nodes list a different address for one node."""
     right, wrong = Address("203.0.113.11", 7000), Address("10.0.0.11", 7000)
     nodes = []
     for number in range(200):
-        me = Address("203.0.113.11", 7000 + number)
+        own_address = Address("203.0.113.11", 7000 + number)
         others = (line("node-0", wrong if number % 2 else right, "master"),) if number else ()
-        lines = (line(f"node-{number}", me, "myself", "master"), *others)
+        lines = (line(f"node-{number}", own_address, "myself", "master"), *others)
         nodes.append(node(7000 + number, cluster=ClusterView(f"node-{number}", True, 16384, 1, lines)))
-    found = [f for f in run_rules(checkup(*nodes)).report.findings if f.rule == "announce-differs"]
-    assert len(found) == 1
-    assert found[0].subject == "203.0.113.11:7000"
-    assert "10.0.0.11:7000 by " in found[0].evidence
-    assert "and 94 more" in found[0].evidence
-    assert len(found[0].evidence) < 400
+    findings = [f for f in run_rules(checkup(*nodes)).report.findings if f.rule == "announce-differs"]
+    assert len(findings) == 1
+    assert findings[0].subject == "203.0.113.11:7000"
+    assert "10.0.0.11:7000 by " in findings[0].evidence
+    assert "and 94 more" in findings[0].evidence
+    assert len(findings[0].evidence) < 400
 
 
-def test_more_memory_is_advised_than_is_used() -> None:
+def test_advised_maxmemory_exceeds_the_memory_in_use() -> None:
     """One large script raised memory use to three times the limit."""
     mib = 1024**2
     info = {"maxmemory_policy": "noeviction", "total_system_memory": str(4096 * mib)}
@@ -282,25 +282,25 @@ def test_more_memory_is_advised_than_is_used() -> None:
 
 
 def test_two_primaries_are_one_finding() -> None:
-    """Sentinels list one of them as a replica of the other."""
+    """The Sentinel lists the second primary as a replica of the first."""
     first, second = node(6379), node(6380)
-    watched = (SentinelPeer(second.address, "", frozenset(), {}),)
-    entry = SentinelEntry("shop", first.address, frozenset(), 1, 0, (second.address,), (), {}, watched)
+    replicas = (SentinelPeer(second.address, "", frozenset(), {}),)
+    entry = SentinelEntry("shop", first.address, frozenset(), 1, 0, (second.address,), (), {}, replicas)
     sentinel = node(26379, role="sentinel", monitored=(entry,))
-    found = run_rules(checkup(first, second, sentinel, spec=spec())).report.findings
-    assert [f.subject for f in found if f.rule == "wrong-primary"] == [second.name]
+    findings = run_rules(checkup(first, second, sentinel, spec=spec())).report.findings
+    assert [f.subject for f in findings if f.rule == "wrong-primary"] == [second.name]
 
 
 def test_commands_for_a_host_trust_the_keys_that_redkeep_trusts() -> None:
     silent = replace(node(6379), host="h1")
     hosts = "hosts: [{name: h1, ssh: 'ops@203.0.113.11:2222'}]"
-    found = replace(
+    snapshot = replace(
         checkup(silent, spec=load(f"mode: standalone\n{hosts}")),
         hosts={"h1": HostView(Unreachable("timeout"))},
         ssh_options=("-o", "GlobalKnownHostsFile=.redkeep/known_hosts"),
     )
-    said = on_host(found, silent, "free -m")
-    assert said == "ssh -o GlobalKnownHostsFile=.redkeep/known_hosts ssh://ops@203.0.113.11:2222 'free -m'"
+    command = on_host(snapshot, silent, "free -m")
+    assert command == "ssh -o GlobalKnownHostsFile=.redkeep/known_hosts ssh://ops@203.0.113.11:2222 'free -m'"
 
 
 def test_apply_is_suggested_for_a_lost_host() -> None:
@@ -308,9 +308,9 @@ def test_apply_is_suggested_for_a_lost_host() -> None:
     lost = replace(node(6379), host="h1", view=Unreachable("timeout"))
     replica = node(6380, role="replica", primary=lost.address, info={"db0": "keys=1"})
     hosts = "replicas: 1\nhosts: [{name: h1}, {name: h2}]"
-    found = checkup(lost, replica, spec=load(f"mode: standalone\n{hosts}"))
-    found = replace(found, visits={**found.visits, lost.address: Visit("timeout")})
-    (finding,) = (f for f in run_rules(found).report.findings if f.rule == "host-down")
+    snapshot = checkup(lost, replica, spec=load(f"mode: standalone\n{hosts}"))
+    snapshot = replace(snapshot, visits={**snapshot.visits, lost.address: Visit("timeout")})
+    (finding,) = (f for f in run_rules(snapshot).report.findings if f.rule == "host-down")
     assert finding.fix.endswith("redkeep apply --lost h1")
 
 

@@ -21,40 +21,40 @@ ENGINE = Engine("valkey", Version(9, 1, 2))
 
 
 def lines() -> list[ClusterNode]:
-    """100 primaries and a replica of each, as a healthy node lists them."""
-    found = []
+    """Returns 100 primaries and one replica of each, as a healthy node lists them."""
+    nodes = []
     for i in range(2 * PRIMARIES):
-        primary = i < PRIMARIES
-        found.append(
+        is_primary = i < PRIMARIES
+        nodes.append(
             ClusterNode(
                 id=f"{i:040x}",
                 address=Address(f"192.0.2.{i % 20 + 1}", 7000 + i),
                 bus_port=17000 + i,
-                flags=frozenset({"master"} if primary else {"slave"}),
-                primary_id="" if primary else f"{i - PRIMARIES:040x}",
+                flags=frozenset({"master"} if is_primary else {"slave"}),
+                primary_id="" if is_primary else f"{i - PRIMARIES:040x}",
                 config_epoch=i % PRIMARIES + 1,
                 link_up=True,
-                slots=(even_shares(PRIMARIES)[i],) if primary else (),
+                slots=(even_shares(PRIMARIES)[i],) if is_primary else (),
             )
         )
-    return found
+    return nodes
 
 
 def node_with_view(known: Iterable[ClusterNode], number: int) -> Node:
     """Returns the node with this number and this view of the Cluster."""
-    own = f"{number:040x}"
-    told = tuple(replace(n, flags=n.flags | {"myself"}) if n.id == own else n for n in known)
-    me = next(n for n in told if n.id == own)
+    own_id = f"{number:040x}"
+    listed = tuple(replace(n, flags=n.flags | {"myself"}) if n.id == own_id else n for n in known)
+    own_line = next(n for n in listed if n.id == own_id)
     view = NodeView(
-        "primary" if me.is_primary else "replica",
+        "primary" if own_line.is_primary else "replica",
         ENGINE,
         f"run-{number}",
         {},
         {"port": "7000"},
-        primary=None if me.is_primary else Address("192.0.2.1", 7000),
-        cluster=ClusterView(own, True, 16384, 200, told),
+        primary=None if own_line.is_primary else Address("192.0.2.1", 7000),
+        cluster=ClusterView(own_id, True, 16384, 200, listed),
     )
-    return Node(str(me.address), me.address, me.address.host, view)
+    return Node(str(own_line.address), own_line.address, own_line.address.host, view)
 
 
 def findings_by_rule(nodes: list[Node]) -> dict[str, list[Finding]]:
@@ -72,17 +72,17 @@ def test_no_findings_if_all_nodes_agree() -> None:
 
 
 @pytest.mark.timeout(60)
-def test_every_difference_once() -> None:
+def test_each_difference_is_reported_once() -> None:
     """75 of 200 views differ in four ways. Their 15,000 lines give five findings."""
     healthy = lines()
     nodes = [node_with_view(healthy, i) for i in range(200)]
-    for i in range(100, 130):  # have not heard that slot 0 went to the second primary
-        nodes[i] = node_with_view([_slots(n, 0, 1, i) for n in healthy], i)
-    for i in range(130, 150):  # flag two nodes as failing
-        nodes[i] = node_with_view([_marked(n, {5, 6}) for n in healthy], i)
-    for i in range(150, 170):  # have forgotten three
+    for i in range(100, 130):  # these nodes list the second primary as the owner of slot 0
+        nodes[i] = node_with_view([_with_moved_slot(n, 0, 1, i) for n in healthy], i)
+    for i in range(130, 150):  # these flag two nodes as failing
+        nodes[i] = node_with_view([_flagged_as_failing(n, {5, 6}) for n in healthy], i)
+    for i in range(150, 170):  # these have forgotten three nodes
         nodes[i] = node_with_view([n for n in healthy if int(n.id, 16) not in (7, 8, 190)], i)
-    for i in range(170, 175):  # in handshake with a node that does not exist
+    for i in range(170, 175):  # these are in a handshake with a node that does not exist
         nodes[i] = node_with_view([*healthy, _handshake(i)], i)
     started = time.monotonic()
     by_rule = findings_by_rule(nodes)
@@ -107,14 +107,14 @@ def test_every_difference_once() -> None:
     assert took < 10
 
 
-def _slots(line: ClusterNode, slot: int, owner: int, _: int) -> ClusterNode:
+def _with_moved_slot(line: ClusterNode, slot: int, owner: int, _: int) -> ClusterNode:
     """Moves slot 0 from the first primary to another one."""
     if line.id == f"{0:040x}":
         return replace(line, slots=(SlotRange(slot + 1, line.slots[0].last),))
     return replace(line, slots=(SlotRange(slot, slot), *line.slots)) if line.id == f"{owner:040x}" else line
 
 
-def _marked(line: ClusterNode, numbers: set[int]) -> ClusterNode:
+def _flagged_as_failing(line: ClusterNode, numbers: set[int]) -> ClusterNode:
     return replace(line, flags=line.flags | {"fail?"}) if int(line.id, 16) in numbers else line
 
 

@@ -14,17 +14,17 @@ from redkeep.model.engine import Engine, Version
 from redkeep.model.topology import Address, NodeView, ReplicaLine
 from redkeep.planning.analysis.replicationrate import write_rate
 
-OLD = Engine("redis", Version(5, 0, 14))
+REDIS_5 = Engine("redis", Version(5, 0, 14))
 MIB = 1024**2
 
 
 def server(config: dict[str, str], **more: object) -> Node:
-    view = NodeView("primary", OLD, "run", {}, config)
+    view = NodeView("primary", REDIS_5, "run", {}, config)
     return Node("a", Address("192.0.2.1", 6379), "192.0.2.1", replace(view, **more))  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
-    ("required", "password", "words"),
+    ("required", "password", "expected"),
     [
         ("", "", ""),
         ("secret", "secret", ""),
@@ -33,10 +33,10 @@ def server(config: dict[str, str], **more: object) -> Node:
         ("", "other", "AUTH is an error"),
     ],
 )
-def test_login_before_acl(required: str, password: str, words: str) -> None:
-    said = refusal(server({"requirepass": required}), ReplicaLogin("", password))
-    assert words in said
-    assert bool(words) == bool(said)
+def test_reason_for_a_refused_login_without_acl(required: str, password: str, expected: str) -> None:
+    reason = refusal(server({"requirepass": required}), ReplicaLogin("", password))
+    assert expected in reason
+    assert bool(expected) == bool(reason)
 
 
 def test_no_finding_from_unknown_settings() -> None:
@@ -44,7 +44,7 @@ def test_no_finding_from_unknown_settings() -> None:
 
 
 @pytest.mark.parametrize(
-    ("login", "words"),
+    ("login", "expected"),
     [
         (ReplicaLogin("copy", "secret"), ""),
         (ReplicaLogin("copy", "other"), "it expects a different password (ACL LIST)"),
@@ -55,27 +55,29 @@ def test_no_finding_from_unknown_settings() -> None:
         (ReplicaLogin("default", "secret"), ""),
     ],
 )
-def test_login_with_acl(login: ReplicaLogin, words: str) -> None:
+def test_reason_for_a_refused_login_with_acl(login: ReplicaLogin, expected: str) -> None:
     digest = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b"
     acl = (
         "user default on nopass ~* &* +@all",
         f"user copy on #{digest} -@all +psync +replconf +ping",
         f"user off off #{digest} +@all",
     )
-    said = refusal(server({}, acl=acl), login)
-    assert words in said
-    assert bool(words) == bool(said)
+    reason = refusal(server({}, acl=acl), login)
+    assert expected in reason
+    assert bool(expected) == bool(reason)
 
 
-def replicating(later: int, average: str, *, offset: int = MIB, acked: int = MIB, lag: int = 0) -> Checkup:
+def replicating(
+    later_offset: int, average_kbps: str, *, offset: int = MIB, acked: int = MIB, lag: int = 0
+) -> Checkup:
     info = {
         "role": "master",
         "repl_backlog_size": str(MIB),
-        "instantaneous_output_repl_kbps": average,
+        "instantaneous_output_repl_kbps": average_kbps,
     }
     line = ReplicaLine(Address("192.0.2.2", 6379), "online", acked, lag)
-    view = NodeView("primary", OLD, "run", info, {}, offset=offset, replicas=(line,))
-    details = Details(second_sample={"master_repl_offset": str(later)}, sample_seconds=0.1)
+    view = NodeView("primary", REDIS_5, "run", info, {}, offset=offset, replicas=(line,))
+    details = Details(second_sample={"master_repl_offset": str(later_offset)}, sample_seconds=0.1)
     node = Node("a", Address("192.0.2.1", 6379), "192.0.2.1", view, details)
     return Checkup("test", datetime(2026, 1, 1, tzinfo=UTC), (node,))
 
@@ -94,23 +96,23 @@ def test_burst_between_two_observations_is_not_a_rate() -> None:
     assert "backlog-too-small" not in rules(replicating(MIB, "30.5"))
 
 
-def test_bytes_of_the_last_second_are_no_lag() -> None:
+def test_bytes_written_in_the_last_second_do_not_count_as_lag() -> None:
     assert "replication-lag" not in rules(replicating(MIB, "0", offset=9 * MIB, lag=1))
     assert "replication-lag" in rules(replicating(MIB, "0", offset=9 * MIB, lag=2))
     assert "replication-lag" in rules(replicating(MIB, "0", lag=11))
 
 
-@pytest.mark.parametrize("nonsense", ["", "x", "²", "9" * 5000, "-1"])
-def test_invalid_numbers_are_ignored(nonsense: str) -> None:
+@pytest.mark.parametrize("invalid", ["", "x", "²", "9" * 5000, "-1"])
+def test_invalid_numbers_are_ignored(invalid: str) -> None:
     info = {
-        "master_link_down_since_seconds": nonsense,
-        "slave_priority": nonsense,
-        "latest_fork_usec": nonsense,
+        "master_link_down_since_seconds": invalid,
+        "slave_priority": invalid,
+        "latest_fork_usec": invalid,
     }
-    info |= {"instantaneous_output_repl_kbps": nonsense, "repl_backlog_size": nonsense}
-    view = NodeView("replica", OLD, "r", info, {}, primary=Address("192.0.2.1", 6379), link_up=False)
+    info |= {"instantaneous_output_repl_kbps": invalid, "repl_backlog_size": invalid}
+    view = NodeView("replica", REDIS_5, "r", info, {}, primary=Address("192.0.2.1", 6379), link_up=False)
     replica = Node("b", Address("192.0.2.2", 6379), "192.0.2.2", view)
-    primary = replicating(2 * MIB, nonsense).nodes[0]
+    primary = replicating(2 * MIB, invalid).nodes[0]
     assert "replication-broken" in rules(
         Checkup("test", datetime(2026, 1, 1, tzinfo=UTC), (primary, replica))
     )

@@ -21,7 +21,7 @@ HOSTS = ("h0", "h1", "h2", "h3")
         ("h1", (("h1",), ("h0", "h2", "h3"))),
     ],
 )
-def test_groups(text: str, groups: tuple[tuple[str, ...], tuple[str, ...]]) -> None:
+def test_groups_are_parsed(text: str, groups: tuple[tuple[str, ...], tuple[str, ...]]) -> None:
     assert parse_groups(text, HOSTS) == groups
 
 
@@ -36,13 +36,13 @@ def test_groups(text: str, groups: tuple[tuple[str, ...], tuple[str, ...]]) -> N
         ("h0/h1/h2", "more than two groups"),
     ],
 )
-def test_invalid_groups(text: str, what: str) -> None:
+def test_invalid_groups_are_refused(text: str, what: str) -> None:
     with pytest.raises(UsageError, match=what) as raised:
         parse_groups(text, HOSTS)
     assert "h0, h1, h2, h3" in raised.value.next
 
 
-def test_the_loss_of_several_hosts_together() -> None:
+def test_writes_stop_if_most_sentinels_are_lost_together() -> None:
     placement = Placement(
         (
             server("h0", 6379, 0, "primary"),

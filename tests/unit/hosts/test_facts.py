@@ -154,14 +154,14 @@ CENTOS = (
     .replace("5.2.15(1)", "4.2.46(2)")
 )
 
-ASKED = (1795544366.0, 1795544367.0)
+QUERY_TIMES = (1795544366.0, 1795544367.0)
 
 
 def parsed(text: str) -> HostFacts:
-    return parse(text, "h1", asked=ASKED)
+    return parse(text, "h1", asked=QUERY_TIMES)
 
 
-def test_debian() -> None:
+def test_debian_facts_are_parsed() -> None:
     facts = parsed(DEBIAN)
     assert (facts.system, facts.system_version, facts.family) == ("debian", "12", "apt")
     assert (facts.architecture, facts.libc, facts.systemd, facts.root) == ("x86_64", "glibc 2.36", True, True)
@@ -223,7 +223,7 @@ def test_alpine_without_ip_ss_and_fractions_of_seconds() -> None:
     assert facts.identity == ""
 
 
-def test_centos() -> None:
+def test_centos_facts_are_parsed() -> None:
     facts = parsed(CENTOS)
     assert (facts.system, facts.system_version, facts.family, facts.libc) == (
         "centos",
@@ -246,7 +246,7 @@ def test_centos() -> None:
         ("Id=redkeep-main-6380.service\n", ""),
     ],
 )
-def test_invalid_values(old: str, new: str) -> None:
+def test_invalid_values_are_a_host_error(old: str, new: str) -> None:
     assert old in DEBIAN
     with pytest.raises(HostError) as raised:
         parsed(DEBIAN.replace(old, new))
@@ -263,22 +263,22 @@ def test_an_unknown_kernel_setting_does_not_matter() -> None:
 
 
 @given(st.text())
-def test_garbage(text: str) -> None:
+def test_random_text_is_a_host_error(text: str) -> None:
     with pytest.raises(HostError):
         parsed(text)
 
 
 @given(st.integers(0, len(DEBIAN)), st.text(max_size=20), st.integers(0, 40))
-def test_damaged_answers(start: int, inserted: str, removed: int) -> None:
+def test_damaged_output_raises_only_host_errors(start: int, inserted: str, removed: int) -> None:
     try:
         parsed(DEBIAN[:start] + inserted + DEBIAN[start + removed :])
     except HostError:
         return
 
 
-@pytest.mark.skipif(not Path("/proc/meminfo").exists(), reason="hosts are Linux, and this machine is not")
+@pytest.mark.skipif(not Path("/proc/meminfo").exists(), reason="the script needs Linux")
 @pytest.mark.parametrize("path", [os.environ.get("PATH", ""), "/bare"])
-def test_this_machine(tmp_path: Path, path: str) -> None:
+def test_script_reads_the_facts_of_this_machine(tmp_path: Path, path: str) -> None:
     """Runs the real script in a folder with a space in its name, and also without ss, ip and getconf."""
     base = tmp_path / "a base"
     data = base / "6379" / "data"
@@ -286,7 +286,7 @@ def test_this_machine(tmp_path: Path, path: str) -> None:
     (data / "node.conf").write_text("")
     (base / "identity").write_text("{}\n")
     (data / "supervisor.pid").write_text(f"{os.getpid()}\n")
-    look = FactsQuery(
+    query = FactsQuery(
         str(base),
         files=[f"{base}/identity", f"{base}/none"],
         paths=[str(data), f"{data}/nodes.conf"],
@@ -299,11 +299,11 @@ def test_this_machine(tmp_path: Path, path: str) -> None:
         for tool in ("uname", "id", "cat", "date", "grep", "df", "sha256sum", "head", "ls", "sed"):
             (bare / tool).symlink_to(next(p for d in ("/usr/bin", "/bin") if (p := Path(d, tool)).exists()))
         path = str(bare)
-    script = look.script().replace(":/usr/sbin:/sbin", "")
-    done = subprocess.run(
+    script = query.script().replace(":/usr/sbin:/sbin", "")
+    result = subprocess.run(
         ["/bin/sh", "-c", script], env={"PATH": path}, capture_output=True, text=True, check=False, timeout=30
     )
-    facts = parse(done.stdout, "here", asked=(0.0, 0.0))
+    facts = parse(result.stdout, "here", asked=(0.0, 0.0))
     assert facts.memory > 1024**2
     assert list(facts.digests) == [f"{base}/identity"]
     assert facts.existing_paths == {str(data)}
@@ -311,4 +311,4 @@ def test_this_machine(tmp_path: Path, path: str) -> None:
     assert facts.started_folders == {"6379"}
     assert facts.identity == "{}"
     assert set(KERNEL) & set(facts.kernel)
-    assert done.stderr == ""
+    assert result.stderr == ""

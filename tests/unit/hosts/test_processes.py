@@ -56,12 +56,12 @@ SERVER = ServerProcess(
 )
 
 
-def only(output: str, server: ServerProcess = SERVER) -> ProcessFacts:
+def facts_of(output: str, server: ServerProcess = SERVER) -> ProcessFacts:
     return parse(output, [server])[server.pid]
 
 
-def test_a_service_of_systemd() -> None:
-    facts = only(DEBIAN)
+def test_systemd_service_is_parsed() -> None:
+    facts = facts_of(DEBIAN)
     assert (facts.supervisor, facts.restart, facts.restart_seconds) == ("redis-server.service", "always", 0.1)
     assert facts.starts_at_boot is True
     assert facts.gate == "ExecStartPre=/var/lib/redkeep/shop/bin/gate"
@@ -74,14 +74,16 @@ def test_a_service_of_systemd() -> None:
     )
 
 
-def test_folder_reached_by_another_path() -> None:
+def test_another_path_to_the_data_folder_is_recognized() -> None:
     text = DEBIAN.replace(":slave-priority 10", ":dir /data/redis/")
-    assert (only(text).settings or {})["dir"] == ("/var/lib/redis",)
-    assert (only(text.replace("fe01:12 /data", "fe01:13 /data")).settings or {})["dir"] == ("/data/redis/",)
+    assert (facts_of(text).settings or {})["dir"] == ("/var/lib/redis",)
+    assert (facts_of(text.replace("fe01:12 /data", "fe01:13 /data")).settings or {})["dir"] == (
+        "/data/redis/",
+    )
 
 
-def test_files_with_their_includes() -> None:
-    facts = only(DEBIAN)
+def test_settings_include_those_of_included_files() -> None:
+    facts = facts_of(DEBIAN)
     assert facts.settings == {
         "maxmemory": ("1gb",),
         "replica-priority": ("10",),
@@ -92,15 +94,15 @@ def test_files_with_their_includes() -> None:
     assert facts.file_changed == 1790000100
 
 
-def test_a_file_that_is_not_readable_is_not_an_empty_one() -> None:
+def test_unreadable_file_differs_from_an_empty_file() -> None:
     unreadable = DEBIAN.replace("@readable\n/etc/redis/redis.conf\n", "@readable\n")
-    assert only(unreadable).settings is None
-    assert only(DEBIAN, ServerProcess(51, "", executable="/usr/bin/redis-server")).settings == {}
+    assert facts_of(unreadable).settings is None
+    assert facts_of(DEBIAN, ServerProcess(51, "", executable="/usr/bin/redis-server")).settings == {}
 
 
 def test_parent_process_is_not_always_a_supervisor() -> None:
     login = DEBIAN.replace("redis-server.service", "ssh.service").replace("MainPID=51", "MainPID=12")
-    assert only(login).supervisor == ""
+    assert facts_of(login).supervisor == ""
 
 
 @pytest.mark.parametrize(
@@ -115,23 +117,23 @@ def test_parent_process_is_not_always_a_supervisor() -> None:
         ("bash ", "", ""),
     ],
 )
-def test_simple_supervisors(parent: str, supervisor: str, gate: str) -> None:
+def test_simple_supervisors_are_recognized(parent: str, supervisor: str, gate: str) -> None:
     text = DEBIAN.replace("/system.slice/redis-server.service", "/user.slice/session-1.scope")
     text = text.replace("PPid:\t1", "PPid:\t40").replace(
         "/proc/1/cmdline:/sbin/init", f"/proc/40/cmdline:{parent}"
     )
-    facts = only(text)
+    facts = facts_of(text)
     assert (facts.supervisor, facts.gate) == (supervisor, gate)
 
 
-def test_server_in_a_container() -> None:
+def test_container_is_recognized_and_other_processes_are_ignored() -> None:
     docker = DEBIAN.replace("/system.slice/redis-server.service", "/system.slice/docker-0123456789.scope")
-    assert only(docker).supervisor == "container"
+    assert facts_of(docker).supervisor == "container"
     assert parse(DEBIAN.replace("Name:\tredis-server", "Name:\tsystemd"), [SERVER]) == {}
     assert parse("", [SERVER]) == {}
 
 
-def test_names_of_files_are_not_commands() -> None:
+def test_file_names_are_quoted_in_the_script() -> None:
     text = script(
         [ServerProcess(7, "/etc/$(reboot)/a b.conf", executable="/usr/bin/x;reboot", folder="/d'd")]
     )
@@ -143,5 +145,5 @@ def test_names_of_files_are_not_commands() -> None:
     ("text", "expected"),
     [("100ms", 0.1), ("1min 30s", 90.0), ("5s", 5.0), ("infinity", None), ("", None)],
 )
-def test_time_spans_of_systemd(text: str, expected: float | None) -> None:
+def test_systemd_time_spans_are_parsed(text: str, expected: float | None) -> None:
     assert seconds(text) == expected

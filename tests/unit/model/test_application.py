@@ -31,7 +31,7 @@ def parse_application(text: str) -> Application:
         ('deny: ["@write"]', "Redkeep needs del, set", "add to allow: del, set"),
     ],
 )
-def test_refused(text: str, what: str, next: str) -> None:
+def test_invalid_rules_are_refused_with_a_hint(text: str, what: str, next: str) -> None:
     with pytest.raises(SpecError) as caught:
         parse_application(text)
     assert what in caught.value.what
@@ -60,17 +60,17 @@ def test_dangerous_commands_cannot_be_allowed(harmful: str) -> None:
 
 
 def test_more_specific_rule_wins() -> None:
-    found = parse_application(
+    application = parse_application(
         'deny: [client, "@scripting", slowlog], allow: ["CLIENT KILL", eval, "slowlog|get"]'
     )
-    left = allowed(found.rules(REDIS_70), REDIS_70)
-    assert {"client|kill", "eval", "slowlog|get", "flushdb"} <= left
-    assert not {"client|list", "evalsha", "slowlog|len"} & left
+    permitted = allowed(application.rules(REDIS_70), REDIS_70)
+    assert {"client|kill", "eval", "slowlog|get", "flushdb"} <= permitted
+    assert not {"client|list", "evalsha", "slowlog|len"} & permitted
 
 
 def test_commands_of_other_versions_are_left_out() -> None:
-    rules = parse_application("deny: [hexpire, commandlog]")
-    assert not {"-hexpire", "-commandlog"} & {*rules.rules(REDIS_70)}
-    assert {"-hexpire", "-commandlog"} <= {*rules.rules(VALKEY_91)}
+    application = parse_application("deny: [hexpire, commandlog]")
+    assert not {"-hexpire", "-commandlog"} & {*application.rules(REDIS_70)}
+    assert {"-hexpire", "-commandlog"} <= {*application.rules(VALKEY_91)}
     with pytest.raises(UsageError, match="limit single commands"):
-        rules.rules(REDIS_62)
+        application.rules(REDIS_62)

@@ -1,4 +1,4 @@
-"""Lines as Redis 7.0 and Valkey 9.1 wrote them."""
+"""Events parsed from logs of Redis 7.0, Valkey 9.1 and systemd."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ JOURNAL = """\
 """
 
 
-def test_servers() -> None:
-    found = list(server_events("sz-1:6379", LOG, "+0800"))
-    assert [e.text for e in found] == [
+def test_server_log_lines_become_events() -> None:
+    events = list(server_events("sz-1:6379", LOG, "+0800"))
+    assert [e.text for e in events] == [
         "started (version 9.1.2)",
         "started (version 7.0.15), after it was killed or its host failed",
         "no longer accepts writes: another server becomes the primary",
@@ -32,10 +32,10 @@ def test_servers() -> None:
         "started (version 7.0.15)",
         "its Sentinel learned of a failover from 10.0.0.1:6379 to 10.0.0.2:6380",
     ]
-    assert found[0].as_json()["time"] == "2026-12-22T12:02:56.308+00:00"
+    assert events[0].as_json()["time"] == "2026-12-22T12:02:56.308+00:00"
 
 
-def test_systemd() -> None:
+def test_journal_lines_become_events() -> None:
     assert [(e.subject, e.text) for e in unit_events("sz-1", JOURNAL)] == [
         ("sz-1:6379", "was killed (SIGKILL)"),
         ("sz-1:26379", "was killed: the host had no memory left"),

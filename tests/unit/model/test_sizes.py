@@ -1,3 +1,5 @@
+"""Parsing and formatting of memory sizes."""
+
 from __future__ import annotations
 
 import pytest
@@ -27,11 +29,11 @@ def test_units_are_those_of_redis_conf(text: str | int, size: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "GiB", "2 gigs", "-1gb", "1e9", "1..5g", "٣gb", "2GiB 1MiB"])
-def test_invalid_sizes(text: str) -> None:
+def test_invalid_sizes_are_refused(text: str) -> None:
     with pytest.raises(ValueError, match="not a size"):
         parse_size(text)
 
 
 @given(st.integers(min_value=0, max_value=2**50))
-def test_spelling_is_exact(size: int) -> None:
+def test_formatted_size_parses_to_the_same_number(size: int) -> None:
     assert parse_size(format_size(size)) == size
