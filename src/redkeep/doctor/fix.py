@@ -12,7 +12,7 @@ from typing import Any
 
 from redkeep.doctor.check import CheckSource
 from redkeep.doctor.repairs import MachineRepair, Repair, RepairInput, Secret, machine_repairs, repairs, steps
-from redkeep.doctor.repairs.base import ServerCommand
+from redkeep.doctor.repairs.repair import ServerCommand
 from redkeep.doctor.rulehelpers.logins import ReplicaLogin
 from redkeep.doctor.rules import CheckResult
 from redkeep.errors import EngineError, RefusedError, ReplyError, StuckError, WireError

@@ -13,7 +13,7 @@ import pytest
 from redkeep.doctor.check import examine, targets_of
 from redkeep.doctor.fix import RepairContext, repair
 from redkeep.doctor.repairs import Repair, RepairInput, Secret, steps
-from redkeep.doctor.repairs.base import AddressListed
+from redkeep.doctor.repairs.conditions import AddressListed
 from redkeep.doctor.rulehelpers.logins import ReplicaLogin
 from redkeep.errors import EngineError, RefusedError, WireError
 from redkeep.model.events import Event

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from redkeep.doctor.repairs import Repair, RepairInput, Secret, machine_repairs, repairs, steps
-from redkeep.doctor.repairs.base import AddressListed, LinkUp, SentinelReady
+from redkeep.doctor.repairs.conditions import AddressListed, LinkUp, SentinelReady
 from redkeep.doctor.rulehelpers.logins import ReplicaLogin
 from redkeep.doctor.rules import run_rules
 from redkeep.model.checkup import Checkup, Details, HostView, Node, Visit

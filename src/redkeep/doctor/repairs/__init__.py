@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from redkeep.doctor.repairs.base import MachineRepair, Repair, RepairInput, Secret, config_set
+from redkeep.doctor.repairs.repair import MachineRepair, Repair, RepairInput, Secret, config_set
 from redkeep.doctor.rulehelpers.commands import SettingCommand
 from redkeep.doctor.rulehelpers.machines import HostCommand
 from redkeep.model.finding import by_key

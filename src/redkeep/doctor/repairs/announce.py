@@ -6,10 +6,9 @@ repairs go through all nodes.
 
 from __future__ import annotations
 
-from redkeep.doctor.repairs.base import (
+from redkeep.doctor.repairs.conditions import AddressListed, LinkUp
+from redkeep.doctor.repairs.repair import (
     IN_SENTINELS_FILE,
-    AddressListed,
-    LinkUp,
     Repair,
     RepairInput,
     Repairs,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from redkeep.doctor.repairs.base import IN_NODES_CONF, Repair, RepairInput, Repairs, ServerCommand
+from redkeep.doctor.repairs.repair import IN_NODES_CONF, Repair, RepairInput, Repairs, ServerCommand
 from redkeep.doctor.rulehelpers.clusterviews import Cluster
 from redkeep.doctor.rulehelpers.dataloss import forget_risk
 from redkeep.model.checkup import Node

@@ -1,20 +1,21 @@
-"""Types for repairs: the commands for one node or host, and the conditions that confirm their effect."""
+"""A repair of one node or host, and the input for planning repairs."""
 
 from __future__ import annotations
 
-import ipaddress
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import field
 from functools import cached_property
-from typing import Literal, Protocol
+from typing import Literal
 
+from redkeep.doctor.repairs.conditions import Condition
+from redkeep.doctor.rulehelpers.addresses import parse_ip
 from redkeep.doctor.rulehelpers.logins import ReplicaLogin, login_of, sentinel_setting
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Finding
 from redkeep.model.plan import Step
-from redkeep.model.topology import Address, NodeView
+from redkeep.model.topology import Address
 from redkeep.model.values import Value
-from redkeep.planning.analysis.advertised import advertised_addresses, advertised_by
+from redkeep.planning.analysis.advertised import advertised_addresses
 from redkeep.planning.analysis.trust import PasswordPolicy, Peer
 
 
@@ -35,15 +36,6 @@ class Secret(Value):
 
 Word = str | Secret
 ServerCommand = tuple[Word, ...]
-
-
-class Condition(Protocol):
-    """Confirms that a repair took effect. ``holds`` receives the views of those ``nodes`` that answered."""
-
-    @property
-    def nodes(self) -> tuple[str, ...]: ...
-
-    def holds(self, views: Mapping[str, NodeView]) -> bool: ...
 
 
 class Repair(Value):
@@ -100,9 +92,7 @@ class RepairInput(Value):
             return False
         if visit.login == "ok":
             return True
-        try:
-            address = str(ipaddress.ip_address(node.address.host))
-        except ValueError:
+        if not (address := parse_ip(node.address.host)):
             return False
         trusted = bool(visit.certificate and visit.certificate.trusted)
         peer = Peer(
@@ -153,77 +143,6 @@ def config_set(node: Node, *pairs: tuple[str, Word]) -> tuple[tuple[ServerComman
     keeps = "until the next restart only: the server has no configuration file, so add the setting to its start command"
     return commands, keeps
 
-
-class AddressListed(Value):
-    """All ``nodes`` list this address. In a Cluster, they are also connected to it."""
-
-    address: Address
-    nodes: tuple[str, ...]
-
-    def holds(self, views: Mapping[str, NodeView]) -> bool:
-        return all(name in views and self._lists_address(views[name]) for name in self.nodes)
-
-    def _lists_address(self, view: NodeView) -> bool:
-        if view.cluster:
-            return any(line.address == self.address and line.link_up for line in view.cluster.nodes)
-        node = Node("", self.address, "", view)
-        return any(a.address == self.address for a in advertised_by([(node, view)]))
-
-
-class LinkUp(Value):
-    """A replica's link is up. With ``address``: its primary lists it there, and the ``sentinels`` reach it there."""
-
-    replica: str
-    primary: str
-    address: Address | None = None
-    sentinels: tuple[str, ...] = ()
-
-    @property
-    def nodes(self) -> tuple[str, ...]:
-        return (self.replica, self.primary, *self.sentinels) if self.address else (self.replica,)
-
-    def holds(self, views: Mapping[str, NodeView]) -> bool:
-        replica = views.get(self.replica)
-        if replica is None or not replica.link_up:
-            return False
-        primary = views.get(self.primary)
-        return self.address is None or (
-            primary is not None
-            and any(line.address == self.address for line in primary.replicas)
-            and all(name in views and self._reaches_replica(views[name]) for name in self.sentinels)
-        )
-
-    def _reaches_replica(self, sentinel: NodeView) -> bool:
-        return any(
-            peer.address == self.address and not peer.flags & DOWN
-            for entry in sentinel.monitored
-            for peer in entry.replica_details
-        )
-
-
-class SentinelReady(Value):
-    """A Sentinel sees its primary up, and at least this number of replicas and other Sentinels."""
-
-    sentinel: str
-    name: str
-    replicas: int
-    sentinels: int
-
-    @property
-    def nodes(self) -> tuple[str, ...]:
-        return (self.sentinel,)
-
-    def holds(self, views: Mapping[str, NodeView]) -> bool:
-        view = views.get(self.sentinel)
-        entry = next((e for e in view.monitored if e.name == self.name), None) if view else None
-        if entry is None or entry.flags & DOWN or not entry.settings.get("runid"):
-            return False
-        up = [peer for peer in entry.sentinel_details if not peer.flags & DOWN]
-        return len(entry.replica_details) >= self.replicas and len(up) >= self.sentinels
-
-
-#: Flags of servers and Sentinels that are not available.
-DOWN = frozenset({"s_down", "o_down", "failover_in_progress", "disconnected"})
 
 Repairs = Iterator[Repair]
 

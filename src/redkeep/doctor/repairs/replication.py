@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from redkeep.doctor.repairs.base import (
+from redkeep.doctor.repairs.conditions import LinkUp
+from redkeep.doctor.repairs.repair import (
     IN_SENTINELS_FILE,
-    LinkUp,
     Repair,
     RepairInput,
     Repairs,

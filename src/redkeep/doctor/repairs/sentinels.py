@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from redkeep.doctor.repairs.announce import is_unusable, rule_of
-from redkeep.doctor.repairs.base import (
-    DOWN,
+from redkeep.doctor.repairs.conditions import DOWN, SentinelReady
+from redkeep.doctor.repairs.repair import (
     IN_SENTINELS_FILE,
     Repair,
     RepairInput,
     Repairs,
     Secret,
-    SentinelReady,
     ServerCommand,
     Word,
 )

@@ -56,16 +56,20 @@ def announcing_peers(checkup: Checkup, node: Node) -> list[Node]:
     return [n for n in checkup.shard_of(primary) if n.setting("replica-announce-ip")] if primary else []
 
 
+def parse_ip(host: str) -> str:
+    """Returns the usual spelling of an IP address; empty for a host name."""
+    try:
+        return str(ipaddress.ip_address(host))
+    except ValueError:
+        return ""
+
+
 def reachable_address(checkup: Checkup, node: Node) -> str:
     """Returns the IP address at which the node answered; empty if other machines cannot use it."""
     visits = [vantage.visits.get(node.address) for vantage in checkup.vantages.values()]
-    if any(v is not None and v.outcome != "untried" and not v.connects for v in visits):
-        return ""
-    try:
-        parsed = str(ipaddress.ip_address(node.address.host))
-    except ValueError:
-        return ""
-    return "" if node.live_view is None or is_loopback(parsed) else parsed
+    blocked = any(visit and visit.outcome != "untried" and not visit.connects for visit in visits)
+    ip = parse_ip(node.address.host)
+    return "" if blocked or node.live_view is None or is_loopback(ip) else ip
 
 
 def at_address(node: Node) -> str:

@@ -40,7 +40,7 @@ def meet(checkup: Checkup, cluster: Cluster, node: Node, other: str) -> Command:
 
 def orphaned_replicas(cluster: Cluster) -> list[Address]:
     """Returns the replicas that are down and whose primary was forgotten, if some slots have no owner."""
-    if not cluster.has_gaps:
+    if not all("" in slot_map.owners for slot_map in cluster.maps):
         return []
     down = [lines[0][0] for i, lines in cluster.entries.items() if i not in cluster.ids]
     return [n.address for n in down if "slave" in n.flags and n.primary_id not in cluster.entries]
@@ -50,7 +50,7 @@ def cover_fix(checkup: Checkup, cluster: Cluster) -> Fix:
     """``--cluster fix`` gives a slot to the primary that has its keys. It does not search other servers for them."""
     if len(clusters(checkup)) > 1:
         return "first check which nodes belong together (see foreign-node): they may have the keys of these slots"
-    first = cluster.members[0][0]
+    first = cluster.first_node
     if len(cluster.entries) == 1:
         return (
             "this server lists no other node, so it may have lost its nodes.conf. Do not assign the slots: other "

@@ -22,10 +22,10 @@ _MAX_RANGES = 8
 
 
 class SlotMap(Value):
-    """The node ID of each slot's owner (empty if none), as the nodes in ``holders`` report it."""
+    """The node ID of each slot's owner (empty if none), as the nodes in ``reporters`` report it."""
 
     owners: tuple[str, ...]
-    holders: tuple[Node, ...]
+    reporters: tuple[Node, ...]
 
 
 class Cluster(Value):
@@ -35,6 +35,11 @@ class Cluster(Value):
 
     members: tuple[Member, ...]
     entries: Mapping[str, list[ReportedLine]]
+
+    @property
+    def first_node(self) -> Node:
+        """The node to use if any node of the Cluster will do."""
+        return self.members[0][0]
 
     @cached_property
     def lines(self) -> Mapping[str, list[tuple[Node, ClusterNode]]]:
@@ -89,11 +94,6 @@ class Cluster(Value):
     def voters(self) -> frozenset[str]:
         """IDs of the primaries that own slots."""
         return frozenset(self.maps[0].owners) - {""}
-
-    @cached_property
-    def has_gaps(self) -> bool:
-        """Whether every view has slots without an owner."""
-        return all("" in slot_map.owners for slot_map in self.maps)
 
     @property
     def has_majority(self) -> bool:

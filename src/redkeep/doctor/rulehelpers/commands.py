@@ -65,7 +65,7 @@ def set_and_save(checkup: Checkup, node: Node, name: str, value: str) -> str:
     if node.live_view and not node.live_view.config and not renamed:
         if node.info.get("config_file") and "config" not in (node.details.commands or ("config",)):
             return (
-                f"{node} has no command CONFIG: write {name} {value} into {file_of(node)}, and restart it. A restart "
+                f"{node} has no command CONFIG: write {name} {value} into {config_file_of(node)}, and restart it. A restart "
                 "loses what is not on disk, so first promote a replica, or stop the applications and run SAVE"
             )
         return f"set {name} {value} in this server's configuration (this user may not use CONFIG)"
@@ -116,11 +116,12 @@ def on_host(checkup: Checkup, node: Node, command: str) -> Command:
     return Command(shlex.join(["ssh", *checkup.ssh_options, place, command]))
 
 
-def file_of(node: Node) -> str:
+def config_file_of(node: Node) -> str:
     """Returns the path of the node's configuration file, or a placeholder."""
     return node.info.get("config_file") or "(the one it is started with)"
 
 
+#: Advice for changes that need a restart.
 RESTART_ORDER = "restart the servers: replicas first, and a primary only after a failover"
 
 

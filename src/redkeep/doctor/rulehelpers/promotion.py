@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from redkeep.doctor.rulehelpers.commands import cli, file_of, new_names, save_role, set_now
+from redkeep.doctor.rulehelpers.commands import cli, config_file_of, new_names, save_role, set_now
 from redkeep.doctor.rulehelpers.dataloss import newest_copy
 from redkeep.doctor.rulehelpers.logins import grant_fix, missing_sentinel_rights, refused_sentinels
 from redkeep.doctor.rulehelpers.sentinelfixes import follow_fix, sentinel_failover, sentinel_password_fix
@@ -34,9 +34,8 @@ def why_ineligible(checkup: Checkup, primary: Node, node: Node) -> Ineligible | 
     if node.cluster:
         return _ineligible_in_cluster(node, node.cluster)
     if node.info.get("slave_priority") == "0":
-        return Ineligible(
-            "replica-priority 0 (INFO replication)", _setting_name(node, "replica-priority"), "100"
-        )
+        name = _setting_name(node, "replica-priority")
+        return Ineligible("replica-priority 0 (INFO replication)", name, "100")
     entries = [entry for _, entry in checkup.sentinels_of(primary)]
     if not entries:
         return None
@@ -116,7 +115,7 @@ def renamed_commands(checkup: Checkup, node: Node) -> list[str]:
 
 
 def renamed_sentinel_command(checkup: Checkup) -> Obstacle | None:
-    """Reports Sentinels whose SENTINEL command is renamed, unless they use the new name with each other."""
+    """Returns an obstacle for Sentinels whose SENTINEL command is renamed, unless they use the new name."""
     entries = [
         (node, name)
         for node, view in checkup.sentinels
@@ -131,17 +130,13 @@ def renamed_sentinel_command(checkup: Checkup) -> Obstacle | None:
         return None
     nodes = [node for node, _ in entries]
     new = new_names(nodes).get("sentinel", "NEWNAME")
-    return Obstacle(
-        f"no command SENTINEL on {listed(nodes)} (rename-command)",
-        (
-            f"tell every Sentinel the new name ({new}, from the line rename-command SENTINEL in {file_of(nodes[0])}):",
-            *(
-                cli(checkup, node, new, "SET", name, "rename-command", "SENTINEL", new)
-                for node, name in entries
-            ),
-            "if the name is empty, or your clients cannot use it, restore the command: redkeep explain failover-blocked",
-        ),
+    file = config_file_of(nodes[0])
+    fix = (
+        f"tell every Sentinel the new name ({new}, from the line rename-command SENTINEL in {file}):",
+        *(cli(checkup, node, new, "SET", name, "rename-command", "SENTINEL", new) for node, name in entries),
+        "if the name is empty, or your clients cannot use it, restore the command: redkeep explain failover-blocked",
     )
+    return Obstacle(f"no command SENTINEL on {listed(nodes)} (rename-command)", fix)
 
 
 def promote_by_hand(
@@ -200,9 +195,8 @@ def obstacle(checkup: Checkup, node: Node, sentinel: Node, entry: SentinelEntry)
     for user, rights in missing_sentinel_rights(node).items():
         evidence = f"{node} refuses {listed(rights)} to {user}, the user of the Sentinels"
         return Obstacle(evidence, (*grant_fix(checkup, node, user, rights), *at_once))
-    if refused := [
-        r.sentinel for r in refused_sentinels(checkup) if r.server is node and r.name == entry.name
-    ]:
+    refused = [r.sentinel for r in refused_sentinels(checkup) if r.server is node and r.name == entry.name]
+    if refused:
         evidence = f"they cannot log in to {node} (last-ok-ping-reply of SENTINEL REPLICAS {entry.name})"
         return Obstacle(evidence, (*sentinel_password_fix(checkup, refused, entry.name, node), *with_retries))
     reason = why_ineligible(checkup, checkup.at(entry.address) or node, node)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Literal
 
-from redkeep.doctor.repairs.base import RepairInput, Repairs
+from redkeep.doctor.repairs.repair import RepairInput, Repairs
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Severity
 from redkeep.model.topology import Address

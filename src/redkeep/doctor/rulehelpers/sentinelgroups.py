@@ -80,9 +80,8 @@ def _split_groups(checkup: Checkup, entries: list[Entry]) -> list[list[Entry]]:
     for node, entry in entries:
         # collect the entry's Sentinels and servers, and the primaries of those servers
         others = [peer_node(checkup, peer) or peer.address for peer in entry.sentinel_details]
-        servers = [
-            checkup.at(a) or a for a in (entry.address, *(peer.address for peer in entry.replica_details))
-        ]
+        addresses = [entry.address, *(peer.address for peer in entry.replica_details)]
+        servers = [checkup.at(address) or address for address in addresses]
         primaries = [p for s in servers if isinstance(s, Node) and (p := checkup.primary_of(s))]
         known, members = {node.name, *map(str, (*others, *servers, *primaries))}, [(node, entry)]
         for part in [p for p in parts if p[0] & known]:

@@ -18,15 +18,14 @@ def overwrite_warning(replicas: Iterable[Node] = ()) -> str:
 
 def start_risks_data(checkup: Checkup, addresses: Sequence[Address]) -> bool:
     """Whether replicas may lose keys when these servers start. In Redkeep deployments, gate.sh prevents that."""
+    if checkup.spec:
+        return False
     primaries = [view.primary for _, view in checkup.replicas if view.keys and view.primary]
     for _, view in checkup.sentinels:  # replicas that could not be asked may have keys too
-        known = {
-            e.name for e in view.monitored if all((n := checkup.at(a)) and n.live_view for a in e.replicas)
-        }
-        primaries += [address for name, address in view.monitored_addresses.items() if name not in known]
-    return not checkup.spec and any(
-        (n.address if (n := checkup.at(a)) else a) in addresses for a in primaries
-    )
+        replicas = {entry.name: [checkup.at(a) for a in entry.replicas] for entry in view.monitored}
+        all_asked = {name for name, nodes in replicas.items() if all(n and n.live_view for n in nodes)}
+        primaries += [address for name, address in view.monitored_addresses.items() if name not in all_asked]
+    return any((node.address if (node := checkup.at(a)) else a) in addresses for a in primaries)
 
 
 def start_advice(checkup: Checkup, addresses: Sequence[Address]) -> str:

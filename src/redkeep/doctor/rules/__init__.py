@@ -2,8 +2,8 @@
 
 Each file of this folder has the rules on one subject. Code that rules share is in ``doctor/rulehelpers``.
 
-A new rule is a function in any file of this folder, a page ``pages/en/RULE.md`` and a test. Users write its name into their
-deployment files, so it must not change::
+A new rule is a function in any file of this folder, a page ``pages/en/RULE.md`` and a test. Users write its name into
+their deployment files, so the name must not change::
 
     @rule("keepalive-off", "warning", needs=("config",))
     def keepalive_off(checkup: Checkup) -> Iterator[Issue]:
@@ -16,13 +16,12 @@ deployment files, so it must not change::
                     safe=True,  # ``check --fix`` may do it
                 )
 
-The page says what the finding means: ``Issue`` takes the first paragraph of "What it means".
+The finding takes its explanation from the first paragraph of "What it means" on that page. Many nodes with the same
+problem are one finding: group them with ``by_key``, and name them with ``listed``. If the deployment file can accept
+the risk, add the reason to rulehelpers/accepted.py.
 
-``Checkup`` (model/checkup.py) has everything that was observed: nodes with their settings, connections, hosts, processes,
-the deployment file. If something is missing there, add it to the survey (observe/discovery.py,
-wire/examine.py). Rules do no I/O.
-Many nodes with the same problem are one finding, with ``listed(...)``. If the deployment file can accept the risk, add the
-reason to rulehelpers/accepted.py.
+Rules do no I/O. ``Checkup`` (model/checkup.py) has everything that was observed. To observe more, extend
+observe/discovery.py or wire/examine.py.
 
 Its test (tests/live/doctor/test_rules_*.py) makes the mistake on real servers (tests/live/deployments.py has the usual
 deployments), checks the finding, applies its fix, and checks that the finding is gone::
@@ -91,7 +90,7 @@ URGENT = (
 
 
 #: Rules about where servers run. They are listed after the other obstacles to a failover.
-PLACEMENT = ("no-replica", "sentinels-too-few", "colocated-replica", "host-majority", "zone-majority")
+_PLACEMENT = ("no-replica", "sentinels-too-few", "colocated-replica", "host-majority", "zone-majority")
 
 #: Rules that apply while a migration has changed the servers' roles on purpose. The fixes of the others could make the
 #: new server a second primary.
@@ -103,7 +102,7 @@ _DURING_MIGRATION = (
 
 class CheckResult(Value):
     """The result of a check. ``suppressed``: findings that the deployment file suppresses, each with the reason.
-    ``vantages``: where addresses were tested from. ``failed``: errors of user-named hosts that could not be used.
+    ``vantages``: where addresses were tested from. ``failed``: errors of hosts that the user named.
     ``needs_password``: the commands in the fixes read a password from REDISCLI_AUTH.
     """
 
@@ -155,7 +154,7 @@ def run_rules(checkup: Checkup, accepts: Spec | None = None) -> CheckResult:
 
 def _importance(finding: Finding) -> tuple[int, bool, int, str, str]:
     """The sort key of findings. Within each severity, causes come before their effects."""
-    order = (*URGENT, "any other rule", *PLACEMENT)
+    order = (*URGENT, "any other rule", *_PLACEMENT)
     place = order.index(finding.rule) if finding.rule in order else len(URGENT)
     severity = ("error", "warning", "info").index(finding.severity)
     return severity, bool(finding.cause), place, finding.rule, finding.subject

@@ -40,7 +40,7 @@ def node_failing(checkup: Checkup) -> Iterator[Issue]:
             evidence, addresses = f"{'; '.join(marks)} (CLUSTER NODES)", _addresses(cluster, ids)
             fix: Fix = "open its bus port to all nodes: it is up, but the others cannot reach it"
             if up := [cluster.name(node_id) for node_id in ids if node_id in cluster.ids]:
-                evidence += f"; {listed(up)} answered here"
+                evidence += f"; {listed(up)} answered this check"
             else:
                 advice = (
                     f"{start_advice(checkup, addresses)}. It joins again by itself. If it is gone for good:"
@@ -58,7 +58,7 @@ def _forget_fix(checkup: Checkup, cluster: Cluster, ids: list[str]) -> tuple[str
     if risk := next((f"{cluster.name(i)}: {r}" for i in ids if (r := forget_risk(cluster, i))), ""):
         advice = f"the other nodes must not forget this node ({risk}). How to bring it back or replace it:"
         return advice, explain_command("node-failing")
-    commands = forget_everywhere(checkup, cluster.members[0][0], ids[:_MAX_FORGET])
+    commands = forget_everywhere(checkup, cluster.first_node, ids[:_MAX_FORGET])
     return "if it is gone for good, make all other nodes forget it:", *commands
 
 

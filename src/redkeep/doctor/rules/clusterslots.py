@@ -43,9 +43,7 @@ def slots_uncovered(checkup: Checkup) -> Iterator[Issue]:
         nodes = [node for node, _ in cluster.members]
         if len(cluster.entries) == 1 and (lost or is_blank(nodes[0])):
             continue
-        if cluster.has_gaps and (
-            uncovered := [s for s in range(SLOTS) if not any(m.owners[s] for m in cluster.maps)]
-        ):
+        if uncovered := [slot for slot in range(SLOTS) if not any(m.owners[slot] for m in cluster.maps)]:
             source = f"all {len(nodes)} nodes" if len(nodes) > 1 else nodes[0].name
             evidence = f"{len(uncovered)} of {SLOTS} slots have no owner (CLUSTER NODES of {source})"
             fix: Fix = cover_fix(checkup, cluster)
@@ -93,12 +91,9 @@ def _never_met(checkup: Checkup) -> Issue | None:
     if any(sum(map(bool, ids)) != 1 for ids in zip(*(group.maps[0].owners for group in groups), strict=True)):
         return None
     nodes = [node for group in groups for node, _ in group.members]
-    meetings = [
-        cli(
-            checkup, nodes[0], "CLUSTER", "MEET", checkup.ip_of(n), str(n.address.port), str(view.me.bus_port)
-        )
-        for n, view in (group.members[0] for group in groups[1:])
-    ]
+    introduce = partial(cli, checkup, nodes[0], "CLUSTER", "MEET")
+    others = [group.members[0] for group in groups[1:]]
+    meetings = [introduce(checkup.ip_of(n), str(n.address.port), str(view.me.bus_port)) for n, view in others]
     return Issue(
         listed(nodes),
         f"together they own all slots, but they form {len(groups)} groups that do not list each other (CLUSTER NODES)",
@@ -171,7 +166,7 @@ def slots_open(checkup: Checkup) -> Iterator[Issue]:
             evidence = "; ".join(
                 f"{slots_text(slots)} {side} at {name}" for (side, name), slots in sides.items()
             )
-            first = next((n for i in (source, target) for n in cluster.ids.get(i, [])), cluster.members[0][0])
+            first = next((n for i in (source, target) for n in cluster.ids.get(i, [])), cluster.first_node)
             yield Issue(
                 slots_text({slot for _, _, slot in open_slots}),
                 f"from {cluster.name(source)} to {cluster.name(target)}: {evidence} (CLUSTER NODES)",
@@ -189,9 +184,8 @@ def slots_open(checkup: Checkup) -> Iterator[Issue]:
 def _open_slots(cluster: Cluster) -> Iterator[tuple[tuple[str, str], tuple[str, Node, int]]]:
     """Yields ((source ID, target ID), ("migrating" or "importing", the node that reports it, slot))."""
     for node, view in cluster.members:
-        owner = (
-            view.me.primary_id or view.my_id
-        )  # since Valkey 8, replicas also report the moves of their primary
+        # since Valkey 8, replicas also report the moves of their primary
+        owner = view.me.primary_id or view.my_id
         yield from (((owner, other), ("migrating", node, slot)) for slot, other in view.me.migrating.items())
         yield from (((other, owner), ("importing", node, slot)) for slot, other in view.me.importing.items())
 
@@ -234,9 +228,7 @@ def slots_disputed(checkup: Checkup) -> Iterator[Issue]:
             )
             fix = (
                 "check which node has the keys, because the other node deletes its keys when the conflict ends:",
-                cluster_cli(
-                    checkup, cluster.members[0][0], "call", "CLUSTER", "COUNTKEYSINSLOT", str(slots[0])
-                ),
+                cluster_cli(checkup, cluster.first_node, "call", "CLUSTER", "COUNTKEYSINSLOT", str(slots[0])),
                 "then open the bus between the nodes. If the conflict remains:",
                 explain_command("slots-disputed"),
             )
@@ -244,25 +236,26 @@ def slots_disputed(checkup: Checkup) -> Iterator[Issue]:
 
 
 def _disputes(cluster: Cluster) -> Iterator[tuple[list[int], list[tuple[list[str], list[Node]]]]]:
-    """Yields disputed slots with their owner in each view. Slots that lack an owner in the same views are merged."""
+    """Yields disputed slots, and each opinion about them: the IDs of their owners, and the nodes that say so."""
     if len(cluster.maps) == 1:
         return
-    groups = by_key(
+    # the owner in each slot map -> the slots with these owners
+    disputed = by_key(
         (owners, slot)
         for slot, owners in enumerate(zip(*(m.owners for m in cluster.maps), strict=True))
         if owners.count(owners[0]) != len(owners)
     )
+    # if the same maps only lack the owner, that is one dispute, even for slots of different owners
     merged: dict[tuple[str, ...], list[tuple[str, ...]]] = defaultdict(list)
-    for owners in groups:
+    for owners in disputed:
         single_owner = len(set(owners) - {""}) == 1
         merged[tuple("*" if owner else "" for owner in owners) if single_owner else owners].append(owners)
     for same in merged.values():
-        holders: dict[str, list[Node]] = defaultdict(list)
-        for owner, slot_map in zip(same[0], cluster.maps, strict=True):
-            holders[owner] += slot_map.holders
-        slots = [slot for owners in same for slot in groups[owners]]
-        owner_ids = [next(o for o in owners if o) for owners in same]
-        yield slots, [(owner_ids if owner and len(same) > 1 else [owner], n) for owner, n in holders.items()]
+        maps = zip(same[0], cluster.maps, strict=True)
+        opinions = by_key((owner, node) for owner, slot_map in maps for node in slot_map.reporters)
+        slots = [slot for owners in same for slot in disputed[owners]]
+        owner_ids = [next(filter(None, owners)) for owners in same]
+        yield slots, [(owner_ids if owner and len(same) > 1 else [owner], n) for owner, n in opinions.items()]
 
 
 @rule("slots-unbalanced", "info", needs=("cluster",))
@@ -276,7 +269,7 @@ def slots_unbalanced(checkup: Checkup) -> Iterator[Issue]:
         outliers = [(n, count) for n, count in primaries if abs(count - average) > _MAX_IMBALANCE * average]
         if not outliers:
             continue
-        rebalance = partial(cluster_cli, checkup, cluster.members[0][0], "rebalance")
+        rebalance = partial(cluster_cli, checkup, cluster.first_node, "rebalance")
         fix: Fix = rebalance("--cluster-use-empty-masters")
         if checkup.spec:
             fix = Command("redkeep reshard --rebalance")

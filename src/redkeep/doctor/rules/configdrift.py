@@ -81,7 +81,7 @@ def deployment_degraded(checkup: Checkup) -> Iterator[Issue]:
         yield Issue(
             "migration",
             migration.text,
-            ("this continues it:", Command(migration.next)),
+            ("this command continues the migration:", Command(migration.next)),
             severity="info" if migration.healthy else None,
             why="Roles and failover are checked again after the migration.",
         )
@@ -93,7 +93,7 @@ def deployment_degraded(checkup: Checkup) -> Iterator[Issue]:
         yield Issue(
             listed(nodes),
             listed(reasons, limit=3, between="; "),
-            ("this repairs it:", Command("redkeep apply")),
+            ("this command repairs the deployment:", Command("redkeep apply")),
             severity=None if broken else "warning",
             about=nodes,
             why="The deployment does not match its file.",

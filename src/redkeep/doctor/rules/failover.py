@@ -105,7 +105,8 @@ def _isolated_sentinels(checkup: Checkup) -> Iterator[Issue]:
                 )
             yield Issue(
                 name,
-                f"{listed(sentinels)} regard the primary {primary} as down (SENTINEL MASTER {name}), but it answers here",
+                f"{listed(sentinels)} regard the primary {primary} as down (SENTINEL MASTER {name}), but it answers "
+                "this check",
                 fix,
                 about=(primary, *sentinels),
                 why="Sentinels that cannot reach a healthy primary start needless failovers, or their votes are missing "

@@ -45,7 +45,7 @@ from redkeep.planning.quorum import votes
 
 @rule("host-down", "error")
 def host_down(checkup: Checkup) -> Iterator[Issue]:
-    # the first finding counts as the cause of deployment-wide findings, and its first node decides about the fix
+    # the first finding counts as the cause of deployment-wide findings, and its first node determines the fix
     primaries_first = sorted(down_nodes(checkup), key=lambda node: down_shard(checkup, node) is None)
     for host, down in by_key((node.host, node) for node in primaries_first).items():
         nodes = []
@@ -120,9 +120,8 @@ def down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> 
             "the new primary will have too few replicas for min-replicas-to-write. To accept writes with fewer copies:",
             *fewer_replicas_fix(checkup, strict, len(shard.replicas) - 1),
         )
-    return Issue(
-        subject, f"{name}, {role}, {since}: {reason}.{also} Writes: {writes}.", fix, why, about=nodes
-    )
+    evidence = f"{name}, {role}, {since}: {reason}.{also} Writes: {writes}."
+    return Issue(subject, evidence, fix, why, about=nodes)
 
 
 def _lost_redundancy(checkup: Checkup, nodes: list[Node]) -> tuple[str, Fix]:
@@ -272,7 +271,7 @@ def _cluster_outage(checkup: Checkup, cluster: Cluster, nodes: list[Node]) -> tu
     fix = owners_down_fix(checkup, cluster, owners, [node.address for node in nodes])
     if why := _why_no_failover(checkup, cluster, owners):
         return why, fix
-    timeout = duration(node_timeout_ms(cluster.members[0][0]) / 1000)
+    timeout = duration(node_timeout_ms(cluster.first_node) / 1000)
     why = f"The Cluster promotes the replica when the primary is down for {timeout}. Applications follow automatically."
     return why, (f"wait {timeout} and check again. If writes are still stopped then, {fix[0]}", *fix[1:])
 

@@ -77,9 +77,8 @@ def listen_backlog(checkup: Checkup) -> Iterator[Issue]:
     for machine in machines(checkup):
         limit = machine.facts.kernel.get(name, "")
         wanted = {node.name: number(node.setting("tcp-backlog")) for node, _ in machine.servers}
-        if capped := [
-            server for server, backlog in wanted.items() if limit.isdigit() and backlog > int(limit)
-        ]:
+        capped = [server for server, backlog in wanted.items() if limit.isdigit() and backlog > int(limit)]
+        if capped:
             largest = max(wanted.values())
             script = f"sysctl -q -w {name}={largest}; echo {name} = {largest} >/etc/sysctl.d/90-redkeep-check-backlog.conf"
             then = f"then {RESTART_ORDER}. Or write tcp-backlog {limit} into their files"

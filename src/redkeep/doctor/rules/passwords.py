@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.addresses import at_address, listen_setting, listens_to_others
-from redkeep.doctor.rulehelpers.commands import NEW_PASSWORD, file_of, loop_cli, shell_loop
+from redkeep.doctor.rulehelpers.commands import NEW_PASSWORD, config_file_of, loop_cli, shell_loop
 from redkeep.doctor.rulehelpers.logins import acl_users, locked_by_protected_mode
 from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
 from redkeep.model.checkup import Checkup, Node
@@ -58,7 +58,7 @@ def _password_fix(checkup: Checkup, node: Node) -> Fix:
             lines += " and sentinel sentinel-pass PASSWORD"
         return (
             f"let only clients and the other Sentinels reach port {node.address.port} (security group). Or add {lines} to "
-            f"{file_of(node)} on all Sentinels at once, restart them, and set the Sentinel password in the clients"
+            f"{config_file_of(node)} on all Sentinels at once, restart them, and set the Sentinel password in the clients"
         )
     visits = [checkup.visit(n) for n, _ in checkup.servers]
     if not all(visit and visit.allows_anonymous for visit in visits):

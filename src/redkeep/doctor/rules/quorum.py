@@ -57,30 +57,24 @@ def quorum_unreachable(checkup: Checkup) -> Iterator[Issue]:
             evidence = f"{up} of {voters} Sentinels are up, quorum {entry.quorum}, majority {majority(voters)}{missing}"
             groups[entry.name, evidence].append(node)
     if clones := _clones(checkup):
+        commands = [line for node in clones[1:] for line in _new_id(checkup, node)]
         yield Issue(
             listed(clones),
             "these Sentinels have the same ID (SENTINEL MYID): their file was copied, including the sentinel myid line",
-            [
-                "give all but one Sentinel a new ID:",
-                *(line for n in clones[1:] for line in _new_id(checkup, n)),
-            ],
+            ("give all but one Sentinel a new ID:", *commands),
             about=clones,
             why="Each Sentinel mistakes the others for itself, so there is never a majority, and no failover can happen.",
         )
     for (name, evidence), nodes in groups.items():
         if {n.name for n in nodes} <= {n.name for n in clones}:
             continue
-        yield Issue(
-            name,
-            f"as {listed(nodes)} see it: {evidence} (SENTINEL SENTINELS {name})",
-            SENTINELS_BY_APPLY
-            if checkup.spec is not None
-            else (
-                "start the missing Sentinels and open their port between their hosts. Replace any that is gone for good, "
-                "using the same sentinel monitor line. Then check whether a failover is possible:",
-                cli(checkup, nodes[0], "SENTINEL", "CKQUORUM", name),
-            ),
+        by_hand = (
+            "start the missing Sentinels and open their port between their hosts. Replace any that is gone for good, "
+            "using the same sentinel monitor line. Then check whether a failover is possible:",
+            cli(checkup, nodes[0], "SENTINEL", "CKQUORUM", name),
         )
+        fix = SENTINELS_BY_APPLY if checkup.spec else by_hand
+        yield Issue(name, f"according to {listed(nodes)}: {evidence} (SENTINEL SENTINELS {name})", fix)
 
 
 def _clones(checkup: Checkup) -> list[Node]:

@@ -68,9 +68,9 @@ def _link_problem(checkup: Checkup, node: Node, view: NodeView, address: Address
         if visit and tls == ("no" if visit.tls else "yes"):
             state = f"it accepts {'only' if visit.tls else 'no'} TLS there, but tls-replication is {tls}"
     elif (visit := checkup.visits.get(address)) and visit.outcome != "untried":
-        state = visit.detail or ("it answers here" if visit.connects else visit.outcome)
+        state = visit.detail or ("it answers this check" if visit.connects else visit.outcome)
     else:
-        state = "not known here"
+        state = "this check did not try its address"
     return f"its primary {address}: {state}"
 
 

@@ -42,7 +42,7 @@ def _early_restarts(checkup: Checkup, primaries: list[Node]) -> Iterator[Issue]:
     )
     for (save, restarter, gate), nodes in groups.items():
         evidence = f"appendonly no, save {save} (CONFIG GET); {restarter}"
-        accepted = f"Redkeep's gate ({gate}) asks its peers first" if gate else ""
+        accepted = f"Redkeep's gate ({gate}) checks the other nodes before each start" if gate else ""
         fix = "nothing to do" if gate else _restart_fix(checkup, nodes)
         yield Issue(listed(nodes), evidence, fix, accepted=accepted)
 

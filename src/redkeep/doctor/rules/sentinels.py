@@ -37,20 +37,17 @@ def sentinels_too_few(checkup: Checkup) -> Iterator[Issue]:
         if count < MIN_SENTINELS:
             groups[f"{count} Sentinel{'s' if count > 1 else ''}: {where}"].append(group)
         elif count - most < group.majority:
-            evidence = (
-                f"{most} of {count} Sentinels are on host {host}, and {group.majority} must agree: {where}"
-            )
-            groups[evidence].append(group)
+            problem = f"{most} of {count} Sentinels are on host {host}, and {group.majority} must agree"
+            groups[f"{problem}: {where}"].append(group)
     for evidence, members in groups.items():
         entry = members[0].entries[0][1]
-        yield Issue(
-            listed(g.name for g in members),
-            evidence,
-            f"run three Sentinels on three independent hosts, each with: sentinel monitor {entry.name} "
-            f"{entry.address.host} {entry.address.port} 2"
-            if checkup.spec is None
-            else "write sentinels: 3 and at least three hosts into the deployment file, then run redkeep apply",
-        )
+        monitor = f"sentinel monitor {entry.name} {entry.address.host} {entry.address.port} 2"
+        fix = f"run three Sentinels on three independent hosts, each with: {monitor}"
+        if checkup.spec:
+            fix = (
+                "write sentinels: 3 and at least three hosts into the deployment file, then run redkeep apply"
+            )
+        yield Issue(listed(group.name for group in members), evidence, fix)
 
 
 @rule("sentinel-epoch", "error", needs=("sentinel",))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from redkeep.doctor.rulehelpers.commands import NEW_PASSWORD, cli, explain_command, on_host, set_now
 from redkeep.doctor.rulehelpers.downnodes import down_replicas
@@ -29,8 +29,8 @@ def server_refuses(checkup: Checkup) -> Iterator[Issue]:
             yield Issue(node.name, reply.partition(". ")[0], fix, why=_MEANING[reply.split()[0]])
     if protected_sentinels:
         yield _protected_sentinels(checkup, protected_sentinels)
-    for node, view in checkup.servers:
-        yield from _paused(checkup, node, view)
+    for node, _ in checkup.servers:
+        yield from _paused(checkup, node)
     for node, view in checkup.replicas:
         yield from _readonly_errors(checkup, node, view)
     for node, view in checkup.primaries:
@@ -62,12 +62,16 @@ def _refusal_fix(checkup: Checkup, node: Node, reply: str) -> Fix:
             *promote,
         )
     if reply.startswith("DENIED"):
-        return _first_password(checkup, node)
+        return _first_password_fix(checkup, node)
     if reply.startswith("MASTERDOWN"):
         return (
             "bring its primary back (see host-down or replication-broken). To read old data until then:",
             set_now(checkup, node, "replica-serve-stale-data", "yes"),
         )
+    return _busy_fix(checkup, node, reply, promote)
+
+
+def _busy_fix(checkup: Checkup, node: Node, reply: str, promote: Sequence[str]) -> Fix:
     kill = cli(checkup, node, "FUNCTION" if "FUNCTION KILL" in reply else "SCRIPT", "KILL")
     if checkup.spec:  # gate.sh keeps the restarted server from overwriting its replicas
         return (
@@ -95,7 +99,7 @@ def _local_cli(checkup: Checkup, node: Node) -> Command:
     return on_host(checkup, node, f"redis-cli -h 127.0.0.1 -p {node.address.port}")
 
 
-def _first_password(checkup: Checkup, node: Node) -> Fix:
+def _first_password_fix(checkup: Checkup, node: Node) -> Fix:
     """Uses a single connection, because the next one would need the password."""
     pipe = "printf 'CONFIG SET requirepass %s\\nCONFIG REWRITE\\n' $NEW | "
     replicas = [cli(checkup, n, "CONFIG", "SET", "masterauth") for n, _ in checkup.replicas_of(node)]
@@ -130,20 +134,15 @@ def _protected_sentinels(checkup: Checkup, nodes: list[Node]) -> Issue:
 _SHORT_PAUSE_MS = 5000
 
 
-def _paused(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issue]:
+def _paused(checkup: Checkup, node: Node) -> Iterator[Issue]:
     """Reports a long CLIENT PAUSE. Valkey shows it in INFO since 8.1."""
-    left = number(view.info.get("paused_timeout_milliseconds"))
-    if left > _SHORT_PAUSE_MS and view.info.get("paused_reason") == "client_pause":
-        what = "all commands" if view.info.get("paused_actions") == "all" else "all writes"
-        yield Issue(
-            node.name,
-            f"CLIENT PAUSE: {what} wait for {duration(left / 1000)} more (INFO clients)",
-            (
-                "a person or a tool has paused the clients. If the pause is no longer needed:",
-                cli(checkup, node, "CLIENT", "UNPAUSE"),
-            ),
-            why="Applications get no error and no answer until their timeout.",
-        )
+    left_ms = number(node.info.get("paused_timeout_milliseconds"))
+    if left_ms > _SHORT_PAUSE_MS and node.info.get("paused_reason") == "client_pause":
+        what = "all commands" if node.info.get("paused_actions") == "all" else "all writes"
+        evidence = f"CLIENT PAUSE: {what} wait for {duration(left_ms / 1000)} more (INFO clients)"
+        advice = "a person or a tool has paused the clients. If the pause is no longer needed:"
+        why = "Applications get no error and no answer until their timeout."
+        yield Issue(node.name, evidence, (advice, cli(checkup, node, "CLIENT", "UNPAUSE")), why)
 
 
 def _readonly_errors(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issue]:
@@ -151,22 +150,21 @@ def _readonly_errors(checkup: Checkup, node: Node, view: NodeView) -> Iterator[I
     count = node.error_count("READONLY")
     if not count or view.cluster or str(node.address) not in checkup.target:
         return
-    primary = checkup.primary_of(node)
-    entry = next((e for _, e in checkup.monitored), None)
-    address = primary.address if primary else view.primary
-    yield Issue(
-        node.name,
-        f"READONLY: {count} writes were refused, since this is a replica of {address} (INFO errorstats)",
-        f"let the applications ask the Sentinels for {entry.name}: they always return the current primary"
-        if entry
-        else (
-            f"give the applications the address of the primary: {address}. Only if this server should be the primary "
-            "instead (an attacker can make an open server a replica):",
-            cli(checkup, node, "REPLICAOF", "NO", "ONE"),
-        ),
-        severity="warning" if entry else None,
-        why="Applications that write to this address get: READONLY You can't write against a read only replica.",
+    address = primary.address if (primary := checkup.primary_of(node)) else view.primary
+    evidence = (
+        f"READONLY: {count} writes were refused, since this is a replica of {address} (INFO errorstats)"
     )
+    why = "Applications that write to this address get: READONLY You can't write against a read only replica."
+    if checkup.monitored:
+        name = checkup.monitored[0][1].name
+        fix = f"let the applications ask the Sentinels for {name}: they always return the current primary"
+        yield Issue(node.name, evidence, fix, why, severity="warning")
+    else:
+        advice = (
+            f"give the applications the address of the primary: {address}. Only if this server should be the primary "
+            "instead (an attacker can make an open server a replica):"
+        )
+        yield Issue(node.name, evidence, (advice, cli(checkup, node, "REPLICAOF", "NO", "ONE")), why)
 
 
 def _too_few_replicas(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issue]:

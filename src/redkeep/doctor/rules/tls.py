@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Iterator
 from datetime import timedelta
 from fnmatch import fnmatchcase
 
+from redkeep.doctor.rulehelpers.addresses import parse_ip
 from redkeep.doctor.rulehelpers.commands import set_now
 from redkeep.doctor.rulehelpers.registry import Issue, rule
 from redkeep.model.checkup import Certificate, Checkup
@@ -79,20 +79,11 @@ def _mixed_tls(checkup: Checkup) -> Iterator[Issue]:
 
 def _valid_for(certificate: Certificate, host: str) -> bool:
     """Whether the certificate is for this address or name; ``*.example.com`` covers one label."""
-    try:
-        wanted = ipaddress.ip_address(host)
-    except ValueError:
-        return any(
-            fnmatchcase(host.lower(), name.lower()) and name.count(".") == host.count(".")
-            for name in certificate.names
-        )
-    for name in certificate.names:
-        try:
-            if ipaddress.ip_address(name) == wanted:
-                return True
-        except ValueError:
-            continue
-    return False
+    if ip := parse_ip(host):
+        return ip in map(parse_ip, certificate.names)
+    return any(
+        fnmatchcase(host.lower(), n.lower()) and n.count(".") == host.count(".") for n in certificate.names
+    )
 
 
 _EXPIRY_WARNING = timedelta(days=30)

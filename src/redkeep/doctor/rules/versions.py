@@ -28,9 +28,9 @@ def version_end_of_life(checkup: Checkup) -> Iterator[Issue]:
         if problems := _problems(checkup, node, view):
             package = node.process.package if node.process else None
             package = package if package and is_distro_package(package) else None
-            texts, accepted = (
-                _after_patches(checkup, node, package, problems) if package else (list(problems), "")
-            )
+            texts, accepted = list(problems), ""
+            if package:
+                texts, accepted = _after_patches(checkup, node, package, problems)
             evidence = f"{view.engine} (INFO server): {'; '.join(texts)}"
             groups[evidence, accepted, _upgrade_fix(view.engine, package)].append(node)
     for (evidence, accepted, fix), nodes in groups.items():

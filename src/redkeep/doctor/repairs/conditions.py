@@ -1,0 +1,91 @@
+"""Conditions that confirm that a repair took effect. ``check --fix`` waits for them, and otherwise undoes the repair."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Protocol
+
+from redkeep.model.checkup import Node
+from redkeep.model.topology import Address, NodeView
+from redkeep.model.values import Value
+from redkeep.planning.analysis.advertised import advertised_by
+
+#: Flags of servers and Sentinels that are not available.
+DOWN = frozenset({"s_down", "o_down", "failover_in_progress", "disconnected"})
+
+
+class Condition(Protocol):
+    """``holds`` receives the views of those ``nodes`` that answered."""
+
+    @property
+    def nodes(self) -> tuple[str, ...]: ...
+
+    def holds(self, views: Mapping[str, NodeView]) -> bool: ...
+
+
+class AddressListed(Value):
+    """All ``nodes`` list this address. In a Cluster, they are also connected to it."""
+
+    address: Address
+    nodes: tuple[str, ...]
+
+    def holds(self, views: Mapping[str, NodeView]) -> bool:
+        return all(name in views and self._lists_address(views[name]) for name in self.nodes)
+
+    def _lists_address(self, view: NodeView) -> bool:
+        if view.cluster:
+            return any(line.address == self.address and line.link_up for line in view.cluster.nodes)
+        node = Node("", self.address, "", view)
+        return any(a.address == self.address for a in advertised_by([(node, view)]))
+
+
+class LinkUp(Value):
+    """A replica's link is up. With ``address``: its primary lists it there, and the ``sentinels`` reach it there."""
+
+    replica: str
+    primary: str
+    address: Address | None = None
+    sentinels: tuple[str, ...] = ()
+
+    @property
+    def nodes(self) -> tuple[str, ...]:
+        return (self.replica, self.primary, *self.sentinels) if self.address else (self.replica,)
+
+    def holds(self, views: Mapping[str, NodeView]) -> bool:
+        replica = views.get(self.replica)
+        if replica is None or not replica.link_up:
+            return False
+        primary = views.get(self.primary)
+        return self.address is None or (
+            primary is not None
+            and any(line.address == self.address for line in primary.replicas)
+            and all(name in views and self._reaches_replica(views[name]) for name in self.sentinels)
+        )
+
+    def _reaches_replica(self, sentinel: NodeView) -> bool:
+        return any(
+            peer.address == self.address and not peer.flags & DOWN
+            for entry in sentinel.monitored
+            for peer in entry.replica_details
+        )
+
+
+class SentinelReady(Value):
+    """A Sentinel sees its primary up, and at least this number of replicas and other Sentinels."""
+
+    sentinel: str
+    name: str
+    replicas: int
+    sentinels: int
+
+    @property
+    def nodes(self) -> tuple[str, ...]:
+        return (self.sentinel,)
+
+    def holds(self, views: Mapping[str, NodeView]) -> bool:
+        view = views.get(self.sentinel)
+        entry = next((e for e in view.monitored if e.name == self.name), None) if view else None
+        if entry is None or entry.flags & DOWN or not entry.settings.get("runid"):
+            return False
+        up = [peer for peer in entry.sentinel_details if not peer.flags & DOWN]
+        return len(entry.replica_details) >= self.replicas and len(up) >= self.sentinels
