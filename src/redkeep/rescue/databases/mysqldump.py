@@ -17,12 +17,12 @@ from redkeep.rescue.databases.result import (
     DumpResult,
     Schema,
     Table,
-    decode_name,
     display_name,
     file_name,
 )
 from redkeep.rescue.databases.server import ServerError
 from redkeep.rescue.disk.tree import raw_of, text_of
+from redkeep.rescue.inspection.databases import decode_name
 from redkeep.rescue.output import open_private
 
 _SYSTEM = ("mysql", "information_schema", "performance_schema", "sys")

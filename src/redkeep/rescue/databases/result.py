@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import re
 import urllib.parse
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -29,12 +28,6 @@ def file_name(schema: str) -> str:
     if len(name) > 180:
         name = name[:150] + "-" + hashlib.sha256(name.encode()).hexdigest()[:16]
     return name
-
-
-def decode_name(name: bytes) -> str:
-    """Decodes a MySQL table's file name (``@0024`` is ``$``). MySQL's short codes are left unchanged."""
-    encoded = name.decode("utf-8", "surrogateescape")
-    return re.sub("@([0-9a-f]{4})", lambda match: chr(int(match[1], 16)), encoded)
 
 
 @dataclass

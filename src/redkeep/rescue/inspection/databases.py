@@ -15,7 +15,6 @@ from collections.abc import Iterator
 from shlex import quote
 from typing import Any
 
-from redkeep.rescue.databases.result import decode_name
 from redkeep.rescue.disk.tree import Tree, first_bytes, is_directory, is_file, names, raw_of, text_of, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import from_lines, masked_setting
@@ -48,6 +47,12 @@ def mysql_directories(scan: DiskScan) -> list[bytes]:
         if directory and holds_data(scan.tree, directory):
             paths[directory] = None
     return list(paths)
+
+
+def decode_name(name: bytes) -> str:
+    """Decodes a MySQL table's file name (``@0024`` is ``$``). MySQL's short codes are left unchanged."""
+    encoded = name.decode("utf-8", "surrogateescape")
+    return re.sub("@([0-9a-f]{4})", lambda match: chr(int(match[1], 16)), encoded)
 
 
 def holds_data(tree: Tree, directory: bytes) -> bool:
@@ -229,7 +234,7 @@ def _describe(
     scan: DiskScan, directory: bytes, flavor: str, version: str, state: str, why: str
 ) -> dict[str, Any]:
     scan.mark_to_extract(directory)
-    size = sum(e.size for _, e in walk(scan.tree, directory, skipped=lambda s: None) if e.kind == "file")
+    size = sum(e.size for _, e in walk(scan.tree, directory) if e.kind == "file")
     entry = {"path": text_of(directory), "flavor": flavor, "version": version, "state": state, "why": why}
     return entry | {"bytes": size, "schemas": [], "settings": [], "binary_logs": []}
 

@@ -53,7 +53,7 @@ def _unpackaged_programs(tree: Tree, packaged: frozenset[bytes]) -> Iterator[byt
         with suppress(OSError):
             if tree.real(place) != place:
                 continue
-            for path, entry in walk(tree, place, skipped=lambda s: None):
+            for path, entry in walk(tree, place):
                 if entry.kind == "file" and path.removeprefix(b"/usr") not in packaged:
                     yield path
 

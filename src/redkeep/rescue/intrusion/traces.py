@@ -48,7 +48,7 @@ def in_tmp(scan: DiskScan, containers: list[dict[str, Any]]) -> Iterator[Sign]:
     files = [(path, path, entry) for path, entry in scan.index.temp_programs]
     for top in filter(None, (raw_of(c["files"]) for c in containers)):
         for place in (b"/tmp", b"/var/tmp"):
-            for path, entry in walk(scan.tree, top + place, skipped=lambda s: None):
+            for path, entry in walk(scan.tree, top + place):
                 if entry.kind == "file" and entry.mode & 0o111:
                     files.append((path, path.removeprefix(top), entry))
     for path, inside, entry in files:

@@ -283,9 +283,7 @@ def _install(nginx: dict[str, Any], paths: RebuildPaths) -> Iterator[str]:
 def _not_extracted(not_taken: dict[str, Any] | None, paths: RebuildPaths) -> dict[str, list[str]]:
     """Returns what would be lost with the disk, largest first, and the command that extracts it."""
     if not_taken is None:
-        what = (
-            "Everything that is not in the bundle. An older version made it: run `extract` again for a list."
-        )
+        what = "Everything that is not in the bundle. Its list is missing: run `extract` again."
         return {"left": [what], "take": []}
     shown, count, rest_bytes = largest_entries(not_taken, _MAX_LINES)
     checklist = []

@@ -208,7 +208,7 @@ def _owners(scan: DiskScan, paths: Iterable[str], named: Iterable[str]) -> dict[
     for path in map(raw_of, paths):
         with suppress(OSError):
             itself = scan.tree.stat(path, follow=False)
-            for _, entry in [(path, itself), *walk(scan.tree, path, skipped=lambda s: None)]:
+            for _, entry in [(path, itself), *walk(scan.tree, path)]:
                 uids.add(entry.uid)
                 gids.add(entry.gid)
     groups = {}

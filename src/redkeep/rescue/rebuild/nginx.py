@@ -181,7 +181,7 @@ def _with_links(
                 result.append(step)
                 if step != real or not is_directory(tree, real):
                     continue
-                for below, entry in walk(tree, real, skipped=lambda s: None):
+                for below, entry in walk(tree, real):
                     if entry.kind == "symlink" and len(pending) < _MAX_LINKS:
                         pending.append(join(dirname(below), tree.target(below)))
     return [text_of(path) for path in result]
