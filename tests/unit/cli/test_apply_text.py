@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tests.unit.planning.simulate import observe
-from tests.unit.planning.test_replication import WATCHED, WATCHED_UP
+from tests.unit.planning.test_replication import WITH_SENTINELS, WITH_SENTINELS_UP
 
 from redkeep.cli.commands.apply import _text
 from redkeep.cli.terminal import event_line
@@ -19,7 +19,7 @@ from redkeep.usecases.url import Endpoint
 
 
 def test_apply_reports_a_full_disk_like_status() -> None:
-    healthy = observe(WATCHED, WATCHED_UP)
+    healthy = observe(WITH_SENTINELS, WITH_SENTINELS_UP)
     full = replace(
         healthy, hosts={name: replace(facts, disk_free=-1) for name, facts in healthy.facts.items()}
     )

@@ -1,3 +1,5 @@
+"""The deployment file: defaults, parsing, error messages, the example file and the JSON schema."""
+
 from __future__ import annotations
 
 import re
@@ -14,7 +16,7 @@ from redkeep.model.spec import Spec
 from redkeep.model.specparts import EngineSpec, Passwords, SecretSource, Suppression
 
 LOCAL = "hosts: [local]\n"
-THREE = """\
+THREE_HOSTS = """\
 hosts:
   - {name: a, ssh: root@203.0.113.1, private: 10.0.0.1, public: 203.0.113.1, zone: x/1}
   - {name: b, ssh: root@203.0.113.2, private: 10.0.0.2, public: 203.0.113.2, zone: x/2}
@@ -41,16 +43,16 @@ class TestDefaults:
         assert spec.maxmemory is None
 
     def test_sentinel_on_hosts(self) -> None:
-        spec = load("mode: sentinel\n" + THREE)
+        spec = load("mode: sentinel\n" + THREE_HOSTS)
         assert (spec.shards, spec.replicas, spec.sentinels, spec.quorum) == (1, 2, 3, 2)
         assert (spec.engine.flavor, spec.engine.source) == ("redis", "package")
         assert not spec.is_local
         assert not spec.crash_failover
 
-    def test_standalone(self) -> None:
+    def test_standalone_has_one_node(self) -> None:
         assert load("mode: standalone\n" + LOCAL).nodes_total == 1
 
-    def test_host_word_alone(self) -> None:
+    def test_hosts_may_be_the_single_word_local(self) -> None:
         assert load("mode: standalone\nhosts: local\n") == load("mode: standalone\n" + LOCAL)
 
     @pytest.mark.parametrize(
@@ -64,12 +66,12 @@ class TestDefaults:
         ],
     )
     def test_partial_engine_settings(self, engine: str, flavor: str, source: str) -> None:
-        spec = load(f"mode: cluster\nengine: {engine}\n" + THREE)
+        spec = load(f"mode: cluster\nengine: {engine}\n" + THREE_HOSTS)
         assert (spec.engine.flavor, spec.engine.source) == (flavor, source)
 
     def test_specs_built_in_code_get_the_same_defaults(self) -> None:
-        made = Spec(mode="cluster", hosts=(HostSpec(name="local"),))
-        assert made == load("mode: cluster\n" + LOCAL)
+        built = Spec(mode="cluster", hosts=(HostSpec(name="local"),))
+        assert built == load("mode: cluster\n" + LOCAL)
 
 
 class TestReading:
@@ -87,7 +89,7 @@ class TestReading:
         ).settings
         assert settings == {"hz": "20", "save": "900 1", "lazyfree-lazy-expire": "yes"}
 
-    def test_ipv6_in_its_canonical_spelling(self) -> None:
+    def test_ipv6_addresses_are_normalized(self) -> None:
         text = "mode: standalone\nhosts: [{name: a, ssh: 'root@[2001:db8::1]:22', private: 2001:0db8:0:0:0:0:0:1}]\n"
         host = load(text).hosts[0]
         assert (host.ssh_host, host.ssh_port) == ("2001:db8::1", 22)
@@ -102,11 +104,13 @@ class TestReading:
             ("2001:db8::1", ("2001:db8::1", None)),
         ],
     )
-    def test_ssh(self, ssh: str, parts: tuple[str, int | None]) -> None:
+    def test_ssh_destination_is_split_into_host_and_port(
+        self, ssh: str, parts: tuple[str, int | None]
+    ) -> None:
         host = HostSpec(name="a", ssh=ssh)
         assert (host.ssh_host, host.ssh_port) == parts
 
-    def test_a_fingerprint_with_and_without_padding(self) -> None:
+    def test_fingerprint_padding_is_optional(self) -> None:
         for end in ("", "="):
             text = f"mode: standalone\nhosts: [{{name: a, fingerprint: 'SHA256:{'x' * 43}{end}'}}]"
             assert load(text).hosts[0].fingerprint == "SHA256:" + "x" * 43
@@ -114,13 +118,13 @@ class TestReading:
     def test_ssh_defaults_to_the_name(self) -> None:
         assert HostSpec(name="sz-1").ssh == "sz-1"
 
-    def test_networks(self) -> None:
+    def test_network_name_comes_from_the_zone_or_the_address(self) -> None:
         assert HostSpec(name="a", zone="aliyun/sz-a", private="10.0.0.1").network_name == "aliyun"
         assert HostSpec(name="a", zone="aliyun/sz-a", network="vpc-2").network_name == "vpc-2"
         assert HostSpec(name="a", private="10.7.3.1").network_name == "10.7.0.0/16"
         assert HostSpec(name="a").network_name == ""
 
-    def test_equal_private_addresses_in_two_networks(self) -> None:
+    def test_hosts_in_two_networks_may_have_the_same_private_address(self) -> None:
         text = "mode: standalone\nhosts: [{name: a, private: 10.0.0.1, zone: x}, {name: b, private: 10.0.0.1, zone: y}]\n"
         assert len(load(text).hosts) == 2
 
@@ -134,20 +138,22 @@ class TestReading:
             ("cluster", "700", 700, 10_000),
         ],
     )
-    def test_failover(self, mode: str, failover: str, detection: int, timeout: int) -> None:
+    def test_failover_setting_determines_the_timeouts(
+        self, mode: str, failover: str, detection: int, timeout: int
+    ) -> None:
         timing = load(f"mode: {mode}\nfailover: {failover}\n" + LOCAL).timing
         assert (timing.detection_ms, timing.failover_timeout_ms) == (detection, timeout)
 
-    def test_auth_none(self) -> None:
+    def test_auth_none_is_accepted_with_allow_from(self) -> None:
         assert load("mode: standalone\nauth: none\nallow_from: [10.0.0.0/16]\n" + LOCAL).auth == "none"
 
-    def test_frozen(self) -> None:
+    def test_spec_is_immutable(self) -> None:
         with pytest.raises(ValueError, match="frozen"):
             load("mode: standalone\n" + LOCAL).port = 1
 
 
-#: text, line, key, what, next
-BAD = [
+#: The file's text, the line and key of the error, and parts of the error's ``what`` and ``next``.
+INVALID_FILES = [
     ("", 1, "", "the file is empty", "write at least mode and hosts"),
     ("# only a comment\n", 1, "", "the file is empty", ""),
     ("just words\n", 1, "", "not a mapping", ""),
@@ -284,15 +290,15 @@ BAD = [
     ("mode: cluster\nauth: none\n" + LOCAL, 2, "auth", "accepts every client", "allow_from"),
     ("mode: cluster\nallow_from: [0.0.0.0/0]\nauth: none\n" + LOCAL, 3, "auth", "accepts every client", ""),
     (
-        "mode: cluster\nclients: public\nallow_from: [1.1.1.1]\nauth: none\n" + THREE,
+        "mode: cluster\nclients: public\nallow_from: [1.1.1.1]\nauth: none\n" + THREE_HOSTS,
         4,
         "auth",
         "refused with clients: public",
         "",
     ),
-    ("mode: cluster\nengine: {source: tarball}\n" + THREE, 2, "engine", "needs a path", "add path"),
-    ("mode: cluster\nengine:\n  path: x\n" + THREE, 3, "engine.path", "takes no path", "remove it"),
-    ("mode: cluster\nengine: {version: ../x}\n" + THREE, 2, "engine.version", "not a version", ""),
+    ("mode: cluster\nengine: {source: tarball}\n" + THREE_HOSTS, 2, "engine", "needs a path", "add path"),
+    ("mode: cluster\nengine:\n  path: x\n" + THREE_HOSTS, 3, "engine.path", "takes no path", "remove it"),
+    ("mode: cluster\nengine: {version: ../x}\n" + THREE_HOSTS, 2, "engine.version", "not a version", ""),
     (
         "mode: cluster\npasswords: {app: hunter2}\n" + LOCAL,
         2,
@@ -443,7 +449,13 @@ BAD = [
         "too few hosts: a primary and its replicas need 2",
         "replicas: 0",
     ),
-    ("mode: sentinel\nsentinels: 5\n" + THREE, 3, "hosts", "too few hosts: 5 Sentinels", "sentinels: 3"),
+    (
+        "mode: sentinel\nsentinels: 5\n" + THREE_HOSTS,
+        3,
+        "hosts",
+        "too few hosts: 5 Sentinels",
+        "sentinels: 3",
+    ),
     (
         "mode: sentinel\nport: 26378\nsentinel_port: 26379\n" + LOCAL,
         3,
@@ -454,8 +466,10 @@ BAD = [
 ]
 
 
-@pytest.mark.parametrize(("text", "line", "key", "what", "next"), BAD)
-def test_bad_input(text: str, line: int, key: str, what: str, next: str) -> None:
+@pytest.mark.parametrize(("text", "line", "key", "what", "next"), INVALID_FILES)
+def test_error_names_the_line_the_key_and_the_next_step(
+    text: str, line: int, key: str, what: str, next: str
+) -> None:
     error = refused(text)
     assert error.where == (f"redkeep.yaml:{line}: {key}" if key else f"redkeep.yaml:{line}")
     assert what in error.what
@@ -465,13 +479,13 @@ def test_bad_input(text: str, line: int, key: str, what: str, next: str) -> None
 
 
 def test_exact_message_for_a_bad_host_address() -> None:
-    error = refused("mode: cluster\n\n" + THREE.replace("10.0.0.3", "10.0.0"))
+    error = refused("mode: cluster\n\n" + THREE_HOSTS.replace("10.0.0.3", "10.0.0"))
     assert str(error) == (
         "not an IP address: 10.0.0\nredkeep.yaml:6: hosts[2].private\nwrite an IPv4 or IPv6 address, such as 10.0.0.11"
     )
 
 
-def test_all_problems_at_once_in_the_order_of_the_file() -> None:
+def test_all_problems_are_reported_in_the_order_of_the_file() -> None:
     error = refused("replica: 1\nmode: cluster\nport: 80\nmode: cluster\nhosts:\n  - {name: A}\n")
     assert error.where == "redkeep.yaml:1: replica"
     also = [line.split(": ")[0:2] for line in error.next.splitlines()[1:]]
@@ -500,7 +514,7 @@ def test_any_text_is_read_or_refused(text: str) -> None:
         st.sampled_from(list(Spec.model_fields)), st.sampled_from(["[]", "{}", "x", "1", "", "[{}]"])
     )
 )
-def test_any_shape_is_read_or_refused(keys: dict[str, str]) -> None:
+def test_values_of_any_type_are_read_or_refused(keys: dict[str, str]) -> None:
     try:
         load("".join(f"{key}: {value}\n" for key, value in keys.items()))
     except SpecError as error:
@@ -535,7 +549,7 @@ class TestSchema:
             key for key in ("engine", "shards", "replicas", "sentinels") if "default" in properties[key]
         ] == []
 
-    def test_accepts_what_people_write(self) -> None:
+    def test_accepts_the_short_forms_of_hosts_and_maxmemory(self) -> None:
         properties = json_schema()["properties"]
         assert {"const": "local"} in properties["hosts"]["items"]["anyOf"]
         assert {kind["type"] for kind in properties["maxmemory"]["anyOf"]} == {"string", "integer", "null"}

@@ -1,4 +1,4 @@
-"""Parsing targets."""
+"""Parsing a server's address or URL from the command line."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from redkeep.model.topology import Address
         ("sentinel://:pw@h:5000/shop", Target(Address("h", 5000), sentinel=True, password="pw", name="shop")),
     ],
 )
-def test_targets(text: str, target: Target) -> None:
+def test_addresses_and_urls_are_parsed(text: str, target: Target) -> None:
     assert parse_target(text) == target
 
 
@@ -43,14 +43,14 @@ def test_targets(text: str, target: Target) -> None:
         "redis://[::1",
     ],
 )
-def test_invalid_targets(text: str) -> None:
+def test_invalid_targets_are_refused(text: str) -> None:
     with pytest.raises(UsageError) as caught:
         parse_target(text)
     assert "redis://HOST:PORT" in caught.value.next
 
 
 @pytest.mark.parametrize("password", ["se#cret", "p@ss#word", "12/34", "pa?ss", "a@b/c"])
-def test_special_characters_of_a_password_in_a_url(password: str) -> None:
+def test_unescaped_password_in_a_url_is_refused_and_not_shown(password: str) -> None:
     """The part of a password after ``@`` must not be resolved or contacted as a host."""
     for text in (f"redis://:{password}@db.example:6379", f"rediss://boss:{password}@db.example/0"):
         with pytest.raises(UsageError) as caught:
@@ -60,7 +60,7 @@ def test_special_characters_of_a_password_in_a_url(password: str) -> None:
 
 
 @given(st.text(max_size=60))
-def test_anything_is_a_target_or_refused(text: str) -> None:
+def test_any_text_is_parsed_or_refused(text: str) -> None:
     try:
         assert parse_target(text).address.host
     except UsageError:

@@ -1,4 +1,4 @@
-"""Values behave as frozen dataclasses do."""
+"""Subclasses of ``Value`` behave like frozen dataclasses."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_values_are_compared_and_shown_by_their_fields() -> None:
     assert [f.name for f in fields(Point3(1))] == ["x", "y", "tags", "secret", "z"]
 
 
-def test_values_can_be_keys_and_changed_copies() -> None:
+def test_values_can_be_hashed_replaced_copied_and_pickled() -> None:
     class Name(Value):
         text: str
 
@@ -58,7 +58,7 @@ def test_values_are_immutable() -> None:
         Point(1, w=2)  # type: ignore[call-arg]
 
 
-def test_a_class_whose_first_values_are_made_by_several_threads() -> None:
+def test_several_threads_can_create_the_first_instances_of_a_class() -> None:
     for _ in range(20):
 
         class Fresh(Value):
@@ -66,5 +66,5 @@ def test_a_class_whose_first_values_are_made_by_several_threads() -> None:
             double: int = 0
 
         with ThreadPoolExecutor(8) as pool:
-            made = list(pool.map(Fresh, range(8)))
-        assert [value.number for value in made] == list(range(8))
+            instances = list(pool.map(Fresh, range(8)))
+        assert [value.number for value in instances] == list(range(8))

@@ -34,7 +34,7 @@ REFUSED = "bash: connect: Connection refused bash: line 1: /dev/tcp/10.0.0.1/637
         (1, "", "unreachable"),
     ],
 )
-def test_outcome(status: int, message: str, expected: Outcome) -> None:
+def test_exit_status_and_message_determine_the_outcome(status: int, message: str, expected: Outcome) -> None:
     assert outcome(status, message) == expected
 
 
@@ -51,30 +51,30 @@ class FixedOutputHost(LocalHost):
         return Result(0, self._answer.encode())
 
 
-WANTED = [Probe("h1", "h2", "10.0.0.2", port, "server") for port in (6379, 6380, 6381)]
+PROBES = [Probe("h1", "h2", "10.0.0.2", port, "server") for port in (6379, 6380, 6381)]
 
 
-async def test_answers_in_any_order_and_noise() -> None:
-    said = f"Welcome\n2 124 \n0 0 \n1 1 {REFUSED}\n"
-    found = await probe({"h1": FixedOutputHost(said)}, WANTED)
-    assert [(p.port, p.outcome) for p in found] == [(6381, "timeout"), (6379, "open"), (6380, "refused")]
-    assert found[2].detail == "Connection refused"
+async def test_results_are_parsed_in_any_order_and_after_a_banner() -> None:
+    output = f"Welcome\n2 124 \n0 0 \n1 1 {REFUSED}\n"
+    results = await probe({"h1": FixedOutputHost(output)}, PROBES)
+    assert [(p.port, p.outcome) for p in results] == [(6381, "timeout"), (6379, "open"), (6380, "refused")]
+    assert results[2].detail == "Connection refused"
 
 
 @pytest.mark.parametrize("answer", [None, "", "no bash here\n", "99 0 \n"])
-async def test_a_source_that_is_lost_gives_no_probes(answer: str | None) -> None:
-    assert await probe({"h1": FixedOutputHost(answer)}, WANTED) == []
+async def test_source_host_without_usable_output_gives_no_results(answer: str | None) -> None:
+    assert await probe({"h1": FixedOutputHost(answer)}, PROBES) == []
 
 
-async def test_real_connections_from_here_and_from_a_shell() -> None:
+async def test_real_ports_are_probed_directly_and_through_a_shell() -> None:
     with socket.socket() as listening, socket.socket() as closed:
         listening.bind(("127.0.0.1", 0))
         listening.listen()
         closed.bind(("127.0.0.1", 0))  # bound, but not listening
         ports = [listening.getsockname()[1], closed.getsockname()[1]]
         wanted = [Probe(source, "h2", "127.0.0.1", p, "client") for source in (HERE, "h1") for p in ports]
-        found = await asyncio.wait_for(probe({"h1": LocalHost("h1")}, wanted), 30)
-    assert {(p.source, p.port): p.outcome for p in found} == {
+        results = await asyncio.wait_for(probe({"h1": LocalHost("h1")}, wanted), 30)
+    assert {(p.source, p.port): p.outcome for p in results} == {
         (HERE, ports[0]): "open",
         (HERE, ports[1]): "refused",
         ("h1", ports[0]): "open",

@@ -10,16 +10,16 @@ from redkeep.hosts.local import LocalHost
 from redkeep.observe.vantages import HostSelection, VantagePoints, vantage_points
 
 
-async def open_points(wanted: HostSelection, **ready: LocalHost) -> VantagePoints:
+async def open_points(selection: HostSelection, **ready: LocalHost) -> VantagePoints:
     failed = {"down": HostUnreachable("down did not answer in time", next="look there")}
-    async with vantage_points(wanted, refuse, {**ready, "down": LocalHost("down")}, failed) as points:
+    async with vantage_points(selection, refuse, {**ready, "down": LocalHost("down")}, failed) as points:
         return points
 
 
 @pytest.mark.parametrize(
     "login", ["", "not a login", "-oProxyCommand=x", "a@-x", "@x", "a@b@c", "x:y:", "a;b"]
 )
-async def test_invalid_ssh_logins(login: str) -> None:
+async def test_invalid_ssh_logins_are_refused(login: str) -> None:
     with pytest.raises(UsageError, match="not an SSH login"):
         await open_points(HostSelection((login,)))
 

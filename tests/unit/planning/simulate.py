@@ -62,9 +62,11 @@ class Setup:
     secrets: Secrets = SECRETS
     #: counts renewals of the hosts' certificates
     certificate: int = 1
-    #: cache by engines and primary, because the tests plan very often
+    #: cached by engines and primary, because the tests plan very often
     _composed: dict[object, Desired] = field(default_factory=dict, init=False, repr=False, compare=False)
-    _lineups: dict[object, Membership] = field(default_factory=dict, init=False, repr=False, compare=False)
+    _memberships: dict[object, Membership] = field(
+        default_factory=dict, init=False, repr=False, compare=False
+    )
 
     @classmethod
     def of(cls, spec: Spec, engine: Engine = REDIS_7) -> Setup:
@@ -101,7 +103,7 @@ class Server:
     """A node: its disk, and its process while it runs."""
 
     # the disk
-    seeded: bool = False
+    has_config: bool = False
     started_once: bool = False
     files: Mapping[str, str] = field(default_factory=dict)
     file_settings: Mapping[str, str] = field(default_factory=dict)
@@ -111,11 +113,11 @@ class Server:
     slots: tuple[SlotRange, ...] = ()
     follows: str = ""
     epoch: int = 0
-    knows: frozenset[str] = frozenset()
+    known_ids: frozenset[str] = frozenset()
     watched: tuple[str, int] | None = None
     watch_settings: Mapping[str, str] = field(default_factory=dict)
     #: Sentinels only: addresses of removed nodes that are still listed
-    remembers: frozenset[tuple[str, int]] = frozenset()
+    stale_addresses: frozenset[tuple[str, int]] = frozenset()
     peer_password: str = ""
     # the process
     runs: bool = False
@@ -154,7 +156,7 @@ def with_new_nodes(setup: Setup, world: World) -> World:
     """Returns the world plus the empty hosts and nodes that this deployment file adds."""
     machines = {h.name: Machine() for h in setup.spec.hosts} | dict(world.machines)
     world = replace(world, machines=machines)
-    servers = {n.name: Server() for n in lineup_of(setup, world).nodes} | dict(world.servers)
+    servers = {n.name: Server() for n in membership_of(setup, world).nodes} | dict(world.servers)
     return replace(world, servers=servers)
 
 
@@ -171,63 +173,70 @@ def desired_of(setup: Setup, world: World) -> Desired:
     return desired
 
 
-def lineup_of(setup: Setup, world: World) -> Membership:
+def membership_of(setup: Setup, world: World) -> Membership:
     """Returns which nodes stay, join and leave, based on the hosts' records."""
     if not any(s.started_once for s in world.servers.values()):
         return Membership(setup.placement)
     identities = tuple(world.machines[h.name].identity for h in setup.spec.hosts)
-    memory = _memory(identities)
-    shards = {n: p[0] for n, p in memory.nodes.items()} if memory else {}
+    stored = _stored_membership(identities)
+    shards = {n: p[0] for n, p in stored.nodes.items()} if stored else {}
     ids = {s.id: n for n, s in world.servers.items() if s.id}
-    seen = {
+    roles = {
         n: ObservedRole(
             "sentinel" if s.watched else "replica" if s.follows or s.primary else "primary",
             shards.get(ids.get(s.follows, n), shards.get(n)),
             bool(s.slots),
         )
         for n, s in world.servers.items()
-        if n in shards and (s.runs or (memory and n in memory.leaving and not s.seeded))
+        if n in shards and (s.runs or (stored and n in stored.leaving and not s.has_config))
     }
-    key = (identities, repr(seen))
-    if key not in setup._lineups:
-        setup._lineups[key] = plan_membership(setup.spec, memory, seen)
-    return setup._lineups[key]
+    key = (identities, repr(roles))
+    if key not in setup._memberships:
+        setup._memberships[key] = plan_membership(setup.spec, stored, roles)
+    return setup._memberships[key]
 
 
 @cache
-def _memory(identities: tuple[str, ...]) -> StoredMembership | None:
-    return merge_identities(found for text in identities if (found := Identity.parse(text)))
+def _stored_membership(identities: tuple[str, ...]) -> StoredMembership | None:
+    return merge_identities(identity for text in identities if (identity := Identity.parse(text)))
 
 
 def _composed(setup: Setup, world: World, primary: tuple[str, int] | None) -> Desired:
-    found = lineup_of(setup, world)
+    membership = membership_of(setup, world)
     machines = tuple((name, m.engine, _backlog(m)) for name, m in sorted(world.machines.items()))
-    key = (machines, primary, found.placement, found.leaving, found.joining, repr(found.removed_hosts))
+    key = (
+        machines,
+        primary,
+        membership.placement,
+        membership.leaving,
+        membership.joining,
+        repr(membership.removed_hosts),
+    )
     if key not in setup._composed:
-        setup._composed[key] = compose(_parts(setup, world, primary, found))
+        setup._composed[key] = compose(_compose_inputs(setup, world, primary, membership))
     return setup._composed[key]
 
 
-def _parts(
-    setup: Setup, world: World, primary: tuple[str, int] | None, found_lineup: Membership
+def _compose_inputs(
+    setup: Setup, world: World, primary: tuple[str, int] | None, membership: Membership
 ) -> ComposeInputs:
     spec, layout = setup.spec, setup.layout
     installed = {
         name: Installed(f"/usr/bin/{m.engine.server}", f"/usr/bin/{m.engine.cli}", m.engine)
         for name, m in world.machines.items()
-        if m.engine is not None and _fits(setup, m.engine)
+        if m.engine is not None and _matches_pinned_version(setup, m.engine)
     }
-    found = [i.engine for i in installed.values()]
-    expected = min(found, key=lambda e: e.version) if found else _expected_engine(setup)
+    engines = [i.engine for i in installed.values()]
+    expected = min(engines, key=lambda e: e.version) if engines else _expected_engine(setup)
     plan = addresses(spec, None, expected)
     tls = decide_tls(spec, plan, expected).on
     return ComposeInputs(
         spec=spec,
-        membership=found_lineup,
+        membership=membership,
         addresses=plan,
         tls=tls,
         secrets=setup.secrets,
-        identity=Identity.of(spec, found_lineup, "d-1", plan, tls=tls),
+        identity=Identity.of(spec, membership, "d-1", plan, tls=tls),
         layout=layout,
         engine_request=EngineRequest(spec.engine.flavor, spec.engine.source, spec.engine.version),
         expected_engine=expected,
@@ -244,7 +253,7 @@ def _backlog(machine: Machine) -> int:
     return int(machine.kernel["net.core.somaxconn"])
 
 
-def _fits(setup: Setup, engine: Engine) -> bool:
+def _matches_pinned_version(setup: Setup, engine: Engine) -> bool:
     pinned = setup.spec.engine.version
     return pinned is None or engine.version == Version.parse(pinned)
 
@@ -283,7 +292,7 @@ def _facts(setup: Setup, world: World, desired: Desired, name: str) -> HostFacts
     for node in nodes:
         server = world.servers[node.name]
         digests |= server.files
-        present |= {node.paths.own_config} if server.seeded else set()
+        present |= {node.paths.own_config} if server.has_config else set()
         if server.started_once and setup.spec.mode == "cluster":
             present.add(node.paths.nodes_conf)
         key = node.paths.unit if setup.systemd else node.paths.folder
@@ -318,12 +327,12 @@ def _facts(setup: Setup, world: World, desired: Desired, name: str) -> HostFacts
         enabled_units=frozenset(enabled),
         identity=machine.identity,
         started_folders=frozenset(
-            n.paths.folder.rpartition("/")[2] for n in nodes if world.servers[n.name].seeded
+            n.paths.folder.rpartition("/")[2] for n in nodes if world.servers[n.name].has_config
         ),
         saved_primaries={
             n.paths.folder.rpartition("/")[2]: " ".join(map(str, world.servers[n.name].primary or ()))
             for n in nodes
-            if world.servers[n.name].seeded and not n.sentinel
+            if world.servers[n.name].has_config and not n.sentinel
         },
     )
 
@@ -374,13 +383,13 @@ def _monitored(setup: Setup, world: World, desired: Desired, server: Server) -> 
         Address(*n.announced)
         for n in desired.all_nodes
         if n.sentinel and world.servers[n.name].runs and world.servers[n.name].id != server.id
-    ) + tuple(Address(*a) for a in server.remembers)
+    ) + tuple(Address(*a) for a in server.stale_addresses)
     settings = dict(server.watch_settings)
     quorum = int(settings.get("quorum", "0"))
     replicas = tuple(
         Address(*n.announced)
         for n in desired.all_servers
-        if world.servers[n.name].seeded and n.announced != server.watched
+        if world.servers[n.name].has_config and n.announced != server.watched
     )
     entry = SentinelEntry(
         setup.spec.name,
@@ -399,12 +408,12 @@ def _cluster_view(world: World, desired: Desired, server: Server) -> ClusterView
     lines = [_line(world, server.id, "myself", server)]
     for node in desired.all_servers:
         other = world.servers[node.name]
-        if other.id and other.id in server.knows and other.id != server.id:
+        if other.id and other.id in server.known_ids and other.id != server.id:
             lines.append(
                 _line(world, other.id, "" if other.runs else "fail", other, Address(*node.announced))
             )
     for stale_id, address in world.stale_entries.items():
-        if stale_id in server.knows:
+        if stale_id in server.known_ids:
             # A node that answers with a new ID takes the address from the old entry (Redis 7.0, Valkey 9.1).
             successor = desired.at(address)
             taken = successor is not None and world.servers[successor.name].runs
@@ -421,11 +430,11 @@ def _line(
     flags = {flag, "slave" if server.follows else "master"} - {""}
     if flag == "noaddr":
         flags.add("fail")
-    where = address or Address("", 0)
+    listed_address = address or Address("", 0)
     return ClusterNode(
         id=node_id,
-        address=where,
-        bus_port=where.port + BUS_OFFSET,
+        address=listed_address,
+        bus_port=listed_address.port + BUS_OFFSET,
         flags=frozenset(flags),
         primary_id=server.follows,
         config_epoch=server.epoch,
@@ -456,7 +465,7 @@ def apply_all(setup: Setup, world: World) -> World:
             return world
         for step in plan.stages[0].steps:
             world = run_step(setup, world, step)
-    raise AssertionError(f"there is always something left: {sorted(plan.ids)}")
+    raise AssertionError(f"the plan does not become empty: {sorted(plan.ids)}")
 
 
 def _install_engine(setup: Setup, world: World, desired: Desired, step: Step) -> World:
@@ -486,39 +495,39 @@ def _firewall_files(host: DesiredHost) -> set[str]:
 
 def _write_files(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     node, server = desired.node(step.node), world.servers[step.node]
-    assert node.paths.data in world.machines[node.host].folders, "files before their folders"
+    assert node.paths.data in world.machines[node.host].folders, "the node's folder does not exist yet"
     changes: dict[str, object] = {
         "files": {f.path: f.digest for f in node.files},
         "file_settings": dict(node.settings),
         "file_acl": node.acl,
     }
-    if not server.seeded:
-        changes["seeded"] = True
-        seed = node.initial_config.content.decode()
+    if not server.has_config:
+        changes["has_config"] = True
+        initial_config = node.initial_config.content.decode()
         if node.sentinel:
-            found = re.search(r"^sentinel monitor \S+ (\S+) (\d+)", seed, re.MULTILINE)
+            match = re.search(r"^sentinel monitor \S+ (\S+) (\d+)", initial_config, re.MULTILINE)
             changes["watch_settings"] = sentinel_settings(setup.spec)
             changes["peer_password"] = node.peer_password
         else:
-            found = re.search(r"^replicaof (\S+) (\d+)", seed, re.MULTILINE)
-        if found:
-            changes["watched" if node.sentinel else "primary"] = (found[1], int(found[2]))
+            match = re.search(r"^replicaof (\S+) (\d+)", initial_config, re.MULTILINE)
+        if match:
+            changes["watched" if node.sentinel else "primary"] = (match[1], int(match[2]))
     return world.with_server(step.node, **changes)
 
 
 def _start(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     node, server = desired.node(step.node), world.servers[step.node]
     machine = world.machines[node.host]
-    assert server.seeded, "a server without its file"
-    assert machine.engine, "a server without an engine"
-    new = _digest(f"{node.name} {len(world.stale_entries)}")[:40]
+    assert server.has_config, "the server has no configuration file"
+    assert machine.engine, "the host has no engine"
+    new_id = _digest(f"{node.name} {len(world.stale_entries)}")[:40]
     return world.with_server(
         node.name,
         runs=True,
         enabled=True,
         started_once=True,
-        id=server.id or new,
-        knows=server.knows | {server.id or new},
+        id=server.id or new_id,
+        known_ids=server.known_ids | {server.id or new_id},
         config=server.file_settings,
         acl=server.file_acl,
         engine=machine.engine,
@@ -527,30 +536,30 @@ def _start(setup: Setup, world: World, desired: Desired, step: Step) -> World:
 
 
 def _restart(setup: Setup, world: World, desired: Desired, step: Step) -> World:
-    """Its files are written while it is down."""
+    """Stops the server, writes its files, and starts it."""
     world = _write_files(setup, world.with_server(step.node, runs=False), desired, step)
     return _start(setup, world, desired, step)
 
 
 def _assign_slots(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     server = world.servers[step.node]
-    assert server.runs, "slots for a server that does not run"
+    assert server.runs, "the server is not running"
     slots = step.args["slots"]
     owned = {slot for s in world.servers.values() for r in s.slots for slot in r}
-    assert not owned & {slot for r in slots for slot in r}, "slots that somebody owns"
+    assert not owned & {slot for r in slots for slot in r}, "the slots already have an owner"
     return world.with_server(step.node, slots=server.slots + slots, epoch=int(step.args["epoch"]))
 
 
 def _meet(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     members = [*desired.servers, *(n for n in desired.leaving if world.servers[n.name].runs)]
-    everyone = frozenset(world.servers[n.name].id for n in members)
-    known = frozenset(i for n in members for i in world.servers[n.name].knows) | everyone
-    hasty = in_creation(desired, _observed(setup, world, desired))
+    member_ids = frozenset(world.servers[n.name].id for n in members)
+    known = frozenset(i for n in members for i in world.servers[n.name].known_ids) | member_ids
+    is_new_cluster = in_creation(desired, _observed(setup, world, desired))
     for node in members:
         server = world.servers[node.name]
-        assert server.runs, "a server that does not run meets nobody"
-        short = creation_settings(node.settings, len(desired.servers)) if hasty else {}
-        world = world.with_server(node.name, knows=known, config={**server.config, **short})
+        assert server.runs, "the server is not running"
+        short_timeouts = creation_settings(node.settings, len(desired.servers)) if is_new_cluster else {}
+        world = world.with_server(node.name, known_ids=known, config={**server.config, **short_timeouts})
     return world
 
 
@@ -560,14 +569,14 @@ def _replicate(setup: Setup, world: World, desired: Desired, step: Step) -> Worl
     assert world.servers[primary].runs
     if setup.spec.mode != "cluster":
         return world.with_server(step.node, primary=desired.node(primary).announced)
-    assert not world.servers[step.node].slots, "an owner of slots becomes no replica"
+    assert not world.servers[step.node].slots, "a node that owns slots cannot become a replica"
     joins = desired.node(primary).shard in desired.joining
-    assert world.servers[primary].slots or joins, "a replica of nobody's slots"
-    assert world.servers[primary].id in world.servers[step.node].knows, "a stranger's replica"
+    assert world.servers[primary].slots or joins, "the primary owns no slots"
+    assert world.servers[primary].id in world.servers[step.node].known_ids, "the nodes have not met"
     return world.with_server(step.node, follows=world.servers[primary].id)
 
 
-def _set(setup: Setup, world: World, desired: Desired, step: Step) -> World:
+def _set_config(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     node, server = desired.node(step.node), world.servers[step.node]
     wanted = {name: node.settings[name] for name in step.args["settings"]}
     return world.with_server(step.node, config={**server.config, **wanted})
@@ -579,7 +588,7 @@ def _set_users(setup: Setup, world: World, desired: Desired, step: Step) -> Worl
 
 def _reload_tls(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     node = desired.node(step.node)
-    assert "tls-cert-file" in node.settings, "a Sentinel cannot be told to read its certificate again"
+    assert "tls-cert-file" in node.settings, "a Sentinel cannot reload its certificate"
     return world.with_server(step.node, certificate=world.machines[node.host].certificate)
 
 
@@ -593,14 +602,14 @@ def _watch_again(setup: Setup, world: World, desired: Desired, step: Step) -> Wo
     for node in desired.all_nodes:
         if node.sentinel and world.servers[node.name].runs:
             world = _monitor(setup, world, desired, replace(step, node=node.name))
-            world = world.with_server(node.name, remembers=frozenset())
+            world = world.with_server(node.name, stale_addresses=frozenset())
     return world
 
 
 def _set_sentinel(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     wanted = sentinel_settings(setup.spec)
-    told = {name: wanted[name] for name in step.args["settings"]}
-    return world.with_server(step.node, watch_settings={**world.servers[step.node].watch_settings, **told})
+    changed = {name: wanted[name] for name in step.args["settings"]}
+    return world.with_server(step.node, watch_settings={**world.servers[step.node].watch_settings, **changed})
 
 
 def _set_sentinel_password(setup: Setup, world: World, desired: Desired, step: Step) -> World:
@@ -609,7 +618,7 @@ def _set_sentinel_password(setup: Setup, world: World, desired: Desired, step: S
 
 def _forget(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     for name, server in world.servers.items():
-        world = world.with_server(name, knows=server.knows - {step.args["id"]})
+        world = world.with_server(name, known_ids=server.known_ids - {step.args["id"]})
     return world
 
 
@@ -617,18 +626,23 @@ def _move_slots(setup: Setup, world: World, desired: Desired, step: Step) -> Wor
     """A primary that loses its last slot replicates from the new owner, and so do its replicas (both engines)."""
     source, target = step.args["from"], step.args["to"]
     moved = set(in_ranges(step.args["slots"]))
-    had, has = set(in_ranges(world.servers[source].slots)), set(in_ranges(world.servers[target].slots))
-    assert moved <= had, "slots that the source does not own"
+    source_slots, target_slots = (
+        set(in_ranges(world.servers[source].slots)),
+        set(in_ranges(world.servers[target].slots)),
+    )
+    assert moved <= source_slots, "the source does not own the slots"
     assert world.servers[target].runs
-    assert not world.servers[target].follows, "slots for a replica"
-    assert world.servers[target].id in world.servers[source].knows
+    assert not world.servers[target].follows, "the target is a replica"
+    assert world.servers[target].id in world.servers[source].known_ids
     epoch = max(s.epoch for s in world.servers.values()) + 1
-    old, new = world.servers[source].id, world.servers[target].id
-    world = world.with_server(source, slots=to_ranges(had - moved), follows="" if had - moved else new)
-    world = world.with_server(target, slots=to_ranges(has | moved), epoch=epoch)
+    source_id, target_id = world.servers[source].id, world.servers[target].id
+    world = world.with_server(
+        source, slots=to_ranges(source_slots - moved), follows="" if source_slots - moved else target_id
+    )
+    world = world.with_server(target, slots=to_ranges(target_slots | moved), epoch=epoch)
     for name, server in world.servers.items():
-        if server.follows == old and not had - moved:
-            world = world.with_server(name, follows=new)
+        if server.follows == source_id and not source_slots - moved:
+            world = world.with_server(name, follows=target_id)
     return world
 
 
@@ -637,48 +651,48 @@ def _switchover(setup: Setup, world: World, desired: Desired, step: Step) -> Wor
     assert world.servers[old].runs
     assert world.servers[new].runs
     if setup.spec.mode == "cluster":
-        assert world.servers[new].follows == world.servers[old].id, "the successor is no replica"
+        assert world.servers[new].follows == world.servers[old].id, "the successor is not a replica"
         return switch_over(world, old, new)
-    assert world.servers[new].primary == desired.node(old).announced, "the successor is no replica"
+    assert world.servers[new].primary == desired.node(old).announced, "the successor is not a replica"
     return _promoted(world, desired, new)
 
 
 def _remove_node(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     node, server = desired.node(step.node), world.servers[step.node]
-    assert not server.slots, "an owner of slots is taken away"
+    assert not server.slots, "the node still owns slots"
     assert not (
         server.id and any(s.follows == server.id for s in world.servers.values() if s.runs and s.slots)
     )
     if not node.sentinel and setup.spec.mode != "cluster":
-        assert server.primary or not server.runs, "the primary is taken away"
+        assert server.primary or not server.runs, "the node is still the primary"
     stale_entries = dict(world.stale_entries)
     if server.id and setup.spec.mode == "cluster":
         stale_entries[server.id] = Address(*node.announced)
     world = replace(world, servers={**world.servers, step.node: Server()}, stale_entries=stale_entries)
     for name, other in world.servers.items():
         if other.watched:
-            world = world.with_server(name, remembers=other.remembers | {node.announced})
+            world = world.with_server(name, stale_addresses=other.stale_addresses | {node.announced})
     folders = world.machines[node.host].folders - {node.paths.data}
     return world.with_machine(node.host, folders=folders)
 
 
 def _reset_sentinel(setup: Setup, world: World, desired: Desired, step: Step) -> World:
-    return world.with_server(step.node, remembers=frozenset())
+    return world.with_server(step.node, stale_addresses=frozenset())
 
 
 def _clean_host(setup: Setup, world: World, desired: Desired, step: Step) -> World:
-    left = [n for n in desired.all_nodes if n.host == step.host and world.servers[n.name].seeded]
-    assert not left, "a host with nodes is cleaned"
+    left = [n for n in desired.all_nodes if n.host == step.host and world.servers[n.name].has_config]
+    assert not left, "the host still has nodes"
     return world.with_machine(step.host, files={}, identity="", firewall=False)
 
 
 def _tidy(setup: Setup, world: World, desired: Desired, step: Step) -> World:
-    settled = desired.final
-    assert settled
-    assert not [n for n in desired.leaving if world.servers[n.name].seeded and not _dead(world, n)]
-    for node in settled.on(step.host):
+    final = desired.final
+    assert final
+    assert not [n for n in desired.leaving if world.servers[n.name].has_config and not _dead(world, n)]
+    for node in final.on(step.host):
         world = world.with_server(node.name, files={f.path: f.digest for f in node.files})
-    return _prepare_host(setup, world, settled, step)
+    return _prepare_host(setup, world, final, step)
 
 
 def _dead(world: World, node: DesiredNode) -> bool:
@@ -694,7 +708,7 @@ _ACTIONS: dict[str, Callable[[Setup, World, Desired, Step], World]] = {
     "assign-slots": _assign_slots,
     "meet": _meet,
     "replicate": _replicate,
-    "set": _set,
+    "set": _set_config,
     "set-users": _set_users,
     "reload-tls": _reload_tls,
     "monitor": _monitor,
@@ -746,7 +760,7 @@ def _promoted(world: World, desired: Desired, name: str) -> World:
         server = world.servers[node.name]
         if node.sentinel and server.watched:
             world = world.with_server(node.name, watched=successor.announced)
-        if not node.sentinel and server.seeded:
+        if not node.sentinel and server.has_config:
             world = world.with_server(node.name, primary=None if node == successor else successor.announced)
     return world
 

@@ -8,7 +8,7 @@ from redkeep.planning.analysis.aclrights import harmless, permitted, users
 
 
 @pytest.mark.parametrize(
-    ("rules", "command", "may"),
+    ("rules", "command", "expected"),
     [
         ("+@all", "config", True),
         ("allcommands", "flushall", True),
@@ -27,12 +27,12 @@ from redkeep.planning.analysis.aclrights import harmless, permitted, users
         ("+@all -config (~x* -@all +get) (~y* +set)", "config", False),
     ],
 )
-def test_permitted(rules: str, command: str, may: bool) -> None:
+def test_rules_determine_whether_a_command_is_permitted(rules: str, command: str, expected: bool) -> None:
     (user,) = users([f"user shop on #{'a' * 64} ~* &* {rules}"])
-    assert permitted(user, command) is may
+    assert permitted(user, command) is expected
 
 
-def test_users() -> None:
+def test_users_are_parsed_and_invalid_lines_are_skipped() -> None:
     default, shop, broken = users(
         [
             "user default on nopass ~* &* +@all",
@@ -62,6 +62,6 @@ def test_users() -> None:
         ("+get -get +ping", True),
     ],
 )
-def test_harmless(rules: str, is_harmless: bool) -> None:
+def test_user_with_only_harmless_commands_is_recognized(rules: str, is_harmless: bool) -> None:
     (user,) = users([f"user default on nopass {rules}"])
     assert harmless(user) is is_harmless

@@ -1,4 +1,4 @@
-"""What is announced, bound and sent over public networks, case by case."""
+"""Which addresses nodes announce and bind, which traffic crosses public networks, and when TLS is on."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def kinds(plan: AddressPlan) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    ("hosts", "mode", "clients", "engine", "way", "announce", "client", "crossing"),
+    ("hosts", "mode", "clients", "engine", "address_mode", "announce", "client_announce", "public_traffic"),
     [
         (ONE_NETWORK, "cluster", "private", REDIS, "private", "10.0.0.1", "", []),
         (ONE_NETWORK, "sentinel", "private", REDIS, "private", "10.0.0.1", "", []),
@@ -146,22 +146,26 @@ def test_announced_addresses_of_each_kind_of_network(
     mode: str,
     clients: str,
     engine: Engine | None,
-    way: AddressMode,
+    address_mode: AddressMode,
     announce: str,
-    client: str,
-    crossing: list[str],
+    client_announce: str,
+    public_traffic: list[str],
 ) -> None:
     plan = addresses(spec_of(hosts, mode, clients=clients), None, engine)
-    assert (plan.address_mode, plan["h1"].announce, plan["h1"].client_announce) == (way, announce, client)
-    assert plan["h1"].for_clients == (client or announce)
+    assert (plan.address_mode, plan["h1"].announce, plan["h1"].client_announce) == (
+        address_mode,
+        announce,
+        client_announce,
+    )
+    assert plan["h1"].for_clients == (client_announce or announce)
     assert plan["h1"].bind == ("10.0.0.1", "127.0.0.1")
-    assert kinds(plan) == crossing
+    assert kinds(plan) == public_traffic
     assert plan.why
 
 
 def stored(plan: AddressPlan, clients: str, *, tls: bool = True) -> NetworkDecisions:
     return NetworkDecisions(
-        plan.address_mode, clients, tls, {name: its.announce for name, its in plan.hosts.items()}
+        plan.address_mode, clients, tls, {name: entry.announce for name, entry in plan.hosts.items()}
     )
 
 
@@ -170,11 +174,11 @@ def test_decisions_are_kept_when_hosts_fail_leave_or_join() -> None:
     before = stored(addresses(spec, None, REDIS), "private")
     facts: dict[str, HostFacts | Unreachable] = {f"h{i}": facts_of(f"10.0.0.{i}") for i in (1, 2, 4)}
     facts["h3"] = Unreachable("timeout")
-    short = tuple({"name": h["name"], "public": h["public"]} for h in (*TWO_NETWORKS, host(4)))
-    for hosts in (TWO_NETWORKS, short[:3], short[:2], (*short[:2], short[3])):
+    public_only = tuple({"name": h["name"], "public": h["public"]} for h in (*TWO_NETWORKS, host(4)))
+    for hosts in (TWO_NETWORKS, public_only[:3], public_only[:2], (*public_only[:2], public_only[3])):
         later = spec_of(hosts, "sentinel")
         plan = addresses(later, facts, REDIS, before)
-        assert [its.announce for its in plan.hosts.values()] == [h["public"] for h in hosts]
+        assert [entry.announce for entry in plan.hosts.values()] == [h["public"] for h in hosts]
         assert decide_tls(later, plan, REDIS, before).on
     assert "remove public:" in plan.suggestion
     private = tuple({k: v for k, v in h.items() if k != "public"} for h in TWO_NETWORKS[:2])
@@ -187,7 +191,7 @@ def test_host_in_another_network_changes_addresses_and_not_tls() -> None:
     plan = addresses(later, None, REDIS, before)
     assert plan.address_mode == "public"
     assert decide_tls(later, plan, REDIS, before).on, (
-        "so that apply refuses it until the file says tls: false"
+        "TLS must be on, so that apply refuses the change until the file says tls: false"
     )
 
 
@@ -203,9 +207,10 @@ def test_a_new_host_without_a_public_address_makes_all_announce_private_ones() -
 def test_a_host_that_gets_another_address_keeps_the_one_it_announces() -> None:
     spec = spec_of(({"name": "h1"},), "standalone")
     first = addresses(spec, {"h1": facts_of("10.0.0.7", outgoing="10.0.0.7")})
-    more = facts_of("10.0.0.7", "10.9.0.7", outgoing="10.9.0.7")
+    two_addresses = facts_of("10.0.0.7", "10.9.0.7", outgoing="10.9.0.7")
     assert (
-        addresses(spec, {"h1": more}, None, stored(first, "private", tls=False))["h1"].announce == "10.0.0.7"
+        addresses(spec, {"h1": two_addresses}, None, stored(first, "private", tls=False))["h1"].announce
+        == "10.0.0.7"
     )
 
 
@@ -216,12 +221,12 @@ def test_a_cluster_keeps_public_addresses_when_its_engine_changes() -> None:
     kept = addresses(spec, None, VALKEY, stored(before, "public"))
     assert kept.hosts == before.hosts
     assert "unchanged since the first apply" in kept.why
-    apart = addresses(spec, None, VALKEY)
-    again = addresses(spec, None, VALKEY, stored(apart, "public"))
-    assert (apart.address_mode, again) == ("client-address", apart)
+    separate = addresses(spec, None, VALKEY)
+    again = addresses(spec, None, VALKEY, stored(separate, "public"))
+    assert (separate.address_mode, again) == ("client-address", separate)
 
 
-def test_reason_for_the_announced_address() -> None:
+def test_plan_explains_the_announced_address() -> None:
     assert "NAT (hairpin)" in addresses(spec_of(ONE_NETWORK, clients="public"), None, REDIS).why
     assert (
         "redis 7.0.15 has no separate address"
@@ -241,7 +246,7 @@ def test_this_machine_announces_loopback() -> None:
     assert not plan.public_traffic
 
 
-def test_this_machine_with_an_address_is_a_host_like_any() -> None:
+def test_this_machine_announces_its_private_address_if_it_has_one() -> None:
     plan = addresses(spec_of(({"name": "here", "ssh": "local", "private": "10.0.0.5"},), "standalone"))
     assert plan["here"].announce == "10.0.0.5"
 
@@ -329,7 +334,7 @@ def test_hosts_with_public_addresses_only_cross_the_internet() -> None:
 
 
 @pytest.mark.parametrize(
-    ("keys", "engine", "on", "clear"),
+    ("keys", "engine", "on", "clear_text_count"),
     [
         ({"clients": "public"}, REDIS, True, 0),
         ({"clients": "public"}, BUNDLED, False, 1),
@@ -339,10 +344,12 @@ def test_hosts_with_public_addresses_only_cross_the_internet() -> None:
         ({"tls": False}, REDIS, False, 0),
     ],
 )
-def test_tls(keys: dict[str, Any], engine: Engine, on: bool, clear: int) -> None:
+def test_tls_depends_on_public_traffic_the_engine_and_the_file(
+    keys: dict[str, Any], engine: Engine, on: bool, clear_text_count: int
+) -> None:
     spec = spec_of(ONE_NETWORK, **keys)
     decision = decide_tls(spec, addresses(spec, None, engine), engine)
-    assert (decision.on, len(decision.clear_text)) == (on, clear)
+    assert (decision.on, len(decision.clear_text)) == (on, clear_text_count)
     assert decision.why
 
 
@@ -360,7 +367,7 @@ def test_tls_that_the_engine_does_not_have_is_refused() -> None:
         decide_tls(spec, addresses(spec, None, BUNDLED), BUNDLED)
 
 
-def test_how_connections_appear_at_the_other_host() -> None:
+def test_source_addresses_depend_on_the_networks() -> None:
     inside = addresses(spec_of(ONE_NETWORK), None, REDIS)
     assert inside.source_addresses("h1", "h2") == ("10.0.0.1",)
     assert not inside.uses_hairpin("h1")
@@ -378,18 +385,18 @@ def test_how_connections_appear_at_the_other_host() -> None:
     st.sampled_from(["private", "public"]),
     st.sampled_from([REDIS, VALKEY, BUNDLED, None]),
 )
-def test_rules_for_all_combinations_of_hosts(
+def test_address_rules_hold_for_any_hosts(
     clouds: list[str], mode: str, clients: str, engine: Engine | None
 ) -> None:
     hosts = tuple(host(i + 1, cloud, ord(cloud)) for i, cloud in enumerate(clouds))
     spec = spec_of(hosts, mode, clients=clients)
     plan = addresses(spec, None, engine)
-    reached = {its.for_clients == its.public for its in plan.hosts.values()}
-    assert reached == {clients == "public" or len(set(clouds)) > 1}
+    clients_use_public = {entry.for_clients == entry.public for entry in plan.hosts.values()}
+    assert clients_use_public == {clients == "public" or len(set(clouds)) > 1}
     if len(set(clouds)) > 1:
-        assert all(its.announce == its.public for its in plan.hosts.values())
+        assert all(entry.announce == entry.public for entry in plan.hosts.values())
     assert bool(plan.public_traffic) == (plan.address_mode != "private")
-    assert all(its.bind == (its.private, "127.0.0.1") for its in plan.hosts.values())
+    assert all(entry.bind == (entry.private, "127.0.0.1") for entry in plan.hosts.values())
     if engine:
         decision = decide_tls(spec, plan, engine)
         assert decision.on == (bool(plan.public_traffic) and engine.tls)

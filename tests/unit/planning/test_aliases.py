@@ -14,47 +14,49 @@ PRIVATE = Address("10.0.0.2", 6379)
 OTHER = Address("203.0.113.3", 6379)
 
 
-def shop(*more: Address, sentinel_knows: str = "") -> Checkup:
-    """A primary and a replica asked at public addresses; the primary lists the replica by its private one."""
+def aliased_checkup(*more: Address, listed_run_id: str = "") -> Checkup:
+    """Returns a primary and a replica at public addresses. The primary lists the replica by its private address."""
     lines = tuple(ReplicaLine(a, "online", 0, 0) for a in (PRIVATE, *more))
-    same = {"master_replid": "f" * 40}
-    primary = node("203.0.113.1", replicas=lines, info=same)
-    replica = node("203.0.113.2", role="replica", primary=Address("10.0.0.1", 6379), link_up=True, info=same)
-    unseen = [replace(node(a.host, a.port), view=Unreachable("no route")) for a in (PRIVATE, *more)]
-    nodes = [primary, replica, *unseen, replace(node("10.0.0.1"), view=Unreachable("no route"))]
-    if sentinel_knows:
-        watched = SentinelPeer(PRIVATE, sentinel_knows, frozenset({"slave"}), {})
-        entry = SentinelEntry("shop", primary.address, frozenset(), 2, 0, (), (), {}, (watched,))
+    same_replid = {"master_replid": "f" * 40}
+    primary = node("203.0.113.1", replicas=lines, info=same_replid)
+    replica = node(
+        "203.0.113.2", role="replica", primary=Address("10.0.0.1", 6379), link_up=True, info=same_replid
+    )
+    unreachable = [replace(node(a.host, a.port), view=Unreachable("no route")) for a in (PRIVATE, *more)]
+    nodes = [primary, replica, *unreachable, replace(node("10.0.0.1"), view=Unreachable("no route"))]
+    if listed_run_id:
+        peer = SentinelPeer(PRIVATE, listed_run_id, frozenset({"slave"}), {})
+        entry = SentinelEntry("shop", primary.address, frozenset(), 2, 0, (), (), {}, (peer,))
         nodes.append(node("203.0.113.9", 26379, role="sentinel", monitored=(entry,)))
     return checkup(*nodes)
 
 
-def names(found: Checkup) -> set[str]:
-    return {n.name for n in found.nodes}
+def names(snapshot: Checkup) -> set[str]:
+    return {n.name for n in snapshot.nodes}
 
 
 def test_replica_line_with_the_same_port_is_recognised() -> None:
-    found = merge_aliases(shop(), ())
-    assert names(found) == {"203.0.113.1:6379", "203.0.113.2:6379"}
-    assert found.at(PRIVATE) is found.nodes[1]
-    assert found.primary_of(found.nodes[1]) is found.nodes[0]
+    merged = merge_aliases(aliased_checkup(), ())
+    assert names(merged) == {"203.0.113.1:6379", "203.0.113.2:6379"}
+    assert merged.at(PRIVATE) is merged.nodes[1]
+    assert merged.primary_of(merged.nodes[1]) is merged.nodes[0]
 
 
 def test_two_replica_lines_with_the_same_port_are_ambiguous() -> None:
-    found = merge_aliases(shop(OTHER), ())
-    assert str(PRIVATE) in names(found)
-    assert listed_address(found, found.nodes[0], found.nodes[1]) is None
+    merged = merge_aliases(aliased_checkup(OTHER), ())
+    assert str(PRIVATE) in names(merged)
+    assert listed_address(merged, merged.nodes[0], merged.nodes[1]) is None
 
 
 def test_replica_line_is_recognised_by_its_run_id() -> None:
-    found = merge_aliases(shop(OTHER, sentinel_knows="run-203.0.113.2-6379"), ())
-    assert names(found) == {"203.0.113.1:6379", "203.0.113.2:6379", str(OTHER), "203.0.113.9:26379"}
+    merged = merge_aliases(aliased_checkup(OTHER, listed_run_id="run-203.0.113.2-6379"), ())
+    assert names(merged) == {"203.0.113.1:6379", "203.0.113.2:6379", str(OTHER), "203.0.113.9:26379"}
 
 
 def test_replica_line_with_another_run_id_is_another_server() -> None:
-    found = merge_aliases(shop(sentinel_knows="somebody-else"), ())
-    assert str(PRIVATE) in names(found)
+    merged = merge_aliases(aliased_checkup(listed_run_id="somebody-else"), ())
+    assert str(PRIVATE) in names(merged)
 
 
 def test_named_address_is_always_shown() -> None:
-    assert str(PRIVATE) in names(merge_aliases(shop(), {PRIVATE}))
+    assert str(PRIVATE) in names(merge_aliases(aliased_checkup(), {PRIVATE}))

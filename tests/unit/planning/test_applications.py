@@ -33,7 +33,7 @@ def warnings_for(
     return application_changes(desired_of(after, world), observe(after, world), plan_of(after, world))
 
 
-def by_hand(
+def manual_change(
     config: dict[str, str] | None = None, acl: tuple[str, str] = ("", "")
 ) -> Callable[[World], World]:
     def change(world: World) -> World:
@@ -44,21 +44,32 @@ def by_hand(
     return change
 
 
-SAME = setup_of()
+STANDALONE = setup_of()
 CLUSTER: Any = {"mode": "cluster", "replicas": 0}
 
 
 @pytest.mark.parametrize(
     ("before", "after", "change"),
     [
-        pytest.param(SAME, SAME, by_hand({"maxmemory": "5", "timeout": "60"}), id="other settings"),
-        pytest.param(SAME, SAME, by_hand({"replica-announce-ip": "10.9.9.9"}), id="address set by hand"),
-        pytest.param(SAME, SAME, by_hand(acl=("+info", "-info")), id="more rights than before"),
-        pytest.param(SAME, setup_of(replicas=2), by_hand(), id="another replica"),
-        pytest.param(setup_of(**CLUSTER, hosts="1234"), setup_of(**CLUSTER), by_hand(), id="fewer hosts"),
+        pytest.param(
+            STANDALONE, STANDALONE, manual_change({"maxmemory": "5", "timeout": "60"}), id="other settings"
+        ),
+        pytest.param(
+            STANDALONE,
+            STANDALONE,
+            manual_change({"replica-announce-ip": "10.9.9.9"}),
+            id="address set by hand",
+        ),
+        pytest.param(
+            STANDALONE, STANDALONE, manual_change(acl=("+info", "-info")), id="more rights than before"
+        ),
+        pytest.param(STANDALONE, setup_of(replicas=2), manual_change(), id="another replica"),
+        pytest.param(
+            setup_of(**CLUSTER, hosts="1234"), setup_of(**CLUSTER), manual_change(), id="fewer hosts"
+        ),
     ],
 )
-def test_nothing_changes_for_applications(before: Setup, after: Setup, change: Any) -> None:
+def test_harmless_changes_give_no_warning(before: Setup, after: Setup, change: Any) -> None:
     assert warnings_for(before, after, change) == ()
 
 
@@ -68,67 +79,75 @@ def test_nothing_changes_for_applications(before: Setup, after: Setup, change: A
         pytest.param(
             setup_of(**CLUSTER),
             setup_of(**CLUSTER, clients="public"),
-            by_hand(),
+            manual_change(),
             "h1:6379 is now at 203.0.113.1:6379, no longer at 10.0.0.1:6379",
             id="address",
         ),
         pytest.param(
             setup_of("sentinel"),
             setup_of("sentinel", clients="public"),
-            by_hand(),
+            manual_change(),
             "h1:26379 is now at 203.0.113.1:26379, no longer at 10.0.0.1:26379",
             id="address of a Sentinel",
         ),
         pytest.param(
             setup_of(replicas=1),
             setup_of(replicas=1, hosts="23"),
-            by_hand(),
+            manual_change(),
             "applications must write to 10.0.0.2:6379 (h2:6379), not to h1:6379",
             id="another primary",
         ),
         pytest.param(
             setup_of("sentinel", hosts="1234", replicas=3),
             setup_of("sentinel", hosts="156"),
-            by_hand(),
+            manual_change(),
             "every Sentinel that applications connect to is removed. New addresses: "
             "10.0.0.5:26379, 10.0.0.6:26379, 10.0.0.1:26379",
             id="all Sentinels",
         ),
         pytest.param(
-            SAME,
-            SAME,
-            by_hand(acl=("#", "nopass #")),
+            STANDALONE,
+            STANDALONE,
+            manual_change(acl=("#", "nopass #")),
             "applications must send the password: redkeep url --reveal",
             id="password",
         ),
         pytest.param(
-            SAME,
-            SAME,
-            by_hand(acl=("reset on #", f"reset on #{digest('theirs')} #")),
+            STANDALONE,
+            STANDALONE,
+            manual_change(acl=("reset on #", f"reset on #{digest('theirs')} #")),
             "a current password will be refused. Show the valid password: redkeep url --reveal",
             id="another password",
         ),
         pytest.param(
-            SAME, SAME, by_hand(acl=(" -@dangerous", "")), "the user default loses rights", id="rights"
+            STANDALONE,
+            STANDALONE,
+            manual_change(acl=(" -@dangerous", "")),
+            "the user default loses rights",
+            id="rights",
         ),
-        pytest.param(SAME, SAME, by_hand({"port": "7777"}), "h1:6379 closes port 7777", id="port"),
         pytest.param(
-            SAME,
-            SAME,
-            by_hand({"notify-keyspace-events": "Ex"}),
+            STANDALONE, STANDALONE, manual_change({"port": "7777"}), "h1:6379 closes port 7777", id="port"
+        ),
+        pytest.param(
+            STANDALONE,
+            STANDALONE,
+            manual_change({"notify-keyspace-events": "Ex"}),
             "h1:6379 sends fewer keyspace events (notify-keyspace-events Ex -> (empty))",
             id="events",
         ),
     ],
 )
-def test_changes_that_applications_need(before: Setup, after: Setup, change: Any, expected: str) -> None:
+def test_changes_that_affect_applications_give_a_warning(
+    before: Setup, after: Setup, change: Any, expected: str
+) -> None:
     assert expected in " | ".join(warnings_for(before, after, change))
 
 
-def test_approved_end_of_a_password_is_not_asked_again() -> None:
-    world = apply_all(SAME, bare(SAME))
-    world = by_hand(acl=("reset on #", f"reset on #{digest('former')} #"))(world)
-    plan = plan_of(SAME, world)
-    desired, observed = desired_of(SAME, world), observe(SAME, world)
+def test_no_warning_for_the_old_password_during_a_rotation() -> None:
+    world = apply_all(STANDALONE, bare(STANDALONE))
+    world = manual_change(acl=("reset on #", f"reset on #{digest('former')} #"))(world)
+    plan = plan_of(STANDALONE, world)
+    desired, observed = desired_of(STANDALONE, world), observe(STANDALONE, world)
     assert application_changes(desired, observed, plan)
     assert not application_changes(desired, observed, plan, rotating={"app"})

@@ -23,10 +23,10 @@ MIB = 1024**2
 def changed(before: Mapping[str, Any], after: Mapping[str, Any], data: int) -> tuple[Desired, Observed]:
     """Returns a deployment with the given bytes of data per primary, and a changed deployment file."""
     common: dict[str, Any] = {"hosts": ("local",), "accept_risk": True}
-    first, then = (Setup.of(Spec.model_validate(common | dict(keys))) for keys in (before, after))
-    world = with_new_nodes(then, apply_all(first, bare(first)))
-    desired = desired_of(then, world)
-    found = _observed(then, world, desired)
+    old_setup, new_setup = (Setup.of(Spec.model_validate(common | dict(keys))) for keys in (before, after))
+    world = with_new_nodes(new_setup, apply_all(old_setup, bare(old_setup)))
+    desired = desired_of(new_setup, world)
+    observed = _observed(new_setup, world, desired)
     info = {
         "used_memory": str(data + MIB),
         "used_memory_dataset": str(data),
@@ -34,9 +34,9 @@ def changed(before: Mapping[str, Any], after: Mapping[str, Any], data: int) -> t
     }
     views = {
         name: replace(view, info={**view.info, **info}, keys=1000) if isinstance(view, NodeView) else view
-        for name, view in found.nodes.items()
+        for name, view in observed.nodes.items()
     }
-    return desired, replace(found, nodes=views)
+    return desired, replace(observed, nodes=views)
 
 
 CLUSTER = {"mode": "cluster", "replicas": 0, "maxmemory": 64 * MIB}
@@ -44,20 +44,20 @@ CLUSTER = {"mode": "cluster", "replicas": 0, "maxmemory": 64 * MIB}
 
 def test_data_does_not_fit_into_fewer_shards() -> None:
     desired, observed = changed(CLUSTER | {"shards": 4}, CLUSTER | {"shards": 3}, 55 * MIB)
-    found = memory_overflows(desired, observed)
-    assert len(found) == 3
-    assert all(t.used == 56 * MIB and t.incoming > 18 * MIB for t in found)
+    overflows = memory_overflows(desired, observed)
+    assert len(overflows) == 3
+    assert all(t.used == 56 * MIB and t.incoming > 18 * MIB for t in overflows)
     with pytest.raises(RefusedError, match="would not fit") as refused:
-        check_room(found, where="redkeep.yaml", instead="more shards")
+        check_room(overflows, where="redkeep.yaml", instead="more shards")
     assert "maxmemory: 90MiB or more, or more shards" in refused.value.next
 
 
 def test_eviction_needs_confirmation() -> None:
     cache = CLUSTER | {"eviction": "allkeys-lru"}
     desired, observed = changed(cache | {"shards": 4}, cache | {"shards": 3}, 55 * MIB)
-    found = memory_overflows(desired, observed)
-    check_room(found, where="", instead="")
-    assert "would be evicted (allkeys-lru)" in str(evictions(found))
+    overflows = memory_overflows(desired, observed)
+    check_room(overflows, where="", instead="")
+    assert "would be evicted (allkeys-lru)" in str(evictions(overflows))
 
 
 @pytest.mark.parametrize(
@@ -75,14 +75,14 @@ def test_changes_that_fit_into_memory(before: Mapping[str, Any], after: Mapping[
     assert memory_overflows(*changed(before, after, data)) == ()
 
 
-def test_maxmemory_below_the_used_memory() -> None:
-    alone = {"mode": "standalone", "replicas": 1}
-    desired, observed = changed(alone, alone | {"maxmemory": 32 * MIB}, 40 * MIB)
-    (found,) = memory_overflows(desired, observed)
-    assert (found.used, found.incoming, found.limit) == (41 * MIB, 0, 32 * MIB)
+def test_maxmemory_below_the_used_memory_overflows() -> None:
+    standalone = {"mode": "standalone", "replicas": 1}
+    desired, observed = changed(standalone, standalone | {"maxmemory": 32 * MIB}, 40 * MIB)
+    (overflow,) = memory_overflows(desired, observed)
+    assert (overflow.used, overflow.incoming, overflow.limit) == (41 * MIB, 0, 32 * MIB)
 
 
-def test_more_shards_and_smaller_ones_at_once() -> None:
+def test_more_shards_with_a_lower_maxmemory_overflow() -> None:
     """The lower limit applies before any slot has moved."""
     desired, observed = changed(
         CLUSTER | {"shards": 3}, CLUSTER | {"shards": 6, "maxmemory": 40 * MIB}, 55 * MIB
@@ -90,10 +90,10 @@ def test_more_shards_and_smaller_ones_at_once() -> None:
     assert len(memory_overflows(desired, observed)) == 3
 
 
-def test_requested_moves_that_do_not_fit() -> None:
+def test_requested_move_that_does_not_fit_overflows_its_target() -> None:
     desired, observed = changed(CLUSTER | {"shards": 3}, CLUSTER | {"shards": 3}, 40 * MIB)
     source, target = (n.name for n in desired.servers[:2])
     move = SlotMove(source, target, to_ranges(range(1000)))
     assert memory_overflows(desired, observed, [(move, 1000, 5 * MIB)]) == ()
-    (found,) = memory_overflows(desired, observed, [(move, 1000, 30 * MIB)])
-    assert found.node == target
+    (overflow,) = memory_overflows(desired, observed, [(move, 1000, 30 * MIB)])
+    assert overflow.node == target

@@ -47,18 +47,18 @@ def replica_of(name: str) -> str:
     return REPLICAS[shard]
 
 
-def test_steps_of_a_new_cluster() -> None:
-    found = ids(bare(SETUP))
-    assert {i for i in found if i.startswith("assign-slots")} == {
+def test_new_cluster_assigns_slots_meets_and_replicates() -> None:
+    step_ids = ids(bare(SETUP))
+    assert {i for i in step_ids if i.startswith("assign-slots")} == {
         f"assign-slots:{PRIMARIES[0]}:epoch=1,slots=0-5460",
         f"assign-slots:{PRIMARIES[1]}:epoch=2,slots=5461-10922",
         f"assign-slots:{PRIMARIES[2]}:epoch=3,slots=10923-16383",
     }
-    assert {i for i in found if i.startswith("replicate")} == {
+    assert {i for i in step_ids if i.startswith("replicate")} == {
         f"replicate:{replica_of(p)}:primary={p}" for p in PRIMARIES
     }
-    assert "meet" in found
-    assert len(found) == 7
+    assert "meet" in step_ids
+    assert len(step_ids) == 7
 
 
 def test_nothing_to_do_for_a_complete_cluster() -> None:
@@ -71,18 +71,20 @@ def test_nothing_to_do_after_a_failover() -> None:
 
 
 def test_slots_that_were_moved_stay() -> None:
-    one, two = PRIMARIES[:2]
-    moved = UP.with_server(one, slots=(SlotRange(0, 99),)).with_server(two, slots=(SlotRange(100, 10922),))
+    first, second = PRIMARIES[:2]
+    moved = UP.with_server(first, slots=(SlotRange(0, 99),)).with_server(
+        second, slots=(SlotRange(100, 10922),)
+    )
     assert ids(moved) == set()
-    emptied = UP.with_server(one, slots=()).with_server(two, slots=(SlotRange(0, 10922),))
+    emptied = UP.with_server(first, slots=()).with_server(second, slots=(SlotRange(0, 10922),))
     assert ids(emptied) == set()
 
 
 def test_slots_without_an_owner_go_to_a_primary_without_slots() -> None:
-    one = PRIMARIES[0]
-    assert ids(UP.with_server(one, slots=())) == {f"assign-slots:{one}:epoch=1,slots=0-5460"}
-    taken = UP.with_server(one, slots=()).with_server(PRIMARIES[1], slots=(SlotRange(5000, 10922),))
-    assert ids(taken) == {f"assign-slots:{one}:epoch=1,slots=0-4999"}
+    first = PRIMARIES[0]
+    assert ids(UP.with_server(first, slots=())) == {f"assign-slots:{first}:epoch=1,slots=0-5460"}
+    taken = UP.with_server(first, slots=()).with_server(PRIMARIES[1], slots=(SlotRange(5000, 10922),))
+    assert ids(taken) == {f"assign-slots:{first}:epoch=1,slots=0-4999"}
 
 
 def test_a_stopped_node_is_waited_for() -> None:
@@ -93,7 +95,7 @@ def test_a_stopped_node_is_waited_for() -> None:
         assert not in_creation(desired_of(SETUP, world), observe(SETUP, world))
 
 
-def test_everything_stopped() -> None:
+def test_nothing_to_do_while_all_nodes_are_stopped() -> None:
     world = UP
     for name in UP.servers:
         world = stop(world, name)
@@ -114,7 +116,7 @@ def test_node_that_does_not_answer_is_not_replaced() -> None:
     assert ids(UP, silent) == set()
 
 
-def test_a_replica_with_an_empty_disk() -> None:
+def test_replica_with_an_empty_disk_joins_again() -> None:
     """The plan is meet, replicate, and forget the old ID, both before and after the node starts."""
     primary = PRIMARIES[0]
     lost = replica_of(primary)
@@ -128,7 +130,7 @@ def test_a_replica_with_an_empty_disk() -> None:
         assert ids(world) == wanted, action
     assert world.servers[lost].id != old
     assert not in_creation(desired_of(SETUP, world), observe(SETUP, world)), (
-        "a Cluster that serves keeps its timeouts"
+        "a running Cluster keeps its timeouts"
     )
     assert plan_of(SETUP, apply_all(SETUP, world)).ids == set()
 
@@ -139,7 +141,7 @@ def test_former_primary_with_an_empty_disk_follows_its_successor() -> None:
     assert f"replicate:{lost}:primary={successor}" in ids(world)
     world = apply_all(SETUP, world)
     assert world.servers[lost].follows == world.servers[successor].id
-    # The same while the successor is down, because the other nodes still list it.
+    # The step is also planned while the successor is down, because the other nodes still list it.
     world = lose_disk(SETUP, stop(fail_over(SETUP, UP, lost), lost), lost)
     assert f"replicate:{lost}:primary={successor}" in ids(stop(world, successor))
 
@@ -171,19 +173,21 @@ def test_an_owner_that_lost_its_disk_without_a_replica_is_not_forgotten() -> Non
         ({"slave", "fail"}, "foreign", False),
     ],
 )
-def test_unknown_nodes_that_are_forgotten(flags: set[str], address: str, forgotten: bool) -> None:
-    """Only stale entries are forgotten, not a foreign node with its own address."""
+def test_only_stale_entries_are_forgotten(flags: set[str], address: str, forgotten: bool) -> None:
+    """A foreign node with its own address is not a stale entry."""
     observed = observe(SETUP, UP)
     view = observed.nodes[PRIMARIES[0]]
     assert not isinstance(view, Unreachable)
     assert view.cluster is not None
-    where = {
+    listed_address = {
         "own": Address(*desired_of(SETUP, UP).node(PRIMARIES[1]).announced),
         "none": Address("", 0),
         "foreign": Address("10.9.9.9", 6379),
     }[address]
-    ghost = replace(view.cluster.nodes[1], id="f" * 40, flags=frozenset(flags), address=where, slots=())
-    cluster_view = replace(view.cluster, nodes=(*view.cluster.nodes, ghost))
+    stale_entry = replace(
+        view.cluster.nodes[1], id="f" * 40, flags=frozenset(flags), address=listed_address, slots=()
+    )
+    cluster_view = replace(view.cluster, nodes=(*view.cluster.nodes, stale_entry))
     nodes = {**observed.nodes, PRIMARIES[0]: replace(view, cluster=cluster_view)}
     assert ids(UP, replace(observed, nodes=nodes)) == ({f"forget:id={'f' * 40}"} if forgotten else set())
 
@@ -193,24 +197,24 @@ def test_a_removed_host_that_joined_again_is_forgotten() -> None:
     view = observed.nodes[PRIMARIES[0]]
     assert not isinstance(view, Unreachable)
     assert view.cluster is not None
-    again = replace(view.cluster.nodes[1], id="f" * 40, address=Address("10.9.9.9", 6379), slots=())
-    cluster_view = replace(view.cluster, nodes=(*view.cluster.nodes, again))
+    rejoined = replace(view.cluster.nodes[1], id="f" * 40, address=Address("10.9.9.9", 6379), slots=())
+    cluster_view = replace(view.cluster, nodes=(*view.cluster.nodes, rejoined))
     observed = replace(observed, nodes={**observed.nodes, PRIMARIES[0]: replace(view, cluster=cluster_view)})
     desired = desired_of(SETUP, UP)
-    assert [s.args["id"] for s in forget_rejoined(desired, observed, {"10.9.9.9"})] == [again.id]
+    assert [s.args["id"] for s in forget_rejoined(desired, observed, {"10.9.9.9"})] == [rejoined.id]
     members = {n.announced[0] for n in desired.servers}
     assert list(forget_rejoined(desired, observed, members)) == []
 
 
-def test_nodes_without_an_address_are_forgotten_if_all_nodes_answer() -> None:
+def test_node_without_an_address_is_not_forgotten_while_another_node_is_down() -> None:
     observed = observe(SETUP, stop(UP, PRIMARIES[1]))
     view = observed.nodes[PRIMARIES[0]]
     assert not isinstance(view, Unreachable)
     assert view.cluster is not None
-    ghost = replace(
+    stale_entry = replace(
         view.cluster.nodes[1], id="f" * 40, flags=frozenset({"noaddr"}), address=Address("", 0), slots=()
     )
-    cluster_view = replace(view.cluster, nodes=(*view.cluster.nodes, ghost))
+    cluster_view = replace(view.cluster, nodes=(*view.cluster.nodes, stale_entry))
     nodes = {**observed.nodes, PRIMARIES[0]: replace(view, cluster=cluster_view)}
     assert not any(i.startswith("forget") for i in ids(UP, replace(observed, nodes=nodes)))
 
@@ -220,11 +224,11 @@ def test_all_nodes_are_introduced(count: int) -> None:
     """Gossip spreads the rest, so the introductions only have to form a connected graph."""
     pairs = introductions(count)
     assert all(a != b for a, b in pairs)
-    reached, edge = {0}, {0}
-    while edge:
-        edge = {b for a, b in pairs if a in edge} | {a for a, b in pairs if b in edge}
-        edge -= reached
-        reached |= edge
+    reached, frontier = {0}, {0}
+    while frontier:
+        frontier = {b for a, b in pairs if a in frontier} | {a for a, b in pairs if b in frontier}
+        frontier -= reached
+        reached |= frontier
     assert reached == set(range(count))
     assert len(pairs) == len(set(pairs))
     if count > FULL_MESH:

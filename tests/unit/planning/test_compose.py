@@ -38,57 +38,64 @@ def files(node: DesiredNode) -> dict[str, RemoteFile]:
 
 
 def test_paths_are_unique_and_absolute() -> None:
-    found = desired(setup_of("sentinel", clients="public", allow_from=["198.51.100.0/24"]))
-    for host in found.hosts.values():
+    state = desired(setup_of("sentinel", clients="public", allow_from=["198.51.100.0/24"]))
+    for host in state.hosts.values():
         paths = [f.path for f in host.files]
-        paths += [f.path for n in found.on(host.name) for f in (*n.files, n.initial_config)]
+        paths += [f.path for n in state.on(host.name) for f in (*n.files, n.initial_config)]
         assert len(paths) == len(set(paths))
         assert all(p.startswith("/") for p in paths)
 
 
 def test_files_with_secrets_are_readable_by_their_owner_only() -> None:
-    found = desired(setup_of("sentinel", clients="public"))
-    secret = (SECRETS.app, SECRETS.admin, SECRETS.replication, SECRETS.sentinel, SECRETS.gate, SECRETS.watch)
-    for host in found.hosts.values():
-        for file in (*host.files, *(f for n in found.on(host.name) for f in (*n.files, n.initial_config))):
-            holds = any(word is not None and word.encode() in file.content for word in secret)
-            if holds or file.path.endswith((".key", "users.acl", "secrets.json")):
+    state = desired(setup_of("sentinel", clients="public"))
+    passwords = (
+        SECRETS.app,
+        SECRETS.admin,
+        SECRETS.replication,
+        SECRETS.sentinel,
+        SECRETS.gate,
+        SECRETS.watch,
+    )
+    for host in state.hosts.values():
+        for file in (*host.files, *(f for n in state.on(host.name) for f in (*n.files, n.initial_config))):
+            has_password = any(word is not None and word.encode() in file.content for word in passwords)
+            if has_password or file.path.endswith((".key", "users.acl", "secrets.json")):
                 assert file.mode & 0o077 == 0, file.path
 
 
-def test_a_server() -> None:
+def test_server_has_its_files_command_and_peers() -> None:
     node = desired(setup_of()).node("h1:6379")
-    found = files(node)
-    assert set(found) == {"managed.conf", "users.acl", "gate.env", "redkeep-main-6379.service", "node.conf"}
-    assert found["managed.conf"].owner == "redkeep"
-    assert found["gate.env"].owner == "root"
+    by_name = files(node)
+    assert set(by_name) == {"managed.conf", "users.acl", "gate.env", "redkeep-main-6379.service", "node.conf"}
+    assert by_name["managed.conf"].owner == "redkeep"
+    assert by_name["gate.env"].owner == "root"
     assert node.command == ("/usr/bin/redis-server", node.paths.own_config, "--include", node.paths.managed)
-    assert " ".join(node.command) in found["redkeep-main-6379.service"].content.decode()
+    assert " ".join(node.command) in by_name["redkeep-main-6379.service"].content.decode()
     peers = next(
-        line for line in found["gate.env"].content.decode().splitlines() if line.startswith("PEERS=")
+        line for line in by_name["gate.env"].content.decode().splitlines() if line.startswith("PEERS=")
     )
     assert "10.0.0.1,6379" not in peers.split("'")[1].split()
     assert len(peers.split("'")[1].split()) == 5
 
 
-def test_a_sentinel() -> None:
+def test_sentinel_has_its_files_and_command() -> None:
     node = desired(setup_of("sentinel")).sentinels[0]
     assert node.command == ("/usr/bin/redis-server", node.paths.own_config, "--sentinel")
     assert node.settings == {}
     assert set(files(node)) == {"users.acl", f"redkeep-main-sentinel-{node.port}.service", "sentinel.conf"}
 
 
-def test_seeds_of_replicas_name_the_current_primary() -> None:
+def test_initial_config_of_a_replica_names_the_current_primary() -> None:
     setup = setup_of("standalone", replicas=2)
-    seeds = {n.name: n.initial_config.content.decode() for n in desired(setup).nodes}
-    assert "replicaof" not in seeds["h1:6379"]
-    assert seeds["h2:6379"].endswith("replicaof 10.0.0.1 6379\n")
+    configs = {n.name: n.initial_config.content.decode() for n in desired(setup).nodes}
+    assert "replicaof" not in configs["h1:6379"]
+    assert configs["h2:6379"].endswith("replicaof 10.0.0.1 6379\n")
     world = apply_all(setup, bare(setup))
     moved = world.with_server("h1:6379", primary=("10.0.0.2", 6379)).with_server("h2:6379", primary=None)
     moved = moved.with_server("h3:6379", primary=("10.0.0.2", 6379))
-    seeds = {n.name: n.initial_config.content.decode() for n in desired_of(setup, moved).nodes}
-    assert "replicaof" not in seeds["h2:6379"]
-    assert seeds["h1:6379"].endswith("replicaof 10.0.0.2 6379\n")
+    configs = {n.name: n.initial_config.content.decode() for n in desired_of(setup, moved).nodes}
+    assert "replicaof" not in configs["h2:6379"]
+    assert configs["h1:6379"].endswith("replicaof 10.0.0.2 6379\n")
 
 
 def test_node_conf_of_a_cluster_has_no_replicaof() -> None:
@@ -112,37 +119,37 @@ def test_failover_changes_no_file() -> None:
 
 
 @pytest.mark.parametrize(("clients", "tls"), [("public", True), ("private", False)])
-def test_certificates_where_there_is_tls(clients: str, tls: bool) -> None:
-    found = desired(setup_of(clients=clients))
-    names = {f.path.rsplit("/", 1)[-1]: f for f in found.hosts["h1"].files}
+def test_hosts_get_certificates_only_with_tls(clients: str, tls: bool) -> None:
+    state = desired(setup_of(clients=clients))
+    names = {f.path.rsplit("/", 1)[-1]: f for f in state.hosts["h1"].files}
     assert ({"ca.crt", "node.crt", "node.key"} <= set(names)) is tls
-    assert bool(found.hosts["h1"].certificate) is tls
+    assert bool(state.hosts["h1"].certificate) is tls
     if tls:
         assert (names["node.key"].mode, names["node.key"].owner) == (0o400, "redkeep")
         assert (
-            f"TLS_CA='{found.hosts['h1'].layout.ca}'"
-            in files(found.node("h1:6379"))["gate.env"].content.decode()
+            f"TLS_CA='{state.hosts['h1'].layout.ca}'"
+            in files(state.node("h1:6379"))["gate.env"].content.decode()
         )
 
 
 def test_this_machine_needs_no_units_and_changes_no_kernel() -> None:
     local = Setup.of(Spec.model_validate({"mode": "cluster", "hosts": ["local"], "accept_risk": True}))
-    found = desired(local)
-    paths = [f.path for h in found.hosts.values() for f in h.files] + [
-        f.path for n in found.nodes for f in n.files
+    state = desired(local)
+    paths = [f.path for h in state.hosts.values() for f in h.files] + [
+        f.path for n in state.nodes for f in n.files
     ]
     assert not any(p.startswith("/etc") for p in paths)
     assert any(p.endswith("/bin/supervise") for p in paths)
-    assert sorted(n.port for n in found.nodes) == list(range(6379, 6385))
+    assert sorted(n.port for n in state.nodes) == list(range(6379, 6385))
 
 
-def test_addresses_find_their_nodes() -> None:
-    found = desired(setup_of(engine=Engine("valkey", Version(9, 1, 2)), clients="public"))
-    node = found.node("h2:6379")
+def test_nodes_are_found_by_their_announced_addresses() -> None:
+    state = desired(setup_of(engine=Engine("valkey", Version(9, 1, 2)), clients="public"))
+    node = state.node("h2:6379")
     for address in {node.network.announce, node.network.client_announce} - {""}:
-        assert found.at(Address(address, 6379)) == node
-    assert found.at(Address("10.9.9.9", 6379)) is None
-    assert found.at(Address(node.network.announce, 1)) is None
+        assert state.at(Address(address, 6379)) == node
+    assert state.at(Address("10.9.9.9", 6379)) is None
+    assert state.at(Address(node.network.announce, 1)) is None
 
 
 def test_files_are_the_same_before_and_after_a_package_is_installed() -> None:

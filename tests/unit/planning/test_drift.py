@@ -11,7 +11,7 @@ from redkeep.model.topology import Address, NodeView
 from redkeep.planning.analysis.drift import differences
 
 
-def names(
+def described_differences(
     running: dict[str, str],
     file: Mapping[str, tuple[str, ...]],
     wanted: dict[str, str] | None = None,
@@ -23,7 +23,7 @@ def names(
     return [d.describe("/etc/redis.conf") for d in differences(node)]
 
 
-def test_spellings_of_one_value() -> None:
+def test_different_spellings_of_a_value_are_no_drift() -> None:
     running = {
         "maxmemory": "1073741824",
         "save": "3600 1 300 100",
@@ -44,14 +44,14 @@ def test_spellings_of_one_value() -> None:
         "user": ("default on nopass",),
         "unknown-here": ("1",),
     }
-    assert names(running, file) == []
+    assert described_differences(running, file) == []
 
 
-def test_differing_settings_and_their_sources() -> None:
-    found = names(
+def test_drift_names_each_value_and_its_source() -> None:
+    lines = described_differences(
         {"timeout": "5", "hz": "10"}, {"timeout": ("0",), "hz": ("10",)}, {"timeout": "0", "hz": "20"}
     )
-    assert found == [
+    assert lines == [
         "hz is 10 (CONFIG GET), 20 in the deployment file",
         "timeout is 5 (CONFIG GET), 0 in /etc/redis.conf, 0 in the deployment file",
     ]
@@ -59,9 +59,9 @@ def test_differing_settings_and_their_sources() -> None:
 
 def test_the_command_line_wins_over_the_file() -> None:
     running, file = {"supervised": "systemd", "timeout": "5"}, {"supervised": ("no",), "timeout": ("0",)}
-    assert names(running, file, options=frozenset({"timeout"})) == []
+    assert described_differences(running, file, options=frozenset({"timeout"})) == []
 
 
 def test_secrets_are_not_shown() -> None:
-    found = names({"masterauth": "one"}, {"masterauth": ("two",)}, {"masterauth": "two"})
-    assert found == ["masterauth differs from the value in its file and in the deployment file"]
+    lines = described_differences({"masterauth": "one"}, {"masterauth": ("two",)}, {"masterauth": "two"})
+    assert lines == ["masterauth differs from the value in its file and in the deployment file"]

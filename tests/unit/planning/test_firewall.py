@@ -49,19 +49,19 @@ def allows(rules: tuple[InboundRule, ...], host: str, port: int, source: str) ->
     )
 
 
-def test_clients_outside_in_two_networks() -> None:
+def test_public_clients_reach_server_ports_but_not_the_bus() -> None:
     """Six nodes on three hosts. Server ports are open to all addresses, bus ports only to the other hosts."""
     rules = rules_of(spec_of("aab", clients="public"))
-    anyone = [rule for rule in rules if rule.source == "0.0.0.0/0"]
-    assert [(rule.hosts, rule.ports) for rule in anyone] == [(("h1", "h2", "h3"), "6379-6380")]
-    assert "set allow_from" in anyone[0].why
-    bus = [rule for rule in rules if rule not in anyone]
+    open_to_all = [rule for rule in rules if rule.source == "0.0.0.0/0"]
+    assert [(rule.hosts, rule.ports) for rule in open_to_all] == [(("h1", "h2", "h3"), "6379-6380")]
+    assert "set allow_from" in open_to_all[0].why
+    bus = [rule for rule in rules if rule not in open_to_all]
     assert {rule.ports for rule in bus} == {"16379-16380"}
     assert allows(rules, "h1", 16379, "203.0.113.3")
     assert allows(rules, "h1", 16379, "203.0.113.2")
     assert allows(rules, "h1", 16379, "10.0.0.2")
-    assert allows(rules, "h1", 16379, "203.0.113.1"), "two nodes of one host meet through the NAT"
-    assert not allows(rules, "h1", 16379, "10.0.0.3"), "the private address of the other network"
+    assert allows(rules, "h1", 16379, "203.0.113.1"), "two nodes of one host connect through the NAT"
+    assert not allows(rules, "h1", 16379, "10.0.0.3"), "this private address is in the other network"
     assert not allows(rules, "h1", 16379, "198.51.100.9")
     assert len(rules) == 7
 
@@ -100,7 +100,7 @@ def test_a_separate_client_address_keeps_the_bus_private() -> None:
     }
 
 
-def test_sentinels_are_for_clients_and_peers() -> None:
+def test_clients_and_peers_reach_the_sentinels() -> None:
     rules = rules_of(spec_of("aab", "sentinel", clients="public", allow_from=("198.51.100.200",)))
     assert allows(rules, "h3", 26379, "198.51.100.200")
     assert allows(rules, "h3", 26379, "203.0.113.1")
@@ -111,7 +111,7 @@ def test_this_machine_needs_no_rules() -> None:
     assert rules_of(Spec.model_validate({"mode": "cluster", "hosts": ("local",)})) == ()
 
 
-def test_rules_in_json() -> None:
+def test_rules_convert_to_json() -> None:
     assert rules_of(spec_of("a", "standalone", clients="public"))[0].as_json() == {
         "hosts": ["h1"],
         "protocol": "tcp",
@@ -146,7 +146,7 @@ def firewall_of(spec: Spec, host: str = "h1") -> str:
     return firewall(spec, place(spec), addresses(spec, None, REDIS), host, tls=True)
 
 
-def test_firewall_text() -> None:
+def test_firewall_accepts_the_hosts_and_allow_from_and_drops_the_rest() -> None:
     assert firewall_of(
         spec_of(
             "ab", "standalone", replicas=1, clients="public", allow_from=("198.51.100.200", "2001:db8::/32")
@@ -172,7 +172,7 @@ def test_firewall_text() -> None:
     )
 
 
-def test_the_bus_is_for_the_hosts_alone() -> None:
+def test_firewall_opens_the_bus_only_to_the_hosts() -> None:
     text = firewall_of(spec_of(allow_from=("10.9.0.0/16",)))
     assert "ip saddr { 10.9.0.0/16 } tcp dport { 6379-6380 } accept" in text
     assert "tcp dport { 6379-6380, 16379-16380 } jump ours" in text
@@ -200,22 +200,22 @@ def test_no_firewall_without_allow_from_or_nodes() -> None:
 @pytest.mark.parametrize("mode", ["cluster", "sentinel"])
 def test_nft_accepts_the_text(mode: str, allowed: tuple[str, ...]) -> None:
     text = firewall_of(spec_of("aab", mode, name="shop-2", clients="public", allow_from=allowed))
-    text = text.replace("{ root, redkeep }", "{ root, nobody }")  # the servers' user is on their hosts only
+    text = text.replace("{ root, redkeep }", "{ root, nobody }")  # this machine has no user redkeep
     checked = subprocess.run(
         ["nft", "-c", "-f", "-"], input=text, text=True, capture_output=True, check=False
     )
     if "Operation not permitted" in checked.stderr:
-        pytest.skip("nft may not ask the kernel here")
+        pytest.skip("nft has no permission to access the kernel here")
     assert (checked.returncode, checked.stderr) == (0, "")
 
 
 @given(st.lists(st.tuples(st.integers(0, 2**32 - 1), st.integers(0, 32)), min_size=1, max_size=8))
 def test_collapsed_ranges_are_the_same_addresses_without_overlap(drawn: list[tuple[int, int]]) -> None:
     given_ranges = [ipaddress.IPv4Network((number, length), strict=False) for number, length in drawn]
-    found = [ipaddress.IPv4Network(text) for text in merge_cidrs(str(network) for network in given_ranges)]
-    assert all(not a.overlaps(b) for i, a in enumerate(found) for b in found[:i])
-    assert all(any(network.subnet_of(wide) for wide in found) for network in given_ranges)
-    assert sum(n.num_addresses for n in found) <= sum(n.num_addresses for n in given_ranges)
+    merged = [ipaddress.IPv4Network(text) for text in merge_cidrs(str(network) for network in given_ranges)]
+    assert all(not a.overlaps(b) for i, a in enumerate(merged) for b in merged[:i])
+    assert all(any(network.subnet_of(wide) for wide in merged) for network in given_ranges)
+    assert sum(n.num_addresses for n in merged) <= sum(n.num_addresses for n in given_ranges)
 
 
 def test_bus_without_tls_is_always_protected_by_a_firewall() -> None:
@@ -228,7 +228,7 @@ def test_bus_without_tls_is_always_protected_by_a_firewall() -> None:
     assert firewall(spec_of(mode="standalone"), place(spec), plan, "h1", tls=False) == ""
 
 
-def test_a_former_primary_that_was_cut_off_can_learn_that_there_is_another() -> None:
+def test_former_hosts_can_still_reach_the_server_ports() -> None:
     spec = spec_of(allow_from=["203.0.113.0/24"])
     text = firewall(spec, place(spec), addresses(spec, None, REDIS), "h1", tls=False, former=["10.9.9.9"])
     assert 'ip saddr { 10.9.9.9/32 } tcp dport { 6379-6380 } accept comment "former hosts"' in text

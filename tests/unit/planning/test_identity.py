@@ -37,7 +37,7 @@ def spec_of(**keys: Any) -> Spec:
 
 SETUP = Setup.of(spec_of())
 UP = apply_all(SETUP, bare(SETUP))
-MINE = Identity.of(SETUP.spec, Membership(SETUP.placement), "d-1")
+IDENTITY = Identity.of(SETUP.spec, Membership(SETUP.placement), "d-1")
 
 
 def observation(**changes: Any) -> Observed:
@@ -62,10 +62,10 @@ def check(spec: Spec, observed: Observed, *, tls: bool = False, identity: str = 
     )
 
 
-def test_text_round_trip() -> None:
-    assert Identity.parse(MINE.text()) == MINE
-    assert Identity.parse(MINE.text() + "\n") == MINE
-    assert "\n" not in MINE.text()
+def test_identity_is_parsed_from_its_own_text() -> None:
+    assert Identity.parse(IDENTITY.text()) == IDENTITY
+    assert Identity.parse(IDENTITY.text() + "\n") == IDENTITY
+    assert "\n" not in IDENTITY.text()
 
 
 def test_users_have_names_that_linux_accepts() -> None:
@@ -75,26 +75,26 @@ def test_users_have_names_that_linux_accepts() -> None:
 
 
 @given(st.one_of(st.text(), st.sampled_from(["{}", "[]", "null", "7", '{"id": 1}', '{"nodes": []}'])))
-def test_garbage_is_no_identity(text: str) -> None:
+def test_invalid_text_is_not_an_identity(text: str) -> None:
     assert Identity.parse(text) is None
 
 
-def test_its_own_folder_is_fine() -> None:
+def test_own_and_empty_folders_are_accepted() -> None:
     check(SETUP.spec, observation())
     check(SETUP.spec, observe(SETUP, bare(SETUP)))
 
 
 @pytest.mark.parametrize(
-    ("keys", "said"),
+    ("keys", "expected"),
     [
         ({"mode": "sentinel", "sentinels": 3, "replicas": 2}, "mode changed from cluster to sentinel"),
         ({"port": 7000}, "changed"),
     ],
 )
-def test_refused_changes(keys: dict[str, Any], said: str) -> None:
+def test_changes_of_mode_and_port_are_refused(keys: dict[str, Any], expected: str) -> None:
     with pytest.raises(RefusedError) as raised:
         check(spec_of(**keys), observation())
-    assert said in raised.value.what
+    assert expected in raised.value.what
     assert "nothing was changed" in raised.value.next
 
 
@@ -111,7 +111,7 @@ def test_refused_changes(keys: dict[str, Any], said: str) -> None:
         {"hosts": HOSTS},
     ],
 )
-def test_accepted_changes(keys: dict[str, Any]) -> None:
+def test_other_changes_are_accepted(keys: dict[str, Any]) -> None:
     check(spec_of(**keys), observation())
 
 
@@ -124,15 +124,15 @@ def test_tls_cannot_be_enabled_on_a_running_deployment() -> None:
 
 def test_before_the_first_start_the_file_may_change() -> None:
     observed = observation()
-    unset = {
+    never_started = {
         n: replace(f, started_folders=frozenset())
         for n, f in observed.hosts.items()
         if isinstance(f, HostFacts)
     }
-    check(spec_of(shards=4), replace(observed, hosts=unset))
+    check(spec_of(shards=4), replace(observed, hosts=never_started))
 
 
-def test_the_folder_of_another_deployment() -> None:
+def test_folder_of_another_deployment_is_refused() -> None:
     with pytest.raises(RefusedError, match="another deployment") as raised:
         check(SETUP.spec, observation(), identity="d-2")
     assert "d-1" in raised.value.where
@@ -142,10 +142,8 @@ def test_data_that_redkeep_did_not_write_is_refused() -> None:
     paths = desired_of(SETUP, UP).on("h1")[0].paths
     for changes, reason in (
         ({"unknown_files": (f"{paths.data}/dump.rdb",)}, "did not create"),
-        (
-            {"identity": "", "existing_paths": frozenset({paths.own_config})},
-            "were released",
-        ),  # their services run
+        # The services of this host still run.
+        ({"identity": "", "existing_paths": frozenset({paths.own_config})}, "were released"),
         ({"identity": "not ours", "existing_paths": frozenset({paths.own_config})}, "did not create"),
     ):
         with pytest.raises(RefusedError, match=reason) as raised:
@@ -153,7 +151,7 @@ def test_data_that_redkeep_did_not_write_is_refused() -> None:
         assert paths.data in raised.value.where
 
 
-def test_servers_without_a_record_that_accept_our_password_are_ours() -> None:
+def test_servers_without_a_record_are_accepted_if_the_password_works() -> None:
     """``redkeep release`` deletes the record."""
     paths = desired_of(SETUP, UP).on("h1")[0].paths
     check(SETUP.spec, observation(identity="", existing_paths=frozenset({paths.own_config})))
@@ -167,8 +165,8 @@ def test_hosts_record_the_placement() -> None:
     assert stored_membership(observe(SETUP, bare(SETUP)).hosts) is None
     before = stored_membership(observation().hosts)
     assert before is not None
-    turned = spec_of(hosts=HOSTS[2::-1])
-    assert {n.name: n.shard for n in plan_membership(turned, before).placement.nodes} == {
+    reordered = spec_of(hosts=HOSTS[2::-1])
+    assert {n.name: n.shard for n in plan_membership(reordered, before).placement.nodes} == {
         n.name: n.shard for n in SETUP.placement.nodes
     }
 
@@ -189,7 +187,7 @@ def test_an_address_that_no_server_announces_may_move() -> None:
 
     def with_public(address: str, announce: str) -> Identity:
         entry = {"entry": {}, "announce": announce, "private": "10.0.0.1", "public": address}
-        return replace(MINE, hosts={"h1": entry}, serial=0)
+        return replace(IDENTITY, hosts={"h1": entry}, serial=0)
 
     first = replace(with_public("203.0.113.1", "10.0.0.1"), serial=3)
     assert with_public("", "10.0.0.1").after([first], ()) == first
@@ -201,14 +199,14 @@ def test_leaving_host_is_not_mistaken_for_a_returned_one() -> None:
     switchover.
     """
     entries: dict[str, dict[str, Any]] = {"h1": {"entry": {}}, "h2": {"entry": {}}}
-    old = replace(MINE, hosts=entries, serial=1)
-    leaving = replace(MINE, hosts=entries, leaving={"h1:6379": (0, "primary")}).after([old], ["h1"])
-    gone = replace(MINE, hosts={"h2": entries["h2"]}, retired=leaving.retired, serial=leaving.serial + 1)
+    old = replace(IDENTITY, hosts=entries, serial=1)
+    leaving = replace(IDENTITY, hosts=entries, leaving={"h1:6379": (0, "primary")}).after([old], ["h1"])
+    gone = replace(IDENTITY, hosts={"h2": entries["h2"]}, retired=leaving.retired, serial=leaving.serial + 1)
     base = observation().hosts["h1"]
     assert isinstance(base, HostFacts)
-    for newest, found in ((leaving, set()), (gone, {"h1"})):
+    for newest, expected in ((leaving, set()), (gone, {"h1"})):
         hosts = {"h1": replace(base, identity=old.text()), "h2": replace(base, identity=newest.text())}
-        assert set(returned_hosts(hosts, {"h1"})) == found
+        assert set(returned_hosts(hosts, {"h1"})) == expected
 
 
 def test_removed_host_may_connect_from_an_address_that_is_not_in_the_file() -> None:
@@ -222,7 +220,7 @@ def test_removed_host_may_connect_from_an_address_that_is_not_in_the_file() -> N
 
 
 def test_a_removed_host_that_is_in_the_file_under_another_name_is_in_use() -> None:
-    old = replace(MINE, hosts={"h1": {"entry": {}}}, serial=1)
+    old = replace(IDENTITY, hosts={"h1": {"entry": {}}}, serial=1)
     newest = replace(old, retired={"h9": []}, serial=2)
     base = observation().hosts["h1"]
     assert isinstance(base, HostFacts)
@@ -236,11 +234,11 @@ def test_a_removed_host_that_is_in_the_file_under_another_name_is_in_use() -> No
 def test_one_host_cannot_remove_the_others() -> None:
     """Regression: an intruder on h1 raised the serial, and `apply --yes` stopped all other servers."""
     entries: dict[str, dict[str, Any]] = {f"h{i}": {"entry": {}} for i in (1, 2, 3)}
-    member = replace(MINE, hosts=entries, serial=4)
-    forged = replace(MINE, hosts={"h1": {"entry": {}}}, retired={"h2": [], "h3": []}, serial=10**6)
-    found = {"h1": forged, "h2": member, "h3": member}
-    assert former_members(found) == frozenset()
-    assert removed_by(found) == {"h2": ["h1"], "h3": ["h1"]}
-    assert former_members(found, {"h3"}) == {"h3"}, "the operator confirmed it"
-    removed = replace(MINE, hosts={"h1": {}, "h2": {}}, retired={"h3": []}, serial=5)
+    member = replace(IDENTITY, hosts=entries, serial=4)
+    forged = replace(IDENTITY, hosts={"h1": {"entry": {}}}, retired={"h2": [], "h3": []}, serial=10**6)
+    records = {"h1": forged, "h2": member, "h3": member}
+    assert former_members(records) == frozenset()
+    assert removed_by(records) == {"h2": ["h1"], "h3": ["h1"]}
+    assert former_members(records, {"h3"}) == {"h3"}, "the operator confirmed it"
+    removed = replace(IDENTITY, hosts={"h1": {}, "h2": {}}, retired={"h3": []}, serial=5)
     assert former_members({"h1": removed, "h2": removed, "h3": member}) == {"h3"}

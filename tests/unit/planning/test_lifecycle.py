@@ -31,7 +31,7 @@ def engine(flavor: Flavor, text: str) -> Engine:
         ("valkey", "9.1.2", None),
     ],
 )
-def test_end_of_fixes(flavor: Flavor, version: str, expected: date | None) -> None:
+def test_end_of_fixes_depends_on_the_version(flavor: Flavor, version: str, expected: date | None) -> None:
     assert end_of_fixes(engine(flavor, version)) == expected
 
 
@@ -52,7 +52,9 @@ def test_end_of_fixes(flavor: Flavor, version: str, expected: date | None) -> No
         ("valkey", "9.0.0", None),
     ],
 )
-def test_lua_vulnerability(flavor: Flavor, version: str, fix: str | None) -> None:
+def test_lua_vulnerability_names_the_version_that_fixes_it(
+    flavor: Flavor, version: str, fix: str | None
+) -> None:
     lua = next(f for f in VULNERABILITIES if f.id == "CVE-2025-49844")
     assert lua.fix(engine(flavor, version)) == fix
 
@@ -63,7 +65,7 @@ def test_vulnerability_applies_to_one_flavor_only() -> None:
     assert tls.fix(engine("valkey", "8.0.6")) is None
 
 
-def test_distributions() -> None:
+def test_distributions_have_end_dates_and_their_packages_are_recognized() -> None:
     assert end_of_distribution("debian", "11") == date(2026, 8, 31)
     assert end_of_distribution("rocky", "9.4") == date(2032, 5, 31)
     assert end_of_distribution("arch", "") is None

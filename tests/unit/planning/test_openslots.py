@@ -20,7 +20,7 @@ def view(
     importing: str = "",
     replicas: Mapping[str, str] | None = None,
 ) -> ClusterView:
-    """``owners``: node -> config epoch, and whether this view says that it has the slot."""
+    """Returns the view of node ``me``. ``owners`` maps each node to its config epoch and whether it owns the slot."""
     nodes = [
         ClusterNode(
             id=f"id-{name}",
@@ -30,11 +30,11 @@ def view(
             primary_id="",
             config_epoch=epoch,
             link_up=True,
-            slots=to_ranges([SLOT]) if has else (),
+            slots=to_ranges([SLOT]) if owns_slot else (),
             migrating={SLOT: f"id-{migrating}"} if name == me and migrating else {},
             importing={SLOT: f"id-{importing}"} if name == me and importing else {},
         )
-        for name, (epoch, has) in owners.items()
+        for name, (epoch, owns_slot) in owners.items()
     ]
     nodes += [
         ClusterNode(
@@ -45,59 +45,59 @@ def view(
     return ClusterView(f"id-{me}", True, 16384, 9, tuple(nodes))
 
 
-def verdict_of(**views: ClusterView) -> SlotDecision | UndecidedSlot:
+def decision_of(**views: ClusterView) -> SlotDecision | UndecidedSlot:
     assert unsettled_slots(views) == (SLOT,)
     return decide_slots(views, frozenset({SLOT}))[SLOT]
 
 
-A_HAS = {"a": (1, True), "b": (2, False)}
-B_HAS = {"a": (1, False), "b": (3, True)}
+A_OWNS = {"a": (1, True), "b": (2, False)}
+B_OWNS = {"a": (1, False), "b": (3, True)}
 
 
-def test_a_move_that_both_sides_know_goes_on() -> None:
-    found = verdict_of(a=view("a", A_HAS, migrating="b"), b=view("b", A_HAS, importing="a"))
-    assert found == SlotDecision("a", "b")
+def test_slot_that_is_open_on_both_sides_goes_to_the_target() -> None:
+    decision = decision_of(a=view("a", A_OWNS, migrating="b"), b=view("b", A_OWNS, importing="a"))
+    assert decision == SlotDecision("a", "b")
 
 
-def test_slot_that_is_open_at_the_source_only_moves_on() -> None:
-    assert verdict_of(a=view("a", A_HAS, migrating="b"), b=view("b", A_HAS)) == SlotDecision("a", "b")
+def test_slot_that_is_open_only_at_the_source_goes_to_the_target() -> None:
+    assert decision_of(a=view("a", A_OWNS, migrating="b"), b=view("b", A_OWNS)) == SlotDecision("a", "b")
 
 
 def test_slot_that_is_open_at_the_target_only_stays() -> None:
-    assert verdict_of(a=view("a", A_HAS), b=view("b", A_HAS, importing="a")) == SlotDecision("a", "a")
+    assert decision_of(a=view("a", A_OWNS), b=view("b", A_OWNS, importing="a")) == SlotDecision("a", "a")
 
 
-def test_of_two_owners_the_higher_epoch_wins() -> None:
+def test_higher_epoch_wins_between_two_owners() -> None:
     both = {"a": (1, True), "b": (3, True)}
-    assert verdict_of(a=view("a", A_HAS, migrating="b"), b=view("b", both)) == SlotDecision("b", "b")
+    assert decision_of(a=view("a", A_OWNS, migrating="b"), b=view("b", both)) == SlotDecision("b", "b")
 
 
-def test_new_owner_that_does_not_know_it_yet() -> None:
-    seen = {"a": view("a", B_HAS), "b": view("b", {"a": (1, True), "b": (2, False)}, importing="a")}
-    assert verdict_of(**seen) == SlotDecision("b", "b")
+def test_slot_belongs_to_the_target_once_the_source_says_so() -> None:
+    views = {"a": view("a", B_OWNS), "b": view("b", {"a": (1, True), "b": (2, False)}, importing="a")}
+    assert decision_of(**views) == SlotDecision("b", "b")
 
 
-def test_open_slot_whose_target_failed_over() -> None:
+def test_open_slot_goes_to_the_successor_of_its_target() -> None:
     """The target was ``old``, which now replicates from ``b``."""
     after = {"old": "b"}
-    found = verdict_of(
-        a=view("a", A_HAS, migrating="old", replicas=after), b=view("b", A_HAS, replicas=after)
+    decision = decision_of(
+        a=view("a", A_OWNS, migrating="old", replicas=after), b=view("b", A_OWNS, replicas=after)
     )
-    assert found == SlotDecision("a", "b")
+    assert decision == SlotDecision("a", "b")
 
 
-def test_open_slot_whose_target_does_not_answer() -> None:
-    three = {**A_HAS, "c": (4, False)}
-    found = verdict_of(a=view("a", three, migrating="c"), b=view("b", three))
-    assert isinstance(found, UndecidedSlot)
-    assert "does not answer" in found.reason
+def test_open_slot_is_undecided_if_its_target_does_not_answer() -> None:
+    three = {**A_OWNS, "c": (4, False)}
+    decision = decision_of(a=view("a", three, migrating="c"), b=view("b", three))
+    assert isinstance(decision, UndecidedSlot)
+    assert "does not answer" in decision.reason
 
 
-def test_open_slot_whose_target_is_gone() -> None:
-    assert verdict_of(a=view("a", A_HAS, migrating="gone"), b=view("b", A_HAS)) == SlotDecision("a", "a")
+def test_open_slot_stays_if_its_target_is_gone() -> None:
+    assert decision_of(a=view("a", A_OWNS, migrating="gone"), b=view("b", A_OWNS)) == SlotDecision("a", "a")
 
 
-def test_slot_without_an_owner() -> None:
-    none = {"a": (1, False), "b": (2, False)}
-    found = verdict_of(a=view("a", none), b=view("b", none, importing="a"))
-    assert found == UndecidedSlot("no node owns it")
+def test_slot_without_an_owner_is_undecided() -> None:
+    no_owner = {"a": (1, False), "b": (2, False)}
+    decision = decision_of(a=view("a", no_owner), b=view("b", no_owner, importing="a"))
+    assert decision == UndecidedSlot("no node owns it")

@@ -1,4 +1,4 @@
-"""Where nodes are placed: the preferences in their order, and that existing nodes stay."""
+"""Placement of nodes on hosts and zones. Existing nodes never move."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ def specs(draw: st.DrawFn) -> Spec:
     mode = draw(st.sampled_from(["cluster", "sentinel", "standalone"]))
     if mode == "sentinel" and count < 2:
         mode = "standalone"
-    least = 1 if mode == "sentinel" else 0
-    keys: dict[str, Any] = {"replicas": draw(st.integers(least, max(least, min(3, count - 1))))}
+    min_replicas = 1 if mode == "sentinel" else 0
+    keys: dict[str, Any] = {"replicas": draw(st.integers(min_replicas, max(min_replicas, min(3, count - 1))))}
     if mode == "cluster":
         keys["shards"] = draw(st.integers(3, 20))
     if mode == "sentinel":
@@ -56,7 +56,7 @@ def test_every_copy_of_a_shard_has_its_own_host(spec: Spec) -> None:
 
 
 @given(specs())
-def test_counts_names_and_ports(spec: Spec) -> None:
+def test_node_counts_names_and_ports_match_the_file(spec: Spec) -> None:
     placement = place(spec)
     assert len(placement.servers) == spec.nodes_total
     assert len(placement.sentinels) == spec.sentinels
@@ -69,7 +69,7 @@ def test_counts_names_and_ports(spec: Spec) -> None:
 
 
 @given(specs())
-def test_load_is_even_unless_zones_ask_for_one_more(spec: Spec) -> None:
+def test_load_is_even_or_one_higher_because_of_zones(spec: Spec) -> None:
     load = Counter(node.host for node in place(spec).servers)
     share = -(-spec.nodes_total // len(spec.hosts))
     limit = share if len({host.zone or host.name for host in spec.hosts}) == len(spec.hosts) else share + 1
@@ -87,7 +87,7 @@ def test_placing_again_changes_nothing(spec: Spec) -> None:
 def test_interrupted_creation_keeps_its_placement(spec: Spec, data: st.DataObject) -> None:
     placement = place(spec)
     names = data.draw(st.sets(st.sampled_from(sorted(as_existing(placement)))))
-    begun = {name: found for name, found in as_existing(placement).items() if name in names}
+    begun = {name: shard_and_role for name, shard_and_role in as_existing(placement).items() if name in names}
     assert place(spec, begun) == placement
 
 
@@ -101,17 +101,19 @@ def test_another_host_moves_nothing(spec: Spec, zone: str | None) -> None:
 
 
 @given(specs(), st.integers(1, 2))
-def test_growth_leaves_what_is_there_and_keeps_copies_apart(spec: Spec, more: int) -> None:
+def test_growth_keeps_existing_nodes_and_separates_copies(spec: Spec, new_hosts: int) -> None:
     before = as_existing(place(spec))
     hosts = (
         *(h.model_dump() for h in spec.hosts),
-        *({"name": f"n{i}", "private": f"10.0.9.{i}"} for i in range(more)),
+        *({"name": f"n{i}", "private": f"10.0.9.{i}"} for i in range(new_hosts)),
     )
     keys = {**spec.model_dump(exclude={"hosts"}), "hosts": hosts, "replicas": spec.replicas + 1}
     if spec.mode == "cluster":
         keys["shards"] = spec.shards + 1
     after = place(Spec.model_validate(keys), before)
-    assert {name: found for name, found in as_existing(after).items() if name in before} == before
+    assert {
+        name: shard_and_role for name, shard_and_role in as_existing(after).items() if name in before
+    } == before
     assert all(len({node.host for node in shard}) == 2 + spec.replicas for shard in after.shards)
 
 
@@ -207,13 +209,13 @@ def test_next_replica_uses_the_suggested_host() -> None:
     assert [n.kind for n in after.on("h5")] == ["server"]
 
 
-@pytest.mark.parametrize(("mode", "way"), [("standalone", "replicas: 1"), ("cluster", "shards: 4")])
-def test_suggestion_for_unused_hosts(mode: str, way: str) -> None:
+@pytest.mark.parametrize(("mode", "suggestion"), [("standalone", "replicas: 1"), ("cluster", "shards: 4")])
+def test_unused_hosts_get_a_suggestion(mode: str, suggestion: str) -> None:
     spec = spec_of(mode, [None] * 9)
-    assert way in unused_hosts(spec, place(spec))
+    assert suggestion in unused_hosts(spec, place(spec))
 
 
-def test_of_two_zones_the_one_without_the_primary_has_the_sentinels() -> None:
+def test_most_sentinels_are_in_the_zone_without_the_primary() -> None:
     zones = ["a", "a", "a", "b", "b"]
     placement = place(spec_of("sentinel", zones, replicas=1))
     assert hosts_of(placement, "primary") == ["h0"]
@@ -226,13 +228,13 @@ def test_sentinels_avoid_the_host_of_the_primary() -> None:
     assert "h0" not in hosts_of(placement, "sentinel")
 
 
-def test_sentinels_of_three_zones_are_in_all_of_them() -> None:
+def test_each_of_three_zones_gets_a_sentinel() -> None:
     zones = ["a", "a", "a", "b", "c"]
     placement = place(spec_of("sentinel", zones, replicas=1))
     assert {zones[int(host[1])] for host in hosts_of(placement, "sentinel")} == {"a", "b", "c"}
 
 
-def test_this_machine_takes_everything_on_consecutive_ports() -> None:
+def test_local_nodes_get_consecutive_ports() -> None:
     cluster = place(Spec.model_validate({"mode": "cluster", "hosts": ("local",), "port": 7000}))
     assert sorted(node.name for node in cluster.nodes) == [f"local:{port}" for port in range(7000, 7006)]
     sentinel = place(Spec.model_validate({"mode": "sentinel", "hosts": ("local",)}))

@@ -23,7 +23,7 @@ REDIS = Engine("redis", Version(7, 0, 15))
 VALKEY = Engine("valkey", Version(8, 1, 1))
 GIB = 1024**3
 
-GOOD = HostFacts(
+HEALTHY = HostFacts(
     system="debian",
     system_version="12",
     family="apt",
@@ -60,7 +60,7 @@ def spec_of(networks: str = "aaa", mode: str = "cluster", **keys: Any) -> Spec:
     return Spec.model_validate({"mode": mode, "hosts": hosts, **keys})
 
 
-def wanted(spec: Spec, engine: Engine = REDIS) -> tuple[Probe, ...]:
+def planned_probes(spec: Spec, engine: Engine = REDIS) -> tuple[Probe, ...]:
     return wanted_probes(spec, place(spec), addresses(spec, None, engine))
 
 
@@ -70,17 +70,17 @@ def run_checks(
     engine: Engine = REDIS,
     **more: Any,
 ) -> list[Finding]:
-    """Runs the checks on GOOD hosts, with ``more`` applied to h1. ``outcome`` gives each probe's result."""
+    """Runs the checks on healthy hosts, with ``more`` applied to h1. ``outcome`` gives each probe's result."""
     running = more.pop("running", ())
     placement, plan = place(spec), addresses(spec, None, engine)
     probes = [replace(probe, outcome=outcome(probe)) for probe in wanted_probes(spec, placement, plan)]  # type: ignore[arg-type]
-    facts: dict[str, HostFacts | Unreachable] = {host.name: GOOD for host in spec.hosts}
-    facts["h1"] = replace(GOOD, **more)
+    facts: dict[str, HostFacts | Unreachable] = {host.name: HEALTHY for host in spec.hosts}
+    facts["h1"] = replace(HEALTHY, **more)
     return preflight(spec, placement, plan, probes, facts, running=running)
 
 
-def rules(found: list[Finding]) -> list[tuple[str, str, str]]:
-    return [(f.rule.removeprefix("preflight-"), f.severity, f.subject) for f in found]
+def rules(findings: list[Finding]) -> list[tuple[str, str, str]]:
+    return [(f.rule.removeprefix("preflight-"), f.severity, f.subject) for f in findings]
 
 
 def test_no_problem_if_all_probes_succeed() -> None:
@@ -89,17 +89,17 @@ def test_no_problem_if_all_probes_succeed() -> None:
 
 
 def test_every_pair_of_hosts_is_probed() -> None:
-    found = wanted(spec_of())
-    assert len(found) == 3 * 2 * 2 * 2  # three hosts from two others, two nodes each, server and bus port
-    assert {probe.address for probe in found} == {"10.0.0.1", "10.0.0.2", "10.0.0.3"}
-    assert Probe("h2", "h1", "10.0.0.1", 16380, "bus") in found
+    probes = planned_probes(spec_of())
+    assert len(probes) == 3 * 2 * 2 * 2  # three hosts from two others, two nodes each, server and bus port
+    assert {probe.address for probe in probes} == {"10.0.0.1", "10.0.0.2", "10.0.0.3"}
+    assert Probe("h2", "h1", "10.0.0.1", 16380, "bus") in probes
 
 
 def test_public_client_addresses_are_probed_from_here() -> None:
-    outside = wanted(spec_of("aab", "sentinel", clients="public"))
+    outside = planned_probes(spec_of("aab", "sentinel", clients="public"))
     assert Probe(HERE, "h3", "203.0.0.3", 26379, "client") in outside
     assert Probe("h1", "h3", "203.0.0.3", 26379, "sentinel") in outside
-    split = wanted(spec_of(clients="public"), VALKEY)
+    split = planned_probes(spec_of(clients="public"), VALKEY)
     assert {probe.address for probe in split if probe.source == HERE} == {
         "203.0.0.1",
         "203.0.0.2",
@@ -110,73 +110,73 @@ def test_public_client_addresses_are_probed_from_here() -> None:
 
 
 def test_host_probes_itself_only_through_nat() -> None:
-    assert any(probe.source == probe.target for probe in wanted(spec_of("aab")))
-    assert not any(probe.source == probe.target for probe in wanted(spec_of("aaa")))
-    assert not any(probe.source == probe.target for probe in wanted(spec_of("aaabbb"))), (
-        "one node on each host"
+    assert any(probe.source == probe.target for probe in planned_probes(spec_of("aab")))
+    assert not any(probe.source == probe.target for probe in planned_probes(spec_of("aaa")))
+    assert not any(probe.source == probe.target for probe in planned_probes(spec_of("aaabbb"))), (
+        "each host has only one node"
     )
 
 
 def test_this_machine_needs_no_probes() -> None:
-    assert wanted(Spec.model_validate({"mode": "cluster", "hosts": ("local",)})) == ()
+    assert planned_probes(Spec.model_validate({"mode": "cluster", "hosts": ("local",)})) == ()
 
 
 @settings(max_examples=15)
 @given(st.integers(31, 120))
 def test_large_fleet_is_probed_in_part(count: int) -> None:
     spec = spec_of("a" * (count - 1) + "b", shards=count, replicas=0)
-    found = wanted(spec)
-    assert len(found) < 2 * count * 12
-    assert {probe.target for probe in found} == {host.name for host in spec.hosts}
-    across = {probe.target for probe in found if probe.source == f"h{count}"}
-    assert across == {host.name for host in spec.hosts[:-1]}, "the other network tries everybody"
+    probes = planned_probes(spec)
+    assert len(probes) < 2 * count * 12
+    assert {probe.target for probe in probes} == {host.name for host in spec.hosts}
+    across = {probe.target for probe in probes if probe.source == f"h{count}"}
+    assert across == {host.name for host in spec.hosts[:-1]}, "the host in the other network probes all hosts"
 
 
-def test_a_private_address_that_leads_nowhere() -> None:
-    found = run_checks(
+def test_unreachable_private_address_is_a_routing_error() -> None:
+    findings = run_checks(
         spec_of(), lambda probe: "timeout" if "h3" in (probe.source, probe.target) else "refused"
     )
-    assert [r for r in rules(found) if r[2] == "h3"] == [("private-route", "error", "h3")]
-    (finding,) = [f for f in found if f.subject == "h3"]
+    assert [r for r in rules(findings) if r[2] == "h3"] == [("private-route", "error", "h3")]
+    (finding,) = [f for f in findings if f.subject == "h3"]
     assert finding.evidence == "h1, h2 cannot reach 10.0.0.3, ports 6379, 6380, 16379, 16380: timeout"
     assert "network:" in finding.fix
     assert "public:" in finding.fix
 
 
 def test_one_closed_private_port_is_no_routing_problem() -> None:
-    found = run_checks(
+    findings = run_checks(
         spec_of(), lambda probe: "timeout" if (probe.target, probe.port) == ("h3", 16379) else "refused"
     )
-    assert rules(found) == [("port-closed", "error", "h3:16379")]
-    assert found[0].fix == (
+    assert rules(findings) == [("port-closed", "error", "h3:16379")]
+    assert findings[0].fix == (
         "add to the security group of h3: inbound, TCP, port 16379, source 10.0.0.1/32, 10.0.0.2/32"
     )
 
 
 def test_a_closed_bus_port_names_the_missing_rule() -> None:
     spec = spec_of("aab", clients="public")
-    found = run_checks(
+    findings = run_checks(
         spec, lambda probe: "timeout" if (probe.target, probe.purpose) == ("h3", "bus") else "refused"
     )
-    assert rules(found) == [("port-closed", "error", "h3:16379"), ("port-closed", "error", "h3:16380")]
-    assert "inbound, TCP, port 16379, source 203.0.0.1/32, 203.0.0.2/32" in found[0].fix
-    assert "bus port" in found[0].why
+    assert rules(findings) == [("port-closed", "error", "h3:16379"), ("port-closed", "error", "h3:16380")]
+    assert "inbound, TCP, port 16379, source 203.0.0.1/32, 203.0.0.2/32" in findings[0].fix
+    assert "bus port" in findings[0].why
 
 
-def test_a_port_closed_to_clients() -> None:
+def test_port_closed_to_clients_is_reported() -> None:
     def outcome(probe: Probe) -> str:
         return "unreachable" if probe.purpose == "client" and probe.target == "h2" else "open"
 
     spec = spec_of("a", "standalone", clients="public")
     assert run_checks(spec, outcome) == []
     pair = spec_of("aa", "standalone", replicas=1, clients="public")
-    found = run_checks(pair, outcome)
-    assert rules(found) == [("client-closed", "error", "h2:6379")]
-    assert "port 6379, source 0.0.0.0/0" in found[0].fix
+    findings = run_checks(pair, outcome)
+    assert rules(findings) == [("client-closed", "error", "h2:6379")]
+    assert "port 6379, source 0.0.0.0/0" in findings[0].fix
     limited = spec_of("aa", "standalone", replicas=1, clients="public", allow_from=("198.51.100.200",))
-    found = run_checks(limited, outcome)
-    assert rules(found) == [("client-closed", "warning", "h2:6379")]
-    assert "source 198.51.100.200" in found[0].fix
+    findings = run_checks(limited, outcome)
+    assert rules(findings) == [("client-closed", "warning", "h2:6379")]
+    assert "source 198.51.100.200" in findings[0].fix
 
 
 def test_the_reason_of_a_failed_probe_is_shown() -> None:
@@ -197,13 +197,13 @@ def test_the_reason_of_a_failed_probe_is_shown() -> None:
         (Listener("10.0.0.1", 6379, "java", 1), "port-taken", "h1:6379"),
     ],
 )
-def test_a_port_that_is_taken(listener: Listener, rule: str, subject: str) -> None:
-    found = run_checks(spec_of(), listeners=(listener,))
-    assert rules(found) == [(rule, "error", subject)]
-    assert not listener.process or f"{listener.process}, pid {listener.pid}" in found[0].evidence
+def test_port_of_another_process_is_an_error(listener: Listener, rule: str, subject: str) -> None:
+    findings = run_checks(spec_of(), listeners=(listener,))
+    assert rules(findings) == [(rule, "error", subject)]
+    assert not listener.process or f"{listener.process}, pid {listener.pid}" in findings[0].evidence
 
 
-def test_port_in_legitimate_use() -> None:
+def test_own_and_unrelated_listeners_are_no_conflict() -> None:
     ours = (Listener("10.0.0.1", 6379, "redis-server", 1), Listener("10.0.0.1", 16379, "redis-server", 1))
     assert run_checks(spec_of(), listeners=ours, running=("h1:6379",)) == []
     assert len(run_checks(spec_of(), listeners=ours, running=("h2:6379",))) == 2
@@ -223,25 +223,27 @@ def test_port_in_legitimate_use() -> None:
         ("sentinel", 40000, "", ("port 40000 is",)),
     ],
 )
-def test_ports_of_outgoing_connections(mode: str, port: int, reserved: str, words: tuple[str, ...]) -> None:
-    kernel = {**GOOD.kernel, "net.ipv4.ip_local_port_range": "32768\t60999"}
+def test_port_in_the_ephemeral_range_is_a_warning(
+    mode: str, port: int, reserved: str, words: tuple[str, ...]
+) -> None:
+    kernel = {**HEALTHY.kernel, "net.ipv4.ip_local_port_range": "32768\t60999"}
     kernel |= {"net.ipv4.ip_local_reserved_ports": reserved} if reserved else {}
-    found = run_checks(spec_of(mode=mode, port=port), kernel=kernel)
-    assert rules(found)[:1] == ([("outgoing-ports", "warning", "h1")] if words else [])
+    findings = run_checks(spec_of(mode=mode, port=port), kernel=kernel)
+    assert rules(findings)[:1] == ([("outgoing-ports", "warning", "h1")] if words else [])
     for word in words:
-        assert word in f"{found[0].evidence} {found[0].fix}"
+        assert word in f"{findings[0].evidence} {findings[0].fix}"
 
 
 @pytest.mark.parametrize(
     ("maxmemory", "severity"),
     [("1GiB", None), ("1536MiB", None), ("1537MiB", "warning"), ("2GiB", "warning"), ("2049MiB", "error")],
 )
-def test_memory(maxmemory: str, severity: str | None) -> None:
+def test_maxmemory_must_fit_the_host(maxmemory: str, severity: str | None) -> None:
     """Two nodes on each host of 4 GiB."""
-    found = run_checks(spec_of(maxmemory=maxmemory, persistence="none"))
+    findings = run_checks(spec_of(maxmemory=maxmemory, persistence="none"))
     expected = [("memory", severity, f"h{i}") for i in (1, 2, 3)] if severity else []
-    assert rules(found) == expected
-    assert all("maxmemory: 1536MiB or less" in f.fix for f in found)
+    assert rules(findings) == expected
+    assert all("maxmemory: 1536MiB or less" in f.fix for f in findings)
 
 
 @pytest.mark.parametrize(
@@ -258,23 +260,28 @@ def test_memory(maxmemory: str, severity: str | None) -> None:
         ("none", 0.2, (), "error"),
     ],
 )
-def test_disk(persistence: str, free: float, running: tuple[str, ...], severity: str | None) -> None:
+def test_free_disk_must_fit_the_persistence_mode(
+    persistence: str, free: float, running: tuple[str, ...], severity: str | None
+) -> None:
     spec = spec_of(maxmemory="1GiB", persistence=persistence)
-    found = run_checks(spec, disk_free=int(free * GIB), running=running)
-    assert rules(found) == ([("disk", severity, "h1")] if severity else [])
+    findings = run_checks(spec, disk_free=int(free * GIB), running=running)
+    assert rules(findings) == ([("disk", severity, "h1")] if severity else [])
 
 
 @pytest.mark.parametrize(
-    ("clock", "unsure", "told"), [(0.5, 0.0, False), (0.6, 0.0, True), (-0.6, 0.0, True), (0.6, 0.2, False)]
+    ("offset", "uncertainty", "is_reported"),
+    [(0.5, 0.0, False), (0.6, 0.0, True), (-0.6, 0.0, True), (0.6, 0.2, False)],
 )
-def test_clocks(clock: float, unsure: float, told: bool) -> None:
-    found = run_checks(spec_of(), clock_offset=clock, clock_uncertainty=unsure)
-    assert [f.rule for f in found] == ["preflight-clock"] * told
-    assert all("h1" in f.subject + f.evidence for f in found)
+def test_clock_offset_over_half_a_second_is_reported(
+    offset: float, uncertainty: float, is_reported: bool
+) -> None:
+    findings = run_checks(spec_of(), clock_offset=offset, clock_uncertainty=uncertainty)
+    assert [f.rule for f in findings] == ["preflight-clock"] * is_reported
+    assert all("h1" in f.subject + f.evidence for f in findings)
 
 
 @pytest.mark.parametrize(
-    ("changes", "told"),
+    ("changes", "is_reported"),
     [
         ({}, False),
         ({"root": False}, True),
@@ -284,9 +291,11 @@ def test_clocks(clock: float, unsure: float, told: bool) -> None:
         ({"root": False, "kernel": {"net.core.somaxconn": "128"}}, True),
     ],
 )
-def test_kernel_settings_that_apply_cannot_change(changes: dict[str, Any], told: bool) -> None:
-    found = run_checks(spec_of(), **{"kernel": {"vm.overcommit_memory": "0"}, **changes})
-    assert rules(found) == [("kernel", "warning", "h1")] * told
+def test_kernel_settings_that_apply_cannot_change_are_a_warning(
+    changes: dict[str, Any], is_reported: bool
+) -> None:
+    findings = run_checks(spec_of(), **{"kernel": {"vm.overcommit_memory": "0"}, **changes})
+    assert rules(findings) == [("kernel", "warning", "h1")] * is_reported
 
 
 @pytest.mark.parametrize(
@@ -306,14 +315,14 @@ def test_the_bundled_server_does_not_run_everywhere(changes: dict[str, Any], rul
 
 
 @pytest.mark.parametrize(
-    ("systemd", "bash", "told"),
+    ("systemd", "bash", "too_old"),
     [((219, 0), (4, 2), "systemd 219 and bash 4.2"), ((231, 0), (4, 3), "bash 4.3"), ((231, 0), (4, 4), "")],
 )
-def test_systems_that_are_too_old_for_the_start_gate(
-    systemd: tuple[int, int], bash: tuple[int, int], told: str
+def test_old_systemd_or_bash_is_reported(
+    systemd: tuple[int, int], bash: tuple[int, int], too_old: str
 ) -> None:
-    found = run_checks(spec_of(), versions={"systemd": systemd, "bash": bash})
-    assert [f.evidence for f in found] == [f"h1 is too old: it has {told}"] * bool(told)
+    findings = run_checks(spec_of(), versions={"systemd": systemd, "bash": bash})
+    assert [f.evidence for f in findings] == [f"h1 is too old: it has {too_old}"] * bool(too_old)
 
 
 def test_unreachable_host_has_no_preflight_problems() -> None:

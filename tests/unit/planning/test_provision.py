@@ -1,4 +1,4 @@
-"""From bare hosts to running processes: which steps, and why."""
+"""The steps that take empty hosts to running servers, and the reason that each step gives."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ NODE = DESIRED.node("h1:6379")
 
 
 def facts_of(observed: Observed, host: str = "h1") -> HostFacts:
-    found = observed.hosts[host]
-    assert isinstance(found, HostFacts)
-    return found
+    facts = observed.hosts[host]
+    assert isinstance(facts, HostFacts)
+    return facts
 
 
 def steps(**changes: Any) -> list[Step]:
@@ -39,10 +39,10 @@ def steps(**changes: Any) -> list[Step]:
     return list(provision_steps(DESIRED, replace(observed, hosts=hosts)))
 
 
-def test_a_bare_host() -> None:
+def test_empty_host_gets_all_steps() -> None:
     world = bare(SETUP)
-    found = [s for s in provision_steps(desired_of(SETUP, world), observe(SETUP, world)) if s.host == "h1"]
-    assert [(s.stage, s.id) for s in found] == [
+    planned = [s for s in provision_steps(desired_of(SETUP, world), observe(SETUP, world)) if s.host == "h1"]
+    assert [(s.stage, s.id) for s in planned] == [
         ("engine", "install-engine:h1"),
         ("host", "prepare-host:h1"),
         ("files", "write-files:h1:6379"),
@@ -50,22 +50,22 @@ def test_a_bare_host() -> None:
         ("files", "write-files:h1:26379"),
         ("monitor", "start:h1:26379"),
     ]
-    assert found[0].why == "redis (package) is not installed"
-    assert found[1].why == "the host is new"
+    assert planned[0].why == "redis (package) is not installed"
+    assert planned[1].why == "the host is new"
 
 
-def test_a_host_of_which_nothing_is_known_yet() -> None:
+def test_unreachable_host_is_planned_like_an_empty_one() -> None:
     observed = Observed({"h1": Unreachable("no route")}, {})
-    found = {s.id: s.why for s in provision_steps(DESIRED, observed) if s.host == "h1"}
-    assert found["prepare-host:h1"] == "its state is not known yet"
-    assert {"write-files:h1:6379", "start:h1:6379"} <= set(found)
+    reasons = {s.id: s.why for s in provision_steps(DESIRED, observed) if s.host == "h1"}
+    assert reasons["prepare-host:h1"] == "its state is not known yet"
+    assert {"write-files:h1:6379", "start:h1:6379"} <= set(reasons)
 
 
-def test_nothing_to_do() -> None:
+def test_nothing_to_do_for_a_deployed_host() -> None:
     assert steps() == []
 
 
-OTHER = "0" * 64
+OTHER_DIGEST = "0" * 64
 DIGESTS = facts_of(observe(SETUP, UP)).digests
 SERVICES = facts_of(observe(SETUP, UP)).services
 PRESENT = facts_of(observe(SETUP, UP)).existing_paths
@@ -75,14 +75,18 @@ LAYOUT = DESIRED.hosts["h1"].layout
 @pytest.mark.parametrize(
     ("changes", "expected", "why"),
     [
-        ({"digests": {**DIGESTS, NODE.paths.managed: OTHER}}, ["write-files:h1:6379"], "update settings"),
+        (
+            {"digests": {**DIGESTS, NODE.paths.managed: OTHER_DIGEST}},
+            ["write-files:h1:6379"],
+            "update settings",
+        ),
         (
             {"digests": {k: v for k, v in DIGESTS.items() if k != NODE.paths.acl}},
             ["write-files:h1:6379"],
             "update users and passwords",
         ),
-        ({"digests": {**DIGESTS, LAYOUT.gate: OTHER}}, ["prepare-host:h1"], "update scripts"),
-        ({"digests": {**DIGESTS, "/somebody/else": OTHER}}, [], ""),
+        ({"digests": {**DIGESTS, LAYOUT.gate: OTHER_DIGEST}}, ["prepare-host:h1"], "update scripts"),
+        ({"digests": {**DIGESTS, "/somebody/else": OTHER_DIGEST}}, [], ""),
         ({"existing_paths": PRESENT - {NODE.paths.data}}, ["prepare-host:h1"], "folders of new nodes"),
         ({"existing_paths": PRESENT - {NODE.paths.own_config}}, ["write-files:h1:6379"], "the node is new"),
         ({"services": {**SERVICES, NODE.paths.unit: "inactive"}}, ["start:h1:6379"], "is not running"),
@@ -98,10 +102,12 @@ LAYOUT = DESIRED.hosts["h1"].layout
         ({"kernel": {}}, [], ""),
     ],
 )
-def test_differences_of_a_host(changes: dict[str, Any], expected: list[str], why: str) -> None:
-    found = steps(**changes)
-    assert [s.id for s in found] == expected
-    assert all(why in s.why for s in found)
+def test_each_difference_of_a_host_gets_its_step(
+    changes: dict[str, Any], expected: list[str], why: str
+) -> None:
+    planned = steps(**changes)
+    assert [s.id for s in planned] == expected
+    assert all(why in s.why for s in planned)
 
 
 def test_missing_server_program_is_only_installed_again() -> None:
@@ -120,7 +126,9 @@ def test_missing_server_program_is_only_installed_again() -> None:
         ({"transparent_hugepage": "always"}, ["transparent_hugepage is always"]),
     ],
 )
-def test_the_kernel(kernel: dict[str, str], expected: list[str]) -> None:
+def test_only_wrong_and_writable_kernel_settings_are_changed(
+    kernel: dict[str, str], expected: list[str]
+) -> None:
     assert kernel_reasons(replace(facts_of(observe(SETUP, UP)), kernel=kernel)) == expected
 
 

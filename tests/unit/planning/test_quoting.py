@@ -28,32 +28,32 @@ PRINTABLE = st.text(st.characters(exclude_categories=("Cs", "Cc")), min_size=1)
         ("ñ", r'"\xc3\xb1"'),
     ],
 )
-def test_config_words(value: str, quoted: str) -> None:
+def test_values_are_quoted_for_the_config_file(value: str, quoted: str) -> None:
     assert quote(value) == quoted
 
 
 @given(PRINTABLE)
-def test_a_server_would_read_the_same_back(value: str) -> None:
+def test_server_reads_a_quoted_value_back_unchanged(value: str) -> None:
     assert _sdssplitargs(quote(value)) == value.encode()
 
 
 def _sdssplitargs(word: str) -> bytes:
-    """The double-quoted word as sds.c of the server reads it."""
+    """Parses a double-quoted word as the server's sds.c does."""
     assert word[0] == word[-1] == '"'
     assert word.isascii()
-    found, rest = bytearray(), word[1:-1]
+    value, rest = bytearray(), word[1:-1]
     while rest:
         if rest.startswith("\\x"):
-            found.append(int(rest[2:4], 16))
+            value.append(int(rest[2:4], 16))
             rest = rest[4:]
         elif rest.startswith("\\"):
-            found += rest[1].encode()
+            value += rest[1].encode()
             rest = rest[2:]
         else:
             assert rest[0] != '"'
-            found += rest[0].encode()
+            value += rest[0].encode()
             rest = rest[1:]
-    return bytes(found)
+    return bytes(value)
 
 
 @pytest.mark.parametrize("value", ["a\nb", "a\r", "\x00", "\x7f", "\t"])
@@ -82,7 +82,7 @@ def test_urls_carry_any_password(password: str) -> None:
     assert unquote(parts.password or "") == password
 
 
-def test_url_forms() -> None:
+def test_urls_support_ipv6_tls_and_passwords() -> None:
     assert redis_url(Address("::1", 6379)) == "redis://[::1]:6379"
     assert (
         redis_url(Address("db.example", 6379), password="p@ss", tls=True)

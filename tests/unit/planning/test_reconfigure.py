@@ -34,7 +34,7 @@ def steps(setup: Setup, world: World) -> list[Step]:
 
 
 def running(setup: Setup, config: Mapping[str, str]) -> World:
-    """A deployment whose first server runs with other settings."""
+    """Returns a deployment whose first server runs with different settings."""
     world = apply_all(setup, bare(setup))
     return world.with_server(NAME, config={**world.servers[NAME].config, **config})
 
@@ -61,7 +61,9 @@ def running(setup: Setup, config: Mapping[str, str]) -> World:
         ("7", {"tcp-backlog": "32"}, ["restart:h1:6379"]),
     ],
 )
-def test_differing_settings(engine: str, config: dict[str, str], expected: list[str]) -> None:
+def test_differing_setting_is_set_or_needs_a_restart(
+    engine: str, config: dict[str, str], expected: list[str]
+) -> None:
     setup = setup_of(ENGINES[engine])
     assert [s.id for s in steps(setup, running(setup, config))] == expected
 
@@ -82,7 +84,7 @@ def test_passwords_are_not_shown() -> None:
     assert "maxmemory 5 -> 0" in step.why
 
 
-def test_users() -> None:
+def test_changed_user_is_set_and_an_unmanaged_user_is_kept() -> None:
     setup = setup_of(REDIS_7)
     world = apply_all(setup, bare(setup))
     first, *others = world.servers[NAME].acl
@@ -102,15 +104,15 @@ def test_replicas_are_restarted_first_and_the_primary_last() -> None:
     assert order[-1] == NAME
 
 
-def test_an_older_certificate() -> None:
+def test_renewed_certificate_reloads_servers_and_restarts_sentinels() -> None:
     """A server reloads its certificate on command. A Sentinel has no such command, and is restarted."""
     setup = setup_of(REDIS_7, "sentinel", clients="public", replicas=1)
     world = apply_all(setup, bare(setup))
     renewed = replace(setup, certificate=2)
-    found = {s.id for s in steps(renewed, world)}
+    step_ids = {s.id for s in steps(renewed, world)}
     servers = [n.name for n in setup.placement.servers]
     sentinels = [n.name for n in setup.placement.sentinels]
-    assert found == {f"reload-tls:{n}" for n in servers} | {f"restart:{n}" for n in sentinels}
+    assert step_ids == {f"reload-tls:{n}" for n in servers} | {f"restart:{n}" for n in sentinels}
 
 
 @pytest.mark.parametrize(
@@ -124,7 +126,7 @@ def test_an_older_certificate() -> None:
         (None, False),
     ],
 )
-def test_another_version_is_about_to_be_installed(pin: str | None, restarts: bool) -> None:
+def test_pinning_another_version_plans_a_restart(pin: str | None, restarts: bool) -> None:
     """The pinned version is enough for the first plan to show the restarts."""
     setup = setup_of(REDIS_7)
     world = apply_all(setup, bare(setup))
@@ -145,13 +147,13 @@ def test_new_settings_wait_for_the_upgraded_server() -> None:
 def test_normal_timeouts_are_restored_after_a_creation() -> None:
     setup = setup_of(REDIS_7, "cluster", replicas=0, accept_risk=True)
     fresh = bare(setup)
-    promised = {s.id for s in steps(setup, fresh)}
+    planned = {s.id for s in steps(setup, fresh)}
     names = [n.name for n in setup.placement.servers]
-    assert promised == {f"set:{n}:settings=cluster-node-timeout" for n in names}
+    assert planned == {f"set:{n}:settings=cluster-node-timeout" for n in names}
     world = apply_all(setup, fresh)
     for name, server in world.servers.items():
         world = world.with_server(
-            name, knows=frozenset({server.id}), config={**server.config, "maxmemory": "5"}
+            name, known_ids=frozenset({server.id}), config={**server.config, "maxmemory": "5"}
         )
     assert {s.id for s in steps(setup, world)} == {
         f"set:{n}:settings=cluster-node-timeout maxmemory" for n in names

@@ -30,8 +30,8 @@ REDIS = Engine("redis", Version(7, 0, 15))
 VALKEY = Engine("valkey", Version(9, 1, 2))
 PLAIN = NodeNetwork(6379, ("10.0.0.1", "127.0.0.1"), "10.0.0.1")
 TLS = NodeNetwork(6379, ("10.0.0.1", "127.0.0.1"), "203.0.113.1", tls=True)
-BOTH = NodeNetwork(6379, ("10.0.0.1",), "10.0.0.1", "203.0.113.1")
-BOTH_6 = NodeNetwork(6379, ("fd00::1",), "fd00::1", "2001:db8::1")
+TWO_ADDRESSES = NodeNetwork(6379, ("10.0.0.1",), "10.0.0.1", "203.0.113.1")
+TWO_IPV6_ADDRESSES = NodeNetwork(6379, ("fd00::1",), "fd00::1", "2001:db8::1")
 
 
 def spec_of(mode: str = "standalone", **keys: Any) -> Spec:
@@ -40,13 +40,13 @@ def spec_of(mode: str = "standalone", **keys: Any) -> Spec:
 
 
 def settings_of(
-    mode: str = "standalone", wire: NodeNetwork = PLAIN, engine: Engine = REDIS, **keys: Any
+    mode: str = "standalone", network: NodeNetwork = PLAIN, engine: Engine = REDIS, **keys: Any
 ) -> dict[str, str]:
-    return server_settings(spec_of(mode, **keys), wire, engine, LAYOUT, PATHS, replication_password="r pw")
+    return server_settings(spec_of(mode, **keys), network, engine, LAYOUT, PATHS, replication_password="r pw")
 
 
 @pytest.mark.parametrize(
-    ("found", "expected"),
+    ("settings", "expected"),
     [
         (settings_of(), {"port": "6379", "bind": "10.0.0.1 127.0.0.1", "replica-announce-ip": "10.0.0.1"}),
         (
@@ -78,11 +78,11 @@ def settings_of(
         (settings_of(replicas=2), {"repl-diskless-sync-delay": "1"}),
         (settings_of(settings={"hz": 50, "save": "60 1"}), {"hz": "50", "save": "60 1"}),
         (
-            settings_of(wire=TLS),
+            settings_of(network=TLS),
             {"port": "0", "tls-port": "6379", "tls-replication": "yes", "tls-auth-clients": "no"},
         ),
         (
-            settings_of(wire=TLS),
+            settings_of(network=TLS),
             {"tls-cert-file": LAYOUT.certificate, "tls-cluster": None, "replica-announce-ip": "203.0.113.1"},
         ),
         (settings_of("cluster", TLS), {"tls-cluster": "yes", "cluster-announce-ip": "203.0.113.1"}),
@@ -92,22 +92,24 @@ def settings_of(
             {"cluster-node-timeout": "700", "cluster-require-full-coverage": "no"},
         ),
         (
-            settings_of("cluster", BOTH, VALKEY),
+            settings_of("cluster", TWO_ADDRESSES, VALKEY),
             {"cluster-announce-ip": "10.0.0.1", "cluster-announce-client-ipv4": "203.0.113.1"},
         ),
         (
-            settings_of("cluster", BOTH_6, VALKEY),
+            settings_of("cluster", TWO_IPV6_ADDRESSES, VALKEY),
             {"cluster-announce-client-ipv6": "2001:db8::1", "cluster-announce-client-ipv4": None},
         ),
-        (settings_of("cluster", BOTH, REDIS), {"cluster-announce-client-ipv4": None}),
-        (settings_of("standalone", BOTH, VALKEY), {"cluster-announce-client-ipv4": None}),
+        (settings_of("cluster", TWO_ADDRESSES, REDIS), {"cluster-announce-client-ipv4": None}),
+        (settings_of("standalone", TWO_ADDRESSES, VALKEY), {"cluster-announce-client-ipv4": None}),
     ],
 )
-def test_server_settings(found: dict[str, str], expected: dict[str, str | None]) -> None:
-    assert {name: found.get(name) for name in expected} == expected
+def test_server_settings_follow_the_deployment_file(
+    settings: dict[str, str], expected: dict[str, str | None]
+) -> None:
+    assert {name: settings.get(name) for name in expected} == expected
 
 
-def test_the_file_of_a_server() -> None:
+def test_server_file_splits_save_and_quotes_values() -> None:
     text = server_file(
         {"save": "900 1 60 10", "bind": "10.0.0.1 127.0.0.1", "masterauth": 'a "b" # c\xe9', "dir": "/x y"}
     )
@@ -124,14 +126,14 @@ def test_the_file_of_a_server() -> None:
 
 
 def test_shown_settings_contain_no_secret() -> None:
-    assert {k for k, v in settings_of(wire=TLS).items() if v == "r pw"} <= SECRET_SETTINGS
+    assert {k for k, v in settings_of(network=TLS).items() if v == "r pw"} <= SECRET_SETTINGS
 
 
-def seed(engine: Engine = REDIS, wire: NodeNetwork = PLAIN, **keys: Any) -> list[str]:
+def sentinel_lines(engine: Engine = REDIS, network: NodeNetwork = PLAIN, **keys: Any) -> list[str]:
     paths = LAYOUT.node(26379, sentinel=True)
     return sentinel_file(
         spec_of("sentinel", **keys),
-        wire,
+        network,
         LAYOUT,
         paths,
         primary=("10.0.0.1", 6379),
@@ -140,8 +142,8 @@ def seed(engine: Engine = REDIS, wire: NodeNetwork = PLAIN, **keys: Any) -> list
     ).splitlines()
 
 
-def test_the_seed_of_a_sentinel() -> None:
-    lines = seed(failover="fast")
+def test_sentinel_file_monitors_the_primary_before_its_other_settings() -> None:
+    lines = sentinel_lines(failover="fast")
     assert "sentinel monitor main 10.0.0.1 6379 2" in lines
     assert "sentinel down-after-milliseconds main 1000" in lines
     assert r'sentinel auth-pass main "s \"pw\""' in lines
@@ -152,13 +154,13 @@ def test_the_seed_of_a_sentinel() -> None:
     assert all(i > monitored for i, line in enumerate(lines) if " main " in line and i != monitored)
 
 
-def test_the_seed_of_an_old_sentinel_names_no_users() -> None:
-    lines = seed(Engine("redis", Version(6, 0, 16)))
+def test_sentinel_file_of_redis_6_0_names_no_users() -> None:
+    lines = sentinel_lines(Engine("redis", Version(6, 0, 16)))
     assert not any(line.startswith(("aclfile", "sentinel sentinel-")) for line in lines)
 
 
-def test_the_seed_of_an_encrypted_sentinel() -> None:
-    lines = seed(wire=TLS)
+def test_sentinel_file_with_tls_closes_the_plain_port() -> None:
+    lines = sentinel_lines(network=TLS)
     assert 'port "0"' in lines
     assert f'tls-port "{TLS.port}"' in lines
     assert "tls-replication yes" in lines
@@ -173,11 +175,13 @@ def test_the_seed_of_an_encrypted_sentinel() -> None:
         (4000, "4000", "12000"),
     ],
 )
-def test_sentinel_settings(failover: str | int, detection: str, timeout: str) -> None:
-    found = sentinel_settings(spec_of("sentinel", failover=failover, sentinels=3))
-    assert found["down-after-milliseconds"] == detection
-    assert found["failover-timeout"] == timeout
-    assert found["quorum"] == "2"
+def test_sentinel_timeouts_follow_the_failover_setting(
+    failover: str | int, detection: str, timeout: str
+) -> None:
+    settings = sentinel_settings(spec_of("sentinel", failover=failover, sentinels=3))
+    assert settings["down-after-milliseconds"] == detection
+    assert settings["failover-timeout"] == timeout
+    assert settings["quorum"] == "2"
 
 
 @pytest.mark.parametrize(
@@ -214,7 +218,7 @@ def test_sentinel_settings(failover: str | int, detection: str, timeout: str) ->
         ("dir", "/a", "/b", False),
     ],
 )
-def test_same_value(key: str, wanted: str, running: str, same: bool) -> None:
+def test_values_are_compared_regardless_of_spelling(key: str, wanted: str, running: str, same: bool) -> None:
     assert same_value(key, wanted, running) is same
 
 
@@ -228,7 +232,7 @@ def test_same_value_never_fails(key: str, wanted: str, running: str) -> None:
     assert same_value(key, wanted, running) in (True, False)
 
 
-def test_short_timeouts_during_a_creation() -> None:
+def test_cluster_creation_uses_short_timeouts() -> None:
     wanted = settings_of("cluster", replicas=2)
     assert creation_settings(wanted) == {"cluster-node-timeout": "500", "repl-diskless-sync-delay": "0"}
     assert creation_settings(settings_of("cluster", failover=500)) == {}
@@ -237,5 +241,5 @@ def test_short_timeouts_during_a_creation() -> None:
 
 
 @pytest.mark.parametrize(("nodes", "timeout"), [(6, "500"), (100, "3000"), (1000, None)])
-def test_the_short_timeout_grows_with_the_fleet(nodes: int, timeout: str | None) -> None:
+def test_short_timeout_grows_with_the_number_of_nodes(nodes: int, timeout: str | None) -> None:
     assert creation_settings({"cluster-node-timeout": "15000"}, nodes).get("cluster-node-timeout") == timeout

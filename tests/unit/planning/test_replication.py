@@ -30,11 +30,14 @@ def setup_of(mode: str, **keys: Any) -> Setup:
     return Setup.of(Spec.model_validate({"mode": mode, "hosts": hosts, "replicas": 2, **keys}))
 
 
-PLAIN, WATCHED = setup_of("standalone"), setup_of("sentinel")
-PLAIN_UP, WATCHED_UP = apply_all(PLAIN, bare(PLAIN)), apply_all(WATCHED, bare(WATCHED))
-ONE, TWO, THREE = (n.name for n in PLAIN.placement.servers)
-LEADS = {"role": "primary", "primary": None}
-SENTINELS = [n.name for n in WATCHED.placement.sentinels]
+STANDALONE, WITH_SENTINELS = setup_of("standalone"), setup_of("sentinel")
+STANDALONE_UP, WITH_SENTINELS_UP = (
+    apply_all(STANDALONE, bare(STANDALONE)),
+    apply_all(WITH_SENTINELS, bare(WITH_SENTINELS)),
+)
+ONE, TWO, THREE = (n.name for n in STANDALONE.placement.servers)
+AS_PRIMARY = {"role": "primary", "primary": None}
+SENTINELS = [n.name for n in WITH_SENTINELS.placement.sentinels]
 
 
 def view_of(observed: Observed, name: str) -> NodeView:
@@ -55,28 +58,30 @@ def primary(setup: Setup, world: World, observed: Observed | None = None) -> str
     return current_primary(desired_of(setup, world), observed or observe(setup, world)).name
 
 
-@pytest.mark.parametrize("setup", [PLAIN, WATCHED], ids=["standalone", "sentinel"])
-def test_present_primary_is_found(setup: Setup) -> None:
+@pytest.mark.parametrize("setup", [STANDALONE, WITH_SENTINELS], ids=["standalone", "sentinel"])
+def test_current_primary_is_found(setup: Setup) -> None:
     up = apply_all(setup, bare(setup))
     assert primary(setup, bare(setup)) == ONE
     assert primary(setup, up) == ONE
     after = fail_over(setup, up, ONE)
     successor = primary(setup, after)
     assert successor != ONE
-    assert primary(setup, stop(after, successor)) == successor, "it is away, and all others follow it"
+    assert primary(setup, stop(after, successor)) == successor, (
+        "the others still replicate from the stopped primary"
+    )
     assert primary(setup, stop(after, ONE)) == successor
 
 
-def test_the_sentinels_decide() -> None:
+def test_sentinels_decide_which_server_is_the_primary() -> None:
     """A former primary returns and reports itself as primary, but the Sentinels name another one."""
-    world = fail_over(WATCHED, WATCHED_UP, ONE).with_server(ONE, primary=None)
-    assert primary(WATCHED, world) != ONE
-    assert list(replication_steps(desired_of(WATCHED, world), observe(WATCHED, world))) == []
+    world = fail_over(WITH_SENTINELS, WITH_SENTINELS_UP, ONE).with_server(ONE, primary=None)
+    assert primary(WITH_SENTINELS, world) != ONE
+    assert list(replication_steps(desired_of(WITH_SENTINELS, world), observe(WITH_SENTINELS, world))) == []
 
 
 def test_two_primaries_with_data_are_refused() -> None:
-    world = PLAIN_UP.with_server(TWO, primary=None).with_server(THREE, primary=None)
-    observed = observe(PLAIN, PLAIN_UP)
+    world = STANDALONE_UP.with_server(TWO, primary=None).with_server(THREE, primary=None)
+    observed = observe(STANDALONE, STANDALONE_UP)
     split = replace(
         observed,
         nodes={
@@ -84,21 +89,25 @@ def test_two_primaries_with_data_are_refused() -> None:
         },
     )
     with pytest.raises(RefusedError, match="more than one") as raised:
-        current_primary(desired_of(PLAIN, PLAIN_UP), split)
+        current_primary(desired_of(STANDALONE, STANDALONE_UP), split)
     assert set(raised.value.where.split(", ")) == {ONE, TWO, THREE}
 
 
-def test_of_two_primaries_the_one_that_is_followed_counts() -> None:
-    observed = observation(PLAIN, PLAIN_UP, two={"role": "primary", "primary": None})
-    assert primary(PLAIN, PLAIN_UP, observed) == ONE
+def test_primary_with_replicas_wins_over_another_primary() -> None:
+    observed = observation(STANDALONE, STANDALONE_UP, two={"role": "primary", "primary": None})
+    assert primary(STANDALONE, STANDALONE_UP, observed) == ONE
 
 
-def test_of_two_primaries_the_one_with_data_counts() -> None:
-    lonely = {"role": "primary", "primary": None}
+def test_primary_with_data_wins_over_empty_primaries() -> None:
+    as_primary = {"role": "primary", "primary": None}
     observed = observation(
-        PLAIN, PLAIN_UP, one={"keys": 0}, two={**lonely, "keys": 5}, three={**lonely, "keys": 0}
+        STANDALONE,
+        STANDALONE_UP,
+        one={"keys": 0},
+        two={**as_primary, "keys": 5},
+        three={**as_primary, "keys": 0},
     )
-    assert primary(PLAIN, PLAIN_UP, observed) == TWO
+    assert primary(STANDALONE, STANDALONE_UP, observed) == TWO
 
 
 @pytest.mark.parametrize(
@@ -115,19 +124,23 @@ def test_of_two_primaries_the_one_with_data_counts() -> None:
         ),
     ],
 )
-def test_replica_that_follows_no_server_or_an_unknown_one(
+def test_replica_with_no_or_an_unknown_primary_is_corrected(
     changes: dict[str, Any], expected: set[str], why: str
 ) -> None:
-    steps = list(replication_steps(desired_of(PLAIN, PLAIN_UP), observation(PLAIN, PLAIN_UP, two=changes)))
+    steps = list(
+        replication_steps(
+            desired_of(STANDALONE, STANDALONE_UP), observation(STANDALONE, STANDALONE_UP, two=changes)
+        )
+    )
     assert {s.id for s in steps} == {e.format(TWO, ONE) for e in expected}
     assert all(why in s.why for s in steps)
 
 
-@pytest.mark.parametrize("setup", [PLAIN, WATCHED], ids=["standalone", "sentinel"])
-def test_nothing_to_do_means_that_a_restart_changes_no_role(setup: Setup) -> None:
+@pytest.mark.parametrize("setup", [STANDALONE, WITH_SENTINELS], ids=["standalone", "sentinel"])
+def test_role_that_a_restart_would_change_is_saved(setup: Setup) -> None:
     up = apply_all(setup, bare(setup))
     observed = observation(
-        setup, up, one={"role": "replica", "primary": Address("10.0.0.2", 6379)}, two=LEADS
+        setup, up, one={"role": "replica", "primary": Address("10.0.0.2", 6379)}, two=AS_PRIMARY
     )
     assert f"save-role:{ONE}" in {s.id for s in replication_steps(desired_of(setup, up), observed)}
 
@@ -135,23 +148,28 @@ def test_nothing_to_do_means_that_a_restart_changes_no_role(setup: Setup) -> Non
 @pytest.mark.parametrize(
     ("followed", "expected"),
     [
-        (Address("10.0.0.2", 6379), {f"promote:{TWO}"}),  # a cycle; the second has more data
+        (
+            Address("10.0.0.2", 6379),
+            {f"promote:{TWO}"},
+        ),  # a replication cycle; the second server has more data
         (NOWHERE, {f"promote:{TWO}"}),  # where an interrupted switchover leaves the old primary
         (Address("10.9.9.9", 6379), set()),  # deliberate replication from outside
     ],
 )
 def test_replica_is_promoted_if_there_is_no_primary(followed: Address, expected: set[str]) -> None:
-    observed = observation(PLAIN, PLAIN_UP, one={"role": "replica", "primary": followed}, two={"offset": 9})
-    steps = replication_steps(desired_of(PLAIN, PLAIN_UP), observed)
+    observed = observation(
+        STANDALONE, STANDALONE_UP, one={"role": "replica", "primary": followed}, two={"offset": 9}
+    )
+    steps = replication_steps(desired_of(STANDALONE, STANDALONE_UP), observed)
     assert {s.id for s in steps if s.action == "promote"} == expected
 
 
 @pytest.mark.parametrize(
     ("setup", "follows", "expected"),
     [
-        (WATCHED, None, "start-anyway"),  # a former primary, at its start gate
-        (WATCHED, ("10.0.0.1", 6379), "start"),
-        (PLAIN, ("10.0.0.1", 6379), "start"),
+        (WITH_SENTINELS, None, "start-anyway"),  # a former primary that waits at its start gate
+        (WITH_SENTINELS, ("10.0.0.1", 6379), "start"),
+        (STANDALONE, ("10.0.0.1", 6379), "start"),
     ],
 )
 def test_an_empty_server_does_not_replace_one_that_may_have_data(
@@ -168,32 +186,36 @@ def test_an_empty_server_does_not_replace_one_that_may_have_data(
 def test_primary_on_a_removed_host_still_counts() -> None:
     hosts = [{"name": f"h{i}", "private": f"10.0.0.{i}"} for i in (2, 3)]
     smaller = Setup.of(Spec.model_validate({"mode": "standalone", "hosts": hosts, "replicas": 1}))
-    found = plan_of(smaller, PLAIN_UP).ids
-    assert found
-    assert not [step for step in found if step.startswith("promote")]
+    step_ids = plan_of(smaller, STANDALONE_UP).ids
+    assert step_ids
+    assert not [step for step in step_ids if step.startswith("promote")]
 
 
 def test_unreachable_primary_is_not_replaced() -> None:
-    world = stop(PLAIN_UP, ONE)
-    assert list(replication_steps(desired_of(PLAIN, world), observe(PLAIN, world))) == []
+    world = stop(STANDALONE_UP, ONE)
+    assert list(replication_steps(desired_of(STANDALONE, world), observe(STANDALONE, world))) == []
 
 
-def test_sentinels_that_watch_nothing() -> None:
-    world = WATCHED_UP.with_server(SENTINELS[0], watched=None, watch_settings={})
-    assert plan_of(WATCHED, world).ids == {f"monitor:{SENTINELS[0]}:primary={ONE}"}
-    assert plan_of(WATCHED, apply_all(WATCHED, world)).ids == set()
+def test_sentinel_without_a_primary_is_told_to_monitor_it() -> None:
+    world = WITH_SENTINELS_UP.with_server(SENTINELS[0], watched=None, watch_settings={})
+    assert plan_of(WITH_SENTINELS, world).ids == {f"monitor:{SENTINELS[0]}:primary={ONE}"}
+    assert plan_of(WITH_SENTINELS, apply_all(WITH_SENTINELS, world)).ids == set()
 
 
-def test_sentinels_with_other_settings() -> None:
-    told = {**WATCHED_UP.servers[SENTINELS[0]].watch_settings, "quorum": "1", "failover-timeout": "180000"}
-    world = WATCHED_UP.with_server(SENTINELS[0], watch_settings=told)
-    (step,) = monitoring_steps(desired_of(WATCHED, world), observe(WATCHED, world))
+def test_differing_sentinel_settings_are_set() -> None:
+    settings = {
+        **WITH_SENTINELS_UP.servers[SENTINELS[0]].watch_settings,
+        "quorum": "1",
+        "failover-timeout": "180000",
+    }
+    world = WITH_SENTINELS_UP.with_server(SENTINELS[0], watch_settings=settings)
+    (step,) = monitoring_steps(desired_of(WITH_SENTINELS, world), observe(WITH_SENTINELS, world))
     assert step.id == f"set-sentinel:{SENTINELS[0]}:settings=failover-timeout quorum"
     assert "quorum 1 -> 2" in step.why
 
 
-def test_new_sentinel_is_seeded_with_the_current_primary() -> None:
-    world = fail_over(WATCHED, WATCHED_UP, ONE)
-    successor = desired_of(WATCHED, world).node(primary(WATCHED, world))
-    seed = desired_of(WATCHED, world).node(SENTINELS[0]).initial_config.content.decode()
-    assert f"sentinel monitor main {successor.announced[0]} {successor.port} 2\n" in seed
+def test_new_sentinel_monitors_the_current_primary() -> None:
+    world = fail_over(WITH_SENTINELS, WITH_SENTINELS_UP, ONE)
+    successor = desired_of(WITH_SENTINELS, world).node(primary(WITH_SENTINELS, world))
+    config = desired_of(WITH_SENTINELS, world).node(SENTINELS[0]).initial_config.content.decode()
+    assert f"sentinel monitor main {successor.announced[0]} {successor.port} 2\n" in config

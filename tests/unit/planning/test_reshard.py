@@ -1,4 +1,4 @@
-"""Which hash slots go where."""
+"""Planning which hash slots move to which shard."""
 
 from __future__ import annotations
 
@@ -27,30 +27,30 @@ def even_shards(count: int, *, keys: int = 0, spare: int = 0) -> list[Shard]:
     return served + [Shard(names[count + i], ()) for i in range(spare)]
 
 
-def after(found: list[Shard], moves: tuple[SlotMove, ...]) -> list[Shard]:
+def after_moves(shards: list[Shard], moves: tuple[SlotMove, ...]) -> list[Shard]:
     """Returns the shards after the moves, assuming the average number of keys per slot."""
-    own = {s.name: set(in_ranges(s.slots)) for s in found}
+    own = {s.name: set(in_ranges(s.slots)) for s in shards}
     for move in moves:
         slots = set(in_ranges(move.slots))
         assert slots
         assert slots <= own[move.source]
         own[move.source] -= slots
         own[move.target] |= slots
-    total = sum(s.keys for s in found)
+    total = sum(s.keys for s in shards)
     return [
         Shard(s.name, to_ranges(own[s.name]), len(own[s.name]) * total // SLOTS, len(own[s.name]) * total)
-        for s in found
+        for s in shards
     ]
 
 
-def counts(found: list[Shard]) -> list[int]:
-    return [s.count for s in found]
+def counts(shards: list[Shard]) -> list[int]:
+    return [s.count for s in shards]
 
 
 def test_a_new_shard_gets_its_share_from_all_others_in_one_range_each() -> None:
-    found = even_shards(3, spare=1)
-    moves = rebalance(found)
-    assert counts(after(found, moves)) == [4096] * 4
+    shards = even_shards(3, spare=1)
+    moves = rebalance(shards)
+    assert counts(after_moves(shards, moves)) == [4096] * 4
     assert all(len(m.slots) == 1 and m.target == "d" for m in moves)
 
 
@@ -59,29 +59,29 @@ def test_a_new_shard_gets_its_share_from_all_others_in_one_range_each() -> None:
 def test_shares_follow_the_weights_and_a_second_time_moves_nothing(
     count: int, spare: int, data: st.DataObject
 ) -> None:
-    found = even_shards(count, spare=spare)
-    weights = {s.name: data.draw(st.sampled_from([0.5, 1.0, 2.0])) for s in found}
-    there = after(found, rebalance(found, weights=weights))
+    shards = even_shards(count, spare=spare)
+    weights = {s.name: data.draw(st.sampled_from([0.5, 1.0, 2.0])) for s in shards}
+    result = after_moves(shards, rebalance(shards, weights=weights))
     total = sum(weights.values())
-    assert sum(counts(there)) == SLOTS
-    for shard in there:
+    assert sum(counts(result)) == SLOTS
+    for shard in result:
         assert abs(shard.count - SLOTS * weights[shard.name] / total) < 1
-    assert rebalance(there, weights=weights) == ()
+    assert rebalance(result, weights=weights) == ()
 
 
 @settings(max_examples=10)
 @given(st.integers(2, 8), st.integers(0, 3))
 def test_keys_are_spread_within_the_tolerance(count: int, spare: int) -> None:
-    found = even_shards(count, keys=100_000, spare=spare)
-    there = after(found, rebalance(found, by="keys"))
-    assert max(s.keys for s in there) <= 1.03 * count * 100_000 / (count + spare)
-    assert rebalance(there, by="keys") == ()
+    shards = even_shards(count, keys=100_000, spare=spare)
+    result = after_moves(shards, rebalance(shards, by="keys"))
+    assert max(s.keys for s in result) <= 1.03 * count * 100_000 / (count + spare)
+    assert rebalance(result, by="keys") == ()
 
 
-def test_keys_of_single_slots_count_where_they_are_known() -> None:
+def test_key_counts_of_single_slots_are_used_if_known() -> None:
     sizes = dict.fromkeys(range(5000, 5461), 10.0)
-    found = [Shard("a", to_ranges(range(5461)), 4610, 4610, sizes), *even_shards(3)[1:]]
-    moved = in_ranges(r for m in rebalance(found, by="keys") for r in m.slots)
+    shards = [Shard("a", to_ranges(range(5461)), 4610, 4610, sizes), *even_shards(3)[1:]]
+    moved = in_ranges(r for m in rebalance(shards, by="keys") for r in m.slots)
     assert set(moved) <= set(sizes)
     assert 2 * 461 / 3 - 2 <= len(moved) <= 2 * 461 / 3 + 2
 
@@ -93,44 +93,44 @@ def test_without_keys_slots_are_spread_evenly() -> None:
 @settings(max_examples=10)
 @given(st.integers(2, 10), st.integers(0, 9))
 def test_emptied_shard_gives_its_slots_to_the_others(count: int, which: int) -> None:
-    found = even_shards(count)
-    name = found[which % count].name
-    moves = drain_shard(found, name)
+    shards = even_shards(count)
+    name = shards[which % count].name
+    moves = drain_shard(shards, name)
     assert {m.source for m in moves} == {name}
-    there = after(found, moves)
-    rest = [s.count for s in there if s.name != name]
+    result = after_moves(shards, moves)
+    rest = [s.count for s in result if s.name != name]
     assert sum(rest) == SLOTS
     assert max(rest) - min(rest) <= 2
 
 
 def test_weight_0_empties_a_shard() -> None:
     for by in ("slots", "keys", "memory"):
-        found = even_shards(3, keys=90)
-        assert counts(after(found, rebalance(found, by=by, weights={"b": 0})))[1] == 0
+        shards = even_shards(3, keys=90)
+        assert counts(after_moves(shards, rebalance(shards, by=by, weights={"b": 0})))[1] == 0
 
 
 @settings(max_examples=10)
 @given(st.integers(1, 9000))
 def test_slots_are_taken_from_the_sources_in_proportion(count: int) -> None:
-    found = even_shards(3, spare=1)
-    there = after(found, take_slots(found, ["a", "b"], "d", count))
-    assert there[3].count == count
-    assert there[2].count == found[2].count
-    assert abs(there[0].count - there[1].count) <= 2
+    shards = even_shards(3, spare=1)
+    result = after_moves(shards, take_slots(shards, ["a", "b"], "d", count))
+    assert result[3].count == count
+    assert result[2].count == shards[2].count
+    assert abs(result[0].count - result[1].count) <= 2
 
 
-def test_shards_that_are_emptied() -> None:
-    found = even_shards(3, spare=1)
-    assert emptied_shards(found, drain_shard(found, "b")) == ("b",)
-    assert emptied_shards(found, rebalance(found)) == ()
-    assert emptied_shards(found, take_slots(found, ["a", "c"], "d", found[0].count + found[2].count)) == (
+def test_shards_that_lose_all_slots_are_listed() -> None:
+    shards = even_shards(3, spare=1)
+    assert emptied_shards(shards, drain_shard(shards, "b")) == ("b",)
+    assert emptied_shards(shards, rebalance(shards)) == ()
+    assert emptied_shards(shards, take_slots(shards, ["a", "c"], "d", shards[0].count + shards[2].count)) == (
         "a",
         "c",
     )
-    assert emptied_shards(found, ()) == (), "one that had none before is not emptied"
+    assert emptied_shards(shards, ()) == (), "a shard that had no slots does not count as emptied"
 
 
-def test_more_slots_than_there_are() -> None:
+def test_impossible_moves_are_refused() -> None:
     with pytest.raises(ValueError, match="same shard, that of a"):
         take_slots(even_shards(3), ["a"], "a", 1)
     with pytest.raises(ValueError, match="only 5461 slots"):
@@ -141,18 +141,18 @@ def test_more_slots_than_there_are() -> None:
 @given(st.integers(1, 6), st.integers(1, 3), st.integers(0, 100))
 def test_interrupted_moves_end_at_the_same_goal(count: int, spare: int, share: int) -> None:
     """The result does not depend on which moves were already done."""
-    found = even_shards(count, spare=spare)
-    moves = rebalance(found)
+    shards = even_shards(count, spare=spare)
+    moves = rebalance(shards)
     goal = {name: in_ranges(ranges) for name, ranges in slots_by_target(moves).items()}
     part = tuple(
         SlotMove(m.source, m.target, to_ranges(in_ranges(m.slots)[: m.count * share // 100]))
         for m in moves
         if m.count * share // 100
     )
-    half = after(found, part)
-    there = after(half, remaining_moves(half, goal))
-    assert counts(there) == counts(after(found, moves))
-    assert remaining_moves(there, goal) == ()
+    half = after_moves(shards, part)
+    result = after_moves(half, remaining_moves(half, goal))
+    assert counts(result) == counts(after_moves(shards, moves))
+    assert remaining_moves(result, goal) == ()
 
 
 @settings(max_examples=10)
@@ -162,6 +162,6 @@ def test_ranges_are_written_and_read(slots: set[int]) -> None:
 
 
 @pytest.mark.parametrize("text", ["x", "5-3", "16384", "0-99999999999", "-1"])
-def test_invalid_ranges(text: str) -> None:
-    with pytest.raises(ValueError):  # noqa: PT011  int's own words, or ours
+def test_invalid_ranges_are_refused(text: str) -> None:
+    with pytest.raises(ValueError):  # noqa: PT011  the message comes from int() or from parse_ranges
         parse_ranges(text)

@@ -39,7 +39,7 @@ ENGINES = (
     Engine("valkey", Version(9, 1, 2)),
 )
 
-many = settings(
+many_examples = settings(
     max_examples=25, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large]
 )
 
@@ -59,17 +59,17 @@ def hosts(count: int) -> tuple[dict[str, Any], ...]:
 @st.composite
 def specs(draw: st.DrawFn, flavor: str = "redis") -> Spec:
     mode = draw(st.sampled_from(("standalone", "sentinel", "cluster")))
-    least = 2 if mode == "sentinel" else 1
-    count = draw(st.integers(least, 8))
+    min_hosts = 2 if mode == "sentinel" else 1
+    count = draw(st.integers(min_hosts, 8))
     local = draw(st.booleans()) and draw(st.booleans())
     machines: Any = ("local",) if local else hosts(count)
-    most = 2 if local else min(2, count - 1)
+    max_replicas = 2 if local else min(2, count - 1)
     values: dict[str, Any] = {
         "name": draw(st.sampled_from(("main", "shop-1"))),
         "mode": mode,
         "hosts": machines,
         "engine": {"flavor": flavor, "source": "package"},
-        "replicas": draw(st.integers(1 if mode == "sentinel" else 0, most)),
+        "replicas": draw(st.integers(1 if mode == "sentinel" else 0, max_replicas)),
         "accept_risk": True,
         "clients": "private" if local else draw(st.sampled_from(("private", "public"))),
         **draw(changes(mode, local)),
@@ -124,16 +124,16 @@ def check_resume(
         stage = plan.stages[0]
         ids = [s.id for s in stage.steps]
         if stage.name in ONE_BY_ONE:
-            done = set(ids[: data.draw(st.integers(0, len(ids)), label=stage.name)])
+            finished = set(ids[: data.draw(st.integers(0, len(ids)), label=stage.name)])
         else:
-            done = data.draw(st.sets(st.sampled_from(ids)), label=stage.name)
-        half = world
+            finished = data.draw(st.sets(st.sampled_from(ids)), label=stage.name)
+        interrupted = world
         for step in stage.steps:
-            if step.id in done:
-                half = run_step(setup, half, step)
+            if step.id in finished:
+                interrupted = run_step(setup, interrupted, step)
             world = run_step(setup, world, step)
-        assert ids_of(plan_of(setup, half)) == ids_of(plan) - done, (
-            f"interrupted in {stage.name} after {sorted(done)}"
+        assert ids_of(plan_of(setup, interrupted)) == ids_of(plan) - finished, (
+            f"interrupted in {stage.name} after {sorted(finished)}"
         )
         rest = plan_of(setup, world)
         assert ids_of(rest) == ids_of(plan) - {s.id for s in stage.steps}, f"after {stage.name}"
@@ -141,9 +141,9 @@ def check_resume(
     return world
 
 
-@many
+@many_examples
 @given(setups(), st.data())
-def test_a_creation_interrupted_anywhere(setup: Setup, data: st.DataObject) -> None:
+def test_creation_resumes_after_any_interruption(setup: Setup, data: st.DataObject) -> None:
     world = check_resume(setup, bare(setup), data)
     assert all(s.runs for s in world.servers.values())
 
@@ -153,13 +153,13 @@ def changed(setup: Setup, **values: Any) -> Setup:
     return replace(setup, spec=Spec.model_validate(setup.spec.model_dump() | values))
 
 
-def at_random(world: World, data: st.DataObject, kind: str) -> str:
+def random_server(world: World, data: st.DataObject, kind: str) -> str:
     return data.draw(st.sampled_from(sorted(world.servers)), label=kind)
 
 
-@many
+@many_examples
 @given(setups(), st.data())
-def test_a_change_of_settings_interrupted_anywhere(setup: Setup, data: st.DataObject) -> None:
+def test_change_of_settings_resumes_after_any_interruption(setup: Setup, data: st.DataObject) -> None:
     world = apply_all(setup, bare(setup))
     values = data.draw(changes(setup.spec.mode, setup.spec.is_local), label="values")
     if setup.spec.clients == "public":
@@ -167,9 +167,9 @@ def test_a_change_of_settings_interrupted_anywhere(setup: Setup, data: st.DataOb
     check_resume(changed(setup, **values), world, data)
 
 
-@many
+@many_examples
 @given(setups(), st.data())
-def test_a_change_in_the_middle_of_a_creation(setup: Setup, data: st.DataObject) -> None:
+def test_file_may_change_during_an_interrupted_creation(setup: Setup, data: st.DataObject) -> None:
     """The deployment file changes after an interruption, and the new plan is resumable too."""
     world = bare(setup)
     for _ in range(data.draw(st.integers(1, 8), label="stages")):
@@ -185,7 +185,7 @@ def test_a_change_in_the_middle_of_a_creation(setup: Setup, data: st.DataObject)
     check_resume(changed(setup, **values), world, data, ignore_switchovers=True)
 
 
-@many
+@many_examples
 @given(setups(), st.data())
 def test_nothing_is_planned_after_a_failover(setup: Setup, data: st.DataObject) -> None:
     """The engine swaps roles and slot owners, and apply does not revert that."""
@@ -194,7 +194,7 @@ def test_nothing_is_planned_after_a_failover(setup: Setup, data: st.DataObject) 
     name = data.draw(st.sampled_from(primaries), label="primary")
     if setup.spec.replicas:
         after = fail_over(setup, world, name)
-        assert after != world, "nothing happened"
+        assert after != world, "the failover changed nothing"
         world = after
     assert plan_of(setup, world).ids == set()
     maxmemory = changed(setup, maxmemory="77mb")
@@ -202,7 +202,7 @@ def test_nothing_is_planned_after_a_failover(setup: Setup, data: st.DataObject) 
     assert plan_of(maxmemory, world).ids == set()
 
 
-@many
+@many_examples
 @given(setups(), st.data())
 def test_stopped_servers_are_only_started(setup: Setup, data: st.DataObject) -> None:
     world = apply_all(setup, bare(setup))
@@ -213,15 +213,15 @@ def test_stopped_servers_are_only_started(setup: Setup, data: st.DataObject) -> 
     check_resume(setup, world, data)
 
 
-@many
+@many_examples
 @given(setups(), st.data())
 def test_a_lost_disk_is_filled_again(setup: Setup, data: st.DataObject) -> None:
     """Only replicas are tested, because a primary would have failed over by then."""
     world = apply_all(setup, bare(setup))
-    name = at_random(world, data, "lost")
+    name = random_server(world, data, "lost")
     if name in {n.name for n in setup.placement.servers if n.initial_role == "primary"}:
         if not setup.spec.replicas:
-            return  # its data are gone, and no plan brings them back
+            return  # the data is lost, and no plan can restore it
         world = fail_over(setup, world, name)
     before = world
     world = check_resume(setup, lose_disk(setup, stop(world, name), name), data)
@@ -232,9 +232,9 @@ def test_a_lost_disk_is_filled_again(setup: Setup, data: st.DataObject) -> None:
     )
 
 
-@many
+@many_examples
 @given(setups(), st.data())
-def test_an_upgrade_of_the_engine(setup: Setup, data: st.DataObject) -> None:
+def test_upgrade_restarts_replicas_first_and_resumes(setup: Setup, data: st.DataObject) -> None:
     """Installs the pinned version. Then, for each shard: restart replicas, switch over, restart the old primary."""
     world = apply_all(setup, bare(setup))
     newer = Engine(setup.engine.flavor, Version(9, 3, 2))
@@ -242,34 +242,36 @@ def test_an_upgrade_of_the_engine(setup: Setup, data: st.DataObject) -> None:
     wanted = replace(changed(setup, engine=source), engine=newer)
     plan = plan_of(wanted, world)
     assert {f"restart:{name}" for name in world.servers} <= plan.ids
-    assert not any(s.action in ("write-files", "set", "set-users") for s in plan), "with the restart alone"
-    turn = [s for s in plan if s.stage == "restart"]
-    done: set[str] = set()
-    for step in turn:
+    assert not any(s.action in ("write-files", "set", "set-users") for s in plan), (
+        "the restart applies all changes"
+    )
+    restart_steps = [s for s in plan if s.stage == "restart"]
+    handled: set[str] = set()
+    for step in restart_steps:
         server = world.servers[step.node]
         if step.action == "switchover":
             followers = {n for n, s in world.servers.items() if _follows(wanted, world, n, step.node)}
-            assert followers <= done, "the replicas first"
+            assert followers <= handled, "the replicas restart first"
             assert step.args["to"] in followers
         elif server.slots or (not server.follows and not server.primary and not server.watched):
             alone = not any(_follows(wanted, world, n, step.node) for n in world.servers)
             in_place = alone or wanted.spec.mode == "standalone"
-            assert in_place or turn[turn.index(step) - 1].action == "switchover"
-        done.add(step.node)
+            assert in_place or restart_steps[restart_steps.index(step) - 1].action == "switchover"
+        handled.add(step.node)
     world = check_resume(wanted, world, data)
     assert {s.engine for s in world.servers.values()} == {newer}
 
 
 def _follows(setup: Setup, world: World, name: str, primary: str) -> bool:
-    server, its = world.servers[name], world.servers[primary]
+    server, primary_server = world.servers[name], world.servers[primary]
     if setup.spec.mode == "cluster":
-        return bool(server.follows) and server.follows == its.id
+        return bool(server.follows) and server.follows == primary_server.id
     return server.primary == desired_of(setup, world).node(primary).announced
 
 
-@many
+@many_examples
 @given(setups(), st.data())
-def test_other_passwords_and_certificates(setup: Setup, data: st.DataObject) -> None:
+def test_change_of_passwords_and_certificates_resumes(setup: Setup, data: st.DataObject) -> None:
     world = apply_all(setup, bare(setup))
     rotated = replace(
         SECRETS,
@@ -280,13 +282,13 @@ def test_other_passwords_and_certificates(setup: Setup, data: st.DataObject) -> 
     )
     wanted = replace(setup, secrets=rotated, certificate=2)
     world = check_resume(wanted, world, data)
-    assert plan_of(setup, world), "the way back is a change too"
+    assert plan_of(setup, world), "going back to the old passwords is a change too"
 
 
 @pytest.mark.parametrize("mode", ["sentinel", "cluster"])
-def test_all_actions_were_seen(mode: str) -> None:
-    """The simulator is exercised: one creation goes through every stage that its mode has."""
+def test_creation_goes_through_every_stage_of_its_mode(mode: str) -> None:
+    """Makes sure that the simulation covers all these stages."""
     setup = Setup.of(Spec.model_validate({"mode": mode, "hosts": hosts(4), "clients": "public"}))
     stages = [s.name for s in plan_of(setup, bare(setup)).stages]
-    own = {"sentinel": ["monitor"], "cluster": ["slots", "meet", "replicate", "settings"]}[mode]
-    assert stages == ["engine", "host", "files", "start", *own]
+    mode_stages = {"sentinel": ["monitor"], "cluster": ["slots", "meet", "replicate", "settings"]}[mode]
+    assert stages == ["engine", "host", "files", "start", *mode_stages]

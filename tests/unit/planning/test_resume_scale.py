@@ -15,13 +15,13 @@ from tests.unit.planning.simulate import (
     apply_all,
     bare,
     fail_over,
-    lineup_of,
+    membership_of,
     plan_of,
     run_step,
     stop,
     with_new_nodes,
 )
-from tests.unit.planning.test_resume import ENGINES, check_resume, hosts, many
+from tests.unit.planning.test_resume import ENGINES, check_resume, hosts, many_examples
 
 from redkeep.model.slots import SLOTS, even_shares
 from redkeep.model.spec import Spec
@@ -63,9 +63,11 @@ def shares_a_host(before: Setup, after: Setup) -> bool:
     return bool({n.host for n in before.placement.nodes} & {h.name for h in after.spec.hosts})
 
 
-@many
+@many_examples
 @given(scalings(), st.data())
-def test_a_change_of_size_interrupted_anywhere(pair: tuple[Setup, Setup], data: st.DataObject) -> None:
+def test_change_of_size_resumes_after_any_interruption(
+    pair: tuple[Setup, Setup], data: st.DataObject
+) -> None:
     before, after = pair
     if not shares_a_host(before, after):
         return
@@ -76,16 +78,16 @@ def test_a_change_of_size_interrupted_anywhere(pair: tuple[Setup, Setup], data: 
 
 def assert_scaled(setup: Setup, world: World) -> None:
     """Asserts that node counts match the file, all nodes run, and no node lists a removed one."""
-    found = lineup_of(setup, world)
-    assert not found.leaving
-    assert not found.joining
-    wanted = {n.name for n in found.placement.nodes}
+    membership = membership_of(setup, world)
+    assert not membership.leaving
+    assert not membership.joining
+    wanted = {n.name for n in membership.placement.nodes}
     assert {n for n, s in world.servers.items() if s.runs} == wanted
-    assert len(found.placement.servers) == setup.spec.nodes_total
-    assert len(found.placement.sentinels) == setup.spec.sentinels
+    assert len(membership.placement.servers) == setup.spec.nodes_total
+    assert len(membership.placement.sentinels) == setup.spec.sentinels
     ids = {world.servers[n].id for n in wanted}
     if setup.spec.mode == "cluster":
-        assert all(world.servers[n].knows <= ids for n in wanted)
+        assert all(world.servers[n].known_ids <= ids for n in wanted)
         owned = [sum(r.size for r in s.slots) for s in world.servers.values() if s.slots]
         assert sum(owned) == SLOTS
         assert len(owned) == setup.spec.shards
@@ -93,13 +95,15 @@ def assert_scaled(setup: Setup, world: World) -> None:
             followers = [s for s in world.servers.values() if s.follows == primary.id]
             assert len(followers) == setup.spec.replicas
     else:
-        assert sum(world.servers[n.name].primary is None for n in found.placement.servers) == 1
+        assert sum(world.servers[n.name].primary is None for n in membership.placement.servers) == 1
     for record in (json.loads(m.identity) for m in world.machines.values() if m.identity):
         assert (record["leaving"], record["joining"]) == ({}, [])
-    assert {n for n, m in world.machines.items() if m.identity} == {n.host for n in found.placement.nodes}
+    assert {n for n, m in world.machines.items() if m.identity} == {
+        n.host for n in membership.placement.nodes
+    }
 
 
-@many
+@many_examples
 @given(scalings(), st.data())
 def test_old_primary_can_be_removed_after_a_failover(pair: tuple[Setup, Setup], data: st.DataObject) -> None:
     before, after = pair
@@ -113,7 +117,7 @@ def test_old_primary_can_be_removed_after_a_failover(pair: tuple[Setup, Setup], 
     assert_scaled(after, world)
 
 
-@many
+@many_examples
 @given(scalings(), st.integers(0, 40))
 def test_interrupted_change_is_replaced_by_another_one(pair: tuple[Setup, Setup], steps: int) -> None:
     """Applying the old file after an interruption restores the old size, possibly on other ports."""
@@ -136,10 +140,10 @@ def test_interrupted_change_is_replaced_by_another_one(pair: tuple[Setup, Setup]
     assert_scaled(before, world)
 
 
-def cluster(names: str, **values: Any) -> Setup:
-    """On hosts h1 to h8 by their numbers."""
-    every = {h["name"]: h for h in hosts(8)}
-    machines = tuple(every[f"h{n}"] for n in names)
+def cluster(numbers: str, **values: Any) -> Setup:
+    """Returns a Cluster on some of the hosts h1 to h8: ``"124"`` means h1, h2 and h4."""
+    by_name = {h["name"]: h for h in hosts(8)}
+    machines = tuple(by_name[f"h{n}"] for n in numbers)
     return Setup.of(
         Spec.model_validate({"mode": "cluster", "hosts": machines, "accept_risk": True, **values})
     )
@@ -161,8 +165,8 @@ def test_a_replaced_host_moves_no_slots() -> None:
     world = with_new_nodes(after, apply_all(before, bare(before)))
     plan = plan_of(after, world)
     assert not [s for s in plan if s.action in ("move-slots", "assign-slots")]
-    left = [n.name for n in before.placement.servers if n.host == "h3"]
-    assert {s.node for s in plan if s.action == "remove-node"} == set(left)
+    leaving = [n.name for n in before.placement.servers if n.host == "h3"]
+    assert {s.node for s in plan if s.action == "remove-node"} == set(leaving)
     assert {s.node for s in plan if s.action == "switchover"} == {
         n.name for n in before.placement.servers if n.host == "h3" and n.initial_role == "primary"
     }
@@ -171,7 +175,7 @@ def test_a_replaced_host_moves_no_slots() -> None:
     assert_scaled(after, apply_all(after, world))
 
 
-def test_a_dead_host_is_replaced_without_being_asked() -> None:
+def test_dead_host_is_replaced_without_contacting_it() -> None:
     before, after = cluster("123"), cluster("124")
     world = apply_all(before, bare(before))
     for node in before.placement.on("h3"):
@@ -183,7 +187,7 @@ def test_a_dead_host_is_replaced_without_being_asked() -> None:
     assert not [s for s in plan if s.host == "h3"]
     assert [s for s in plan if s.action == "forget"]
     world = apply_all(after, world)
-    known = frozenset().union(*(s.knows for n, s in world.servers.items() if s.runs))
+    known = frozenset().union(*(s.known_ids for n, s in world.servers.items() if s.runs))
     assert known == {s.id for s in world.servers.values() if s.runs}
 
 
@@ -209,8 +213,8 @@ def test_leaving_primary_switches_over_first(mode: str) -> None:
     values: dict[str, Any] = {"mode": mode, "replicas": 1, "accept_risk": True}
     before = Setup.of(Spec.model_validate(values | {"hosts": hosts(3)}))
     world = apply_all(before, bare(before))
-    leader = next(n.host for n in before.placement.servers if n.initial_role == "primary")
-    rest = tuple(h for h in hosts(4) if h["name"] != leader)
+    primary_host = next(n.host for n in before.placement.servers if n.initial_role == "primary")
+    rest = tuple(h for h in hosts(4) if h["name"] != primary_host)
     after = Setup.of(Spec.model_validate(values | {"hosts": rest}))
     world = with_new_nodes(after, world)
     stages = [s.name for s in plan_of(after, world).stages]

@@ -33,20 +33,19 @@ OLD, CANDIDATE, THIRD = SERVERS = range(3)
 NAMES = ("the old primary", "the candidate", "the third server", "127.0.0.1:1")
 #: Special replication sources: none (the server is a primary), or an address where nothing listens.
 NO_SERVER, DEAD_END = -1, 3
-OVER = 9  # the command ended, or was killed
+ENDED = 9  # value of State.command after the command ended or was killed
 
 
 class Server(NamedTuple):
-    state: str = "up"  # up, down (it is started again), dead
+    state: str = "up"  # up, down (will restart), or dead (will not)
     follows: int = NO_SERVER
     file: int = NO_SERVER  # its primary after a restart, from node.conf
     linked: bool = False  # its replication link is up
-    data: int = 1  # the writes that it has, a bit for each
+    data: int = 1  # the writes that the server has, one bit for each
     failing_over: bool = False  # master_failover_state:failover-in-progress
-    returns: int = (
-        NO_SERVER  # gate.returns: the server to copy newer writes from before becoming primary again
-    )
-    copied: bool = False  # it has had a link since its start
+    # gate.returns: the server to copy newer writes from before becoming primary again
+    returns: int = NO_SERVER
+    copied: bool = False  # its replication link has been up since its start
 
     @property
     def is_primary(self) -> bool:
@@ -63,14 +62,13 @@ class State(NamedTuple):
     kills: int = 0
     acknowledged: int = 1
     # Sentinel state: the current primary, whether it failed the last check, and the replica being promoted
-    named: int = OLD
-    doubt: bool = False
+    sentinel_primary: int = OLD
+    suspects_primary: bool = False
     promoting: int = NO_SERVER
-    told: bool = False  # REPLICAOF NO ONE was sent to the replica being promoted
-    preferred: int = CANDIDATE  # by replica-priority, until it is restarted (run/steps/priority.py)
-    late: bool = (
-        False  # the command's connection to a Sentinel has ended (COMMAND_EXPIRY in sentinelswitchover.py)
-    )
+    promotion_sent: bool = False  # REPLICAOF NO ONE was sent to the replica being promoted
+    preferred: int = CANDIDATE  # has the best replica-priority until it restarts (run/steps/priority.py)
+    # the command's connection to a Sentinel has ended (COMMAND_EXPIRY in sentinelswitchover.py)
+    expired: bool = False
 
     def with_server(self, number: int, **changes: object) -> State:
         servers = list(self.servers)
@@ -78,7 +76,7 @@ class State(NamedTuple):
         return self._replace(servers=tuple(servers))
 
     def following(self, number: int, primary: int, *, saved: bool = True) -> State:
-        """REPLICAOF, with CONFIG REWRITE."""
+        """Models REPLICAOF and, if ``saved``, CONFIG REWRITE."""
         file = primary if saved else self.servers[number].file
         same = self.servers[number].follows == primary
         return self.with_server(
@@ -101,7 +99,9 @@ class Model:
     kills: int = 2
     # precautions that tests disable, to check that the model finds the loss
     fence: bool = True  # the old primary becomes a replica before another server is promoted
-    waits: bool = True  # a replica that died in a switchover does not start before that has ended
+    waits: bool = (
+        True  # a replica that died during a switchover does not start until the switchover has ended
+    )
     replicas: int = 2
 
     # Automatic transitions ----------------------------------------------------------------------------------
@@ -112,45 +112,45 @@ class Model:
             if state.servers[number].state == "down":
                 yield from self.start(state, number)
             yield from self.take_back(state, number)
-        yield from self.by_sentinels(state) if self.sentinels else self.engine(state)
+        yield from self.sentinel_transitions(state) if self.sentinels else self.engine(state)
 
     def take_back(self, state: State, number: int) -> Transitions:
-        """``take_back`` in gate.sh"""
-        me = state.servers[number]
-        if me.state != "up" or me.returns == NO_SERVER:
+        """Models ``take_back`` in gate.sh."""
+        server = state.servers[number]
+        if server.state != "up" or server.returns == NO_SERVER:
             return
-        it, other, mine = state.servers[me.returns], NAMES[me.returns], NAMES[number]
-        leading = [n for n in SERVERS if state.servers[n].is_primary and n != me.returns]
-        if me.is_primary:
-            yield f"{mine} is a primary already", state.with_server(number, returns=NO_SERVER)
-        elif leading:
-            after = state.with_server(number, returns=NO_SERVER).following(number, leading[0])
-            yield f"{mine} follows {NAMES[leading[0]]} for good", after
-        elif it.state != "up":
+        source, source_name, name = state.servers[server.returns], NAMES[server.returns], NAMES[number]
+        primaries = [n for n in SERVERS if state.servers[n].is_primary and n != server.returns]
+        if server.is_primary:
+            yield f"{name} is a primary already", state.with_server(number, returns=NO_SERVER)
+        elif primaries:
+            after = state.with_server(number, returns=NO_SERVER).following(number, primaries[0])
+            yield f"{name} follows {NAMES[primaries[0]]} permanently", after
+        elif source.state != "up":
             return
-        elif it.is_primary:
-            if me.linked and me.follows == me.returns:
-                yield f"{mine} makes {other} refuse writes", state.following(me.returns, DEAD_END)
-        elif it.follows != DEAD_END:
-            yield f"{mine} makes {other} refuse writes", state.following(me.returns, DEAD_END)
-        elif me.copied:
+        elif source.is_primary:
+            if server.linked and server.follows == server.returns:
+                yield f"{name} makes {source_name} refuse writes", state.following(server.returns, DEAD_END)
+        elif source.follows != DEAD_END:
+            yield f"{name} makes {source_name} refuse writes", state.following(server.returns, DEAD_END)
+        elif server.copied:
             after = state.following(number, NO_SERVER)
-            yield f"{mine} becomes the primary again", after
-        elif (best := self.source(state, number)) != me.returns:
+            yield f"{name} becomes the primary again", after
+        elif (best := self.source(state, number)) != server.returns:
             after = state.with_server(number, returns=best).following(number, best)
-            yield f"{mine} chooses {NAMES[best]} instead", after
+            yield f"{name} chooses {NAMES[best]} instead", after
         else:
-            after = state.following(me.returns, NO_SERVER, saved=False)
-            yield f"{mine} makes {other} the primary for a while", after
+            after = state.following(server.returns, NO_SERVER, saved=False)
+            yield f"{name} makes {source_name} the primary temporarily", after
 
     def link(self, state: State, number: int) -> Transitions:
         """A replica copies from a server that is a primary, or has a link itself (replication.c, ``syncCommand``)."""
-        me = state.servers[number]
-        if me.state != "up" or me.linked or me.failing_over or me.follows not in SERVERS:
+        server = state.servers[number]
+        if server.state != "up" or server.linked or server.failing_over or server.follows not in SERVERS:
             return
-        source = state.servers[me.follows]
+        source = state.servers[server.follows]
         if source.state == "up" and not source.failing_over and (source.is_primary or source.linked):
-            text = f"{NAMES[number]} copies from {NAMES[me.follows]}"
+            text = f"{NAMES[number]} copies from {NAMES[server.follows]}"
             yield (
                 text,
                 replicate_writes(
@@ -159,10 +159,10 @@ class Model:
             )
 
     def source(self, state: State, number: int) -> int:
-        """``read_replicas``"""
-        me, servers = state.servers[number], state.servers
-        able = [n for n in SERVERS if n != number and servers[n].state == "up"]
-        return max(able, key=lambda n: (servers[n].data, n == me.returns))
+        """Models ``read_replicas`` in gate.sh: returns the running server with the most data."""
+        server, servers = state.servers[number], state.servers
+        candidates = [n for n in SERVERS if n != number and servers[n].state == "up"]
+        return max(candidates, key=lambda n: (servers[n].data, n == server.returns))
 
     def engine(self, state: State) -> Transitions:
         """FAILOVER TO, after the old primary became the candidate's replica (replication.c, ``syncCommand``). If the
@@ -176,9 +176,8 @@ class Model:
                 "the candidate is a primary already, and the failover ends",
                 state.following(OLD, NO_SERVER, saved=False),
             )
-        elif (
-            new.linked or not self.durable
-        ):  # a snapshot has the replication ID, an append-only file has none
+        # A snapshot has the replication ID; an append-only file does not.
+        elif new.linked or not self.durable:
             after = state.with_server(CANDIDATE, follows=NO_SERVER, linked=False).with_server(
                 OLD, failing_over=False
             )
@@ -186,36 +185,53 @@ class Model:
         else:
             yield "the candidate refuses, and the failover ends", state.following(OLD, NO_SERVER, saved=False)
 
-    def by_sentinels(self, state: State) -> Transitions:
+    def sentinel_transitions(self, state: State) -> Transitions:
         """Models sentinel.c. Sentinels poll servers only every ten seconds."""
-        named = state.servers[state.named]
-        if state.doubt != (not named.is_primary):
-            late = state.late or (not named.is_primary and state.command != OVER)
-            yield "the Sentinels look at the primary", state._replace(doubt=not named.is_primary, late=late)
+        primary = state.servers[state.sentinel_primary]
+        if state.suspects_primary != (not primary.is_primary):
+            expired = state.expired or (not primary.is_primary and state.command != ENDED)
+            yield (
+                "the Sentinels check the primary",
+                state._replace(suspects_primary=not primary.is_primary, expired=expired),
+            )
         if state.promoting == NO_SERVER:
-            if state.doubt and (found := select_replica(state)) != NO_SERVER:
+            if state.suspects_primary and (replica := select_replica(state)) != NO_SERVER:
                 yield (
-                    f"the Sentinels begin to promote {NAMES[found]}",
-                    state._replace(promoting=found, told=False),
+                    f"the Sentinels begin to promote {NAMES[replica]}",
+                    state._replace(promoting=replica, promotion_sent=False),
                 )
-            if named.is_primary and not state.doubt:
+            if primary.is_primary and not state.suspects_primary:
                 for number in SERVERS:
-                    it = state.servers[number]
-                    if number != state.named and it.state == "up" and it.follows != state.named:
-                        text = f"the Sentinels make {NAMES[number]} a replica of {NAMES[state.named]}"
-                        yield text, state.following(number, state.named)
+                    server = state.servers[number]
+                    if (
+                        number != state.sentinel_primary
+                        and server.state == "up"
+                        and server.follows != state.sentinel_primary
+                    ):
+                        text = (
+                            f"the Sentinels make {NAMES[number]} a replica of {NAMES[state.sentinel_primary]}"
+                        )
+                        yield text, state.following(number, state.sentinel_primary)
             return
         target, number = state.servers[state.promoting], state.promoting
-        if target.state != "up" or (state.told and not target.is_primary):
-            yield "the Sentinels give up this failover", state._replace(promoting=NO_SERVER, told=False)
-        elif not state.told:
+        if target.state != "up" or (state.promotion_sent and not target.is_primary):
+            yield (
+                "the Sentinels give up this failover",
+                state._replace(promoting=NO_SERVER, promotion_sent=False),
+            )
+        elif not state.promotion_sent:
             yield (
                 f"the Sentinels promote {NAMES[number]}",
-                state.following(number, NO_SERVER)._replace(told=True),
+                state.following(number, NO_SERVER)._replace(promotion_sent=True),
             )
         else:
-            text = f"the Sentinels name {NAMES[number]}"
-            yield text, state._replace(named=number, promoting=NO_SERVER, told=False, doubt=False)
+            text = f"the Sentinels announce {NAMES[number]} as the primary"
+            yield (
+                text,
+                state._replace(
+                    sentinel_primary=number, promoting=NO_SERVER, promotion_sent=False, suspects_primary=False
+                ),
+            )
 
     # The start script, hooks/gate.sh ------------------------------------------------------------------------
 
@@ -225,7 +241,7 @@ class Model:
             f"a replica of {NAMES[follows]}" if follows != NO_SERVER else "a primary"
         )
         # A start takes at least a second. The command sends its requests within milliseconds.
-        state = state._replace(late=state.command != OVER)
+        state = state._replace(expired=state.command != ENDED)
         yield text, state.with_server(number, state="up", follows=follows, file=follows, linked=False, **more)
 
     def start(self, state: State, number: int) -> Transitions:
@@ -244,22 +260,22 @@ class Model:
                     return
                 if state.servers[number].returns == NO_SERVER:
                     file = NO_SERVER
-            leading = [n for n in SERVERS if n != number and state.servers[n].is_primary]
-            if file == NO_SERVER and leading:  # gate_replication
-                file = leading[0]
-        elif file == NO_SERVER and state.named != number:
-            file = state.named
+            primaries = [n for n in SERVERS if n != number and state.servers[n].is_primary]
+            if file == NO_SERVER and primaries:  # gate_replication
+                file = primaries[0]
+        elif file == NO_SERVER and state.sentinel_primary != number:
+            file = state.sentinel_primary
         if file != NO_SERVER:
             yield from self.follow(state, number, file)
         elif not self.sentinels and (newer := replica_ahead(state, number)) != NO_SERVER:
             yield from self.started(state, number, newer, returns=newer)
         elif replica_ahead(state, number) == NO_SERVER and state.promoting == NO_SERVER:
             # If the Sentinels consider the server down, it gives them time to begin a failover before it starts.
-            begins = self.sentinels and state.doubt and select_replica(state) != NO_SERVER
-            yield from () if begins else self.started(state._replace(doubt=False), number, file)
+            begins = self.sentinels and state.suspects_primary and select_replica(state) != NO_SERVER
+            yield from () if begins else self.started(state._replace(suspects_primary=False), number, file)
 
     def follow(self, state: State, number: int, file: int) -> Transitions:
-        """``wait_for_switchover``"""
+        """Models ``wait_for_switchover`` in gate.sh."""
         followed = state.servers[file] if file in SERVERS else None
         others = [s for n, s in enumerate(state.servers) if n not in (number, file) and s.state == "up"]
         if not (self.sentinels and self.waits and followed and followed.state == "up"):
@@ -267,34 +283,34 @@ class Model:
                 return
             yield from self.started(state, number, file)
         elif followed.is_primary:
-            if state.named != file or not state.doubt:
+            if state.sentinel_primary != file or not state.suspects_primary:
                 yield from self.started(state, number, file)
-        elif state.named not in (file, number):
-            yield from self.follow(state, number, state.named)
-        elif not others and state.promoting == NO_SERVER and state.named == file:
+        elif state.sentinel_primary not in (file, number):
+            yield from self.follow(state, number, state.sentinel_primary)
+        elif not others and state.promoting == NO_SERVER and state.sentinel_primary == file:
             text = f"the start script of {NAMES[number]} makes {NAMES[file]} the primary again"
             yield text, state.following(file, NO_SERVER)
 
     # The command --------------------------------------------------------------------------------------------
 
-    def by_command(self, state: State) -> Transitions:
-        if state.command == OVER:
+    def command_transitions(self, state: State) -> Transitions:
+        if state.command == ENDED:
             return
-        yield "the command is killed", state._replace(command=OVER, late=False)
-        steps = self.sentinel_steps() if self.sentinels else self.plain_steps()
+        yield "the command is killed", state._replace(command=ENDED, expired=False)
+        steps = self.sentinel_steps() if self.sentinels else self.standalone_steps()
         if state.command == len(steps):
-            yield "the command ends", state._replace(command=OVER, late=False)
+            yield "the command ends", state._replace(command=ENDED, expired=False)
         elif (after := steps[state.command](state)) is not None:
             yield after[0], after[1]._replace(command=state.command + 1)
 
     def sentinel_steps(self) -> list[Callable[[State], tuple[str, State] | None]]:
-        """run/steps/sentinelswitchover.py, and ``switchover_sentinel`` in hooks/switchover.sh"""
+        """Models run/steps/sentinelswitchover.py, and ``switchover_sentinel`` in hooks/switchover.sh."""
 
-        def to(primary: int) -> Callable[[State], tuple[str, State] | None]:
+        def demote_to(primary: int) -> Callable[[State], tuple[str, State] | None]:
             def step(state: State) -> tuple[str, State] | None:
                 old, new = state.servers[:2]
                 if old.state != "up" or new.state != "up" or old.data != new.data or new.is_primary:
-                    return None  # the offsets are compared before each of the two
+                    return None  # the command compares the offsets before each REPLICAOF
                 if primary == DEAD_END and any(s.state == "up" and not s.linked for s in state.servers[1:]):
                     return None
                 return f"the command makes the old primary a replica of {NAMES[primary]}", state.following(
@@ -303,25 +319,33 @@ class Model:
 
             return step
 
-        def ask(state: State) -> tuple[str, State] | None:
-            if state.promoting != NO_SERVER or state.late or (found := select_replica(state)) == NO_SERVER:
+        def request_failover(state: State) -> tuple[str, State] | None:
+            if (
+                state.promoting != NO_SERVER
+                or state.expired
+                or (replica := select_replica(state)) == NO_SERVER
+            ):
                 return None  # INPROG, NOGOODSLAVE
-            return "SENTINEL FAILOVER", state._replace(promoting=found, told=False)
+            return "SENTINEL FAILOVER", state._replace(promoting=replica, promotion_sent=False)
 
-        def afterwards(state: State) -> tuple[str, State] | None:
-            leading = [n for n in SERVERS[1:] if state.servers[n].is_primary]
-            if not leading or state.servers[OLD].state != "up":
+        def follow_new_primary(state: State) -> tuple[str, State] | None:
+            primaries = [n for n in SERVERS[1:] if state.servers[n].is_primary]
+            if not primaries or state.servers[OLD].state != "up":
                 return None
-            return f"the command makes the old primary follow {NAMES[leading[0]]}", state.following(
-                OLD, leading[0]
+            return f"the command makes the old primary follow {NAMES[primaries[0]]}", state.following(
+                OLD, primaries[0]
             )
 
-        return [*([to(DEAD_END), to(CANDIDATE)] if self.fence else []), ask, afterwards]
+        return [
+            *([demote_to(DEAD_END), demote_to(CANDIDATE)] if self.fence else []),
+            request_failover,
+            follow_new_primary,
+        ]
 
-    def plain_steps(self) -> list[Callable[[State], tuple[str, State] | None]]:
-        """``_failover_to`` in run/steps/switchover.py"""
+    def standalone_steps(self) -> list[Callable[[State], tuple[str, State] | None]]:
+        """Models ``_failover_to`` in run/steps/switchover.py."""
 
-        def ask(state: State) -> tuple[str, State] | None:
+        def request_failover(state: State) -> tuple[str, State] | None:
             old, new = state.servers[:2]
             if not old.is_primary or new.state != "up" or not new.linked or new.follows != OLD:
                 return None
@@ -329,25 +353,25 @@ class Model:
 
         def rewrite(number: int) -> Callable[[State], tuple[str, State] | None]:
             def step(state: State) -> tuple[str, State] | None:
-                it = state.servers[number]
-                if not state.servers[CANDIDATE].is_primary or it.state != "up":
+                server = state.servers[number]
+                if not state.servers[CANDIDATE].is_primary or server.state != "up":
                     return None
-                return f"{NAMES[number]} saves its role", state.with_server(number, file=it.follows)
+                return f"{NAMES[number]} saves its role", state.with_server(number, file=server.follows)
 
             return step
 
-        def third(state: State) -> tuple[str, State] | None:
+        def redirect_third_server(state: State) -> tuple[str, State] | None:
             if not state.servers[CANDIDATE].is_primary or state.servers[THIRD].state != "up":
                 return None
             return "the command makes the third server follow the candidate", state.following(
                 THIRD, CANDIDATE
             )
 
-        return [ask, rewrite(CANDIDATE), rewrite(OLD), third]
+        return [request_failover, rewrite(CANDIDATE), rewrite(OLD), redirect_third_server]
 
     # Clients, faults, and `redkeep apply` -------------------------------------------------------------------
 
-    def written(self, state: State) -> Transitions:
+    def client_writes(self, state: State) -> Transitions:
         bit = state.acknowledged + 1
         if bit > 4:
             return
@@ -360,18 +384,18 @@ class Model:
                 after = after._replace(acknowledged=state.acknowledged | bit)
                 yield f"{NAMES[number]} acknowledges a write", replicate_writes(after, number)
 
-    def killed(self, state: State) -> Transitions:
+    def kill_server(self, state: State) -> Transitions:
         if state.kills == self.kills:
             return
         for number in SERVERS:
-            it = state.servers[number]
-            if it.state != "up":
+            server = state.servers[number]
+            if server.state != "up":
                 continue
             after = state._replace(kills=state.kills + 1)
             if number == state.preferred:
                 after = after._replace(preferred=NO_SERVER)
-            for fate, text in (("down", "is killed"), ("dead", "dies for good")):
-                data = it.data if self.durable and fate == "down" else 0
+            for fate, text in (("down", "is killed"), ("dead", "dies permanently")):
+                data = server.data if self.durable and fate == "down" else 0
                 servers = after.with_server(
                     number, state=fate, linked=False, data=data, failing_over=False, copied=False
                 ).servers
@@ -387,12 +411,12 @@ class Model:
                     after._replace(servers=servers, acknowledged=state.acknowledged & others),
                 )
 
-    def applied(self, state: State) -> Transitions:
-        """``redkeep apply``: the steps are the planner's, and done as in run/steps/replication.py."""
-        for action, number, primary in planned_steps(self.sentinels, state.servers, state.named):
+    def run_apply(self, state: State) -> Transitions:
+        """Models ``redkeep apply``: runs the real planner's steps as run/steps/replication.py would."""
+        for action, number, primary in planned_steps(self.sentinels, state.servers, state.sentinel_primary):
             if action == "promote":
                 if self.sentinels and sum(s.state == "up" for s in state.servers) > 1:
-                    return  # it waits for the Sentinels, and fails
+                    return  # apply waits for the Sentinels, and fails
                 state = state.following(number, NO_SERVER)
             elif action == "save-role":
                 state = state.with_server(number, file=state.servers[number].follows)
@@ -404,29 +428,36 @@ class Model:
 def replicate_writes(state: State, number: int) -> State:
     """Copies each primary's writes to its linked replicas."""
     for n in SERVERS:
-        it = state.servers[n]
-        if it.state == "up" and it.linked and it.follows == number and it.data != state.servers[number].data:
+        server = state.servers[n]
+        if (
+            server.state == "up"
+            and server.linked
+            and server.follows == number
+            and server.data != state.servers[number].data
+        ):
             state = replicate_writes(state.with_server(n, data=state.servers[number].data), n)
     return state
 
 
 def replica_ahead(state: State, number: int) -> int:
-    """``is_ahead`` in gate.sh: a replica that has writes which the disk of this one lacks."""
-    mine = state.servers[number].data
-    found = [
-        n for n in SERVERS if (s := state.servers[n]).state == "up" and not s.is_primary and s.data & ~mine
+    """Models ``is_ahead`` in gate.sh: returns a replica with writes that this server's disk lacks."""
+    own_data = state.servers[number].data
+    ahead = [
+        n
+        for n in SERVERS
+        if (s := state.servers[n]).state == "up" and not s.is_primary and s.data & ~own_data
     ]
-    return max(found, key=lambda n: state.servers[n].data, default=NO_SERVER)
+    return max(ahead, key=lambda n: state.servers[n].data, default=NO_SERVER)
 
 
 def select_replica(state: State) -> int:
-    """``sentinelSelectSlave``: by priority, then by offset."""
-    able = [
+    """Models ``sentinelSelectSlave``: chooses by priority, then by offset."""
+    candidates = [
         n
         for n in SERVERS
-        if n != state.named and state.servers[n].state == "up" and not state.servers[n].is_primary
+        if n != state.sentinel_primary and state.servers[n].state == "up" and not state.servers[n].is_primary
     ]
-    return max(able, key=lambda n: (n == state.preferred, state.servers[n].data), default=NO_SERVER)
+    return max(candidates, key=lambda n: (n == state.preferred, state.servers[n].data), default=NO_SERVER)
 
 
 # The planner's steps ----------------------------------------------------------------------------------------
@@ -434,35 +465,37 @@ def select_replica(state: State) -> int:
 
 @cache
 def planned_steps(
-    sentinels: bool, servers: tuple[Server, ...], named: int
+    sentinels: bool, servers: tuple[Server, ...], sentinel_primary: int
 ) -> tuple[tuple[str, int, int], ...]:
     """The steps of ``planning/replication.py``, as (action, server, primary)."""
-    desired, usual = DEPLOYMENTS[sentinels]
+    desired, healthy = DEPLOYMENTS[sentinels]
     nodes = desired.servers
     addresses = {DEAD_END: NOWHERE} | {n: Address(*nodes[n].announced) for n in SERVERS}
-    hosts, views = dict(usual.hosts), dict(usual.nodes)
-    for node, it in zip(nodes, servers, strict=True):
+    hosts, views = dict(healthy.hosts), dict(healthy.nodes)
+    for node, server in zip(nodes, servers, strict=True):
         folder, facts, view = node.paths.folder.rpartition("/")[2], hosts[node.host], views[node.name]
         assert isinstance(facts, HostFacts)
         assert isinstance(view, NodeView)
-        saved = addresses.get(it.file)
+        saved = addresses.get(server.file)
         hosts[node.host] = replace(
             facts, saved_primaries={folder: f"{saved.host} {saved.port}" if saved else ""}
         )
         views[node.name] = replace(
             view,
-            role="primary" if it.follows == NO_SERVER else "replica",
-            primary=addresses.get(it.follows),
-            link_up=it.linked,
-            offset=it.data,
-            info={"master_failover_state": "failover-in-progress" if it.failing_over else "no-failover"},
+            role="primary" if server.follows == NO_SERVER else "replica",
+            primary=addresses.get(server.follows),
+            link_up=server.linked,
+            offset=server.data,
+            info={"master_failover_state": "failover-in-progress" if server.failing_over else "no-failover"},
         )
-        if it.state != "up":
+        if server.state != "up":
             views[node.name] = Unreachable("connection refused", refused=True)
     for node in desired.sentinels:
         view = views[node.name]
         assert isinstance(view, NodeView)
-        views[node.name] = replace(view, monitored=(replace(view.monitored[0], address=addresses[named]),))
+        views[node.name] = replace(
+            view, monitored=(replace(view.monitored[0], address=addresses[sentinel_primary]),)
+        )
     numbers = {n.name: i for i, n in enumerate(nodes)}
     try:
         steps = list(replication_steps(desired, Observed(hosts, views)))
@@ -493,25 +526,25 @@ class Search:
         first = (
             State() if model.replicas == 2 else State().with_server(THIRD, state="dead", linked=False, data=0)
         )
-        self.before: dict[State, tuple[State, str] | None] = {first: None}
+        self.reached_from: dict[State, tuple[State, str] | None] = {first: None}
         self.predecessors: dict[State, list[State]] = {}  # predecessors, without faults and writes
         self.lost: State | None = None
-        waiting = deque(self.before)
+        waiting = deque(self.reached_from)
         while waiting and self.lost is None:
             state = waiting.popleft()
-            by_itself = list(model.automatic(state))
-            helped = by_itself or (list(model.applied(state)) if state.command == OVER else [])
-            for _, after in helped:
+            automatic = list(model.automatic(state))
+            recovery = automatic or (list(model.run_apply(state)) if state.command == ENDED else [])
+            for _, after in recovery:
                 self.predecessors.setdefault(after, []).append(state)
             for text, after in [
-                *helped,
-                *model.by_command(state),
-                *model.written(state),
-                *model.killed(state),
+                *recovery,
+                *model.command_transitions(state),
+                *model.client_writes(state),
+                *model.kill_server(state),
             ]:
-                if after in self.before:
+                if after in self.reached_from:
                     continue
-                self.before[after] = (state, text)
+                self.reached_from[after] = (state, text)
                 waiting.append(after)
                 if is_lost(after):
                     self.lost = after
@@ -519,18 +552,20 @@ class Search:
 
     def stuck(self) -> State | None:
         """Returns the first state from which no healthy state is reachable."""
-        found = {state for state in self.before if is_healthy(state) or is_unrecoverable(self.model, state)}
-        waiting = deque(found)
+        recoverable = {
+            state for state in self.reached_from if is_healthy(state) or is_unrecoverable(self.model, state)
+        }
+        waiting = deque(recoverable)
         while waiting:
             for state in self.predecessors.get(waiting.popleft(), ()):
-                if state not in found:
-                    found.add(state)
+                if state not in recoverable:
+                    recoverable.add(state)
                     waiting.append(state)
-        return next((s for s in self.before if s.command == OVER and s not in found), None)
+        return next((s for s in self.reached_from if s.command == ENDED and s not in recoverable), None)
 
     def trace(self, state: State | None) -> str:
         lines = []
-        while state is not None and (step := self.before[state]) is not None:
+        while state is not None and (step := self.reached_from[state]) is not None:
             state, text = step
             lines.append(text)
         return "\n".join(f"{number}. {text}" for number, text in enumerate(reversed(lines), 1))
@@ -544,9 +579,9 @@ def is_lost(state: State) -> bool:
 
 
 def is_healthy(state: State) -> bool:
-    leading = [n for n in SERVERS if state.servers[n].is_primary]
+    primaries = [n for n in SERVERS if state.servers[n].is_primary]
     up = [n for n in SERVERS if state.servers[n].state == "up"]
-    return len(leading) == 1 and all(n in leading or state.servers[n].linked for n in up)
+    return len(primaries) == 1 and all(n in primaries or state.servers[n].linked for n in up)
 
 
 def is_unrecoverable(model: Model, state: State) -> bool:
@@ -557,15 +592,16 @@ def is_unrecoverable(model: Model, state: State) -> bool:
         return all(s.state == "dead" for s in state.servers)
     dead = [n for n in SERVERS if state.servers[n].state == "dead"]
     return any(
-        all(s.state == "dead" or root(state, n) == d for n, s in enumerate(state.servers)) for d in dead
+        all(s.state == "dead" or chain_primary(state, n) == d for n, s in enumerate(state.servers))
+        for d in dead
     )
 
 
-def root(state: State, number: int) -> int:
-    """The primary at the end of the chain."""
+def chain_primary(state: State, number: int) -> int:
+    """Returns the primary at the end of this server's replication chain."""
     for _ in SERVERS:
-        it = state.servers[number]
-        if it.state != "up" or it.follows not in SERVERS or it.failing_over:
+        server = state.servers[number]
+        if server.state != "up" or server.follows not in SERVERS or server.failing_over:
             break
         number = state.servers[number].follows
     return number
@@ -578,7 +614,7 @@ def test_no_interruption_loses_writes_or_gets_stuck(sentinels: bool, durable: bo
     search = Search(Model(sentinels, durable, replicas=replicas))
     assert search.lost is None, search.trace(search.lost)
     assert (stuck := search.stuck()) is None, search.trace(stuck)
-    assert len(search.before) > 100
+    assert len(search.reached_from) > 100
 
 
 @pytest.mark.parametrize(

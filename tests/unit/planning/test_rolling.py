@@ -39,14 +39,14 @@ def restart_order(setup: Setup, world: World) -> list[str]:
     return [f"{s.action} {s.node}" for s in rolling_restart(desired, observe(setup, world), reasons)]
 
 
-def test_shard_by_shard() -> None:
+def test_cluster_restarts_one_shard_at_a_time() -> None:
     setup = setup_of(mode="cluster", shards=3, replicas=1)
     world = apply_all(setup, bare(setup))
     steps = restart_order(setup, world)
     assert len(steps) == 9
     servers = {n.name: n for n in setup.placement.servers}
-    for at in (0, 3, 6):
-        replica, switchover, primary = (step.split() for step in steps[at : at + 3])
+    for start in (0, 3, 6):
+        replica, switchover, primary = (step.split() for step in steps[start : start + 3])
         assert (replica[0], switchover[0], primary[0]) == ("restart", "switchover", "restart")
         assert switchover[1] == primary[1]
         assert servers[replica[1]].shard == servers[primary[1]].shard
@@ -61,14 +61,14 @@ def test_sentinels_restart_after_the_servers() -> None:
 
 
 @pytest.mark.parametrize(
-    ("keys", "said"),
+    ("keys", "reason"),
     [
         ({"mode": "standalone"}, "it has no replica"),
         ({"mode": "standalone", "replicas": 1}, "applications use its address"),
         ({"mode": "cluster", "shards": 3, "replicas": 0}, "it has no replica"),
     ],
 )
-def test_primary_without_a_replica_restarts_in_place(keys: dict[str, Any], said: str) -> None:
+def test_primary_without_a_replica_restarts_in_place(keys: dict[str, Any], reason: str) -> None:
     setup = setup_of(**keys)
     world = apply_all(setup, bare(setup))
     desired = desired_of(setup, world)
@@ -76,7 +76,7 @@ def test_primary_without_a_replica_restarts_in_place(keys: dict[str, Any], said:
         rolling_restart(desired, observe(setup, world), {n.name: "because" for n in desired.servers})
     )
     assert {s.action for s in steps} == {"restart"}
-    assert said in steps[-1].why
+    assert reason in steps[-1].why
 
 
 def test_requested_restart_is_done_once_the_process_is_new() -> None:
@@ -125,7 +125,7 @@ def test_version_that_cannot_load_the_data_is_refused(running: Engine, wanted: E
     assert {s.engine for s in world.servers.values()} == {wanted}
 
 
-def test_switchover_step_knows_that_there_is_no_way_back() -> None:
+def test_switchover_to_a_newer_rdb_version_is_marked_one_way() -> None:
     before = setup_of(REDIS_7, mode="sentinel", replicas=1, sentinels=3)
     world = apply_all(before, bare(before))
     for host in world.machines:
@@ -136,26 +136,26 @@ def test_switchover_step_knows_that_there_is_no_way_back() -> None:
 
 
 def test_restart_is_suggested_after_a_package_upgrade() -> None:
-    want = EngineRequest("redis", "package")
+    request = EngineRequest("redis", "package")
     setup = Setup.of(Spec.model_validate({"hosts": HOSTS[:1], "mode": "standalone"}), REDIS_7)
     world = apply_all(setup, bare(setup))
     observed = observe(setup, world)
     newer = Installed("/usr/bin/redis-server", None, REDIS_74)
-    found = retained_engines(want, {"h1": newer}, observed)
-    assert found == {"h1:6379": REDIS_7}
-    assert retained_engines(replace(want, version="7.4.1"), {"h1": newer}, observed) == {}
+    retained = retained_engines(request, {"h1": newer}, observed)
+    assert retained == {"h1:6379": REDIS_7}
+    assert retained_engines(replace(request, version="7.4.1"), {"h1": newer}, observed) == {}
     assert (
-        retained_engines(replace(want, flavor="valkey"), {"h1": Installed("x", None, VALKEY_9)}, observed)
+        retained_engines(replace(request, flavor="valkey"), {"h1": Installed("x", None, VALKEY_9)}, observed)
         == {}
     )
     desired = desired_of(setup, world)
     kept = replace(desired, hosts={"h1": replace(desired.hosts["h1"], engine=REDIS_74)})
-    (said,) = suggested_restarts(kept, observed)
-    assert "redis 7.0.15 runs, and redis 7.4.1 is installed: h1:6379" in said
+    (suggestion,) = suggested_restarts(kept, observed)
+    assert "redis 7.0.15 runs, and redis 7.4.1 is installed: h1:6379" in suggestion
     assert list(suggested_restarts(desired, observed)) == []
 
 
-def test_the_identity_of_the_engine_may_change() -> None:
+def test_engine_flavor_may_change() -> None:
     before = setup_of(REDIS_7, mode="sentinel", replicas=1, sentinels=3)
     world = apply_all(before, bare(before))
     after = setup_of(VALKEY_9, mode="sentinel", replicas=1, sentinels=3)

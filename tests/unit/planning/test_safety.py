@@ -29,32 +29,32 @@ def check(spec: Spec) -> None:
     check_passwordless(spec, addresses(spec, None, BUNDLED))
 
 
-OPEN: dict[str, Any] = {"auth": "none", "allow_from": ("10.0.0.0/8",)}
+NO_PASSWORD: dict[str, Any] = {"auth": "none", "allow_from": ("10.0.0.0/8",)}
 
 
-def test_no_password_inside_one_network() -> None:
-    check(spec_of("aaa", **OPEN))
-    check(spec_of("aaa", private="100.64.3", **OPEN))
+def test_no_password_is_accepted_inside_one_private_network() -> None:
+    check(spec_of("aaa", **NO_PASSWORD))
+    check(spec_of("aaa", private="100.64.3", **NO_PASSWORD))
 
 
-def test_no_password_across_networks() -> None:
+def test_no_password_is_refused_across_networks() -> None:
     """Applications are in a private network, but all connections use public addresses."""
     with pytest.raises(RefusedError) as refused:
-        check(spec_of("aab", **OPEN))
+        check(spec_of("aab", **NO_PASSWORD))
     assert "h1 (203.0.113.1)" in refused.value.where
     check(spec_of("aab", allow_from=("10.0.0.0/8",)))
 
 
-def test_no_password_where_the_network_is_a_public_one() -> None:
+def test_no_password_is_refused_in_a_public_network() -> None:
     with pytest.raises(RefusedError):
-        check(spec_of("aaa", private="198.51.100", **OPEN))
+        check(spec_of("aaa", private="198.51.100", **NO_PASSWORD))
 
 
 def test_local_without_an_address_needs_no_password() -> None:
-    check(Spec.model_validate({"mode": "standalone", "hosts": ("local",), **OPEN}))
+    check(Spec.model_validate({"mode": "standalone", "hosts": ("local",), **NO_PASSWORD}))
 
 
-def test_vulnerability_that_needs_no_password() -> None:
+def test_bundled_engine_with_a_tls_vulnerability_is_reported() -> None:
     redis = Engine("redis", Version(7, 2, 11))
     bundled = spec_of("aaa", engine={"flavor": "redis", "source": "bundled"})
     assert "tarball of 7.2.16" in str(vulnerable_engine(bundled, redis, tls=True))
@@ -67,7 +67,7 @@ def test_vulnerability_that_needs_no_password() -> None:
     ("host", "closed"),
     [("local", False), ({"name": "me", "ssh": "local", "private": "10.0.0.7"}, True)],
 )
-def test_this_machine_is_guarded_where_others_reach_it(host: Any, closed: bool) -> None:
+def test_this_machine_gets_a_firewall_only_if_others_can_reach_it(host: Any, closed: bool) -> None:
     spec = Spec.model_validate({"mode": "standalone", "hosts": (host,), "allow_from": ("10.0.0.9",)})
     rules = firewall(spec, place(spec), addresses(spec, None, BUNDLED), spec.hosts[0].name, tls=False)
     assert ("10.0.0.9" in rules) is closed

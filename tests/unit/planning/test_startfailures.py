@@ -8,7 +8,7 @@ from redkeep.observe.hostfacts import by_port
 from redkeep.planning.analysis.startfailures import start_failure
 
 
-def test_selinux_refuses_a_port() -> None:
+def test_port_refused_by_selinux_gets_the_semanage_command() -> None:
     line = "9:M 24 Dec 2026 02:14:00.000 # Could not create server TCP listening socket *:7000: bind: Permission denied"
     failure = start_failure(ServerLog(file="", lines=(line,), unit="redis.service"))
     assert "SELinux" in failure.advice
@@ -16,7 +16,7 @@ def test_selinux_refuses_a_port() -> None:
 
 
 def test_in_a_deployment_only_its_own_units_count() -> None:
-    """The distribution's unit for the same port is off on purpose; to start it would take the port."""
+    """The distribution's unit for the same port is disabled on purpose. Starting it would take the port."""
     debian = ServerLog(file="", unit="redis-server.service", settings={"port": "6379"})
     own = ServerLog(file="", unit="redkeep-shop-6379.service")
     spec = load("name: shop\nmode: standalone\nhosts: [local]\n")

@@ -38,7 +38,7 @@ class Simulation:
         self.mode = mode
         self.nodes = nodes
         self.alive = {n.name for n in nodes if n.host not in lost}
-        self.leads = {n.name for n in nodes if n.initial_role == "primary"}
+        self.primaries = {n.name for n in nodes if n.initial_role == "primary"}
         self.shards = {n.shard for n in nodes if n.shard is not None}
         self.voters = [
             n.name for n in nodes if n.initial_role == ("sentinel" if mode == "sentinel" else "primary")
@@ -47,7 +47,7 @@ class Simulation:
             pass
 
     def served(self, shard: int | None) -> bool:
-        return any(n.shard == shard and n.name in self.leads & self.alive for n in self.nodes)
+        return any(n.shard == shard and n.name in self.primaries & self.alive for n in self.nodes)
 
     def elect(self) -> bool:
         votes = sum(name in self.alive for name in self.voters)
@@ -55,7 +55,7 @@ class Simulation:
             return False
         for node in self.nodes:
             if node.initial_role == "replica" and node.name in self.alive and not self.served(node.shard):
-                self.leads.add(node.name)
+                self.primaries.add(node.name)
                 return True
         return False
 
@@ -72,7 +72,7 @@ class Simulation:
 
 @st.composite
 def deployments(draw: st.DrawFn) -> tuple[Spec, Placement]:
-    """Any arrangement, also those that Redkeep would never choose."""
+    """Draws any placement, including those that Redkeep would never choose."""
     mode = draw(st.sampled_from(["cluster", "sentinel", "standalone"]))
     count = draw(st.integers(2, 6))
     zones = "".join(draw(st.lists(st.sampled_from("abc"), min_size=count, max_size=count)))
@@ -91,16 +91,16 @@ def deployments(draw: st.DrawFn) -> tuple[Spec, Placement]:
 
 
 @given(deployments())
-def test_agrees_with_the_simulation(deployment: tuple[Spec, Placement]) -> None:
+def test_survival_claims_agree_with_the_simulation(deployment: tuple[Spec, Placement]) -> None:
     spec, placement = deployment
     losses = {f"host {h.name}": {h.name} for h in spec.hosts}
     for zone in {h.zone for h in spec.hosts}:
         losses[f"zone {zone}"] = {h.name for h in spec.hosts if h.zone == zone}
-    for one, other in combinations([h.name for h in spec.hosts], 2):
-        losses[f"hosts {one} + {other}"] = {one, other}
-    found = survives(spec, placement)
-    assert {s.loss for s in found} == set(losses)
-    for survival in found:
+    for first, second in combinations([h.name for h in spec.hosts], 2):
+        losses[f"hosts {first} + {second}"] = {first, second}
+    claims = survives(spec, placement)
+    assert {s.loss for s in claims} == set(losses)
+    for survival in claims:
         simulated = Simulation(spec.mode, placement.nodes, losses[survival.loss])
         assert (survival.writes, survival.data) == (simulated.writes, simulated.data), survival
 
@@ -111,39 +111,39 @@ def test_nothing_accepts_writes_without_data(deployment: tuple[Spec, Placement])
 
 
 @pytest.mark.parametrize("hosts", [3, 4, 5, 6, 9])
-def test_a_placed_cluster_survives_every_single_host(hosts: int) -> None:
+def test_cluster_survives_the_loss_of_any_host(hosts: int) -> None:
     spec = spec_of("cluster", hosts)
     singles = [s for s in survives(spec, place(spec)) if s.loss.startswith("host ")]
     assert len(singles) == hosts
     assert all(s.writes and s.data for s in singles)
 
 
-def test_a_placed_cluster_survives_every_one_of_three_zones() -> None:
+def test_cluster_survives_the_loss_of_any_of_three_zones() -> None:
     spec = spec_of("cluster", 6, "aabbcc")
     assert all(s.writes and s.data for s in survives(spec, place(spec)) if s.loss.startswith("zone "))
 
 
-def test_sentinels_of_two_zones_survive_both() -> None:
+def test_sentinel_deployment_survives_the_loss_of_either_zone() -> None:
     spec = spec_of("sentinel", 4, "aabb", replicas=1)
     assert all(s.writes and s.data for s in survives(spec, place(spec)) if s.loss.startswith("zone "))
 
 
-def _why(
+def _outcome(
     spec: Spec, placement: Placement, loss: str, roles: dict[str, Role] | None = None
 ) -> tuple[bool, bool, str]:
-    found = next(s for s in survives(spec, placement, roles) if s.loss == loss)
-    return found.writes, found.data, found.why
+    survival = next(s for s in survives(spec, placement, roles) if s.loss == loss)
+    return survival.writes, survival.data, survival.why
 
 
-def test_reasons_of_a_cluster() -> None:
+def test_cluster_outcomes_give_their_reason() -> None:
     spec = spec_of("cluster", 3)
     placement = place(spec)
-    assert _why(spec, placement, "host h0") == (
+    assert _outcome(spec, placement, "host h0") == (
         True,
         True,
         "failover of shard 1 to h1:6380: 2 of 3 primaries are left to vote",
     )
-    assert _why(spec, placement, "hosts h0 + h1") == (
+    assert _outcome(spec, placement, "hosts h0 + h1") == (
         False,
         False,
         "no copy of shard 1 is left until h0 or h1 is back",
@@ -153,24 +153,24 @@ def test_reasons_of_a_cluster() -> None:
         tuple(server(f"h{i}", 6379, i, "primary") for i in range(3))
         + tuple(server("h3", 6379 + i, i, "replica") for i in range(3))
     )
-    writes, data, why = _why(four, spread, "hosts h0 + h1")
+    writes, data, why = _outcome(four, spread, "hosts h0 + h1")
     assert (writes, data) == (False, True)
     assert "1 of 3 primaries are left, 2 must agree" in why
 
 
-def test_reasons_of_standalone() -> None:
+def test_standalone_outcomes_give_their_reason() -> None:
     spec = spec_of("standalone", 2, replicas=1)
-    writes, data, why = _why(spec, place(spec), "host h0")
+    writes, data, why = _outcome(spec, place(spec), "host h0")
     assert (writes, data) == (False, True)
     assert "h1:6379 has the data" in why
-    assert _why(spec, place(spec), "host h1")[:2] == (True, True)
+    assert _outcome(spec, place(spec), "host h1")[:2] == (True, True)
 
 
 def test_the_observed_roles_count() -> None:
     spec = spec_of("standalone", 2, replicas=1)
     roles: dict[str, Role] = {"h0:6379": "replica", "h1:6379": "primary"}
-    assert _why(spec, place(spec), "host h0", roles)[:2] == (True, True)
-    assert _why(spec, place(spec), "host h1", roles)[:2] == (False, True)
+    assert _outcome(spec, place(spec), "host h0", roles)[:2] == (True, True)
+    assert _outcome(spec, place(spec), "host h1", roles)[:2] == (False, True)
 
 
 def test_node_that_is_down_does_not_count() -> None:
@@ -179,12 +179,12 @@ def test_node_that_is_down_does_not_count() -> None:
     placement = place(spec)
     roles: dict[str, Role] = {n.name: n.initial_role for n in placement.nodes if n.host != "h0"}
     roles["h1:6380"] = "primary"
-    assert _why(spec, placement, "host h1", roles)[:2] == (False, False)
+    assert _outcome(spec, placement, "host h1", roles)[:2] == (False, False)
 
 
-def test_an_idle_host_is_no_loss() -> None:
+def test_loss_of_an_unused_host_has_no_effect() -> None:
     spec = spec_of("standalone", 2)
-    assert _why(spec, place(spec), "host h1") == (True, True, "nothing of this deployment runs there")
+    assert _outcome(spec, place(spec), "host h1") == (True, True, "nothing of this deployment runs there")
 
 
 def test_pairs_of_hosts_are_grouped_by_outcome() -> None:
@@ -209,11 +209,11 @@ def test_deployments_that_are_too_fragile_are_refused(
     mode: str, hosts: int, keys: dict[str, Any], words: str
 ) -> None:
     spec = spec_of(mode, hosts, **keys)
-    found = placement_risk(spec, place(spec))
-    assert found is not None
-    assert words in found.what
-    assert found.where
-    assert "accept_risk: true" in found.next
+    risk = placement_risk(spec, place(spec))
+    assert risk is not None
+    assert words in risk.what
+    assert risk.where
+    assert "accept_risk: true" in risk.next
     accepted = spec_of(mode, hosts, accept_risk=True, **keys)
     assert placement_risk(accepted, place(accepted)) is None
 
@@ -230,7 +230,7 @@ def test_deployments_that_are_too_fragile_are_refused(
         ("standalone", 2, {"replicas": 1}),
     ],
 )
-def test_deployments_that_are_accepted(mode: str, hosts: int, keys: dict[str, Any]) -> None:
+def test_robust_or_unreplicated_deployments_are_accepted(mode: str, hosts: int, keys: dict[str, Any]) -> None:
     spec = spec_of(mode, hosts, **keys)
     assert placement_risk(spec, place(spec)) is None
 
@@ -246,6 +246,6 @@ def test_sentinels_and_copies_together_on_one_host_are_refused() -> None:
     )
 
 
-def test_this_machine_alone_is_for_development() -> None:
+def test_local_deployment_is_accepted_for_development() -> None:
     spec = Spec.model_validate({"mode": "cluster", "hosts": ("local",)})
     assert placement_risk(spec, place(spec)) is None

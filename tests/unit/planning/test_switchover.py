@@ -41,11 +41,11 @@ def setup_of(mode: str, hosts: int = 3, **keys: Any) -> Setup:
     return Setup.of(Spec.model_validate({"mode": mode, "hosts": named, **keys}))
 
 
-PLAIN = setup_of("standalone", replicas=2)
-WATCHED = setup_of("sentinel", replicas=2)
+STANDALONE = setup_of("standalone", replicas=2)
+WITH_SENTINELS = setup_of("sentinel", replicas=2)
 CLUSTER = setup_of("cluster", hosts=6, shards=3, replicas=1)
-UP = {setup.spec.mode: apply_all(setup, bare(setup)) for setup in (PLAIN, WATCHED, CLUSTER)}
-ONE, TWO, THREE = (n.name for n in PLAIN.placement.servers)
+UP = {setup.spec.mode: apply_all(setup, bare(setup)) for setup in (STANDALONE, WITH_SENTINELS, CLUSTER)}
+ONE, TWO, THREE = (n.name for n in STANDALONE.placement.servers)
 
 
 def observation(setup: Setup, world: World | None = None, **changes: dict[str, Any]) -> Observed:
@@ -67,7 +67,7 @@ def chosen(setup: Setup, observed: Observed, **options: Any) -> str:
     return choose_candidate(desired, observed, primary, **options).name
 
 
-@pytest.mark.parametrize("setup", [PLAIN, WATCHED], ids=["standalone", "sentinel"])
+@pytest.mark.parametrize("setup", [STANDALONE, WITH_SENTINELS], ids=["standalone", "sentinel"])
 def test_replica_with_the_most_data_is_chosen(setup: Setup) -> None:
     ahead = observation(setup, one={"offset": 9 << 20}, two={"offset": 5 << 20}, three={"offset": 9 << 20})
     assert chosen(setup, ahead) == THREE
@@ -89,8 +89,10 @@ def test_replica_with_the_most_data_is_chosen(setup: Setup) -> None:
         ),
     ],
 )
-@pytest.mark.parametrize("setup", [PLAIN, WATCHED], ids=["standalone", "sentinel"])
-def test_reasons_against_a_replica(setup: Setup, change: dict[str, Any], reason: str) -> None:
+@pytest.mark.parametrize("setup", [STANDALONE, WITH_SENTINELS], ids=["standalone", "sentinel"])
+def test_unfit_replica_is_skipped_and_the_reason_is_given(
+    setup: Setup, change: dict[str, Any], reason: str
+) -> None:
     assert chosen(setup, observation(setup, two=change)) == THREE
     with pytest.raises(RefusedError) as raised:
         chosen(setup, observation(setup, two=change, three=change))
@@ -99,51 +101,51 @@ def test_reasons_against_a_replica(setup: Setup, change: dict[str, Any], reason:
     assert THREE in raised.value.what
 
 
-def test_a_replica_too_far_behind() -> None:
+def test_replica_that_is_too_far_behind_is_refused() -> None:
     behind = observation(
-        PLAIN, one={"offset": LAG_LIMIT * 3}, two={"offset": LAG_LIMIT}, three={"offset": LAG_LIMIT}
+        STANDALONE, one={"offset": LAG_LIMIT * 3}, two={"offset": LAG_LIMIT}, three={"offset": LAG_LIMIT}
     )
     with pytest.raises(RefusedError, match="is 32 MiB behind"):
-        chosen(PLAIN, behind)
+        chosen(STANDALONE, behind)
 
 
-def test_a_one_way_upgrade_is_accepted_where_asked_for() -> None:
-    newer = observation(PLAIN, two={"engine": Engine("valkey", Version(9, 1))})
-    assert chosen(PLAIN, newer, to=TWO, one_way=True) == TWO
+def test_newer_replica_is_accepted_for_a_one_way_switchover() -> None:
+    newer = observation(STANDALONE, two={"engine": Engine("valkey", Version(9, 1))})
+    assert chosen(STANDALONE, newer, to=TWO, one_way=True) == TWO
 
 
-def test_named_replica_may_have_priority_0() -> None:
+def test_named_replica_may_have_priority_0_only_without_sentinels() -> None:
     barred = {"config": {"replica-priority": "0"}}
-    assert chosen(PLAIN, observation(PLAIN, two=barred), to=TWO) == TWO
+    assert chosen(STANDALONE, observation(STANDALONE, two=barred), to=TWO) == TWO
     with pytest.raises(RefusedError, match="replica-priority 0"):
-        chosen(WATCHED, observation(WATCHED, two=barred), to=TWO)
+        chosen(WITH_SENTINELS, observation(WITH_SENTINELS, two=barred), to=TWO)
 
 
-def test_no_majority_of_sentinels() -> None:
+def test_switchover_is_refused_without_a_majority_of_sentinels() -> None:
     world = UP["sentinel"]
-    for sentinel in WATCHED.placement.sentinels[:2]:
+    for sentinel in WITH_SENTINELS.placement.sentinels[:2]:
         world = stop(world, sentinel.name)
-    desired = desired_of(WATCHED, world)
-    observed = observe(WATCHED, world)
+    desired = desired_of(WITH_SENTINELS, world)
+    observed = observe(WITH_SENTINELS, world)
     primary = primary_of_shard(desired, observed, 0)
     assert primary is not None
     with pytest.raises(RefusedError, match="1 of 3 Sentinels answer"):
         choose_candidate(desired, observed, primary)
 
 
-def test_an_old_engine_cannot_hold_writes_alone() -> None:
+def test_switchover_is_refused_if_the_engine_cannot_pause_only_writes() -> None:
     old = {"engine": Engine("redis", Version(6, 0, 20))}
     with pytest.raises(RefusedError, match="cannot pause only writes"):
-        chosen(PLAIN, observation(PLAIN, one=old, two=old, three=old))
+        chosen(STANDALONE, observation(STANDALONE, one=old, two=old, three=old))
 
 
-def test_a_dead_primary_is_no_planned_change() -> None:
+def test_shard_with_a_stopped_primary_has_no_primary() -> None:
     world = stop(UP["standalone"], ONE)
-    assert primary_of_shard(desired_of(PLAIN, world), observe(PLAIN, world), 0) is None
+    assert primary_of_shard(desired_of(STANDALONE, world), observe(STANDALONE, world), 0) is None
 
 
 def test_switchover_is_refused_if_the_primary_does_not_answer() -> None:
-    """Unless another server has become the primary. A hung primary still counts as a primary."""
+    """A hung primary still counts as a primary, until another server has replaced it."""
     world = UP["cluster"]
     desired = desired_of(CLUSTER, world)
     primary = next(n for n in desired.servers if is_primary(observe(CLUSTER, world), n))
@@ -157,7 +159,7 @@ def test_switchover_is_refused_if_the_primary_does_not_answer() -> None:
 
 def test_named_replica_is_reported_as_down() -> None:
     with pytest.raises(RefusedError, match=f"{TWO} does not answer"):
-        chosen(PLAIN, observe(PLAIN, stop(UP["standalone"], TWO)), to=TWO)
+        chosen(STANDALONE, observe(STANDALONE, stop(UP["standalone"], TWO)), to=TWO)
 
 
 def test_each_primary_of_a_cluster_has_its_own_replica() -> None:
@@ -191,12 +193,12 @@ def test_switchovers_that_restore_the_placement_are_suggested() -> None:
     world = apply_all(spread, bare(spread))
     desired = desired_of(spread, world)
     assert suggestions(desired, observe(spread, world)) == ()
-    led = {n.shard: n for n in desired.servers if n.initial_role == "primary"}
+    primaries = {n.shard: n for n in desired.servers if n.initial_role == "primary"}
     moved = next(n for n in desired.servers if n.initial_role == "replica")
-    world = switch_over(world, led[moved.shard].name)
+    world = switch_over(world, primaries[moved.shard].name)
     observed = observe(spread, world)
     assert restoring_switchovers(desired, observed) == (
-        PrimaryChange(moved.shard, moved.name, led[moved.shard].name),
+        PrimaryChange(moved.shard, moved.name, primaries[moved.shard].name),
     )
     (line,) = suggestions(desired, observed)
     assert f"host {moved.host} has 2 of 3 primaries" in line
@@ -204,20 +206,20 @@ def test_switchovers_that_restore_the_placement_are_suggested() -> None:
 
 
 def test_interrupted_switchover_is_suggested_again() -> None:
-    """Applications of plain replication still have the old primary's address: apply does not change that."""
-    desired, observed = desired_of(PLAIN, UP["standalone"]), observation(PLAIN)
-    for replica, way_on in (
+    """Without Sentinels, applications still use the old primary's address, so apply does not change the primary."""
+    desired, observed = desired_of(STANDALONE, UP["standalone"]), observation(STANDALONE)
+    for replica, next_step in (
         (TWO, "before the primary changed; redkeep switchover begins it again"),
         (ONE, "redkeep apply continues it"),
     ):
         (line,) = suggestions(desired, observed, [PrimaryChange(0, ONE, replica)])
         assert line.startswith("a switchover was interrupted (h")
-        assert line.endswith(way_on)
+        assert line.endswith(next_step)
     assert suggestions(desired, observed, [PrimaryChange(0, ONE, "removed:6379")]) == ()
 
 
 def test_switchover_step_names_both_nodes() -> None:
-    step = switchover_step(desired_of(PLAIN, UP["standalone"]), ONE, TWO, "asked for")
+    step = switchover_step(desired_of(STANDALONE, UP["standalone"]), ONE, TWO, "asked for")
     assert (step.stage, step.action, step.node, dict(step.args)) == (
         "switchover",
         "switchover",

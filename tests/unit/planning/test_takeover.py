@@ -1,4 +1,4 @@
-"""What is taken over, in which order, and what is refused before anything changes."""
+"""Taking over existing servers: the order of the steps, and what is refused before anything changes."""
 
 from __future__ import annotations
 
@@ -7,7 +7,15 @@ from typing import Any
 
 import pytest
 from tests.unit.planning.simulate import desired_of
-from tests.unit.planning.test_switchover import ONE, PLAIN, TWO, UP, WATCHED, observation, setup_of
+from tests.unit.planning.test_switchover import (
+    ONE,
+    STANDALONE,
+    TWO,
+    UP,
+    WITH_SENTINELS,
+    observation,
+    setup_of,
+)
 
 from redkeep.errors import RefusedError
 from redkeep.model.application import Application
@@ -25,7 +33,7 @@ def before_takeover(
     *names: str, mode: str = "sentinel", **changes: dict[str, Any]
 ) -> tuple[Desired, Observed]:
     """Returns a deployment in which these nodes (default: all) are not taken over yet."""
-    setup = WATCHED if mode == "sentinel" else PLAIN
+    setup = WITH_SENTINELS if mode == "sentinel" else STANDALONE
     observed = observation(setup, None, **changes)
     desired = desired_of(setup, UP[setup.spec.mode])
     return desired, replace(observed, adopted=dict.fromkeys(names or observed.nodes, SERVICE))
@@ -57,7 +65,7 @@ def test_interrupted_takeover_plans_only_the_rest() -> None:
         ({"info": {"rdb_last_bgsave_status": "err"}}, "cannot write its data"),
     ],
 )
-def test_what_is_refused(change: dict[str, Any], reason: str) -> None:
+def test_unsuitable_server_is_refused_with_the_reason(change: dict[str, Any], reason: str) -> None:
     desired, observed = before_takeover(one=change)
     with pytest.raises(RefusedError, match="nothing was changed") as raised:
         check_takeover(desired, observed)
@@ -97,7 +105,7 @@ def test_renamed_commands_need_a_decision_in_the_file() -> None:
     )
 
 
-def test_jobs_learn_of_refused_commands_and_of_the_other_folder() -> None:
+def test_notes_name_refused_commands_and_the_old_data_folder() -> None:
     used = {
         "info": {"cmdstat_bgsave": "calls=11", "cmdstat_slowlog|get": "calls=5"},
         "config": {"dir": "/var/lib/redis"},

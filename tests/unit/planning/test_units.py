@@ -28,20 +28,30 @@ def options(text: str) -> dict[str, str]:
     return dict(re.findall(r"^(\w+)=(.*)$", text, re.MULTILINE))
 
 
-def test_a_server() -> None:
-    found = options(node_unit(LAYOUT, SERVER, "/usr/bin/redis-server", "Redis server h1:6379 of shop-1"))
-    assert found["ExecStart"] == f"/usr/bin/redis-server {SERVER.own_config} --include {SERVER.managed}"
-    assert found["ExecStartPre"] == f"+{LAYOUT.gate} {SERVER.folder}"
-    assert found["ReadWritePaths"] == found["WorkingDirectory"] == SERVER.data
-    assert (found["User"], found["UMask"], found["Restart"]) == ("redkeep", "0077", "always")
-    assert found["TimeoutStartSec"] == "infinity", "the gate waits for peers as long as it takes"
-    assert int(found["LimitNOFILE"]) >= 10_032
+def test_server_unit_runs_the_start_gate_and_then_the_server() -> None:
+    unit_options = options(
+        node_unit(LAYOUT, SERVER, "/usr/bin/redis-server", "Redis server h1:6379 of shop-1")
+    )
+    assert (
+        unit_options["ExecStart"] == f"/usr/bin/redis-server {SERVER.own_config} --include {SERVER.managed}"
+    )
+    assert unit_options["ExecStartPre"] == f"+{LAYOUT.gate} {SERVER.folder}"
+    assert unit_options["ReadWritePaths"] == unit_options["WorkingDirectory"] == SERVER.data
+    assert (unit_options["User"], unit_options["UMask"], unit_options["Restart"]) == (
+        "redkeep",
+        "0077",
+        "always",
+    )
+    assert unit_options["TimeoutStartSec"] == "infinity", (
+        "the start gate waits for peers without a time limit"
+    )
+    assert int(unit_options["LimitNOFILE"]) >= 10_032
 
 
 def test_a_sentinel_has_no_gate() -> None:
-    found = options(node_unit(LAYOUT, SENTINEL, "/usr/bin/valkey-server", "Sentinel"))
-    assert found["ExecStart"] == f"/usr/bin/valkey-server {SENTINEL.own_config} --sentinel"
-    assert "ExecStartPre" not in found
+    unit_options = options(node_unit(LAYOUT, SENTINEL, "/usr/bin/valkey-server", "Sentinel"))
+    assert unit_options["ExecStart"] == f"/usr/bin/valkey-server {SENTINEL.own_config} --sentinel"
+    assert "ExecStartPre" not in unit_options
 
 
 def test_unit_names_do_not_collide() -> None:
@@ -55,7 +65,7 @@ def test_unit_names_do_not_collide() -> None:
     assert Layout("/b", "a").firewall_unit not in units
 
 
-def test_the_firewall() -> None:
+def test_firewall_unit_loads_and_deletes_its_table() -> None:
     text = firewall_unit(LAYOUT, "/sbin/nft")
     assert options(text)["ExecStart"] == f"/sbin/nft -f {LAYOUT.firewall}"
     assert options(text)["ExecStop"] == "/sbin/nft delete table inet redkeep_shop_1"
@@ -68,7 +78,7 @@ def test_written_kernel_settings_match_the_wanted_ones(backlog: int) -> None:
     """A written value that differs from the desired one would be written again on every run."""
     written = dict(line.split(" = ") for line in sysctl(backlog).splitlines() if " = " in line)
     assert written["vm.overcommit_memory"] in KERNEL_WANTED["vm.overcommit_memory"]
-    assert int(written["net.core.somaxconn"]) == max(SOMAXCONN, backlog), "never less than a host has"
+    assert int(written["net.core.somaxconn"]) == max(SOMAXCONN, backlog), "the host's value is never lowered"
     assert TMPFILES.split()[-1] in KERNEL_WANTED["transparent_hugepage"]
 
 
@@ -83,15 +93,17 @@ def test_systemd_accepts_the_units(kind: str, tmp_path: Path) -> None:
     }[kind]
     unit = tmp_path / "redkeep-test.service"
     unit.write_text("\n".join(line for line in text.splitlines() if not line.startswith("ExecStartPre=")))
-    done = subprocess.run(
+    result = subprocess.run(
         ["systemd-analyze", "verify", "--man=no", str(unit)],
         capture_output=True,
         text=True,
         check=False,
         timeout=60,
     )
-    about_us = [line for line in done.stderr.splitlines() if "redkeep-test" in line and "Unknown" in line]
-    assert about_us == []
+    unknown_options = [
+        line for line in result.stderr.splitlines() if "redkeep-test" in line and "Unknown" in line
+    ]
+    assert unknown_options == []
 
 
 def test_a_host_with_a_longer_backlog_keeps_it() -> None:
