@@ -15,7 +15,7 @@ PAGE = Path(__file__).parents[2] / "ARCHITECTURE.md"
 
 @pytest.fixture(scope="module")
 def imports() -> dict[str, set[str]]:
-    """File -> the files that it imports, also inside functions and for types only."""
+    """Maps each module to the modules that it imports, including imports in functions and for type checking."""
     graph = grimp.build_graph("redkeep", cache_dir=None)
     return {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
 
@@ -30,19 +30,25 @@ def test_the_diagram_shows_the_imports(imports: dict[str, set[str]]) -> None:
         sources, targets = (part.split(" & ") for part in line.split(" --> "))
         for source in sources:
             arrows[source].update(targets)
-    found = defaultdict(set)
+    imported_folders = defaultdict(set)
     for module, imported in imports.items():
         for other in imported:
             folder, target = (f"{name}.".split(".")[1] for name in (module, other))
             if target and folder not in (target, "__main__"):
-                found[folder].add(target)
+                imported_folders[folder].add(target)
 
     def below(folder: str) -> set[str]:
         return arrows[folder].union(*map(below, tuple(arrows[folder])))
 
-    missing = {f"{folder} --> {target}" for folder in found for target in found[folder] - below(folder)}
+    missing = {
+        f"{folder} --> {target}"
+        for folder in imported_folders
+        for target in imported_folders[folder] - below(folder)
+    }
     assert not missing, "add to ARCHITECTURE.md, or remove the import"
     unused = {
-        f"{folder} --> {target}" for folder in tuple(arrows) for target in arrows[folder] - found[folder]
+        f"{folder} --> {target}"
+        for folder in tuple(arrows)
+        for target in arrows[folder] - imported_folders[folder]
     }
     assert not unused, "remove from ARCHITECTURE.md"

@@ -20,7 +20,7 @@ from redkeep.run.fleet import Fleet
 from redkeep.run.journal import Journal, read
 from redkeep.run.steps import ACTIONS, Context
 
-Do = Callable[[Step], Awaitable[None]]
+StepEffect = Callable[[Step], Awaitable[None]]
 
 
 def step(stage: str, name: str) -> Step:
@@ -30,31 +30,31 @@ def step(stage: str, name: str) -> Step:
 class FakeDeployment:
     """Completed steps disappear from the plan, unless a test puts them back."""
 
-    def __init__(self, *steps: Step, do: Mapping[str, Do] | None = None) -> None:
-        self.left = list(steps)
-        self.done: list[str] = []
-        self.looks: list[str] = []
+    def __init__(self, *steps: Step, effects: Mapping[str, StepEffect] | None = None) -> None:
+        self.pending = list(steps)
+        self.started: list[str] = []
+        self.observed_after: list[str] = []
         self.events: list[Event] = []
-        self.ended: list[StepResult] = []
-        self._do = dict(do or {})
+        self.results: list[StepResult] = []
+        self._effects = dict(effects or {})
 
     async def act(self, context: Context, step: Step) -> None:
-        self.done.append(step.node)
-        if step.node in self._do:
-            await self._do[step.node](step)
-        self.left.remove(step)
+        self.started.append(step.node)
+        if step.node in self._effects:
+            await self._effects[step.node](step)
+        self.pending.remove(step)
 
-    async def look(self, after: str) -> Round[Context]:
-        self.looks.append(after)
-        return Round(Plan.of(self.left), _context())
+    async def observe(self, after: str) -> Round[Context]:
+        self.observed_after.append(after)
+        return Round(Plan.of(self.pending), _context())
 
     async def run(self, journal: Journal | None = None) -> None:
         await converge(
-            await self.look(""),
-            self.look,
+            await self.observe(""),
+            self.observe,
             emit=self.events.append,
             journal=journal or Journal(None),
-            done=self.ended,
+            done=self.results,
             actions={"act": self.act},
         )
 
@@ -75,18 +75,28 @@ def _context() -> Context:
 
 
 async def test_an_empty_plan_does_nothing() -> None:
-    paper = FakeDeployment()
-    await paper.run()
-    assert (paper.done, paper.events, paper.looks) == ([], [], [""])
+    deployment = FakeDeployment()
+    await deployment.run()
+    assert (deployment.started, deployment.events, deployment.observed_after) == ([], [], [""])
 
 
 async def test_observes_after_each_stage() -> None:
-    paper = FakeDeployment(step("settings", "d"), step("start", "b"), step("engine", "a"), step("start", "c"))
-    await paper.run()
-    assert paper.looks == ["", "engine", "start", "settings"]
-    assert [paper.done[0], set(paper.done[1:3]), paper.done[3]] == ["a", {"b", "c"}, "d"]
-    assert [e.name for e in paper.events if isinstance(e, StageStarted)] == ["engine", "start", "settings"]
-    first = paper.ended[0]
+    deployment = FakeDeployment(
+        step("settings", "d"), step("start", "b"), step("engine", "a"), step("start", "c")
+    )
+    await deployment.run()
+    assert deployment.observed_after == ["", "engine", "start", "settings"]
+    assert [deployment.started[0], set(deployment.started[1:3]), deployment.started[3]] == [
+        "a",
+        {"b", "c"},
+        "d",
+    ]
+    assert [e.name for e in deployment.events if isinstance(e, StageStarted)] == [
+        "engine",
+        "start",
+        "settings",
+    ]
+    first = deployment.results[0]
     assert (first.step.node, first.status) == ("a", "done")
 
 
@@ -96,26 +106,26 @@ async def test_the_steps_of_a_stage_run_at_the_same_time() -> None:
     async def wait(_: Step) -> None:
         await asyncio.wait_for(both.wait(), 10)
 
-    paper = FakeDeployment(step("start", "a"), step("start", "b"), do={"a": wait, "b": wait})
-    await paper.run()
-    assert len(paper.ended) == 2
+    deployment = FakeDeployment(step("start", "a"), step("start", "b"), effects={"a": wait, "b": wait})
+    await deployment.run()
+    assert len(deployment.results) == 2
 
 
-async def test_restarts_go_one_by_one() -> None:
-    running = most = 0
+async def test_restarts_run_one_at_a_time() -> None:
+    running = max_running = 0
 
     async def count(_: Step) -> None:
-        nonlocal running, most
+        nonlocal running, max_running
         running += 1
-        most = max(most, running)
+        max_running = max(max_running, running)
         await asyncio.sleep(0)
         running -= 1
 
     names = "abc"
-    paper = FakeDeployment(*(step("restart", n) for n in names), do=dict.fromkeys(names, count))
-    await paper.run()
-    assert (most, paper.done) == (1, ["a", "b", "c"])
-    assert paper.looks == ["", "restart", "restart", "restart"]
+    deployment = FakeDeployment(*(step("restart", n) for n in names), effects=dict.fromkeys(names, count))
+    await deployment.run()
+    assert (max_running, deployment.started) == (1, ["a", "b", "c"])
+    assert deployment.observed_after == ["", "restart", "restart", "restart"]
 
 
 async def test_failed_step_does_not_stop_other_steps_of_the_stage(tmp_path: Path) -> None:
@@ -129,16 +139,16 @@ async def test_failed_step_does_not_stop_other_steps_of_the_stage(tmp_path: Path
         await failed.wait()
         await asyncio.sleep(0)
 
-    paper = FakeDeployment(
-        step("start", "a"), step("start", "b"), step("meet", "c"), do={"a": fail, "b": slow}
+    deployment = FakeDeployment(
+        step("start", "a"), step("start", "b"), step("meet", "c"), effects={"a": fail, "b": slow}
     )
     journal = Journal(tmp_path / "journal.jsonl", "apply")
     with pytest.raises(EngineError, match="does not start"):
-        await paper.run(journal)
-    assert {d.step.node: d.status for d in paper.ended} == {"a": "failed", "b": "done"}
-    assert "c" not in paper.done
-    assert sum(isinstance(e, StepStarted) for e in paper.events) == sum(
-        isinstance(e, StepDone) for e in paper.events
+        await deployment.run(journal)
+    assert {d.step.node: d.status for d in deployment.results} == {"a": "failed", "b": "done"}
+    assert "c" not in deployment.started
+    assert sum(isinstance(e, StepStarted) for e in deployment.events) == sum(
+        isinstance(e, StepDone) for e in deployment.events
     )
     entries = list(read(tmp_path / "journal.jsonl"))
     assert sorted((e["event"], e["step"]) for e in entries) == [
@@ -150,43 +160,43 @@ async def test_failed_step_does_not_stop_other_steps_of_the_stage(tmp_path: Path
     assert [e["error"] for e in entries if e["event"] == "failed"] == ["it does not start"]
 
 
-async def test_a_step_that_changes_nothing_is_named() -> None:
+async def test_step_that_changes_nothing_is_named_in_the_error() -> None:
     useless = step("settings", "a")
 
-    async def undone(one: Step) -> None:
-        paper.left.append(one)
+    async def put_back(finished: Step) -> None:
+        deployment.pending.append(finished)
 
-    paper = FakeDeployment(useless, do={"a": undone})
+    deployment = FakeDeployment(useless, effects={"a": put_back})
     with pytest.raises(StuckError, match="a is missing") as raised:
-        await asyncio.wait_for(paper.run(), 10)
+        await asyncio.wait_for(deployment.run(), 10)
     assert raised.value.where == "a"
-    assert paper.done == ["a"]
+    assert deployment.started == ["a"]
 
 
 async def test_step_that_comes_back_is_no_progress() -> None:
-    async def undone(one: Step) -> None:
-        paper.left.append(one)
+    async def put_back(finished: Step) -> None:
+        deployment.pending.append(finished)
 
-    paper = FakeDeployment(step("settings", "a"), step("settings", "b"), do={"b": undone})
+    deployment = FakeDeployment(step("settings", "a"), step("settings", "b"), effects={"b": put_back})
     with pytest.raises(StuckError):
-        await asyncio.wait_for(paper.run(), 10)
-    assert sorted(paper.done) == ["a", "b"]
+        await asyncio.wait_for(deployment.run(), 10)
+    assert sorted(deployment.started) == ["a", "b"]
 
 
 async def test_stages_that_undo_each_other_stop() -> None:
     first, second = step("files", "a"), step("settings", "b")
 
     async def undo_second(_: Step) -> None:
-        if second not in paper.left:
-            paper.left.append(second)
+        if second not in deployment.pending:
+            deployment.pending.append(second)
 
     async def undo_first(_: Step) -> None:
-        paper.left.append(first)
+        deployment.pending.append(first)
 
-    paper = FakeDeployment(first, second, do={"a": undo_second, "b": undo_first})
+    deployment = FakeDeployment(first, second, effects={"a": undo_second, "b": undo_first})
     with pytest.raises(StuckError):
-        await asyncio.wait_for(paper.run(), 10)
-    assert len(paper.done) == 4
+        await asyncio.wait_for(deployment.run(), 10)
+    assert len(deployment.started) == 4
 
 
 async def test_cancelled_run_reports_its_running_steps() -> None:
@@ -196,13 +206,13 @@ async def test_cancelled_run_reports_its_running_steps() -> None:
         begun.set()
         await asyncio.Event().wait()
 
-    paper = FakeDeployment(step("start", "a"), do={"a": forever})
-    task = asyncio.create_task(paper.run())
+    deployment = FakeDeployment(step("start", "a"), effects={"a": forever})
+    task = asyncio.create_task(deployment.run())
     await begun.wait()
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
-    assert [(d.step.node, d.status) for d in paper.ended] == [("a", "failed")]
+    assert [(d.step.node, d.status) for d in deployment.results] == [("a", "failed")]
 
 
 def test_every_planned_action_is_implemented() -> None:

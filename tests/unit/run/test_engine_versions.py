@@ -11,7 +11,7 @@ DEB12 = "5:7.0.15-1~deb12u7"
 
 
 @pytest.mark.parametrize(
-    ("pin", "offer", "same"),
+    ("pin", "package_version", "expected"),
     [
         ("7", DEB12, True),
         ("7.0", DEB12, True),
@@ -23,7 +23,7 @@ DEB12 = "5:7.0.15-1~deb12u7"
         # a security release is available in addition to the pinned one
         (DEB12, "5:7.0.15-1~deb12u10", False),
         ("7.2.4-1.el9", "7.2.4-2.el9", False),
-        # sources that the distribution repacked
+        # versions of sources that the distribution repackaged
         ("8.1", "8.1.1+dfsg1-3+deb13u1", True),
         ("8.1.1", "8.1.1+dfsg1-3+deb13u1", True),
         ("8.1.1+dfsg1-3+deb13u1", "8.1.1+dfsg1-3+deb13u1", True),
@@ -31,12 +31,12 @@ DEB12 = "5:7.0.15-1~deb12u7"
         ("8.1.1", "8.1.10+dfsg1-1", False),
     ],
 )
-def test_pins_and_offers(pin: str, offer: str, same: bool) -> None:
-    assert matches(pin, offer) is same
+def test_pin_matches_a_package_version(pin: str, package_version: str, expected: bool) -> None:
+    assert matches(pin, package_version) is expected
 
 
 @pytest.mark.parametrize(
-    ("pin", "version", "same"),
+    ("pin", "version", "expected"),
     [
         (DEB12, Version(7, 0, 15), True),
         (DEB12, Version(7, 0, 14), False),
@@ -47,5 +47,5 @@ def test_pins_and_offers(pin: str, offer: str, same: bool) -> None:
         ("9", Version(8, 1, 1), False),
     ],
 )
-def test_pinned_package_version_and_server_version(pin: str, version: Version, same: bool) -> None:
-    assert fits(EngineRequest("valkey", "package", version=pin), Engine("valkey", version)) is same
+def test_pin_matches_the_version_that_a_server_reports(pin: str, version: Version, expected: bool) -> None:
+    assert fits(EngineRequest("valkey", "package", version=pin), Engine("valkey", version)) is expected

@@ -1,4 +1,4 @@
-"""Which of several records counts: those of the hosts, or the copy on this computer."""
+"""Choosing the valid secrets record among those of the hosts and the copy on this computer."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from redkeep.run.vault import Vault
 FIRST = SecretsFile.fresh("shop")
 
 
-def record(generation: int, word: str = "") -> HostRecord:
-    made = {**FIRST.passwords, **({"app": word} if word else {})}
-    return HostRecord(replace(FIRST, generation=generation, passwords=made), {"pki/ca.crt": "CA"})
+def record(generation: int, app_password: str = "") -> HostRecord:
+    passwords = {**FIRST.passwords, **({"app": app_password} if app_password else {})}
+    return HostRecord(replace(FIRST, generation=generation, passwords=passwords), {"pki/ca.crt": "CA"})
 
 
 def on_hosts(*records: HostRecord) -> dict[str, HostRecord]:
-    return {f"sz-{i}": its for i, its in enumerate(records, 1)}
+    return {f"sz-{i}": host_record for i, host_record in enumerate(records, 1)}
 
 
 def test_new_computer_reads_the_record_of_the_hosts() -> None:
@@ -29,14 +29,14 @@ def test_new_computer_reads_the_record_of_the_hosts() -> None:
     assert newest({}, None) is None
 
 
-def test_newest_record_counts() -> None:
+def test_newest_record_wins() -> None:
     hosts = on_hosts(record(3, "new"), record(3, "new"))
     assert newest(hosts, record(2)) == record(3, "new")
     assert newest(hosts, record(3, "new")) is None
     assert newest(hosts, record(4, "begun here")) is None
 
 
-def test_record_of_the_majority_counts() -> None:
+def test_record_of_the_majority_wins() -> None:
     assert newest(on_hosts(record(4, "cut short"), record(3), record(3)), record(2)) == record(3)
     assert newest(on_hosts(record(4), record(4), record(2, "was away")), None) == record(4)
     assert newest(on_hosts(record(4), record(2, "was away")), None) == record(4)
@@ -64,22 +64,22 @@ def test_new_ca_starts_a_new_generation(tmp_path: Path) -> None:
     before = vault.ensure()
     assert before.generation
     vault.write("pki/ca.crt", b"CA")
-    found = HostRecord.of(vault, before)
-    assert found.contents.generation > before.generation
-    assert found.authority == {"pki/ca.crt": "CA"}
-    assert HostRecord.from_json(found.to_json()) == found
+    host_record = HostRecord.of(vault, before)
+    assert host_record.contents.generation > before.generation
+    assert host_record.authority == {"pki/ca.crt": "CA"}
+    assert HostRecord.from_json(host_record.to_json()) == host_record
 
 
-def test_what_the_hosts_have_is_written_with_the_next_change(tmp_path: Path) -> None:
+def test_files_from_the_hosts_are_written_with_the_next_change(tmp_path: Path) -> None:
     vault = Vault(tmp_path / "redkeep.yaml", "shop")
     vault.ensure()
     vault.write("pki/ca.crt", b"old")
-    theirs = replace(FIRST, generation=9)
-    vault.use_host_files({"pki/ca.crt": b"", "secrets.json": theirs.to_json()})
-    assert vault.contents() == theirs
+    from_hosts = replace(FIRST, generation=9)
+    vault.use_host_files({"pki/ca.crt": b"", "secrets.json": from_hosts.to_json()})
+    assert vault.contents() == from_hosts
     assert vault.read("pki/ca.crt") is None
-    assert Vault(tmp_path / "redkeep.yaml", "shop").contents() != theirs, "nothing was written yet"
-    assert vault.ensure() == theirs
+    assert Vault(tmp_path / "redkeep.yaml", "shop").contents() != from_hosts, "nothing was written yet"
+    assert vault.ensure() == from_hosts
     fresh = Vault(tmp_path / "redkeep.yaml", "shop")
-    assert fresh.contents() == theirs
+    assert fresh.contents() == from_hosts
     assert fresh.read("pki/ca.crt") is None

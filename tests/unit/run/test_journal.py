@@ -14,7 +14,7 @@ from redkeep.run.journal import Journal, read
 STEP = Step("settings", "set", "h1", "h1:6379", why="maxmemory 0 -> 1", args={"settings": "maxmemory"})
 
 
-def test_a_step_is_written_down(tmp_path: Path) -> None:
+def test_steps_and_notes_are_recorded(tmp_path: Path) -> None:
     path = tmp_path / "journal.jsonl"
     journal = Journal(path, "apply")
     journal.started(STEP)

@@ -27,17 +27,17 @@ def pki(tmp_path: Path) -> Pki:
     return Pki(Vault(tmp_path / "redkeep.yaml", "shop"))
 
 
-def test_names() -> None:
+def test_certificate_names_include_loopback() -> None:
     assert NAMES == ("10.0.0.11", "203.0.113.11", "sz-1.example", "127.0.0.1", "::1", "localhost")
 
 
 def test_host_certificate_has_the_required_fields(pki: Pki) -> None:
     issued = pki.certificate("sz-1", NAMES, NOW)
-    found = x509.load_pem_x509_certificate(issued.certificate)
-    found.verify_directly_issued_by(x509.load_pem_x509_certificate(issued.ca))
-    usage = found.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+    certificate = x509.load_pem_x509_certificate(issued.certificate)
+    certificate.verify_directly_issued_by(x509.load_pem_x509_certificate(issued.ca))
+    usage = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     assert set(usage) == {Usage.SERVER_AUTH, Usage.CLIENT_AUTH}
-    names = found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     assert {str(a) for a in names.get_values_for_type(x509.IPAddress)} == {
         "10.0.0.11",
         "203.0.113.11",
@@ -45,7 +45,7 @@ def test_host_certificate_has_the_required_fields(pki: Pki) -> None:
         "::1",
     }
     assert set(names.get_values_for_type(x509.DNSName)) == {"sz-1.example", "localhost"}
-    assert found.not_valid_before_utc == NOT_BEFORE
+    assert certificate.not_valid_before_utc == NOT_BEFORE
     assert issued.key.decode() not in repr(issued)
 
 
@@ -57,7 +57,7 @@ def test_certificates_outlive_the_deployment(pki: Pki) -> None:
 
 
 def test_renewed_ca_accepts_existing_certificates(pki: Pki) -> None:
-    """Applications may have either CA file, and hosts are given new certificates one after the other."""
+    """Applications may have either CA file, and hosts get new certificates one at a time."""
     before = pki.certificate("sz-1", NAMES, NOW)
     later = NOW + VALID - RENEW_BEFORE + timedelta(days=1)
     after = pki.certificate("sz-1", NAMES, later)
@@ -66,7 +66,7 @@ def test_renewed_ca_accepts_existing_certificates(pki: Pki) -> None:
     for issued in (before, after):
         for authority in (old, new):
             x509.load_pem_x509_certificate(issued.certificate).verify_directly_issued_by(authority)
-    assert after.certificate != before.certificate  # servers read both files when this one changes
+    assert after.certificate != before.certificate  # servers reload the CA file only with a new certificate
     assert pki.certificate("sz-1", NAMES, later) == after
 
 
@@ -90,7 +90,7 @@ def test_nothing_is_issued_twice(pki: Pki, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("years", "names", "says"),
+    ("years", "names", "reason"),
     [
         (0, NAMES, None),
         (19, NAMES, None),
@@ -100,15 +100,17 @@ def test_nothing_is_issued_twice(pki: Pki, tmp_path: Path) -> None:
         (0, ("SZ-1.example", "0:0:0:0:0:0:0:1", *NAMES[:2], "127.0.0.1", "localhost"), None),
     ],
 )
-def test_when_to_renew(pki: Pki, years: int, names: tuple[str, ...], says: str | None) -> None:
+def test_certificate_is_renewed_if_it_expires_or_its_names_differ(
+    pki: Pki, years: int, names: tuple[str, ...], reason: str | None
+) -> None:
     issued = pki.certificate("sz-1", NAMES, NOW)
     moment = NOW + timedelta(days=365 * years)
     why = certificate_needs_renewal(issued.certificate, names, pki.authority(moment))
-    assert why is None if says is None else says in (why or "")
-    assert (pki.certificate("sz-1", names, moment).certificate == issued.certificate) is (says is None)
+    assert why is None if reason is None else reason in (why or "")
+    assert (pki.certificate("sz-1", names, moment).certificate == issued.certificate) is (reason is None)
 
 
-def test_another_authority_and_no_certificate(pki: Pki, tmp_path: Path) -> None:
+def test_foreign_or_invalid_certificate_needs_renewal(pki: Pki, tmp_path: Path) -> None:
     issued = pki.certificate("sz-1", NAMES, NOW)
     (tmp_path / "b").mkdir()
     other = Pki(Vault(tmp_path / "b" / "redkeep.yaml", "shop"))
@@ -118,7 +120,7 @@ def test_another_authority_and_no_certificate(pki: Pki, tmp_path: Path) -> None:
 
 
 def accepted(certificate: bytes, trusted: bytes) -> bool:
-    """Whether one of these CAs issued it."""
+    """Returns whether one of the trusted CAs issued the certificate."""
     for authority in x509.load_pem_x509_certificates(trusted):
         with suppress(InvalidSignature):
             x509.load_pem_x509_certificate(certificate).verify_directly_issued_by(authority)
@@ -127,25 +129,25 @@ def accepted(certificate: bytes, trusted: bytes) -> bool:
 
 
 def test_old_and_new_ca_are_trusted_during_a_change(pki: Pki, tmp_path: Path) -> None:
-    """At each moment some hosts are in the next phase already."""
+    """At any moment, some hosts may already be in the next phase."""
     vault = Vault(tmp_path / "redkeep.yaml", "shop")
     issued = [pki.certificate("sz-1", NAMES, NOW)]
     key = vault.read("pki/ca.key") or b""
     for phase in (ACCEPT, WAIT, USE, END, None):
         pki.change_authority(phase, NOW)
-        found = pki.certificate("sz-1", NAMES, NOW)
+        current = pki.certificate("sz-1", NAMES, NOW)
         pki.change_authority(phase, NOW)
-        assert pki.certificate("sz-1", NAMES, NOW) == found, "the same again changes nothing"
-        assert accepted(found.certificate, issued[-1].ca)
-        assert accepted(issued[-1].certificate, found.ca)
+        assert pki.certificate("sz-1", NAMES, NOW) == current, "repeating a phase changes nothing"
+        assert accepted(current.certificate, issued[-1].ca)
+        assert accepted(issued[-1].certificate, current.ca)
         # servers read the CA file only when their own certificate changes
-        assert (found.ca == issued[-1].ca) or (found.certificate != issued[-1].certificate)
-        issued.append(found)
+        assert (current.ca == issued[-1].ca) or (current.certificate != issued[-1].certificate)
+        issued.append(current)
     assert not accepted(issued[0].certificate, issued[-1].ca)
     assert key not in (vault.read("pki/ca.key") or b"")
 
 
-def test_a_second_authority_of_which_only_the_key_was_written(pki: Pki, tmp_path: Path) -> None:
+def test_ca_change_resumes_if_only_the_new_key_was_written(pki: Pki, tmp_path: Path) -> None:
     vault = Vault(tmp_path / "redkeep.yaml", "shop")
     before = pki.certificate("sz-1", NAMES, NOW)
     pki.change_authority(ACCEPT, NOW)
@@ -153,12 +155,12 @@ def test_a_second_authority_of_which_only_the_key_was_written(pki: Pki, tmp_path
     assert pki.certificate("sz-1", NAMES, NOW) == before
     for phase in (ACCEPT, USE, END):
         pki.change_authority(phase, NOW)
-        found = pki.certificate("sz-1", NAMES, NOW)
-        assert accepted(found.certificate, found.ca)
-    assert not accepted(before.certificate, found.ca)
+        current = pki.certificate("sz-1", NAMES, NOW)
+        assert accepted(current.certificate, current.ca)
+    assert not accepted(before.certificate, current.ca)
 
 
-def test_a_renewal_while_two_are_trusted_keeps_the_other_one(pki: Pki) -> None:
+def test_renewing_the_old_ca_during_a_change_keeps_the_new_ca(pki: Pki) -> None:
     pki.authority(NOW)
     pki.change_authority(ACCEPT, NOW)
     both = pki.certificate("sz-1", NAMES, NOW).ca
@@ -167,11 +169,11 @@ def test_a_renewal_while_two_are_trusted_keeps_the_other_one(pki: Pki) -> None:
     assert old.not_valid_after_utc == later + VALID
     assert new == x509.load_pem_x509_certificates(both)[1]
     pki.change_authority(USE, later)
-    found = pki.certificate("sz-1", NAMES, later)
-    assert accepted(found.certificate, found.ca)
+    current = pki.certificate("sz-1", NAMES, later)
+    assert accepted(current.certificate, current.ca)
 
 
-def test_an_interruption_between_certificate_and_key(pki: Pki, tmp_path: Path) -> None:
+def test_keys_that_do_not_match_their_certificates_are_detected(pki: Pki, tmp_path: Path) -> None:
     folder = tmp_path / ".redkeep/shop/pki"
     first = pki.certificate("sz-1", NAMES, NOW)
     other = pki.certificate("sz-2", NAMES, NOW)
@@ -186,11 +188,11 @@ def test_an_interruption_between_certificate_and_key(pki: Pki, tmp_path: Path) -
         pki.certificate("sz-3", NAMES, NOW)
 
 
-def test_a_host_name_does_not_lead_out_of_the_vault(pki: Pki) -> None:
+def test_host_name_cannot_escape_the_vault_folder(pki: Pki) -> None:
     with pytest.raises(UsageError):
         pki.certificate("../../x", NAMES, NOW)
 
 
-def test_import_is_lightweight() -> None:
+def test_importing_deployment_does_not_load_cryptography() -> None:
     code = "import redkeep.run.deployment, sys; sys.exit('cryptography' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0

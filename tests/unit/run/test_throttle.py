@@ -12,17 +12,17 @@ LIMIT = 0.005
 
 def batches(seconds_of: Callable[[int], float]) -> list[int]:
     """Returns the sizes of 200 batches, after 100 batches of warm-up."""
-    pace = Throttle(LIMIT)
-    found = []
+    throttle = Throttle(LIMIT)
+    sizes = []
     for _ in range(300):
-        found.append(pace.keys)
-        pace.record_batch(pace.keys, seconds_of(pace.keys))
-    return found[100:]
+        sizes.append(throttle.keys)
+        throttle.record_batch(throttle.keys, seconds_of(throttle.keys))
+    return sizes[100:]
 
 
 def test_batch_takes_a_fifth_of_the_limit() -> None:
-    found = batches(lambda keys: keys * 25e-6)
-    assert 30 <= min(found) <= max(found) <= 40
+    sizes = batches(lambda keys: keys * 25e-6)
+    assert 30 <= min(sizes) <= max(sizes) <= 40
 
 
 def test_large_keys_move_one_at_a_time() -> None:

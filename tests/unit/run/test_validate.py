@@ -17,18 +17,18 @@ Reading the configuration file, at line 2
 >>> 'databases "abc"'
 argument couldn't be parsed into an integer
 """
-FINE = REDIS_7.replace('nonsense "1"', "redkeep-asks-only yes")
+ONLY_TEST_LINE = REDIS_7.replace('nonsense "1"', "redkeep-asks-only yes")
 
 
-def test_the_setting_and_the_reason() -> None:
+def test_rejected_setting_and_its_reason_are_parsed() -> None:
     assert rejected_setting(REDIS_7) == ("nonsense", "Bad directive or wrong number of arguments")
     assert rejected_setting(VALKEY_9) == ("databases", "argument couldn't be parsed into an integer")
 
 
 def test_no_problem_if_only_the_test_line_is_refused() -> None:
-    assert rejected_setting(FINE) is None
+    assert rejected_setting(ONLY_TEST_LINE) is None
 
 
-def test_output_without_a_wrong_setting() -> None:
+def test_other_output_names_no_rejected_setting() -> None:
     assert rejected_setting("") is None
     assert rejected_setting("sh: 1: redis-server: not found") is None

@@ -31,15 +31,15 @@ def mode(path: Path) -> int:
 def test_secrets_are_created_on_first_use_only(vault: Vault) -> None:
     assert vault.contents() is None
     assert not vault.root.exists()
-    made = vault.ensure()
-    assert set(made.passwords) == set(ROLES)
-    assert len(set(made.passwords.values())) == len(ROLES)
-    assert all(len(password) == 32 and password.isalnum() for password in made.passwords.values())
-    assert vault.ensure() == made == vault.contents()
+    created = vault.ensure()
+    assert set(created.passwords) == set(ROLES)
+    assert len(set(created.passwords.values())) == len(ROLES)
+    assert all(len(password) == 32 and password.isalnum() for password in created.passwords.values())
+    assert vault.ensure() == created == vault.contents()
     assert vault.notes == []
 
 
-def test_modes(vault: Vault) -> None:
+def test_folders_and_files_are_private_despite_the_umask(vault: Vault) -> None:
     old = os.umask(0)
     try:
         vault.ensure()
@@ -50,24 +50,24 @@ def test_modes(vault: Vault) -> None:
     assert mode(vault.folder / "pki/hosts/a.key") == 0o600
 
 
-@pytest.mark.skipif(not shutil.which("git"), reason="no git here")
+@pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")
 def test_git_does_not_see_the_folder(vault: Vault, tmp_path: Path) -> None:
     vault.ensure()
     subprocess.run(["git", "init", "-q", str(tmp_path)], check=True)
-    done = subprocess.run(
+    result = subprocess.run(
         ["git", "-C", str(tmp_path), "status", "--porcelain"], check=True, capture_output=True
     )
-    assert done.stdout == b""
+    assert result.stdout == b""
 
 
-def test_a_missing_password_is_made_and_the_others_are_kept(vault: Vault) -> None:
-    made = vault.ensure()
-    document = json.loads(made.to_json())
+def test_missing_password_is_generated_and_the_others_are_kept(vault: Vault) -> None:
+    created = vault.ensure()
+    document = json.loads(created.to_json())
     del document["passwords"]["gate"]
     vault.write("secrets.json", json.dumps(document).encode())
     again = vault.ensure()
-    assert again.deployment_id == made.deployment_id
-    assert {role for role in ROLES if again.passwords[role] != made.passwords[role]} == {"gate"}
+    assert again.deployment_id == created.deployment_id
+    assert {role for role in ROLES if again.passwords[role] != created.passwords[role]} == {"gate"}
 
 
 def test_open_permissions_are_closed_with_a_note(vault: Vault) -> None:
@@ -80,7 +80,7 @@ def test_open_permissions_are_closed_with_a_note(vault: Vault) -> None:
     assert "now 600" in vault.notes[1]
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="gives files to another user")
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root to change the owner of files")
 def test_root_keeps_no_passwords_in_a_folder_that_another_user_put_there(tmp_path: Path) -> None:
     (tmp_path / ".redkeep").mkdir()
     os.chown(tmp_path / ".redkeep", 65534, 65534)
@@ -91,11 +91,11 @@ def test_root_keeps_no_passwords_in_a_folder_that_another_user_put_there(tmp_pat
     assert vault.ensure() == vault.contents()
 
 
-def test_leftovers_of_an_interrupted_write(vault: Vault) -> None:
-    made = vault.ensure()
+def test_leftovers_of_an_interrupted_write_are_ignored_and_removed(vault: Vault) -> None:
+    created = vault.ensure()
     (vault.folder / ".secrets.json.new").write_bytes(b'{"version": 1, "na')
-    assert vault.contents() == made
-    vault.write("secrets.json", made.to_json())
+    assert vault.contents() == created
+    vault.write("secrets.json", created.to_json())
     assert [path.name for path in vault.folder.iterdir()] == ["secrets.json"]
 
 
@@ -103,7 +103,7 @@ def _first_use(folder: str) -> str:
     return Vault(Path(folder) / "redkeep.yaml", "shop").ensure().deployment_id
 
 
-def test_two_first_runs_at_once_agree(tmp_path: Path) -> None:
+def test_concurrent_first_runs_get_the_same_deployment_id(tmp_path: Path) -> None:
     with multiprocessing.get_context("spawn").Pool(4) as pool:
         assert len(set(pool.map(_first_use, [str(tmp_path)] * 8))) == 1
 
@@ -132,48 +132,50 @@ def test_a_newer_format_is_refused(vault: Vault) -> None:
         vault.contents()
 
 
-def test_another_deployments_secrets_are_refused(vault: Vault) -> None:
+def test_file_with_the_name_of_another_deployment_is_refused(vault: Vault) -> None:
     vault.write("secrets.json", SecretsFile.fresh("other").to_json())
     with pytest.raises(RefusedError, match="'other', not of 'shop'"):
         vault.contents()
 
 
 @pytest.mark.parametrize("name", ["", "../x", "a/b", ".hidden", "a\nb", "-"])
-def test_names_do_not_lead_out_of_the_folder(tmp_path: Path, name: str) -> None:
+def test_deployment_name_cannot_escape_the_folder(tmp_path: Path, name: str) -> None:
     with pytest.raises(UsageError):
         Vault(tmp_path / "redkeep.yaml", name)
 
 
 @pytest.mark.parametrize("name", ["../x", "/etc/x", "pki/../../../x"])
-def test_file_names_do_not_lead_out_of_the_folder(vault: Vault, name: str) -> None:
+def test_file_name_cannot_escape_the_folder(vault: Vault, name: str) -> None:
     for use in (vault.read, lambda path: vault.write(path, b"")):
         with pytest.raises(UsageError):
             use(name)
 
 
-# Passwords from elsewhere
+# Generated and external passwords
 
 
-def test_generated_passwords(vault: Vault) -> None:
+def test_without_auth_only_the_app_password_is_dropped(vault: Vault) -> None:
     contents = vault.ensure()
     assert secrets_of(contents).app == contents.passwords["app"]
     assert secrets_of(contents, auth=False).app is None
     assert secrets_of(contents, auth=False).admin == contents.passwords["admin"]
 
 
-def test_passwords_from_environment_and_command(vault: Vault, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_passwords_are_read_from_the_environment_and_from_a_command(
+    vault: Vault, monkeypatch: pytest.MonkeyPatch
+) -> None:
     sources = {"app": {"env": "APP_PW"}, "admin": {"command": "printf 'a b#c\\n'"}}
     monkeypatch.setenv("APP_PW", 's3cret "x"')
     given = resolve(Passwords.model_validate(sources), "redkeep.yaml")
     assert given == {"app": 's3cret "x"', "admin": "a b#c"}
-    found = with_external(vault.ensure(), given, fresh=True, file="redkeep.yaml")
-    assert (secrets_of(found).app, secrets_of(found).admin) == ('s3cret "x"', "a b#c")
-    assert found.external_roles == frozenset({"app", "admin"})
-    assert with_external(found, given, fresh=False, file="redkeep.yaml") == found
+    contents = with_external(vault.ensure(), given, fresh=True, file="redkeep.yaml")
+    assert (secrets_of(contents).app, secrets_of(contents).admin) == ('s3cret "x"', "a b#c")
+    assert contents.external_roles == frozenset({"app", "admin"})
+    assert with_external(contents, given, fresh=False, file="redkeep.yaml") == contents
 
 
 @pytest.mark.parametrize(
-    ("source", "says"),
+    ("source", "expected"),
     [
         ({"env": "APP_PW"}, "the environment variable APP_PW is not set"),
         ({"command": "echo hidden; echo hidden >&2; exit 3"}, "the command ended with status 3"),
@@ -183,24 +185,24 @@ def test_passwords_from_environment_and_command(vault: Vault, monkeypatch: pytes
     ],
 )
 def test_failed_password_source_gives_a_three_line_error(
-    vault: Vault, source: dict[str, str], says: str
+    vault: Vault, source: dict[str, str], expected: str
 ) -> None:
     with pytest.raises(UsageError) as refused:
         resolve(Passwords.model_validate({"app": source}), "redkeep.yaml")
     lines = str(refused.value).splitlines()
-    assert says in lines[0]
+    assert expected in lines[0]
     assert lines[1].startswith("redkeep.yaml: passwords.app.")
     assert len(lines) == 3
     assert "hidden" not in str(refused.value)
 
 
-def test_nothing_shows_its_passwords(vault: Vault) -> None:
+def test_repr_shows_no_passwords(vault: Vault) -> None:
     contents = vault.ensure()
     shown = repr(contents) + repr(secrets_of(contents)) + repr(vault)
     assert not any(password in shown for password in contents.passwords.values())
 
 
-def test_secrets_of_another_deployment_are_refused(vault: Vault) -> None:
+def test_saving_the_secrets_of_another_deployment_is_refused(vault: Vault) -> None:
     vault.ensure()
     with pytest.raises(RefusedError, match="different deployments"):
         vault.save(SecretsFile.fresh("shop"))

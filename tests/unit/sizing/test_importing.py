@@ -1,4 +1,7 @@
-"""Answers of tccli and aliyun, shortened, in the form that their documentation shows. All prices are made up."""
+"""Importing server types from the output of tccli and aliyun.
+
+The samples are shortened from the tools' documentation. All prices are made up.
+"""
 
 from __future__ import annotations
 
@@ -19,15 +22,15 @@ def tencent(name: str, price: dict[str, Any], **other: Any) -> dict[str, Any]:
     return {**item, "InstanceChargeType": "POSTPAID_BY_HOUR", "Status": "SELL", "Price": price, **other}
 
 
-def imported(folder: Path, **answers: Any) -> dict[str, ServerType]:
+def imported(folder: Path, **outputs: Any) -> dict[str, ServerType]:
     files = []
-    for name, answer in answers.items():
+    for name, output in outputs.items():
         files.append(folder / f"{name.replace('_', '.')}.json")
-        files[-1].write_text(json.dumps(answer))
-    return {one.name: one for one in catalogue(files)}
+        files[-1].write_text(json.dumps(output))
+    return {server_type.name: server_type for server_type in catalogue(files)}
 
 
-def test_types_and_prices_of_tencent(tmp_path: Path) -> None:
+def test_tencent_types_and_prices_are_imported(tmp_path: Path) -> None:
     steps = {"UnitPrice": 9, "UnitPriceDiscount": 1.0, "ChargeUnit": "HOUR"}
     steps |= {"UnitPriceDiscountSecondStep": 0.5, "UnitPriceDiscountThirdStep": 0.1}
     items = [
@@ -39,28 +42,30 @@ def test_types_and_prices_of_tencent(tmp_path: Path) -> None:
         tencent("S5.MEDIUM4", steps, Status="SOLD_OUT"),
     ]
     for answer in ({"InstanceTypeQuotaSet": items}, {"Response": {"InstanceTypeQuotaSet": items}}):
-        found = imported(tmp_path, types=answer)
-        assert found["X1.MEDIUM4"] == ServerType(
+        by_name = imported(tmp_path, types=answer)
+        assert by_name["X1.MEDIUM4"] == ServerType(
             "tencent", "X1.MEDIUM4", 2, 4 * GIB, 300_000, 1.5, "CNY", 96 + 132 + 37
         )
-        assert found["X2.MEDIUM4"].price == 80
-        assert found["X3.MEDIUM4"] == ServerType("tencent", "X3.MEDIUM4", 2, 4 * GIB)
-        assert "S5.MEDIUM4" not in found, "it is sold out"
+        assert by_name["X2.MEDIUM4"].price == 80
+        assert by_name["X3.MEDIUM4"] == ServerType("tencent", "X3.MEDIUM4", 2, 4 * GIB)
+        assert "S5.MEDIUM4" not in by_name, "it is sold out"
 
 
-def test_types_and_prices_of_alibaba(tmp_path: Path) -> None:
+def test_alibaba_types_and_prices_are_imported(tmp_path: Path) -> None:
     item = {"InstanceTypeId": "ecs.x.large", "CpuCoreCount": 2, "MemorySize": 8.0, "InstancePpsRx": 900_000}
     item |= {"InstancePpsTx": 900_000, "InstanceBandwidthRx": 2_048_000, "InstanceBandwidthTx": 2_048_000}
     burst = {**item, "InstanceTypeId": "ecs.t.large", "InstanceFamilyLevel": "CreditEntryLevel"}
     details = [{"Resource": "systemDisk", "TradePrice": 20}, {"Resource": "instanceType", "TradePrice": 100}]
     price = {"Currency": "USD", "TradePrice": 120, "DetailInfos": {"DetailInfo": details}}
-    found = imported(
+    by_name = imported(
         tmp_path,
         types={"InstanceTypes": {"InstanceType": [item, burst]}, "NextToken": ""},
         ecs_x_large={"PriceInfo": {"Price": price}},
     )
-    assert found["ecs.x.large"] == ServerType("alibaba", "ecs.x.large", 2, 8 * GIB, 900_000, 2.0, "USD", 100)
-    assert "ecs.t.large" not in found
+    assert by_name["ecs.x.large"] == ServerType(
+        "alibaba", "ecs.x.large", 2, 8 * GIB, 900_000, 2.0, "USD", 100
+    )
+    assert "ecs.t.large" not in by_name
 
 
 @pytest.mark.parametrize(
@@ -72,6 +77,6 @@ def test_types_and_prices_of_alibaba(tmp_path: Path) -> None:
         (["S5"], "not an answer of"),
     ],
 )
-def test_unreadable_input(answer: Any, words: str, tmp_path: Path) -> None:
+def test_unreadable_input_is_refused(answer: Any, words: str, tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=words):
         imported(tmp_path, answer=answer)

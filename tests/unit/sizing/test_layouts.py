@@ -12,85 +12,92 @@ from redkeep.sizing.layouts import Demand, layouts
 from redkeep.sizing.measuring import MemoryModel
 
 GIB = 1 << 30
-NOTHING = MemoryModel(0, 0, 0)
+NO_MEMORY = MemoryModel(0, 0, 0)
 
 
 def demand(gib: float, *, reads: float = 8000, writes: float = 2000, size: float = 200) -> Demand:
     keys = 1_000_000
-    return Demand(keys, MemoryModel(0, gib * GIB / keys, 0), NOTHING, reads, writes, size)
+    return Demand(keys, MemoryModel(0, gib * GIB / keys, 0), NO_MEMORY, reads, writes, size)
 
 
-def small(name: str, memory: float, price: float | None = None) -> ServerType:
+def server_type(name: str, memory: float, price: float | None = None) -> ServerType:
     return ServerType("a", name, 2, int(memory * GIB), 300_000, 1.5, "CNY", price)
 
 
 def test_cheapest_first_where_prices_are_known() -> None:
-    types = [small("large", 16, 90), small("fast", 8, 70), small("plain", 8, 50), small("unknown", 8)]
-    found = layouts(demand(3), types, "standalone")
-    assert [o.type.name for o in found] == ["plain", "fast", "large"]
-    assert found[0].price == 50
+    types = [
+        server_type("large", 16, 90),
+        server_type("fast", 8, 70),
+        server_type("plain", 8, 50),
+        server_type("unknown", 8),
+    ]
+    options = layouts(demand(3), types, "standalone")
+    assert [o.type.name for o in options] == ["plain", "fast", "large"]
+    assert options[0].price == 50
 
 
 def test_measured_type_uses_its_measurements(tmp_path: Path) -> None:
     file = tmp_path / "types.csv"
     file.write_text("provider,type,operations_per_second\ntencent,S5.MEDIUM8,50000\n")
     measured = next(t for t in catalogue([file]) if t.name == "S5.MEDIUM8")
-    (found,) = layouts(demand(1), [measured], "standalone")
-    assert dict(found.limits)["CPU core"] == 5
+    (layout,) = layouts(demand(1), [measured], "standalone")
+    assert dict(layout.limits)["CPU core"] == 5
 
 
-def test_memory_limit_of_a_host() -> None:
-    (found,) = layouts(demand(1, writes=0), [small("s", 8)], "standalone")
-    assert found.maxmemory == int(8 * 1024 * 0.95 * 0.75) << 20
-    assert dict(found.limits)["memory"] == pytest.approx(8 * 0.95 * 0.75 * 0.9, rel=0.001)
+def test_maxmemory_leaves_a_quarter_of_the_host_free() -> None:
+    (layout,) = layouts(demand(1, writes=0), [server_type("s", 8)], "standalone")
+    assert layout.maxmemory == int(8 * 1024 * 0.95 * 0.75) << 20
+    assert dict(layout.limits)["memory"] == pytest.approx(8 * 0.95 * 0.75 * 0.9, rel=0.001)
 
 
 def test_many_writes_leave_less_room_for_data() -> None:
     """While a snapshot is written, nearly every page is copied: the data needs its memory twice."""
-    (calm,), (busy,) = (layouts(demand(1, writes=w), [small("s", 8)], "standalone") for w in (100, 60_000))
+    (calm,), (busy,) = (
+        layouts(demand(1, writes=w), [server_type("s", 8)], "standalone") for w in (100, 60_000)
+    )
     assert busy.memory["copy-on-write in a save"] == pytest.approx(busy.memory["data"], rel=0.01)
     assert busy.maxmemory < 0.75 * calm.maxmemory
 
 
 def test_a_cluster_gets_as_many_servers_as_the_data_needs() -> None:
-    (found,) = layouts(demand(20), [small("s", 8)], "cluster")
-    assert found.fits
-    assert found.servers * 8 > 2 * 20 / 0.75  # each key twice, and a quarter of each host stays free
-    assert found.data == pytest.approx(20 * GIB / found.servers, rel=0.001)
+    (layout,) = layouts(demand(20), [server_type("s", 8)], "cluster")
+    assert layout.fits
+    assert layout.servers * 8 > 2 * 20 / 0.75  # each key twice, and a quarter of each host stays free
+    assert layout.data == pytest.approx(20 * GIB / layout.servers, rel=0.001)
 
 
 def test_a_cluster_does_not_help_with_one_giant_key() -> None:
-    giant = Demand(1, MemoryModel(0, 20 * GIB, 0), NOTHING, 8000, 2000, 200)
-    (found,) = layouts(giant, [small("s", 8)], "cluster")[:1]
-    assert not found.fits
-    assert found.data == 20 * GIB
+    giant = Demand(1, MemoryModel(0, 20 * GIB, 0), NO_MEMORY, 8000, 2000, 200)
+    (layout,) = layouts(giant, [server_type("s", 8)], "cluster")[:1]
+    assert not layout.fits
+    assert layout.data == 20 * GIB
 
 
 def test_the_cpu_core_is_named_where_it_is_the_first_limit() -> None:
-    (found,) = layouts(demand(1, reads=58_000, writes=2000), [small("s", 32)], "standalone")
-    first, times = found.limits[0]
+    (layout,) = layouts(demand(1, reads=58_000, writes=2000), [server_type("s", 32)], "standalone")
+    first, headroom = layout.limits[0]
     assert first == "CPU core"
-    assert times == pytest.approx(80 / 60)
+    assert headroom == pytest.approx(80 / 60)
 
 
 def test_large_values_reach_the_bandwidth_first() -> None:
-    (found,) = layouts(demand(1, reads=10_000, writes=0, size=10_000), [small("s", 32)], "standalone")
-    assert found.limits[0][0] == "bandwidth"
-    assert found.limits[0][1] == pytest.approx(1.5e9 / (8 * 10_000 * 10_000), rel=0.1)
+    (layout,) = layouts(demand(1, reads=10_000, writes=0, size=10_000), [server_type("s", 32)], "standalone")
+    assert layout.limits[0][0] == "bandwidth"
+    assert layout.limits[0][1] == pytest.approx(1.5e9 / (8 * 10_000 * 10_000), rel=0.1)
 
 
-def test_nearest_layout_if_none_of_the_mode_fits() -> None:
-    found = layouts(demand(20), [small("s", 4), small("m", 8)], "sentinel")
-    assert (found[0].mode, found[0].type.name, found[0].fits) == ("sentinel", "m", False)
-    assert {(o.mode, o.fits) for o in found[1:]} == {("cluster", True)}
+def test_nearest_layout_is_offered_if_none_of_the_mode_fits() -> None:
+    options = layouts(demand(20), [server_type("s", 4), server_type("m", 8)], "sentinel")
+    assert (options[0].mode, options[0].type.name, options[0].fits) == ("sentinel", "m", False)
+    assert {(o.mode, o.fits) for o in options[1:]} == {("cluster", True)}
 
 
 def test_users_add_prices_and_types(tmp_path: Path) -> None:
-    mine = tmp_path / "mine.csv"
-    mine.write_text(
+    file = tmp_path / "mine.csv"
+    file.write_text(
         "provider,type,vcpu,memory_gib,currency,price_month\ntencent,S5.MEDIUM4,,,CNY,120\nown,box,4,32,,\n"
     )
-    types = {(t.provider, t.name): t for t in catalogue([mine])}
+    types = {(t.provider, t.name): t for t in catalogue([file])}
     priced = types["tencent", "S5.MEDIUM4"]
     assert (priced.vcpu, priced.memory, priced.price) == (2, 4 * GIB, 120)
     assert types["own", "box"].price is None
@@ -98,32 +105,32 @@ def test_users_add_prices_and_types(tmp_path: Path) -> None:
 
 
 def test_a_new_type_needs_its_size(tmp_path: Path) -> None:
-    mine = tmp_path / "mine.csv"
-    mine.write_text("provider,type,vcpu\nown,box,4\n")
+    file = tmp_path / "mine.csv"
+    file.write_text("provider,type,vcpu\nown,box,4\n")
     with pytest.raises(UsageError, match="memory_gib") as error:
-        catalogue([mine])
-    assert error.value.where == f"{mine}:2"
+        catalogue([file])
+    assert error.value.where == f"{file}:2"
 
 
 def test_writes_during_a_full_sync_get_a_buffer() -> None:
     """50 GiB take 537 s to copy; 10,000 writes of 1,050 bytes a second are 5.25 GiB in that time."""
-    (layout,) = layouts(demand(50, writes=10_000, size=1000), [small("s", 256)], "sentinel")
+    (layout,) = layouts(demand(50, writes=10_000, size=1000), [server_type("s", 256)], "sentinel")
     assert layout.memory["replication buffers"] == pytest.approx(5.31 * GIB, rel=0.01)
     assert layout.settings == {"client-output-buffer-limit": "replica 10752mb 0 0"}
 
 
 def test_keys_with_one_hash_tag_stay_in_one_shard() -> None:
-    tagged = Demand(3072, MemoryModel(0, 1 << 20, 0, largest_slot=3 * GIB), NOTHING, 0, 0, 200)
+    tagged = Demand(3072, MemoryModel(0, 1 << 20, 0, largest_slot=3 * GIB), NO_MEMORY, 0, 0, 200)
     assert tagged.bytes_per_node(3, cluster=True) == 3 * GIB
 
 
 def test_nearest_layout_is_small_if_the_cpu_core_is_the_limit() -> None:
-    types = [small("huge", 256), small("s", 4)]
+    types = [server_type("huge", 256), server_type("s", 4)]
     assert layouts(demand(0.1, reads=100_000), types, "sentinel")[0].type.name == "s"
 
 
 @pytest.mark.parametrize("encoding", ["utf-16", "gbk", "utf-8-sig"])
-def test_catalogue_as_a_spreadsheet_saves_it(encoding: str, tmp_path: Path) -> None:
+def test_catalogue_saved_by_a_spreadsheet_is_read(encoding: str, tmp_path: Path) -> None:
     file = tmp_path / "types.csv"
     file.write_text("Provider;Type;vCPU;memory_gib;price_month\r\n华为;x;2;8;1,500\r\n;;;;\r\n", encoding)
     assert catalogue([file])[-1] == ServerType("华为", "x", 2, 8 * GIB, price=1500)
@@ -138,5 +145,5 @@ def test_invalid_catalogue_rows_are_refused(row: str, tmp_path: Path) -> None:
 
 
 def test_the_load_of_one_key_is_not_spread_over_shards() -> None:
-    ranking = Demand(1, MemoryModel(0, 100 << 20, 0), NOTHING, 150_000, 60_000, 16)
+    ranking = Demand(1, MemoryModel(0, 100 << 20, 0), NO_MEMORY, 150_000, 60_000, 16)
     assert not any(layout.fits for layout in layouts(ranking, catalogue([])))

@@ -17,19 +17,19 @@ from redkeep.sizing.shapes import Shape, parse
         ("5", "zset:10Mx16B", Shape("zset", 5, 10_000_000, 16)),
     ],
 )
-def test_read(keys: str, value: str, shape: Shape) -> None:
+def test_keys_and_value_are_parsed(keys: str, value: str, shape: Shape) -> None:
     assert parse(keys, value) == shape
 
 
 @pytest.mark.parametrize(
     "value", ["", "tree:3", "hash:10", "10x3B", "hash:x", "set:300x1B", "hash:0x3B", "200 apples"]
 )
-def test_refused(value: str) -> None:
+def test_invalid_value_is_refused(value: str) -> None:
     with pytest.raises(UsageError):
         parse("10M", value)
 
 
-def test_elements_are_all_made_once_and_differ() -> None:
+def test_generated_elements_are_unique_and_have_the_given_size() -> None:
     (*adding, expiring) = parse("1", "set:2500x4B", expires=True).commands(b"k")
     elements = [word for command in adding for word in command[2:]]
     assert len(set(elements)) == len(elements) == 2500
@@ -42,9 +42,9 @@ def test_samples_fill_hash_tables_as_all_keys_do(total: int) -> None:
     """Hash table sizes are powers of two, so the sample size is the total divided by a power of two."""
     sample = sample_size(total, 100)
     assert sample <= 8192
-    times = round(total / sample).bit_length() - 1
-    assert sample == round(total / 2**times) or sample == round(total / 2 ** (times + 1))
-    assert times >= 1
+    halvings = round(total / sample).bit_length() - 1
+    assert sample == round(total / 2**halvings) or sample == round(total / 2 ** (halvings + 1))
+    assert halvings >= 1
 
 
 def test_b_in_a_number_of_keys_means_billion() -> None:

@@ -1,3 +1,5 @@
+"""The deployment file that ``redkeep init`` writes from its answers."""
+
 from __future__ import annotations
 
 from pathlib import Path
@@ -19,13 +21,13 @@ def hosts(*texts: str) -> tuple[dict[str, str], ...]:
     return tuple(parse_host(text, index) for index, text in enumerate(texts, start=1))
 
 
-def test_this_machine() -> None:
+def test_local_deployment_uses_the_bundled_engine() -> None:
     text = render(Answers(mode="cluster", hosts=hosts("local")))
     assert "\nhosts: [local]\n" in text
     assert load(text).engine.source == "bundled"
 
 
-def test_hosts_and_everything_else() -> None:
+def test_all_answers_reach_the_file() -> None:
     answers = Answers(
         mode="sentinel",
         name="shop",
@@ -52,12 +54,12 @@ def test_a_named_host_on_this_machine_keeps_its_name() -> None:
 
 
 @pytest.mark.parametrize("path", ["dist/redis 7.tar.gz", 'a"b', "#x", "yes", "größe: [", "1:2"])
-def test_text_that_yaml_would_misread(path: str) -> None:
+def test_text_that_yaml_would_misread_is_quoted(path: str) -> None:
     answers = Answers(mode="cluster", hosts=hosts("local"), flavor="redis", source="tarball", path=path)
     assert load(render(answers)).engine.path == path
 
 
-def test_fits_80_columns() -> None:
+def test_file_fits_80_columns() -> None:
     name = "shanghai-1=root@203.0.113.11,private=10.0.0.11,public=203.0.113.11,zone=aliyun/cn-shanghai-a"
     text = render(Answers(mode="sentinel", hosts=hosts(name, "h2", "h3"), flavor="valkey", source="package"))
     assert max(map(len, text.splitlines())) <= 80
@@ -65,11 +67,11 @@ def test_fits_80_columns() -> None:
 
 
 def test_init_asks_for_public_addresses_if_ssh_does_not_show_them() -> None:
-    said = [
+    addresses = [
         public_address(parse_host(h, 1))
         for h in ("root@8.8.8.8:22", "root@10.0.0.2", "web3", "a,public=1.2.3.4")
     ]
-    assert said == ["8.8.8.8", "", "", "1.2.3.4"]
+    assert addresses == ["8.8.8.8", "", "", "1.2.3.4"]
 
 
 def test_comments_start_in_one_column() -> None:
@@ -78,19 +80,19 @@ def test_comments_start_in_one_column() -> None:
     assert columns == {28}
 
 
-def test_invalid_answers() -> None:
+def test_invalid_answer_names_its_option() -> None:
     with pytest.raises(UsageError) as caught:
         render(Answers(mode="clutser", hosts=hosts("local")))
     assert caught.value.where == "redkeep init: mode"
 
 
 @pytest.mark.parametrize("text", ["a=b,c", "a=b,colour=red", "a=b,zone="])
-def test_not_a_host(text: str) -> None:
+def test_invalid_host_options_are_refused(text: str) -> None:
     with pytest.raises(UsageError, match="not a valid host option"):
         parse_host(text, 1)
 
 
-def test_writes_once(tmp_path: Path) -> None:
+def test_file_is_overwritten_only_with_force(tmp_path: Path) -> None:
     file = tmp_path / "redkeep.yaml"
     text = render(Answers(mode="cluster", hosts=hosts("local")))
     write(text, file)
@@ -100,7 +102,7 @@ def test_writes_once(tmp_path: Path) -> None:
     assert load(file.read_text()).mode == "standalone"
 
 
-def test_unwritable_path(tmp_path: Path) -> None:
+def test_unwritable_path_is_a_usage_error(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="cannot write"):
         write(render(Answers(mode="cluster", hosts=hosts("local"))), tmp_path / "none" / "redkeep.yaml")
 

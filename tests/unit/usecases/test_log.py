@@ -19,7 +19,7 @@ def test_each_run_has_a_line_that_names_the_changed_settings() -> None:
     assert texts == ["apply: 2 steps", "apply: 1 step; maxmemory 1048576 -> 2097152"]
 
 
-def test_hosts_are_named() -> None:
+def test_addresses_of_exactly_one_host_are_replaced_by_its_name() -> None:
     owners = {"10.0.0.1": {"sz-1"}, "10.0.0.2": {"sz-2", "bj-2"}}
     text = _with_names("10.0.0.1:6379, 10.0.0.11:6379, 10.0.0.2:6379", owners)
     assert text == "sz-1:6379, 10.0.0.11:6379, 10.0.0.2:6379"

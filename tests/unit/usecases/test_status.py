@@ -16,8 +16,8 @@ def test_two_primaries_are_a_problem() -> None:
     spec = Spec.model_validate(
         {"mode": "sentinel", "hosts": [{"name": "h1"}, {"name": "h2"}, {"name": "h3"}]}
     )
-    (said,) = second_primary(spec, Observed({}, views))
-    assert said.startswith("h1:6379, h2:6379 are all primaries")
+    (problem,) = second_primary(spec, Observed({}, views))
+    assert problem.startswith("h1:6379, h2:6379 are all primaries")
     assert not list(second_primary(spec, Observed({}, {"h1:6379": views["h1:6379"]})))
     nodes = tuple(NodeStatus.of(name, name[:2], name, view) for name, view in views.items())
     text = _text(Status("shop", "sentinel", "redis 7.0.15", "degraded", nodes))

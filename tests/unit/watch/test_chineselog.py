@@ -1,4 +1,4 @@
-"""Server log events on the Chinese page and in Chinese messages."""
+"""The Chinese translation of server log events."""
 
 from __future__ import annotations
 

@@ -22,11 +22,11 @@ def test_probability_matches_a_coin_toss() -> None:
     assert p_value(record("a", 10, 10), record("b", 10, 0)) == pytest.approx(2 / 2**10)
     assert p_value(record("a", 10, 5), record("b", 10, 5)) == pytest.approx(1)
     assert p_value(record("a", 20, 8), record("b", 10, 4)) == pytest.approx(1), (
-        "by the time that each was watched"
+        "the counts are compared relative to the time that each deployment was watched"
     )
 
 
-def test_thousands_of_outages() -> None:
+def test_p_value_works_for_thousands_of_outages() -> None:
     # the normal approximation: z = 49.5 / sqrt(1000)
     assert p_value(record("a", 10, 2050), record("b", 10, 1950)) == pytest.approx(0.1175, abs=0.001)
 

@@ -1,4 +1,4 @@
-"""When memory or a disk will be full."""
+"""Forecasting when memory or a disk will be full."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ def filling(hours: int, per_hour: int, free: int = 300 * MB) -> list[tuple[int, 
     return [(hour * HOUR, free - hour * per_hour) for hour in range(hours + 1)]
 
 
-def test_steady_growth() -> None:
+def test_steady_growth_gives_a_forecast() -> None:
     assert until_full(filling(24, 10 * MB)) == pytest.approx(6 * HOUR)
 
 
@@ -29,5 +29,5 @@ def test_steady_growth() -> None:
     ],
     ids=["far away", "shrinks", "new", "empty", "a job that has ended"],
 )
-def test_no_forecast(free: list[tuple[int, int]]) -> None:
+def test_no_forecast_without_recent_growth_that_fills_soon(free: list[tuple[int, int]]) -> None:
     assert until_full(free) is None

@@ -1,4 +1,4 @@
-"""What ``redkeep history`` says, also about times when the watch did not run."""
+"""The stored history of ``redkeep watch`` and its report, including times when the watch did not run."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ from redkeep.watch.texts import Texts, incident_json
 
 
 def test_long_periods_keep_the_mean_and_the_worst(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    written = History(file := tmp_path / "redkeep.yaml", "shop")
+    history = History(file := tmp_path / "redkeep.yaml", "shop")
     monkeypatch.setattr("redkeep.watch.history.now", iter([0, 60, 120, PERIOD]).__next__)
     for values in ((10, 1, 5), (20, 900, 7), (60, 2, 6), (1, 1, 1)):
-        written.minute(1, *values)
-    written.close()
+        history.minute(1, *values)
+    history.close()
     assert minutes(file, "shop", 0, PERIOD) == {1: [(0, 30, 900, 7), (PERIOD, 1, 1, 1)]}
 
 
-def test_gap_that_began_before_the_requested_days(tmp_path: Path) -> None:
-    written, at = History(file := tmp_path / "redkeep.yaml", "shop"), now()
-    written.alive(at - 9000)
-    written.alive(at)
-    written.close()
+def test_gap_is_cut_at_the_start_of_the_requested_period(tmp_path: Path) -> None:
+    history, at = History(file := tmp_path / "redkeep.yaml", "shop"), now()
+    history.alive(at - 9000)
+    history.alive(at)
+    history.close()
     assert gaps(read(file, "shop", at - 1000)[1], at - 1000) == [(at - 1000, at)]
 
 
@@ -39,16 +39,16 @@ def test_one_warning_names_several_nodes() -> None:
     assert text == "a: ends\nb: ends\n处理方法：redkeep apply"
 
 
-def test_incidents_changes_and_gaps(tmp_path: Path) -> None:
+def test_report_lists_incidents_changes_and_gaps(tmp_path: Path) -> None:
     file, began = tmp_path / "redkeep.yaml", now() - 3000
-    written = History(file, "shop")
+    history = History(file, "shop")
     fault = Outage(2, began, "a:1", began + 8, "b:1", {"a:1": "OOM command not allowed"})
     change = Outage(1, began + 100, "c:1", began + 100.4, "d:1")
-    written.save(Incident(began, began + 12, [fault], log=[(began, "a:1", "was killed (SIGKILL)")]))
-    written.save(Incident(began + 100, began + 101, [change], planned="redkeep switchover by anna@laptop"))
+    history.save(Incident(began, began + 12, [fault], log=[(began, "a:1", "was killed (SIGKILL)")]))
+    history.save(Incident(began + 100, began + 101, [change], planned="redkeep switchover by anna@laptop"))
     for at in (began - 10, began + 10, began + 110, began + 2990):
-        assert written.alive(at) == ""
-    written.close()
+        assert history.alive(at) == ""
+    history.close()
 
     incidents, watched = read(file, "shop", began - 1000)
     text = history_text("shop", incidents, watched, 30)
@@ -59,18 +59,17 @@ def test_incidents_changes_and_gaps(tmp_path: Path) -> None:
     assert "Cause: the memory of a:1 is full" in text
     assert "a:1: was killed (SIGKILL)" in text
     assert "redkeep switchover by anna@laptop: Shard 1 took no writes for 0.4 s" in text
-    assert text.count(" to ") == 2, "twice, nothing was watched for more than a minute"
+    assert text.count(" to ") == 2, "there are two gaps of more than a minute"
     assert [incident_json(i)["kind"] for i in incidents] == ["incident", "change"]
 
 
-def test_incident_without_an_end(tmp_path: Path) -> None:
-    """The duration covers only the observed part."""
+def test_unfinished_incident_lasts_as_long_as_it_was_observed(tmp_path: Path) -> None:
     file, began = tmp_path / "redkeep.yaml", now() - 3000
-    written = History(file, "shop")
-    written.alive(began)
-    written.save(Incident(began, outages=[Outage(0, began, "a:1")]))
-    written.alive(began + 20)
-    written.close()
+    history = History(file, "shop")
+    history.alive(began)
+    history.save(Incident(began, outages=[Outage(0, began, "a:1")]))
+    history.alive(began + 20)
+    history.close()
     (incident,), _ = read(file, "shop", 0)
     assert incident.without_writes(now()) == {0: 20.0}
 
@@ -79,12 +78,12 @@ def test_incident_is_saved_when_the_history_works_again(tmp_path: Path) -> None:
     damaged = path(file := tmp_path / "redkeep.yaml", "shop")
     damaged.parent.mkdir(parents=True)
     damaged.write_bytes(b"not a database" * 1000)
-    written, incident = History(file, "shop"), Incident(now() - 20, now() - 10)
-    written.save(incident)
-    assert written.alive(now())
+    history, incident = History(file, "shop"), Incident(now() - 20, now() - 10)
+    history.save(incident)
+    assert history.alive(now())
     damaged.unlink()
-    assert written.alive(now()) == ""
-    written.close()
+    assert history.alive(now()) == ""
+    history.close()
     assert read(file, "shop", 0)[0] == [incident]
 
 

@@ -15,7 +15,7 @@ class Timeline:
         self.no_replica_since: dict[int, float] = {}
         self.planned = ""
         self.announced: list[str] = []
-        self.over: list[Incident] = []
+        self.ended: list[Incident] = []
         self._new: list[Outage] = []
 
     def fail(self, shard: int = 1) -> Outage:
@@ -25,7 +25,7 @@ class Timeline:
     def recover(self, outage: Outage, primary: str = "b:1") -> None:
         outage.ended, outage.primary_after = self.now, primary
 
-    def go(self, seconds: int) -> None:
+    def advance(self, seconds: int) -> None:
         for _ in range(seconds):
             self.now += 1
             for incident, event in self.incidents.update(
@@ -33,116 +33,116 @@ class Timeline:
             ):
                 if event not in ("began", "ended"):
                     self.announced.append(event)
-                if incident.ended and incident not in self.over:
-                    self.over.append(incident)
+                if incident.ended and incident not in self.ended:
+                    self.ended.append(incident)
             self._new = []
 
 
 def test_two_messages_about_a_slow_failover() -> None:
-    course = Timeline()
-    outage = course.fail()
-    course.go(2)
-    assert course.announced == []
-    course.go(6)
-    assert course.announced == ["no writes"]
-    course.recover(outage)
-    course.no_replica_since = {1: course.now}
-    course.go(5)
-    course.no_replica_since = {}
-    course.go(60)
-    assert course.announced == ["no writes", "recovered"]
-    assert [(i.began, i.ended) for i in course.over] == [(1000.0, 1013.0)]
-    assert course.over[0].without_writes(course.now) == {1: 8.0}
+    timeline = Timeline()
+    outage = timeline.fail()
+    timeline.advance(2)
+    assert timeline.announced == []
+    timeline.advance(6)
+    assert timeline.announced == ["no writes"]
+    timeline.recover(outage)
+    timeline.no_replica_since = {1: timeline.now}
+    timeline.advance(5)
+    timeline.no_replica_since = {}
+    timeline.advance(60)
+    assert timeline.announced == ["no writes", "recovered"]
+    assert [(i.began, i.ended) for i in timeline.ended] == [(1000.0, 1013.0)]
+    assert timeline.ended[0].without_writes(timeline.now) == {1: 8.0}
 
 
 def test_one_message_about_a_quick_failover_and_none_about_a_short_pause() -> None:
-    course = Timeline()
-    outage = course.fail()
-    course.go(1)
-    course.recover(outage)
-    course.go(60)
-    assert course.announced == ["recovered"]
-    pause = course.fail()
-    course.go(1)
-    course.recover(pause, "a:1")
-    course.go(60)
-    assert course.announced == ["recovered"]
-    assert len(course.over) == 2
+    timeline = Timeline()
+    outage = timeline.fail()
+    timeline.advance(1)
+    timeline.recover(outage)
+    timeline.advance(60)
+    assert timeline.announced == ["recovered"]
+    pause = timeline.fail()
+    timeline.advance(1)
+    timeline.recover(pause, "a:1")
+    timeline.advance(60)
+    assert timeline.announced == ["recovered"]
+    assert len(timeline.ended) == 2
 
 
 def test_message_about_a_planned_change_only_if_a_fault_remains() -> None:
-    course = Timeline()
-    course.planned = "redkeep switchover by anna@laptop"
-    outage = course.fail()
-    course.go(5)
-    course.recover(outage)
-    course.planned = ""
-    course.go(60)
-    assert course.announced == []
-    assert course.over[0].planned
-    course.planned = "redkeep apply by anna@laptop"
-    course.fail()
-    course.go(5)
-    course.planned = ""  # it ended, or was cut off
-    course.go(5)
-    assert course.announced == ["no writes"]
+    timeline = Timeline()
+    timeline.planned = "redkeep switchover by anna@laptop"
+    outage = timeline.fail()
+    timeline.advance(5)
+    timeline.recover(outage)
+    timeline.planned = ""
+    timeline.advance(60)
+    assert timeline.announced == []
+    assert timeline.ended[0].planned
+    timeline.planned = "redkeep apply by anna@laptop"
+    timeline.fail()
+    timeline.advance(5)
+    timeline.planned = ""  # the command ended, or was interrupted
+    timeline.advance(5)
+    assert timeline.announced == ["no writes"]
 
 
 def test_message_about_a_fault_soon_after_a_planned_change() -> None:
-    course = Timeline()
-    course.planned = "redkeep switchover by anna@laptop"
-    outage = course.fail()
-    course.go(1)
-    course.recover(outage)
-    course.go(1)
-    course.planned = ""
-    course.go(3)
-    outage = course.fail()
-    course.go(1)
-    course.recover(outage)
-    course.go(60)
-    assert course.announced == ["recovered"]
-    assert [bool(incident.planned) for incident in course.over] == [True, False]
+    timeline = Timeline()
+    timeline.planned = "redkeep switchover by anna@laptop"
+    outage = timeline.fail()
+    timeline.advance(1)
+    timeline.recover(outage)
+    timeline.advance(1)
+    timeline.planned = ""
+    timeline.advance(3)
+    outage = timeline.fail()
+    timeline.advance(1)
+    timeline.recover(outage)
+    timeline.advance(60)
+    assert timeline.announced == ["recovered"]
+    assert [bool(incident.planned) for incident in timeline.ended] == [True, False]
 
 
 def test_messages_about_a_missing_replica_and_the_next_outage() -> None:
-    course = Timeline()
-    outage = course.fail()
-    course.go(4)
-    course.recover(outage)
-    course.no_replica_since = {1: course.now}
-    course.go(300)
-    assert course.announced == ["no writes", "writes again"]
-    again = course.fail()
-    course.go(10)
-    assert course.announced == ["no writes", "writes again", "no writes"]
-    assert len(course.over) == 1
-    course.recover(again)
-    course.no_replica_since = {}
-    course.go(60)
-    assert course.announced == ["no writes", "writes again", "no writes", "recovered"]
+    timeline = Timeline()
+    outage = timeline.fail()
+    timeline.advance(4)
+    timeline.recover(outage)
+    timeline.no_replica_since = {1: timeline.now}
+    timeline.advance(300)
+    assert timeline.announced == ["no writes", "writes again"]
+    again = timeline.fail()
+    timeline.advance(10)
+    assert timeline.announced == ["no writes", "writes again", "no writes"]
+    assert len(timeline.ended) == 1
+    timeline.recover(again)
+    timeline.no_replica_since = {}
+    timeline.advance(60)
+    assert timeline.announced == ["no writes", "writes again", "no writes", "recovered"]
 
 
 def test_message_about_a_missing_replica_after_minutes() -> None:
-    course = Timeline()
-    course.no_replica_since = {2: course.now}
-    course.go(290)
-    assert course.announced == []
-    course.go(20)
-    assert course.announced == ["no replica"]
-    course.no_replica_since = {}
-    course.go(20)
-    assert course.announced == ["no replica", "recovered"]
+    timeline = Timeline()
+    timeline.no_replica_since = {2: timeline.now}
+    timeline.advance(290)
+    assert timeline.announced == []
+    timeline.advance(20)
+    assert timeline.announced == ["no replica"]
+    timeline.no_replica_since = {}
+    timeline.advance(20)
+    assert timeline.announced == ["no replica", "recovered"]
 
 
 def test_few_messages_about_a_server_that_fails_repeatedly() -> None:
-    course = Timeline()
+    timeline = Timeline()
     for _ in range(30):
-        outage = course.fail()
-        course.go(5)
-        course.recover(outage)
-        course.go(25)
-    assert len(course.announced) <= 10  # instead of 60
+        outage = timeline.fail()
+        timeline.advance(5)
+        timeline.recover(outage)
+        timeline.advance(25)
+    assert len(timeline.announced) <= 10  # instead of 60
 
 
 def test_messages_say_what_to_do() -> None:

@@ -1,4 +1,4 @@
-"""The loop of ``redkeep watch`` and its page, with faults of the machine on which they run."""
+"""The loop of ``redkeep watch`` and its status page, including faults of the machine that runs them."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from redkeep.watch.texts import Texts
 
 
 @pytest.mark.parametrize("evicts", [False, True])
-def test_only_a_cache_may_be_full(tmp_path: Path, evicts: bool) -> None:
+def test_memory_forecast_warns_only_without_eviction(tmp_path: Path, evicts: bool) -> None:
     file = tmp_path / "redkeep.yaml"
     printed = list[str]()
 
@@ -47,12 +47,12 @@ def test_only_a_cache_may_be_full(tmp_path: Path, evicts: bool) -> None:
 def test_watch_survives_a_damaged_history_and_a_clock_set_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    file, signs, printed = tmp_path / "redkeep.yaml", asyncio.Queue[str](), list[str]()
+    file, heartbeats, printed = tmp_path / "redkeep.yaml", asyncio.Queue[str](), list[str]()
     damaged = path(file, "shop")
     damaged.parent.mkdir(parents=True)
     damaged.write_bytes(b"not a database" * 1000)
     page = StatusPage("shop", file)
-    monkeypatch.setattr(service, "notify", signs.put_nowait)
+    monkeypatch.setattr(service, "notify", heartbeats.put_nowait)
     monkeypatch.setattr(clock, "_offset", clock._offset + 3600)  # until the first heartbeat
 
     async def unchanged() -> Changes:
@@ -64,7 +64,7 @@ def test_watch_survives_a_damaged_history_and_a_clock_set_back(
         async with asyncio.timeout(30):
             loop = asyncio.create_task(watch._until_changed(WatchSource("Valkey 9", "standalone", unchanged)))
             for _ in range(2):
-                await signs.get()
+                await heartbeats.get()
             loop.cancel()
             state = json.loads(json.dumps(page.current_state()))
             assert (state["state"], state["incidents"]) == ("ok", [])
@@ -79,12 +79,12 @@ def test_watch_survives_a_damaged_history_and_a_clock_set_back(
 
 
 @pytest.mark.parametrize("works", [False, True], ids=["still down", "works again"])
-def test_next_watch_goes_on_with_an_outage(tmp_path: Path, works: bool) -> None:
+def test_restarted_watch_continues_an_open_outage(tmp_path: Path, works: bool) -> None:
     file, now = tmp_path / "redkeep.yaml", clock.now()
-    last = history.History(file, "shop")
-    last.save(Incident(now - 30, outages=[Outage(0, now - 30, "a:1")], announced=["no writes"]))
-    last.alive(now - 10)
-    last.close()
+    previous = history.History(file, "shop")
+    previous.save(Incident(now - 30, outages=[Outage(0, now - 30, "a:1")], announced=["no writes"]))
+    previous.alive(now - 10)
+    previous.close()
 
     watch = Watch(WatchedDeployment("shop", file), print)
     probe = watch._probes[0] = Probe(0)
@@ -100,17 +100,17 @@ def test_next_watch_goes_on_with_an_outage(tmp_path: Path, works: bool) -> None:
     watch._history.save(incident)
     watch._history.close()
     assert event == "recovered"
-    (kept,), _ = history.read(file, "shop", 0)
+    (saved,), _ = history.read(file, "shop", 0)
     length = 20 if works else 30
-    assert kept.ended == now - 30 + length
-    assert kept.without_writes(now + 60) == {0: pytest.approx(length)}
+    assert saved.ended == now - 30 + length
+    assert saved.without_writes(now + 60) == {0: pytest.approx(length)}
 
 
 STOPPED, CUT_OFF, REPLICA = "no server listens", "host: no route", "READONLY"
 
 
 @pytest.mark.parametrize(
-    ("errors", "alone", "expected"),
+    ("errors", "no_replica", "expected"),
     [
         ((STOPPED, REPLICA, REPLICA), False, True),
         ((CUT_OFF, REPLICA, REPLICA), False, True),
@@ -121,11 +121,11 @@ STOPPED, CUT_OFF, REPLICA = "no server listens", "host: no route", "READONLY"
     ids=["stopped", "cut off", "no replica in sync", "no replica runs", "1 of 3 Sentinels"],
 )
 def test_failover_is_announced_only_where_it_can_happen(
-    errors: tuple[str, ...], alone: bool, expected: bool
+    errors: tuple[str, ...], no_replica: bool, expected: bool
 ) -> None:
     probe, unused = Probe(0), cast("Any", None)
     probe.nodes, probe.primary = ("a:1", "b:1", "c:1"), "a:1"
-    probe.no_replica_since = 1.0 if alone else None
+    probe.no_replica_since = 1.0 if no_replica else None
     outage = probe._outage = Outage(0, 1.0, "a:1", errors=dict(zip(probe.nodes, errors, strict=True)))
     probe._errors = outage.errors
     possible = failover_possible({0: probe}, WatchSource("Valkey 9", "sentinel", unused, ("a", "b", "c")))
@@ -148,11 +148,11 @@ def test_failover_of_a_cluster_needs_most_of_its_primaries() -> None:
         assert failover_possible(probes, source) == expected
 
 
-def test_page_drops_what_a_check_found_during_an_incident(
+def test_page_drops_findings_of_a_check_that_outlasted_its_incident(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = tmp_path / "redkeep.yaml"
-    found = {
+    finding = {
         "rule": "host-down",
         "severity": "error",
         "subject": "sz-1",
@@ -161,7 +161,7 @@ def test_page_drops_what_a_check_found_during_an_incident(
         "fix": "",
     }
     check = tmp_path / "check"
-    check.write_text(f"#!/bin/sh\nsleep 0.5\necho '{json.dumps({'findings': [found]})}'\n")
+    check.write_text(f"#!/bin/sh\nsleep 0.5\necho '{json.dumps({'findings': [finding]})}'\n")
     check.chmod(0o755)
     monkeypatch.setattr(sys, "executable", str(check))
 
@@ -197,8 +197,8 @@ def test_network_of_the_watch_is_not_blamed_while_a_host_answers(tmp_path: Path)
 
 
 def test_page_drops_findings_when_a_replica_is_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    file, signs = tmp_path / "redkeep.yaml", asyncio.Queue[str]()
-    monkeypatch.setattr(service, "notify", signs.put_nowait)
+    file, heartbeats = tmp_path / "redkeep.yaml", asyncio.Queue[str]()
+    monkeypatch.setattr(service, "notify", heartbeats.put_nowait)
 
     async def unchanged() -> Changes:
         return Changes()
@@ -209,7 +209,7 @@ def test_page_drops_findings_when_a_replica_is_back(tmp_path: Path, monkeypatch:
         probe.missing, page.findings = 1, [{"severity": "warning"}]
         async with asyncio.timeout(30):
             loop = asyncio.create_task(watch._until_changed(WatchSource("Valkey 9", "standalone", unchanged)))
-            await signs.get()
+            await heartbeats.get()
             before, probe.missing = page.findings, 0
             assert before
             while page.findings:  # noqa: ASYNC110

@@ -43,5 +43,5 @@ def test_code_in_the_current_folder_does_not_run(tmp_path: Path, monkeypatch: py
     assert not (tmp_path / "ran").exists()
 
 
-def test_unusable_url_is_not_repeated() -> None:
+def test_error_does_not_show_an_invalid_url() -> None:
     assert asyncio.run(send("slack://secret", "shop: test", "text", "info")) == "Apprise cannot read this URL"

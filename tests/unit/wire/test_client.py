@@ -1,4 +1,4 @@
-"""The client against servers that behave badly, each a few lines in this process."""
+"""The Redis protocol client, tested against small misbehaving servers in this process."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ from redkeep.wire.tls import client_context
 
 Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
-#: Short, so that a server that stays silent does not hold the tests up.
-SOON = 0.3
+#: Seconds. Short, so that a silent server does not slow the tests down.
+SHORT_TIMEOUT = 0.3
 
 
-def reply_with(*answers: bytes, stay: bool = False) -> Serve:
+def reply_with(*answers: bytes, hang: bool = False) -> Serve:
     """Returns a handler that sends one reply per request, and then closes the connection or hangs."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -36,7 +36,7 @@ def reply_with(*answers: bytes, stay: bool = False) -> Serve:
             await reader.read(65536)
             writer.write(answer)
             await writer.drain()
-        if stay:
+        if hang:
             await reader.read()
 
     return serve
@@ -60,30 +60,32 @@ async def server(serve: Serve, tls: ssl.SSLContext | None = None) -> AsyncIterat
 
 
 @asynccontextmanager
-async def client(serve: Serve, *, login: Login | None = None, timeout: float = SOON) -> AsyncIterator[Client]:
+async def client(
+    serve: Serve, *, login: Login | None = None, timeout: float = SHORT_TIMEOUT
+) -> AsyncIterator[Client]:
     async with (
         server(serve) as port,
-        await Client.open(direct("127.0.0.1", port), where="n1", login=login, timeout=timeout) as found,
+        await Client.open(direct("127.0.0.1", port), where="n1", login=login, timeout=timeout) as connection,
     ):
-        yield found
+        yield connection
 
 
-async def test_a_reply_and_an_error() -> None:
+async def test_replies_and_errors_are_parsed() -> None:
     async with client(
         reply_with(b"+PONG\r\n", b"-NOPERM no\r\n", b":7\r\n-ERR x\r\n*2\r\n$1\r\na\r\n$-1\r\n")
-    ) as found:
-        assert await found.call("PING") == b"PONG"
+    ) as connection:
+        assert await connection.call("PING") == b"PONG"
         with pytest.raises(ReplyError) as raised:
-            await found.call("GET", "a")
+            await connection.call("GET", "a")
         assert (raised.value.code, raised.value.where) == ("NOPERM", "n1")
-        seven, error, pair = await found.pipeline([("A",), ("B",), ("C",)])
+        seven, error, pair = await connection.pipeline([("A",), ("B",), ("C",)])
         assert (seven, pair) == (7, [b"a", None])
         assert isinstance(error, ReplyError)
         assert error.what == "ERR x"
-        assert not found.closed
+        assert not connection.closed
 
 
-async def test_a_reply_in_pieces() -> None:
+async def test_reply_may_arrive_in_pieces() -> None:
     async def slowly(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read(65536)
         for byte in b"$5\r\nhello\r\n":
@@ -91,8 +93,8 @@ async def test_a_reply_in_pieces() -> None:
             await writer.drain()
             await asyncio.sleep(0)
 
-    async with client(slowly, timeout=10) as found:
-        assert await found.call("GET", "a") == b"hello"
+    async with client(slowly, timeout=10) as connection:
+        assert await connection.call("GET", "a") == b"hello"
 
 
 @pytest.mark.parametrize(
@@ -108,38 +110,41 @@ async def test_a_reply_in_pieces() -> None:
         (b"$-7\r\n", "not this protocol"),
     ],
 )
-async def test_answers_cut_short_and_other_protocols(answer: bytes, reason: str) -> None:
-    async with client(reply_with(answer), timeout=10) as found:
+async def test_truncated_reply_or_another_protocol_closes_the_connection(answer: bytes, reason: str) -> None:
+    async with client(reply_with(answer), timeout=10) as connection:
         with pytest.raises(NodeUnreachable, match=reason) as raised:
-            await found.call("PING")
+            await connection.call("PING")
         assert raised.value.where == "n1"
         assert not raised.value.refused
-        assert found.closed
+        assert connection.closed
 
 
 @pytest.mark.parametrize("answer", [b"", b"$999999999999\r\nabc", b"*2\r\n+a\r\n", b"+half"])
 async def test_incomplete_reply_times_out(answer: bytes) -> None:
     """A declared length must not make the client allocate memory or wait forever."""
-    async with client(reply_with(answer, stay=True)) as found:
+    async with client(reply_with(answer, hang=True)) as connection:
         with pytest.raises(NodeUnreachable, match="no answer in time"):
-            await found.call("PING")
-        assert found.closed
+            await connection.call("PING")
+        assert connection.closed
 
 
 async def test_limit_refuses_a_huge_array_before_it_is_allocated() -> None:
-    async with client(reply_with(b"*2147483647\r\n+a\r\n"), timeout=10) as found:
-        found.limit = 100
+    async with client(reply_with(b"*2147483647\r\n+a\r\n"), timeout=10) as connection:
+        connection.limit = 100
         with pytest.raises(NodeUnreachable, match="too large"):
-            await found.call("PING")
+            await connection.call("PING")
 
 
 async def test_limit_applies_to_each_of_two_concurrent_calls() -> None:
-    async with client(reply_with(b"+PONG\r\n", b"+PONG\r\n"), timeout=10) as found:
-        found.limit = 10
-        assert list(await asyncio.gather(found.call("PING"), found.call("PING"))) == [b"PONG", b"PONG"]
+    async with client(reply_with(b"+PONG\r\n", b"+PONG\r\n"), timeout=10) as connection:
+        connection.limit = 10
+        assert list(await asyncio.gather(connection.call("PING"), connection.call("PING"))) == [
+            b"PONG",
+            b"PONG",
+        ]
 
 
-async def test_connection_refused() -> None:
+async def test_refused_connection_is_marked_as_refused() -> None:
     async with server(reply_with()) as port:
         pass
     with pytest.raises(NodeUnreachable) as raised:
@@ -158,55 +163,55 @@ async def test_connecting_times_out() -> None:
 
 
 async def test_the_login_goes_first_and_is_not_repeated() -> None:
-    heard: list[bytes] = []
+    received: list[bytes] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         for answer in (b"+OK\r\n+PONG\r\n", b"+PONG\r\n"):
-            heard.append(await reader.read(65536))
+            received.append(await reader.read(65536))
             writer.write(answer)
 
-    async with client(serve, login=Login("redkeep", "p w#'\xe9"), timeout=10) as found:
-        assert await found.call("PING") == b"PONG"
-        assert await found.call("PING") == b"PONG"
-    assert heard[0].startswith(b"*3\r\n$4\r\nAUTH\r\n$7\r\nredkeep\r\n$7\r\np w#'\xc3\xa9\r\n")
-    assert b"AUTH" not in heard[1]
+    async with client(serve, login=Login("redkeep", "p w#'\xe9"), timeout=10) as connection:
+        assert await connection.call("PING") == b"PONG"
+        assert await connection.call("PING") == b"PONG"
+    assert received[0].startswith(b"*3\r\n$4\r\nAUTH\r\n$7\r\nredkeep\r\n$7\r\np w#'\xc3\xa9\r\n")
+    assert b"AUTH" not in received[1]
 
 
-async def test_a_refused_login() -> None:
+async def test_refused_login_closes_the_connection() -> None:
     async with client(
         reply_with(b"-WRONGPASS invalid\r\n-NOAUTH first\r\n"), login=Login("u", "wrong")
-    ) as found:
+    ) as connection:
         with pytest.raises(ReplyError, match="WRONGPASS") as raised:
-            await found.call("PING")
-        assert found.closed
+            await connection.call("PING")
+        assert connection.closed
     assert "wrong" not in repr(Login("u", "wrong")).lower()
     assert raised.value.code == "WRONGPASS"
 
 
-async def test_no_password_no_login() -> None:
-    async with client(reply_with(b"+PONG\r\n"), login=Login()) as found:
-        assert await found.call("PING") == b"PONG"
+async def test_no_auth_is_sent_without_a_password() -> None:
+    async with client(reply_with(b"+PONG\r\n"), login=Login()) as connection:
+        assert await connection.call("PING") == b"PONG"
 
 
-async def test_tasks_take_turns() -> None:
+async def test_concurrent_calls_get_their_own_replies() -> None:
     async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while data := await reader.read(65536):
             await asyncio.sleep(0.001)
             writer.write(b"$%d\r\n%s\r\n" % (len(data), data))
 
-    async with client(echo, timeout=10) as found:
-        answers = await asyncio.gather(*(found.call("ECHO", str(i)) for i in range(20)))
+    async with client(echo, timeout=10) as connection:
+        answers = await asyncio.gather(*(connection.call("ECHO", str(i)) for i in range(20)))
         assert [str(i).encode() in a for i, a in enumerate(answers)] == [True] * 20
 
 
 async def test_a_task_that_is_cancelled_leaves_no_reply_for_the_next() -> None:
-    async with client(reply_with(stay=True), timeout=10) as found:
-        task = asyncio.create_task(found.call("DEBUG", "SLEEP", "1"))
+    async with client(reply_with(hang=True), timeout=10) as connection:
+        task = asyncio.create_task(connection.call("DEBUG", "SLEEP", "1"))
         await asyncio.sleep(0.01)
         task.cancel()
         with pytest.raises(asyncio.CancelledError):
             await task
-        assert found.closed
+        assert connection.closed
 
 
 async def test_cancelled_task_does_not_disturb_others() -> None:
@@ -217,9 +222,9 @@ async def test_cancelled_task_does_not_disturb_others() -> None:
         await release.wait()
         writer.write(b"+PONG\r\n")
 
-    async with client(serve, timeout=10) as found:
-        first = asyncio.create_task(found.call("PING"))
-        second = asyncio.create_task(found.call("PING"))
+    async with client(serve, timeout=10) as connection:
+        first = asyncio.create_task(connection.call("PING"))
+        second = asyncio.create_task(connection.call("PING"))
         await asyncio.sleep(0.01)
         second.cancel()
         await asyncio.gather(second, return_exceptions=True)
@@ -229,7 +234,7 @@ async def test_cancelled_task_does_not_disturb_others() -> None:
 
 # Observing a server with unexpected replies -----------------------------------------------------------------
 
-NO = b"-ERR unknown command\r\n"
+UNKNOWN_COMMAND = b"-ERR unknown command\r\n"
 
 
 def bulk(text: bytes) -> bytes:
@@ -242,29 +247,30 @@ INFO = bulk(b"redis_version:7.0.15\r\nrole:master\r\nredis_mode:standalone\r\n")
 @pytest.mark.parametrize(
     "answers",
     [
-        bulk(b"") + NO * 5,
+        bulk(b"") + UNKNOWN_COMMAND * 5,
         b":1\r\n" * 6,
         b"+OK\r\n" * 6,
-        bulk(b"redis_version:old\r\nrole:master\r\n") + NO * 5,
-        bulk(b"redis_version:7.0.0\r\nrole:slave\r\n") + NO * 5,
-        bulk(b"redis_version:7.0.0\r\nrole:slave\r\nmaster_host:h\r\nmaster_port:x\r\n") + NO * 5,
-        INFO + b"*1\r\n+odd\r\n" + NO * 4,
-        INFO + NO + b":5\r\n" + NO * 3,
-        INFO + NO * 2 + bulk(b"no cluster") + NO * 2,
-        INFO + NO * 4 + b"*1\r\n:1\r\n",
-        bulk(b"redis_version:7.0.0\r\nrole:master\r\ndb0:keys=x\r\n") + NO * 5,
-        bulk(b"redis_version:7.0.0\r\nrole:master\r\nslave0:port=1\r\n") + NO * 5,
+        bulk(b"redis_version:old\r\nrole:master\r\n") + UNKNOWN_COMMAND * 5,
+        bulk(b"redis_version:7.0.0\r\nrole:slave\r\n") + UNKNOWN_COMMAND * 5,
+        bulk(b"redis_version:7.0.0\r\nrole:slave\r\nmaster_host:h\r\nmaster_port:x\r\n")
+        + UNKNOWN_COMMAND * 5,
+        INFO + b"*1\r\n+odd\r\n" + UNKNOWN_COMMAND * 4,
+        INFO + UNKNOWN_COMMAND + b":5\r\n" + UNKNOWN_COMMAND * 3,
+        INFO + UNKNOWN_COMMAND * 2 + bulk(b"no cluster") + UNKNOWN_COMMAND * 2,
+        INFO + UNKNOWN_COMMAND * 4 + b"*1\r\n:1\r\n",
+        bulk(b"redis_version:7.0.0\r\nrole:master\r\ndb0:keys=x\r\n") + UNKNOWN_COMMAND * 5,
+        bulk(b"redis_version:7.0.0\r\nrole:master\r\nslave0:port=1\r\n") + UNKNOWN_COMMAND * 5,
     ],
 )
-async def test_unexpected_replies(answers: bytes) -> None:
-    async with client(reply_with(answers, stay=True), timeout=10) as found:
+async def test_unexpected_replies_are_a_wire_error(answers: bytes) -> None:
+    async with client(reply_with(answers, hang=True), timeout=10) as connection:
         with pytest.raises(WireError, match="unexpected replies"):
-            await observe(found)
+            await observe(connection)
 
 
 async def test_parts_that_the_user_may_not_read_stay_empty() -> None:
-    async with client(reply_with(INFO + b"-NOPERM no\r\n" * 5, stay=True), timeout=10) as found:
-        view = await observe(found)
+    async with client(reply_with(INFO + b"-NOPERM no\r\n" * 5, hang=True), timeout=10) as connection:
+        view = await observe(connection)
     assert (view.role, str(view.engine), view.config, view.acl, view.cluster) == (
         "primary",
         "redis 7.0.15",
@@ -276,9 +282,9 @@ async def test_parts_that_the_user_may_not_read_stay_empty() -> None:
 
 async def test_loading_server_gives_no_partial_view() -> None:
     loading = b"-LOADING Redis is loading the dataset in memory\r\n"
-    async with client(reply_with(INFO + b"*0\r\n*0\r\n" + loading * 3, stay=True), timeout=10) as found:
+    async with client(reply_with(INFO + b"*0\r\n*0\r\n" + loading * 3, hang=True), timeout=10) as connection:
         with pytest.raises(ReplyError) as raised:
-            await observe(found)
+            await observe(connection)
     assert raised.value.code == "LOADING"
 
 
@@ -287,7 +293,7 @@ async def test_loading_server_gives_no_partial_view() -> None:
 
 @dataclass(frozen=True)
 class Authority:
-    """A CA of the test's own, and certificates that it signed, as files."""
+    """A test CA, which writes the certificates that it signs to ``folder``."""
 
     folder: Path
     key: ec.EllipticCurvePrivateKey
@@ -352,76 +358,80 @@ def _signed(
     )
 
 
-async def test_tls(tmp_path: Path) -> None:
-    ours = Authority.new(tmp_path, "ca")
-    context, digest = ours.server_context("node")
+async def test_tls_connection_reports_the_certificate_and_reads_large_replies(tmp_path: Path) -> None:
+    our_ca = Authority.new(tmp_path, "ca")
+    context, digest = our_ca.server_context("node")
     large = b"x" * 300_000
     serve = reply_with(b"+PONG\r\n", bulk(large))
     async with (
         server(serve, context) as port,
         await Client.open(
-            direct("127.0.0.1", port), where="n1", tls=client_context(ours.pem), timeout=10
-        ) as found,
+            direct("127.0.0.1", port), where="n1", tls=client_context(our_ca.pem), timeout=10
+        ) as connection,
     ):
-        assert found.certificate == digest
-        assert await found.call("PING") == b"PONG"
-        assert await found.call("GET", "a") == large
+        assert connection.certificate == digest
+        assert await connection.call("PING") == b"PONG"
+        assert await connection.call("GET", "a") == large
 
 
-async def test_tls_with_much_to_send(tmp_path: Path) -> None:
-    ours = Authority.new(tmp_path, "ca")
-    context, _ = ours.server_context("node")
-    heard = 0
+async def test_tls_connection_sends_large_commands(tmp_path: Path) -> None:
+    our_ca = Authority.new(tmp_path, "ca")
+    context, _ = our_ca.server_context("node")
+    received = 0
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        nonlocal heard
-        while heard < 1_000_000:
-            heard += len(await reader.read(65536))
+        nonlocal received
+        while received < 1_000_000:
+            received += len(await reader.read(65536))
         writer.write(b"+OK\r\n")
         await reader.read()
 
     async with (
         server(serve, context) as port,
         await Client.open(
-            direct("127.0.0.1", port), where="n1", tls=client_context(ours.pem), timeout=20
-        ) as found,
+            direct("127.0.0.1", port), where="n1", tls=client_context(our_ca.pem), timeout=20
+        ) as connection,
     ):
-        assert await found.call("SET", "a", b"y" * 1_000_000) == b"OK"
+        assert await connection.call("SET", "a", b"y" * 1_000_000) == b"OK"
 
 
 async def test_certificate_of_another_ca_is_refused(tmp_path: Path) -> None:
-    ours, theirs = Authority.new(tmp_path, "ca"), Authority.new(tmp_path, "ca")
-    context, _ = theirs.server_context("node")
+    our_ca, other_ca = Authority.new(tmp_path, "ca"), Authority.new(tmp_path, "ca")
+    context, _ = other_ca.server_context("node")
     async with server(reply_with(), context) as port:
         with pytest.raises(NodeUnreachable, match="CERTIFICATE_VERIFY_FAILED"):
-            await Client.open(direct("127.0.0.1", port), where="n1", tls=client_context(ours.pem), timeout=10)
-
-
-@pytest.mark.parametrize("answer", [b"", b"-ERR unknown command\r\n", b"\x16\x03\x03"])
-async def test_a_server_that_speaks_no_tls(tmp_path: Path, answer: bytes) -> None:
-    ours = Authority.new(tmp_path, "ca")
-    async with server(reply_with(answer)) as port:
-        with pytest.raises(NodeUnreachable, match="connection failed"):
-            await Client.open(direct("127.0.0.1", port), where="n1", tls=client_context(ours.pem), timeout=10)
-
-
-async def test_tls_handshake_times_out(tmp_path: Path) -> None:
-    ours = Authority.new(tmp_path, "ca")
-    async with server(reply_with(stay=True)) as port:
-        with pytest.raises(NodeUnreachable, match="no answer in time"):
             await Client.open(
-                direct("127.0.0.1", port), where="n1", tls=client_context(ours.pem), timeout=SOON
+                direct("127.0.0.1", port), where="n1", tls=client_context(our_ca.pem), timeout=10
             )
 
 
-async def test_a_tls_server_that_hangs_up_in_the_middle(tmp_path: Path) -> None:
-    ours = Authority.new(tmp_path, "ca")
-    context, _ = ours.server_context("node")
+@pytest.mark.parametrize("answer", [b"", b"-ERR unknown command\r\n", b"\x16\x03\x03"])
+async def test_tls_connection_to_a_plain_server_fails(tmp_path: Path, answer: bytes) -> None:
+    our_ca = Authority.new(tmp_path, "ca")
+    async with server(reply_with(answer)) as port:
+        with pytest.raises(NodeUnreachable, match="connection failed"):
+            await Client.open(
+                direct("127.0.0.1", port), where="n1", tls=client_context(our_ca.pem), timeout=10
+            )
+
+
+async def test_tls_handshake_times_out(tmp_path: Path) -> None:
+    our_ca = Authority.new(tmp_path, "ca")
+    async with server(reply_with(hang=True)) as port:
+        with pytest.raises(NodeUnreachable, match="no answer in time"):
+            await Client.open(
+                direct("127.0.0.1", port), where="n1", tls=client_context(our_ca.pem), timeout=SHORT_TIMEOUT
+            )
+
+
+async def test_tls_server_that_closes_during_a_reply_is_unreachable(tmp_path: Path) -> None:
+    our_ca = Authority.new(tmp_path, "ca")
+    context, _ = our_ca.server_context("node")
     async with (
         server(reply_with(b"$10\r\nabc"), context) as port,
         await Client.open(
-            direct("127.0.0.1", port), where="n1", tls=client_context(ours.pem), timeout=10
-        ) as found,
+            direct("127.0.0.1", port), where="n1", tls=client_context(our_ca.pem), timeout=10
+        ) as connection,
     ):
         with pytest.raises(NodeUnreachable):
-            await found.call("GET", "a")
+            await connection.call("GET", "a")

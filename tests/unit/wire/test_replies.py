@@ -50,7 +50,9 @@ INFO_OK = (
         (":0", ("", 0), 0, ""),
     ],
 )
-def test_cluster_node_address(where: str, address: tuple[str, int], bus: int, hostname: str) -> None:
+def test_cluster_node_address_is_parsed(
+    where: str, address: tuple[str, int], bus: int, hostname: str
+) -> None:
     node = replies.cluster_node(f"{ONE} {where} master - 0 0 1 connected")
     assert (node.address, node.bus_port, node.hostname) == (Address(*address), bus, hostname)
 
@@ -81,13 +83,13 @@ def test_cluster_node_address(where: str, address: tuple[str, int], bus: int, ho
         ),
     ],
 )
-def test_cluster_node_flags_and_slots(line: str, expected: dict[str, Any]) -> None:
+def test_cluster_node_flags_and_slots_are_parsed(line: str, expected: dict[str, Any]) -> None:
     node = replies.cluster_node(line)
     for name, value in expected.items():
         assert getattr(node, name) == value, name
 
 
-def test_cluster_view() -> None:
+def test_cluster_view_is_parsed() -> None:
     view = replies.cluster_view(REDIS_7.encode(), INFO_OK.encode())
     assert (view.my_id, view.state_ok, view.slots_assigned, view.current_epoch) == (ONE, True, 16384, 4)
     assert [n.id for n in view.nodes if n.slots] == [TWO, ONE, THREE]
@@ -103,12 +105,12 @@ def test_cluster_view_without_myself_is_refused() -> None:
         replies.cluster_view(f"{ONE} h:1@2 master - 0 0 1 connected", INFO_OK)
 
 
-def test_info() -> None:
-    found = replies.info(
+def test_info_is_parsed_and_broken_lines_are_skipped() -> None:
+    fields = replies.info(
         b"# Server\r\nredis_version:7.0.15\r\nos:Linux 6.1\r\nexecutable:/usr/bin/redis-server\r\n\r\n"
         b"# Replication\r\nrole:slave\r\nmaster_host:2001:db8::1\r\nslave_name:\xff\r\nbroken line\r\n"
     )
-    assert found == {
+    assert fields == {
         "redis_version": "7.0.15",
         "os": "Linux 6.1",
         "executable": "/usr/bin/redis-server",
@@ -118,7 +120,7 @@ def test_info() -> None:
     }
 
 
-def test_replica_lines() -> None:
+def test_replica_lines_are_parsed() -> None:
     lines = replies.replica_lines(
         {
             "slave0": "ip=10.0.0.2,port=6379,state=online,offset=1204,lag=1",
@@ -133,7 +135,7 @@ def test_replica_lines() -> None:
     ]
 
 
-def test_flat_map() -> None:
+def test_flat_map_accepts_only_pairs() -> None:
     assert replies.flat_map([b"maxmemory", b"0", b"save", b""]) == {"maxmemory": "0", "save": ""}
     assert replies.flat_map({b"a": b"1"}) == {"a": "1"}
     for wrong in ([b"odd"], b"ab", "ab", 7, None):
@@ -141,7 +143,7 @@ def test_flat_map() -> None:
             replies.flat_map(wrong)
 
 
-def test_sentinel_entry() -> None:
+def test_sentinel_entry_is_parsed() -> None:
     entry = replies.flat_map(
         [
             *(
@@ -160,28 +162,28 @@ def test_sentinel_entry() -> None:
         ]
     )
     other = [b"ip", b"10.0.0.2", b"port", b"6379", b"runid", b"", b"flags", b"slave"]
-    found = replies.sentinel_entry(
+    parsed = replies.sentinel_entry(
         entry, [other], [[b"ip", b"h", b"port", b"26379"], [b"name", b"no-address"]]
     )
-    assert (found.name, found.address, found.quorum, found.config_epoch) == (
+    assert (parsed.name, parsed.address, parsed.quorum, parsed.config_epoch) == (
         "shop",
         Address("10.0.0.1", 6379),
         2,
         3,
     )
-    assert found.flags == {"master", "s_down"}
-    assert found.replicas == (Address("10.0.0.2", 6379),)
-    assert found.sentinels == (Address("h", 26379),)
-    assert found.settings["down-after-milliseconds"] == "5000"
+    assert parsed.flags == {"master", "s_down"}
+    assert parsed.replicas == (Address("10.0.0.2", 6379),)
+    assert parsed.sentinels == (Address("h", 26379),)
+    assert parsed.settings["down-after-milliseconds"] == "5000"
 
 
 @pytest.mark.parametrize(
     "slots",
     ["0-99999999999", "16384", "-1", "5-3", "a", "1-2-3", "--", "9" * 5000],
 )
-def test_invalid_slot_ranges(slots: str) -> None:
+def test_invalid_slot_ranges_are_refused(slots: str) -> None:
     """Iterating over a range of a billion slots would hang."""
-    with pytest.raises(ValueError):  # noqa: PT011 - int() words it too
+    with pytest.raises(ValueError):  # noqa: PT011 - some of the messages come from int()
         replies.cluster_node(f"{ONE} h:1@2 master - 0 0 1 connected {slots}")
 
 
@@ -213,7 +215,7 @@ VALUES = st.recursive(
 
 
 @given(LINES)
-def test_hostile_lines(line: str) -> None:
+def test_hostile_cluster_node_line_is_parsed_or_refused(line: str) -> None:
     try:
         node = replies.cluster_node(line)
     except ValueError:
@@ -222,7 +224,7 @@ def test_hostile_lines(line: str) -> None:
 
 
 @given(VALUES, VALUES)
-def test_hostile_views(nodes: Any, info: Any) -> None:
+def test_hostile_cluster_view_is_parsed_or_refused(nodes: Any, info: Any) -> None:
     try:
         view = replies.cluster_view(nodes, info)
     except ValueError:
@@ -231,7 +233,7 @@ def test_hostile_views(nodes: Any, info: Any) -> None:
 
 
 @given(st.dictionaries(st.sampled_from(["slave0", "slave1", "role"]), LINES))
-def test_hostile_replicas(info: dict[str, str]) -> None:
+def test_hostile_replica_lines_are_parsed_or_refused(info: dict[str, str]) -> None:
     try:
         replies.replica_lines(info)
     except (ValueError, KeyError):
@@ -239,7 +241,7 @@ def test_hostile_replicas(info: dict[str, str]) -> None:
 
 
 @given(VALUES, VALUES, VALUES)
-def test_hostile_sentinels(entry: Any, replicas: Any, sentinels: Any) -> None:
+def test_hostile_sentinel_entry_is_parsed_or_refused(entry: Any, replicas: Any, sentinels: Any) -> None:
     try:
         replies.sentinel_entry(replies.flat_map(entry), replicas, sentinels)
     except (ValueError, KeyError):
