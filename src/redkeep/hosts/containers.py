@@ -11,7 +11,7 @@ from typing import Any
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
 from redkeep.hosts.shell import fill_script, split_at_marks
-from redkeep.model.checkup import ServerLog
+from redkeep.model.nodedetails import ServerLog
 
 _SCRIPT = r"""
 for tool in docker podman; do

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
 from redkeep.hosts.shell import fill_script, split_at_marks
-from redkeep.model.checkup import ServerLog
+from redkeep.model.nodedetails import ServerLog
 
 #: Both scripts read at most the last 60 lines and 60 kB of a log, and never follow a link.
 _START = r"""

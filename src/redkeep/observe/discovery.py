@@ -13,7 +13,8 @@ from datetime import UTC, datetime
 from itertools import islice
 
 from redkeep.errors import WireError
-from redkeep.model.checkup import Checkup, Node, SentinelHello, Vantage, Visit
+from redkeep.model.checkup import Checkup, Node, Vantage, Visit
+from redkeep.model.nodedetails import SentinelHello
 from redkeep.model.topology import Address, NodeView
 from redkeep.observe.guesses import Guesses
 from redkeep.observe.routes import Visitors

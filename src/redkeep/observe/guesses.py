@@ -10,7 +10,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from redkeep.model.checkup import Details, Node, Visit
+from redkeep.model.checkup import Node, Visit
+from redkeep.model.nodedetails import Details
 from redkeep.model.topology import Address, NodeView
 from redkeep.observe.visits import NodeReport
 from redkeep.planning.analysis.advertised import AdvertisedAddress

@@ -12,7 +12,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from dataclasses import dataclass, field, replace
 
 from redkeep.errors import UsageError, WireError
-from redkeep.model.checkup import UNKNOWN_NAME, Details, Visit
+from redkeep.model.checkup import UNKNOWN_NAME, Visit
+from redkeep.model.nodedetails import Details
 from redkeep.model.targets import Access, Target
 from redkeep.model.topology import Address, NodeView, Unreachable
 from redkeep.model.values import Value

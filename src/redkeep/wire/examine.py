@@ -12,7 +12,8 @@ from functools import lru_cache
 from typing import Any
 
 from redkeep.errors import NodeUnreachable, ReplyError, WireError
-from redkeep.model.checkup import (
+from redkeep.model.checkup import number
+from redkeep.model.nodedetails import (
     FLUSH,
     AclLogEntry,
     Details,
@@ -20,7 +21,6 @@ from redkeep.model.checkup import (
     SentinelHello,
     SlotOwner,
     SlowCommand,
-    number,
 )
 from redkeep.model.topology import Address, ClusterView, NodeView
 from redkeep.wire import replies

@@ -13,9 +13,10 @@ from redkeep.doctor.repairs import Repair, RepairInput, Secret, machine_repairs,
 from redkeep.doctor.repairs.conditions import AddressListed, LinkUp, SentinelReady
 from redkeep.doctor.rulehelpers.logins import ReplicaLogin
 from redkeep.doctor.rules import run_rules
-from redkeep.model.checkup import Checkup, Details, HostView, Node, Visit
+from redkeep.model.checkup import Checkup, HostView, Node, Visit
 from redkeep.model.engine import Engine, Version
 from redkeep.model.finding import Finding
+from redkeep.model.nodedetails import Details
 from redkeep.model.process import ProcessFacts
 from redkeep.model.slots import SlotRange
 from redkeep.model.topology import (

@@ -9,8 +9,9 @@ import pytest
 
 from redkeep.doctor.rulehelpers.logins import ReplicaLogin, refusal
 from redkeep.doctor.rules import run_rules
-from redkeep.model.checkup import Checkup, Details, Node
+from redkeep.model.checkup import Checkup, Node
 from redkeep.model.engine import Engine, Version
+from redkeep.model.nodedetails import Details
 from redkeep.model.topology import Address, NodeView, ReplicaLine
 from redkeep.planning.analysis.replicationrate import write_rate
 

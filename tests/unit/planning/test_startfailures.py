@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from redkeep.model.checkup import ServerLog
 from redkeep.model.deploymentfile import load
+from redkeep.model.nodedetails import ServerLog
 from redkeep.observe.hostfacts import by_port
 from redkeep.planning.analysis.startfailures import start_failure
 

@@ -6,8 +6,9 @@ from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.commands import change_user, cli, set_and_save, set_now
 from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
-from redkeep.model.checkup import FLUSH, Checkup, Node, number
+from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.nodedetails import FLUSH
 from redkeep.model.sizes import duration
 from redkeep.model.topology import NodeView
 from redkeep.planning.hostfiles.acl import GATE, REPLICATION, SENTINEL

@@ -6,7 +6,7 @@ import re
 import shlex
 from collections.abc import Callable
 
-from redkeep.model.checkup import ServerLog
+from redkeep.model.nodedetails import ServerLog
 from redkeep.model.values import Value
 
 Groups = tuple[str, ...]
