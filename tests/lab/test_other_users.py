@@ -101,7 +101,7 @@ def test_host_cannot_change_the_ssh_address_of_another_host(fresh_lab: LabFactor
     other = site.lab["a14"]
     for login in (other.ssh, "local"):
         forged = json.loads(genuine)
-        forged["nodes"]["zz:6379"] = [0, "replica"]
+        forged["places"]["zz:6379"] = [0, "replica"]
         forged["leaving"] = {"zz:6379": [0, "replica"]}
         forged["hosts"]["zz"] = {"entry": {"name": "zz", "ssh": login}, "announce": other.private}
         file.write_text(json.dumps(forged) + "\n")

@@ -79,7 +79,9 @@ class Identity(Value):
         )
 
     def text(self) -> str:
-        return json.dumps(vars(self), default=sorted, sort_keys=True)  # sets become sorted lists
+        record = dict(vars(self))
+        record["places"], record["way"] = record.pop("nodes"), record.pop("address_mode")  # the keys on hosts
+        return json.dumps(record, default=sorted, sort_keys=True)  # sets become sorted lists
 
     def after(
         self, former: Iterable[Identity], lost: Iterable[str], cleaned: Collection[str] = ()
@@ -107,7 +109,7 @@ class Identity(Value):
                 data["id"],
                 data["name"],
                 data["mode"],
-                _parse_nodes(data["nodes"]),
+                _parse_nodes(data["places"]),
                 dict(data["hosts"]),
                 data["tls"] is True,
                 _parse_nodes(data["leaving"]),
@@ -115,7 +117,7 @@ class Identity(Value):
                 (int(port), int(sentinel_port)),
                 int(data["serial"]),
                 {host: [str(ip_address(a)) for a in addrs] for host, addrs in data["retired"].items()},
-                str(data["address_mode"]),
+                str(data["way"]),
                 str(data["clients"]),
             )
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
