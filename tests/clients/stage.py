@@ -13,9 +13,9 @@ from typing import Any, Literal
 from redis import Redis
 from redis.exceptions import RedisError
 
-from redkeep.hosts.ports import free_block
 from redkeep.model.slots import key_slot
 from tests.cli import Redkeep
+from tests.ports import free_block
 
 Mode = Literal["standalone", "sentinel", "cluster"]
 Fault = Literal["kill", "freeze", "switchover"]

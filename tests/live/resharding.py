@@ -13,9 +13,9 @@ from typing import Any
 from redis import Redis
 from redis.cluster import ClusterNode, RedisCluster
 
-from redkeep.hosts.ports import free_block
 from redkeep.model.slots import SLOTS, key_slot
 from tests.cli import Redkeep
+from tests.ports import free_block
 
 #: The ``engine:`` values of the two engines under test.
 ENGINES = {

@@ -31,10 +31,10 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from redkeep.hosts.ports import free_block
 from redkeep.model.engine import Engine
 from redkeep.run import condaforge
 from tests.lab.namespaces import call_in_network
+from tests.ports import free_block
 
 
 @dataclass(frozen=True)

@@ -10,9 +10,9 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from redkeep.hosts.ports import free_block
 from tests.cli import Redkeep
 from tests.live.servers import Binary
+from tests.ports import free_block
 
 NO_RETRY = Retry(NoBackoff(), 0)
 

@@ -9,6 +9,8 @@ import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from tests.live.servers import free_port
+
 
 def keygen(path: Path, kind: str = "ed25519") -> Path:
     """Creates a key pair without a passphrase, and returns the path of the private key."""
@@ -21,12 +23,6 @@ def fingerprint(path: Path) -> str:
     """Returns the key's ``SHA256:...`` fingerprint."""
     done = subprocess.run(["ssh-keygen", "-l", "-f", str(path)], check=True, capture_output=True, text=True)
     return done.stdout.split()[1]
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
 
 
 @dataclass

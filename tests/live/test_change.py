@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 from redis import Redis
 
-from redkeep.hosts.ports import free_block
 from redkeep.model.slots import key_slot
 from tests.cli import Redkeep
+from tests.ports import free_block
 
 from .servers import until
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.hosts.ports import free_block
 from tests.cli import Redkeep
 from tests.killed import apply_killed_after
+from tests.ports import free_block
 
 pytestmark = pytest.mark.live
 

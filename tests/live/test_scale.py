@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from redis import Redis
 
-from redkeep.hosts.ports import free_block
 from tests.cli import Redkeep, delete_removed_data
+from tests.ports import free_block
 from tests.writing import access_of, writing
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]

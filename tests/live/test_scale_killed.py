@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from redkeep.hosts.ports import free_block
 from tests.cli import Redkeep, delete_removed_data
 from tests.killed import apply_killed_after
+from tests.ports import free_block
 from tests.writing import access_of, reader
 
 pytestmark = [pytest.mark.live, pytest.mark.long]

@@ -13,12 +13,12 @@ from typing import Any
 import pytest
 from redis import Redis
 
-from redkeep.hosts.ports import free_block
 from redkeep.model.slots import hash_tag
 from tests.cli import Redkeep
 from tests.live.servers import until
 from tests.live.site import Site, StoredRequests
 from tests.live.writer import Writer, WriteTarget, connect
+from tests.ports import free_block
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 

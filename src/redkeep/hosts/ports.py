@@ -22,18 +22,18 @@ def free_block(count: int) -> int:
     All are below 32768, where Linux's ephemeral port range starts.
     """
     for _ in range(500):
-        first = random.randrange(11_000, 22_000)
+        first = random.randrange(20_000, 21_000 - count)
         ports = range(first, first + count)
-        if all(map(_is_free, [*ports, *(port + BUS_OFFSET for port in ports)])):
+        if all(map(is_free, [*ports, *(port + BUS_OFFSET for port in ports)])):
             return first
     raise RedkeepError(
         "no free ports on this machine",
         where="127.0.0.1",
-        next="stop programs that listen on ports 11000 to 32000 (ss -ltnp), or try again",
+        next="stop programs that listen on ports 20000 to 21000 and 30000 to 31000 (ss -ltnp), or try again",
     )
 
 
-def _is_free(port: int) -> bool:
+def is_free(port: int) -> bool:
     with socket.socket() as probe:
         try:
             probe.bind(("127.0.0.1", port))

@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from redkeep.hosts.ports import free_block
 from tests.cli import Redkeep
 from tests.live.deployments import REMOTE_ACCESS, one_sentinel
 from tests.live.doctor.test_rules_access import tls_files
 from tests.live.servers import available, free_port, running, until
+from tests.ports import free_block
 
 pytestmark = pytest.mark.live
 

@@ -16,7 +16,6 @@ from redkeep.doctor.check import of_targets, targets_of
 from redkeep.doctor.fix import FixResult, fix
 from redkeep.doctor.repairs import MachineRepair, Repair
 from redkeep.errors import RefusedError
-from redkeep.hosts.ports import free_block
 from redkeep.model.events import Approval, Event, StepStarted
 from redkeep.model.targets import Access
 from tests.cli import Redkeep
@@ -25,6 +24,7 @@ from tests.live.doctor.diagnosis import doctor
 from tests.live.fleets import cluster_nodes, fleet, my_id, three_sentinels, wait_for_discovery
 from tests.live.netns import PUBLIC, in_public_network, needs_network
 from tests.live.servers import Binary, Server, available, running, until
+from tests.ports import free_block
 
 pytestmark = pytest.mark.live
 

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 from redis import Redis
 
-from redkeep.hosts.ports import free_block
 from tests.cli import Redkeep
 from tests.live.servers import until
+from tests.ports import free_block
 
 pytestmark = pytest.mark.live
 

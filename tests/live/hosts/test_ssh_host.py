@@ -24,8 +24,8 @@ from redkeep.model.engine import EngineRequest
 from redkeep.model.files import RemoteFile
 from redkeep.run import engines
 from redkeep.wire.client import Client
-from tests.live.servers import available, running
-from tests.live.sshd import Sshd, fingerprint, free_port, keygen
+from tests.live.servers import available, free_port, running
+from tests.live.sshd import Sshd, fingerprint, keygen
 
 pytestmark = [
     pytest.mark.live,

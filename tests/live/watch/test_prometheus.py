@@ -15,9 +15,9 @@ from urllib.request import urlopen
 
 import pytest
 
-from redkeep.hosts.ports import free_block
 from tests.live.servers import until
 from tests.live.site import Site
+from tests.ports import free_block
 
 pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(400)]
 

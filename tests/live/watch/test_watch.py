@@ -23,12 +23,12 @@ from urllib.request import HTTPCookieProcessor, HTTPSHandler, Request, build_ope
 import pytest
 from redis import RedisError
 
-from redkeep.hosts.ports import free_block
 from redkeep.watch import history
 from tests.killed import killed_after
 from tests.live.receiver import Receiver
 from tests.live.servers import until
 from tests.live.site import Site
+from tests.ports import free_block
 
 pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(600)]
 
