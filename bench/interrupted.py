@@ -89,7 +89,7 @@ def one_run(deployment: Deployment, chance: random.Random) -> Run:
     primaries = len(deployment.nodes("primary")) - (2 if deployment.mode == "cluster" else 0)
     lost = len(writer.lost()) if primaries else -1
     deployment.run("switchover", "--restore", *YES)
-    return Run(what, writer.count(), lost, writer.window(), primaries, failed)
+    return Run(what, writer.count(), lost, writer.longest_gap(), primaries, failed)
 
 
 def measure(mode: str, engine: str, options: argparse.Namespace) -> bool:

@@ -125,7 +125,7 @@ def one_run(site: Site, chance: random.Random, *, switchover: bool) -> Run:
     with lab.inside("cli"):
         lost = len(writer.lost())
     site.run("switchover", "--restore", "--yes")
-    return Run(what, switchover, writer.count(), lost, writer.window(), failed)
+    return Run(what, switchover, writer.count(), lost, writer.longest_gap(), failed)
 
 
 def measure(mode: str, options: argparse.Namespace) -> None:

@@ -91,14 +91,14 @@ class Redkeep:
     def __call__(
         self, *arguments: str, env: Mapping[str, str] | None = None, timeout: float | None = None
     ) -> CliResult:
-        ended = preloaded.run(
+        status_and_output = preloaded.run(
             arguments,
             cwd=self.folder,
             env=self.variables(env),
             timeout=timeout or self.timeout,
             network=self.network,
         )
-        return CliResult(arguments, *ended)
+        return CliResult(arguments, *status_and_output)
 
     def variables(self, more: Mapping[str, str] | None = None) -> dict[str, str]:
         return {**os.environ, "PYTHONWARNINGS": "ignore", **self.environment, **(more or {})}
@@ -109,5 +109,5 @@ class Redkeep:
 
 def delete_removed_data(name: str) -> None:
     """Deletes the data of removed nodes, which ``destroy`` keeps."""
-    for left in Path("/var/lib/redkeep").glob(f"{name}.removed-*"):
-        shutil.rmtree(left)
+    for folder in Path("/var/lib/redkeep").glob(f"{name}.removed-*"):
+        shutil.rmtree(folder)

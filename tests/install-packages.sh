@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs the Debian packages named that are missing. Asks nothing, and starts no service that was not there before.
+# Installs those of the given Debian packages that are missing. Asks no questions and starts no new service.
 set -eu
 
 missing=
@@ -12,7 +12,7 @@ done
 echo "installing:$missing"
 export DEBIAN_FRONTEND=noninteractive
 
-# Debian starts a server as soon as it is installed, on the very port that tests may want.
+# Debian starts a server as soon as it is installed, on a port that tests may need.
 policy=/usr/sbin/policy-rc.d
 if [ ! -e "$policy" ]; then
     printf '#!/bin/sh\nexit 101\n' >"$policy"
@@ -25,5 +25,5 @@ install() {
     # shellcheck disable=SC2086 # a list of words
     apt-get install --quiet --quiet --yes --no-install-recommends $missing >/dev/null
 }
-# the package lists may be missing or old; fetching them takes long, so only then
+# Updating the package lists is slow, so do that only if the first attempt fails.
 install 2>/dev/null || { apt-get update --quiet --quiet && install; }

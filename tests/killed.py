@@ -1,4 +1,4 @@
-"""``apply``, or another command that changes things, killed with -9 right after one of its steps."""
+"""Kills ``apply``, or another command that changes a deployment, with SIGKILL right after one of its steps."""
 
 from __future__ import annotations
 
@@ -30,16 +30,16 @@ def killed_after(
         text=True,
     )
     assert process.stderr is not None
-    done = 0
-    told = []
+    finished_steps = 0
+    log_lines = []
     with process:
         for line in process.stderr:
-            told.append(line)
-            done += line.startswith("done  ")
-            if done == steps:
+            log_lines.append(line)
+            finished_steps += line.startswith("done  ")
+            if finished_steps == steps:
                 process.kill()
-                return done
-        assert process.wait() == 0, "".join(told)
+                return finished_steps
+        assert process.wait() == 0, "".join(log_lines)
     return None
 
 
@@ -64,5 +64,7 @@ class RoleChanges:
         return False
 
     def _count(self) -> int:
-        found = [server.info("commandstats") for server in self._servers]
-        return sum(f.get(f"cmdstat_{name}", {}).get("calls", 0) for f in found for name in self._COMMANDS)
+        statistics = [server.info("commandstats") for server in self._servers]
+        return sum(
+            s.get(f"cmdstat_{name}", {}).get("calls", 0) for s in statistics for name in self._COMMANDS
+        )

@@ -48,25 +48,25 @@ def run(
         os.close(namespace)
         for _, theirs in pipes:
             os.close(theirs)
-    read = {ours: b"" for ours, _ in pipes}
+    received = {ours: b"" for ours, _ in pipes}
     deadline = time.monotonic() + timeout
     with selectors.DefaultSelector() as unfinished:
-        for ours in read:
+        for ours in received:
             unfinished.register(ours, selectors.EVENT_READ)
         while unfinished.get_map() and time.monotonic() < deadline:
             for key, _ in unfinished.select(deadline - time.monotonic()):
-                piece = os.read(key.fd, 1 << 16)
-                read[key.fd] += piece
-                if not piece:
+                chunk = os.read(key.fd, 1 << 16)
+                received[key.fd] += chunk
+                if not chunk:
                     unfinished.unregister(key.fd)
-        late = bool(unfinished.get_map())
-    for ours in read:
+        timed_out = bool(unfinished.get_map())
+    for ours in received:
         os.close(ours)
-    out, err, ended = (text.decode() for text in read.values())
-    process, *status = map(int, ended.split())
-    if late:
+    out, err, pid_and_status = (text.decode() for text in received.values())
+    pid, *status = map(int, pid_and_status.split())
+    if timed_out:
         if not status:
-            os.kill(process, signal.SIGKILL)
+            os.kill(pid, signal.SIGKILL)
         raise subprocess.TimeoutExpired(words, timeout, out, err)
     return status[0] if status else -signal.SIGKILL, out, err
 
@@ -111,9 +111,9 @@ def _serve(requests: socket.socket) -> None:
 
 
 def _command(
-    arguments: list[str], cwd: str, env: dict[str, str], out: int, err: int, ended: int, network: int
+    arguments: list[str], cwd: str, env: dict[str, str], out: int, err: int, status_pipe: int, network: int
 ) -> None:
-    os.write(ended, f"{os.getpid()} ".encode())
+    os.write(status_pipe, f"{os.getpid()} ".encode())
     status = 1
     try:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
@@ -136,7 +136,7 @@ def _command(
     finally:
         sys.stdout.flush()
         sys.stderr.flush()
-        os.write(ended, str(status).encode())
+        os.write(status_pipe, str(status).encode())
         os._exit(status)
 
 

@@ -49,7 +49,7 @@ class Writing:
 
     def lost(self) -> int:
         """Returns the number of acknowledged writes that a new client finds missing or changed."""
-        found: list[int] = []
+        lost_per_batch: list[int] = []
 
         def read() -> None:
             client = reader(self.access)
@@ -58,11 +58,11 @@ class Writing:
                     numbers = stream.acknowledged[start : start + 500]
                     values = client.mget([stream.key(n) for n in numbers])  # one tag, one slot
                     pairs = zip(numbers, values, strict=True)
-                    found.append(sum(v != stream.value(n).encode() for n, v in pairs))
+                    lost_per_batch.append(sum(v != stream.value(n).encode() for n, v in pairs))
             client.close()
 
         self.call(read)
-        return sum(found)
+        return sum(lost_per_batch)
 
 
 def reader(access: AppAccess) -> Any:
@@ -90,7 +90,7 @@ async def application(access: AppAccess) -> Any:
     from redis.asyncio.sentinel import Sentinel, SentinelManagedConnection
     from redis.backoff import ConstantBackoff
 
-    class Asking(SentinelManagedConnection):
+    class RediscoveringConnection(SentinelManagedConnection):
         """Without this, a retry goes to the old primary (github.com/redis/redis-py/issues/3874)."""
 
         async def connect_check_health(
@@ -105,8 +105,8 @@ async def application(access: AppAccess) -> Any:
     if access.mode == "cluster":
         return RedisCluster(startup_nodes=[ClusterNode(h, p) for h, p in access.servers], **login)
     sentinels: Any = Sentinel(list(access.sentinels), sentinel_kwargs=login, **login)
-    patient = Retry(ConstantBackoff(0.2), 30)
-    return sentinels.master_for(access.primary_name, retry=patient, connection_class=Asking)
+    retry = Retry(ConstantBackoff(0.2), 30)
+    return sentinels.master_for(access.primary_name, retry=retry, connection_class=RediscoveringConnection)
 
 
 def access_of(run: Redkeep) -> AppAccess:
@@ -114,15 +114,15 @@ def access_of(run: Redkeep) -> AppAccess:
     urls = run("url", "--reveal", "--json").ok().json
     return AppAccess(
         urls["mode"],
-        tuple(map(_pair, urls["urls"])),
-        tuple(map(_pair, urls["sentinels"])),
+        tuple(map(_host_and_port, urls["urls"])),
+        tuple(map(_host_and_port, urls["sentinels"])),
         urls["primary_name"],
         urls["password"],
         urls["ca"] if urls["tls"] else "",
     )
 
 
-def _pair(address: str) -> tuple[str, int]:
+def _host_and_port(address: str) -> tuple[str, int]:
     host, _, port = (
         address.rpartition("@")[2].removeprefix("redis://").removeprefix("rediss://").rpartition(":")
     )
@@ -132,15 +132,15 @@ def _pair(address: str) -> tuple[str, int]:
 def tags(count: int) -> dict[str, str]:
     """Returns ``count`` hash tags, spread evenly over the hash slots."""
     step = SLOTS // count
-    found: dict[int, str] = {}
+    tag_by_part: dict[int, str] = {}
     number = 0
-    while len(found) < count:
+    while len(tag_by_part) < count:
         number += 1
-        found.setdefault(key_slot(str(number).encode()) // step, str(number))
-    return {f"lane {part}": found[part] for part in sorted(found)}
+        tag_by_part.setdefault(key_slot(str(number).encode()) // step, str(number))
+    return {f"lane {part}": tag_by_part[part] for part in sorted(tag_by_part)}
 
 
-def here(action: Callable[[], None]) -> None:
+def call_directly(action: Callable[[], None]) -> None:
     action()
 
 
@@ -150,34 +150,33 @@ def writing(
     *,
     streams: int = 12,
     interval: float = 0.02,
-    call: Call = here,
+    call: Call = call_directly,
     client: Callable[[AppAccess], Awaitable[Any]] = connect,
 ) -> Iterator[Writing]:
     """Writes until the block ends. The block starts after the first write of each stream."""
-    found = Writing(access, call)
-    stop, begun = threading.Event(), threading.Event()
+    writes = Writing(access, call)
+    stop, started = threading.Event(), threading.Event()
 
     async def write() -> None:
         limit = 1.0 if client is connect else 30.0  # includes the client's retries
         load = Load(lambda _: client(access), tags(streams), interval=interval, limit=limit)
-        found.streams = load.streams
+        writes.streams = load.streams
         await load.start()
         while not stop.is_set():
             if all(stream.acknowledged for stream in load.streams):
-                begun.set()
+                started.set()
             await asyncio.sleep(0.02)
         await load.stop()
 
     thread = threading.Thread(target=lambda: call(lambda: asyncio.run(write())))
     thread.start()
     try:
-        assert begun.wait(60), [stream.errors[-1:] for stream in found.streams]
-        yield found
+        assert started.wait(60), [stream.errors[-1:] for stream in writes.streams]
+        yield writes
     finally:
         stop.set()
         thread.join(60)
-        with (
-            warnings.catch_warnings()
-        ):  # redis-py leaves connections to stopped servers to the garbage collector
+        # redis-py leaves connections to stopped servers to the garbage collector.
+        with warnings.catch_warnings():
             warnings.simplefilter("ignore", ResourceWarning)
             gc.collect()

@@ -6,7 +6,7 @@ import json
 import shlex
 from pathlib import Path
 
-from tests.live.test_other_users import LINKS, LOCKS
+from tests.live.test_other_users import LOCK_ATTACK, SYMLINK_ATTACK
 
 from .conftest import LabFactory
 from .site import NAME, Site, unit
@@ -57,14 +57,14 @@ def test_other_users_of_a_host_get_no_files_of_root(fresh_lab: LabFactory, tmp_p
         return shown == "root 600 node.conf\nmaxmemory 7mb\n"
 
     # The server's user empties its folder so that apply writes there, and plants symlinks.
-    runs_as(site, USER, "perl", "-e", LINKS, DATA, SECRET)
+    runs_as(site, USER, "perl", "-e", SYMLINK_ATTACK, DATA, SECRET)
     lab.exec("a11", f"find {DATA} -mindepth 1 -delete", user=USER)
     site.run("apply", "--yes")
     assert kept()
     lab.exec("a11", f"systemctl stop of-{USER} {unit(6379)}; find {DATA} -mindepth 1 -delete")
 
     # an ordinary account locks all that it can open
-    runs_as(site, "nosudo", "bash", "-c", LOCKS, "locks", BASE)
+    runs_as(site, "nosudo", "bash", "-c", LOCK_ATTACK, "locks", BASE)
     assert site.apply()["verified"]["ok"]
     assert lab.exec("a11", f"find {BASE} -name '*lock' -printf '%f %m\n'").stdout == "operator.lock 600\n"
 

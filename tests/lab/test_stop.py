@@ -51,7 +51,7 @@ def test_stop_and_reboot_of_a_primary_lose_nothing(
         assert site.apply()["steps"] == []
     with site.lab.inside("cli"):
         assert writer.lost() == []
-    assert writer.window() < SOON
+    assert writer.longest_gap() < SOON
     if cluster:
         assert any("--restore" in line for line in site.status()["suggestions"])
         site.run("switchover", "--restore", "--yes").ok()

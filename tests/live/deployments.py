@@ -42,16 +42,18 @@ def replicated(
     configuration.
     """
     with ExitStack() as stack:
-        first = stack.enter_context(running(binary, folder / "primary", f"{_NO_SYNC_DELAY}{primary}"))
-        follow = f"replicaof 127.0.0.1 {first.port}\n"
-        rest = [
-            stack.enter_context(running(binary, folder / f"replica-{i}", follow + text))
+        primary_server = stack.enter_context(
+            running(binary, folder / "primary", f"{_NO_SYNC_DELAY}{primary}")
+        )
+        replicaof = f"replicaof 127.0.0.1 {primary_server.port}\n"
+        replica_servers = [
+            stack.enter_context(running(binary, folder / f"replica-{i}", replicaof + text))
             for i, text in enumerate(replicas)
         ]
-        for server in rest:
+        for server in replica_servers:
             until(partial(linked, server, password), what="the link")
-        until(partial(has_replicas, first, len(replicas), password), what="all replicas")
-        yield first, *rest
+        until(partial(has_replicas, primary_server, len(replicas), password), what="all replicas")
+        yield primary_server, *replica_servers
 
 
 @contextmanager

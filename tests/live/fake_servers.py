@@ -1,4 +1,4 @@
-"""Fake servers that send the replies of a test and record what they receive."""
+"""Fake servers that send the replies that a test defines, and record the requests."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def fake_server(answer: Answer, *, host: str = "127.0.0.1") -> Iterator[FakeServ
         listener.settimeout(0.1)
         server = FakeServer(host, listener.getsockname()[1])
 
-        def talk(connection: socket.socket) -> None:
+        def handle(connection: socket.socket) -> None:
             with connection, contextlib.suppress(OSError):
                 connection.settimeout(0.1)
                 while not stop.is_set():
@@ -49,7 +49,7 @@ def fake_server(answer: Answer, *, host: str = "127.0.0.1") -> Iterator[FakeServ
         def serve() -> None:
             while not stop.is_set():
                 with contextlib.suppress(TimeoutError):
-                    thread = threading.Thread(target=talk, args=(listener.accept()[0],))
+                    thread = threading.Thread(target=handle, args=(listener.accept()[0],))
                     threads.append(thread)
                     thread.start()
 

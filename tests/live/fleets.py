@@ -38,22 +38,23 @@ class Fleet:
     def all(self) -> tuple[Server, ...]:
         return (*self.primaries, self.replica)
 
-    def tell(self, *words: Any) -> None:
+    def send_to_all(self, *words: Any) -> None:
         """Sends a command to all nodes."""
         for server in self.all:
             server.client().execute_command(*words)
 
     def settled(self) -> None:
+        """Waits until every node reports the Cluster as ok, and lists all nodes as healthy."""
         until(lambda: all(_settled(s, len(self.all)) for s in self.all), seconds=40, what="the Cluster")
 
 
 def _settled(server: Server, nodes: int) -> bool:
     lines = cluster_nodes(server)
-    marks = {mark for line in lines for mark in line[2].split(",")}
+    flags = {flag for line in lines for flag in line[2].split(",")}
     return (
         str(server.client().cluster("INFO")["cluster_state"]) == "ok"
         and len(lines) == nodes
-        and not marks & {"fail", "fail?", "handshake"}
+        and not flags & {"fail", "fail?", "handshake"}
     )
 
 
@@ -76,14 +77,14 @@ def fleet(binary: Binary, folder: Path, *, timeout: int = 1000, extra: str = "")
         for epoch, (server, share) in enumerate(zip(primaries, even_shares(3), strict=True), start=1):
             server.client().execute_command("CLUSTER", "SET-CONFIG-EPOCH", epoch)
             server.client().execute_command("CLUSTER", "ADDSLOTSRANGE", share.first, share.last)
-        for one, other in permutations(nodes, 2):
-            one.client().execute_command("CLUSTER", "MEET", "127.0.0.1", other.port)
+        for node, other in permutations(nodes, 2):
+            node.client().execute_command("CLUSTER", "MEET", "127.0.0.1", other.port)
         until(lambda: my_id(primaries[0]) in str(replica.client().execute_command("CLUSTER", "NODES")))
         until(lambda: replica.client().execute_command("CLUSTER", "REPLICATE", my_id(primaries[0])))
-        found = Fleet(tuple(primaries), replica, text)
-        found.settled()
+        cluster = Fleet(tuple(primaries), replica, text)
+        cluster.settled()
         until(lambda: replica.client().info("replication")["master_link_status"] == "up", what="the link")
-        yield found
+        yield cluster
 
 
 @contextmanager
@@ -96,29 +97,29 @@ def three_sentinels(
         f"sentinel down-after-milliseconds shop {down_after}\n{extra}"
     )
     with ExitStack() as stack:
-        found = tuple(
+        sentinels = tuple(
             stack.enter_context(running(binary, folder / f"sentinel-{i}", text, sentinel=True))
             for i in range(count)
         )
-        wait_for_discovery(found)
-        yield found
+        wait_for_discovery(sentinels)
+        yield sentinels
 
 
 def wait_for_discovery(sentinels: Sequence[Server]) -> None:
     """Waits until each Sentinel has discovered all others."""
 
-    def known() -> bool:
+    def discovered() -> bool:
         return all(len(s.client().sentinel_sentinels("shop")) == len(sentinels) - 1 for s in sentinels)
 
-    until(known, seconds=30, what="all Sentinels")
+    until(discovered, seconds=30, what="all Sentinels")
 
 
 def findings_on_hosts(targets: Sequence[Server], where: Mapping[int, tuple[str, str]]) -> list[Finding]:
     """Returns the doctor's findings for a simulated placement. ``where`` maps ports to (host, zone)."""
     checkup = _checkup(targets)
-    unseen = Unreachable("nobody looked")
+    no_facts = Unreachable("the host is simulated")
     nodes = tuple(replace(n, host=where[n.address.port][0]) for n in checkup.nodes)
-    hosts = {host: HostView(unseen, zone) for host, zone in where.values()}
+    hosts = {host: HostView(no_facts, zone) for host, zone in where.values()}
     return list(run_rules(replace(checkup, nodes=nodes, hosts=hosts)).report.findings)
 
 

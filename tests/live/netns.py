@@ -36,9 +36,9 @@ def in_public_network(body: Callable[[], T], *addresses: str) -> T:
     """Calls ``body`` in a new network namespace, which its child processes inherit. ``addresses`` replace the
     defaults.
     """
-    keeper = subprocess.Popen(["unshare", "--net", "sleep", "infinity"])
+    holder = subprocess.Popen(["unshare", "--net", "sleep", "infinity"])
     try:
-        _wait_for_namespace(keeper.pid)
+        _wait_for_namespace(holder.pid)
         for command in (
             ["link", "set", "lo", "up"],
             *(
@@ -47,12 +47,12 @@ def in_public_network(body: Callable[[], T], *addresses: str) -> T:
             ),
         ):
             subprocess.run(
-                ["nsenter", f"--net=/proc/{keeper.pid}/ns/net", "ip", *command], check=True, timeout=10
+                ["nsenter", f"--net=/proc/{holder.pid}/ns/net", "ip", *command], check=True, timeout=10
             )
-        return call_in_network(Path(f"/proc/{keeper.pid}/ns/net"), body)
+        return call_in_network(Path(f"/proc/{holder.pid}/ns/net"), body)
     finally:
-        keeper.kill()
-        keeper.wait()
+        holder.kill()
+        holder.wait()
 
 
 #: Addresses of the two ends of the veth pair to a neighbour.
@@ -66,11 +66,11 @@ def neighbour(*addresses: str) -> Iterator[Path]:
     ``addresses`` are added to its loopback interface. Call this inside ``in_public_network``, because it adds an
     interface to the caller's network.
     """
-    keeper = subprocess.Popen(["unshare", "--net", "sleep", "infinity"])
-    path = Path(f"/proc/{keeper.pid}/ns/net")
+    holder = subprocess.Popen(["unshare", "--net", "sleep", "infinity"])
+    path = Path(f"/proc/{holder.pid}/ns/net")
     try:
-        _wait_for_namespace(keeper.pid)
-        _ip("link", "add", "near", "type", "veth", "peer", "name", "far", "netns", str(keeper.pid))
+        _wait_for_namespace(holder.pid)
+        _ip("link", "add", "near", "type", "veth", "peer", "name", "far", "netns", str(holder.pid))
         _ip("addr", "add", f"{NEAR}/24", "dev", "near")
         _ip("link", "set", "near", "up")
         _ip("addr", "add", f"{FAR}/24", "dev", "far", network=path)
@@ -80,8 +80,8 @@ def neighbour(*addresses: str) -> Iterator[Path]:
             _ip("addr", "add", f"{address}/32", "dev", "lo", network=path)
         yield path
     finally:
-        keeper.kill()
-        keeper.wait()
+        holder.kill()
+        holder.wait()
 
 
 def _ip(*words: str, network: Path | None = None) -> None:
@@ -94,5 +94,5 @@ def _wait_for_namespace(pid: int) -> None:
     ours = Path("/proc/thread-self/ns/net").stat().st_ino
     deadline = time.monotonic() + 10
     while Path(f"/proc/{pid}/ns/net").stat().st_ino == ours:
-        assert time.monotonic() < deadline, "no network of its own"
+        assert time.monotonic() < deadline, "unshare did not enter a new network namespace"
         time.sleep(0.01)

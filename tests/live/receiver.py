@@ -36,7 +36,7 @@ class Receiver:
 
     @property
     def url(self) -> str:
-        """For Apprise."""
+        """The Apprise URL of this server."""
         return f"json://127.0.0.1:{self._server.server_port}"
 
     @property

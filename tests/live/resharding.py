@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 import threading
 import time
 from collections.abc import Iterator
@@ -83,16 +84,16 @@ class Cluster:
         }
         wrong = {}
         for key, value in self.model.items():
-            found = read[key[0]](key)
-            if found != value:
-                wrong[key] = (found, value)
+            actual = read[key[0]](key)
+            if actual != value:
+                wrong[key] = (actual, value)
         client.close()
         assert not wrong, (len(wrong), list(wrong.items())[:5])
         total = sum(int(self.admin(i).dbsize()) for i in range(self.shards))
-        assert total == len(self.model), "keys that nobody knows, or that exist twice"
+        assert total == len(self.model), "the Cluster has unexpected or duplicate keys"
 
     def agreed(self) -> bool:
-        """Whether all views are the same."""
+        """Returns whether all nodes agree on the owners of the slots, and no slot is open."""
         try:
             self.owners()
         except AssertionError:
@@ -101,7 +102,7 @@ class Cluster:
 
     def owners(self) -> list[set[int]]:
         """Returns the slots that each primary claims. Asserts that no slot is open and that all nodes agree."""
-        maps, own = [], []
+        views, claimed = [], []
         for index in range(self.shards):
             text = str(self._nodes(index))
             assert not {"->-", "-<-"} & {w[w.find("-") :][:3] for w in text.split() if w.startswith("[")}, (
@@ -116,20 +117,20 @@ class Cluster:
                     for s in range(int(part.split("-")[0]), int(part.split("-")[-1]) + 1)
                 }
                 if "myself" in words[2]:
-                    own.append(slots[words[0]])
-            maps.append({node: mine for node, mine in slots.items() if mine})
-        assert all(m == maps[0] for m in maps), "views differ"
-        assert sum(map(len, own)) == SLOTS
-        return own
+                    claimed.append(slots[words[0]])
+            views.append({node: owned for node, owned in slots.items() if owned})
+        assert all(view == views[0] for view in views), "views differ"
+        assert sum(map(len, claimed)) == SLOTS
+        return claimed
 
     def claimed_slots(self) -> list[set[int]]:
         """Returns the slots that each primary claims, ignoring open slots."""
-        found = []
+        claimed = []
         for index in range(self.shards):
             line = next(line for line in self._nodes(index).splitlines() if "myself" in line)
             parts = [part.split("-") for part in line.split()[8:] if not part.startswith("[")]
-            found.append({s for part in parts for s in range(int(part[0]), int(part[-1]) + 1)})
-        return found
+            claimed.append({s for part in parts for s in range(int(part[0]), int(part[-1]) + 1)})
+        return claimed
 
     def _nodes(self, index: int) -> str:
         # redis-py would parse the answer of CLUSTER NODES
@@ -141,13 +142,25 @@ class Cluster:
         return next(i for i, own in enumerate(self.owners()) if slot in own)
 
     def reshard(self, *arguments: str) -> dict[str, Any]:
-        found = self.run("reshard", *arguments, "--yes", "--json").ok().json
-        assert found["verified"]["ok"], found
-        return dict(found)
+        result = self.run("reshard", *arguments, "--yes", "--json").ok().json
+        assert result["verified"]["ok"], result
+        return dict(result)
+
+    def start_reshard(self, *arguments: str) -> subprocess.Popen[str]:
+        """Starts ``redkeep reshard`` in the background, with a pipe for its standard error."""
+        return subprocess.Popen(
+            list(self.run.argv("reshard", *arguments)),
+            cwd=self.run.folder,
+            env=self.run.variables(),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
 
 
 @contextmanager
-def cluster(
+def deployed_cluster(
     folder: Path, engine: str, *, shards: int = 3, keys: int = 1500, persistence: str = "none"
 ) -> Iterator[Cluster]:
     """``engine`` is a key of ``ENGINES``, or an ``engine:`` value for the deployment file."""
@@ -159,19 +172,19 @@ def cluster(
     )
     try:
         run("apply", "--yes").ok()
-        found = Cluster(run, first, shards)
-        found.admin_password = run("url", "--user", "admin", "--reveal", "--json").ok().json["password"]
-        found.app_password = run("url", "--reveal", "--json").ok().json["password"]
+        deployed = Cluster(run, first, shards)
+        deployed.admin_password = run("url", "--user", "admin", "--reveal", "--json").ok().json["password"]
+        deployed.app_password = run("url", "--reveal", "--json").ok().json["password"]
         for index in range(shards):  # an emptied shard must stay a primary for later tests
-            found.admin(index).config_set("cluster-allow-replica-migration", "no")
-        found.fill(keys)
-        yield found
+            deployed.admin(index).config_set("cluster-allow-replica-migration", "no")
+        deployed.fill(keys)
+        yield deployed
     finally:
         run("destroy", "--yes", "--delete-data")
 
 
 def key_in(slot: int, prefix: str = "s:x") -> str:
-    """A key of this slot."""
+    """Returns a key that belongs to this slot."""
     number = 0
     while key_slot(f"{prefix}{{{number}}}".encode()) != slot:
         number += 1
@@ -181,8 +194,8 @@ def key_in(slot: int, prefix: str = "s:x") -> str:
 class ModelWriter:
     """Writes continuously, and records acknowledged writes in the model."""
 
-    def __init__(self, on: Cluster, *, keys: int = 200) -> None:
-        self._on, self._keys = on, keys
+    def __init__(self, cluster: Cluster, *, keys: int = 200) -> None:
+        self._cluster, self._keys = cluster, keys
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._write)
         self.errors: list[str] = []
@@ -197,7 +210,7 @@ class ModelWriter:
         self._thread.join(60)
 
     def _write(self) -> None:
-        client = self._on.client()
+        client = self._cluster.client()
         number = 0
         while not self._stop.is_set():
             number += 1
@@ -206,21 +219,21 @@ class ModelWriter:
                 client.set(key, number)
             except Exception as error:  # whatever the client library does not retry by itself
                 self.errors.append(f"{type(error).__name__}: {error}")
-                self._settle(client, key)
+                self._read_back(client, key)
                 continue
-            self._on.model[key] = str(number)
+            self._cluster.model[key] = str(number)
             self.writes += 1
         client.close()
 
-    def _settle(self, client: Any, key: str) -> None:
+    def _read_back(self, client: Any, key: str) -> None:
         """Reads the key into the model, because a failed write may or may not have been applied."""
         deadline = time.monotonic() + 60
         while time.monotonic() < deadline:
             try:
-                found = client.get(key)
+                value = client.get(key)
             except Exception:  # still failing
                 time.sleep(0.05)
                 continue
-            if found is not None:
-                self._on.model[key] = found
+            if value is not None:
+                self._cluster.model[key] = value
             return

@@ -44,11 +44,11 @@ def redis_5() -> str:
 
 def debian_redis() -> Path:
     """Returns the upstream sources of Debian's Redis (7.0.15 in Debian 12). Skips the test on other systems."""
-    known = sorted(cache_folder().glob("redis_*.orig.tar.gz"))
-    if known:
-        return known[-1]
+    cached = sorted(cache_folder().glob("redis_*.orig.tar.gz"))
+    if cached:
+        return cached[-1]
     if not Path("/etc/debian_version").exists():
-        pytest.skip("Debian's sources of Redis come by apt, on Debian")
+        pytest.skip("needs Debian, to download the sources of Redis with apt")
     parts, lists = cache_folder() / "apt/parts", cache_folder() / "apt/lists"
     for folder in (parts, lists / "partial"):
         folder.mkdir(parents=True, exist_ok=True)
@@ -72,8 +72,8 @@ def debian_redis() -> Path:
 
 
 def _run(command: list[str], cwd: Path | None = None) -> None:
-    done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, timeout=600)
-    if done.returncode != 0:
+    result = subprocess.run(command, cwd=cwd, capture_output=True, text=True, timeout=600)
+    if result.returncode != 0:
         pytest.skip(
-            f"{command[0]} could not fetch the sources: {(done.stderr or done.stdout).strip()[-300:]}"
+            f"{command[0]} could not fetch the sources: {(result.stderr or result.stdout).strip()[-300:]}"
         )

@@ -63,27 +63,27 @@ def available() -> tuple[Binary, ...]:
     named = [n for n in os.environ.get("REDKEEP_TEST_SERVERS", "").split(":") if n]
     paths = [downloaded("valkey"), shutil.which("redis-server"), shutil.which("valkey-server")]
     paths += [name if "/" in name else downloaded(name) for name in named]
-    found: dict[str, Binary] = {}
+    binaries: dict[str, Binary] = {}
     for path in paths:
         if path and Path(path).exists():
             banner = subprocess.run(
                 [path, "--version"], check=True, capture_output=True, text=True, timeout=10
             )
             binary = Binary(path, replace(Engine.from_banner(banner.stdout), tls=_can_tls(path)))
-            found.setdefault(str(binary), binary)
-    return tuple(sorted(found.values(), key=lambda b: (b.engine.flavor, b.engine.version)))
+            binaries.setdefault(str(binary), binary)
+    return tuple(sorted(binaries.values(), key=lambda b: (b.engine.flavor, b.engine.version)))
 
 
 def _can_tls(path: str) -> bool:
     """Returns whether the server was built with TLS. Only such a build complains about a missing certificate."""
-    done = subprocess.run(
+    result = subprocess.run(
         [path, "--port", "0", "--tls-port", str(free_port())],
         check=False,
         capture_output=True,
         text=True,
         timeout=10,
     )
-    return "No tls-cert-file configured" in done.stdout + done.stderr
+    return "No tls-cert-file configured" in result.stdout + result.stderr
 
 
 def free_port() -> int:
@@ -107,8 +107,14 @@ class Server:
 
     def client(self, user: str | None = None, password: str | None = None, **more: Any) -> Any:
         """Returns a client without retries, which would hide errors from the test."""
-        once = Retry(NoBackoff(), 0)
-        arguments = {"socket_timeout": 5, "decode_responses": True, "retry": once, **self.defaults, **more}
+        no_retry = Retry(NoBackoff(), 0)
+        arguments = {
+            "socket_timeout": 5,
+            "decode_responses": True,
+            "retry": no_retry,
+            **self.defaults,
+            **more,
+        }
         if self.binary.engine.version.major < 6:
             arguments.setdefault("protocol", 2)  # no HELLO before Redis 6
         return redis.Redis(host="127.0.0.1", port=self.port, username=user, password=password, **arguments)
@@ -184,18 +190,17 @@ def until(condition: Callable[[], Any], *, seconds: float = 15.0, what: str = ""
 
     ``seconds`` is the maximum time on an idle machine.
     """
-    started, last = time.monotonic(), None
+    started, last_error = time.monotonic(), None
     while (waited := time.monotonic() - started) < seconds * TIMEOUT_FACTOR:
         try:
-            if found := condition():
-                return found
+            if value := condition():
+                return value
         except redis.RedisError as error:
-            last = error
-        time.sleep(
-            min(0.02 + waited / 10, 0.25)
-        )  # long waits poll less often, to leave the CPU to other tests
+            last_error = error
+        # Long waits poll less often, to leave the CPU to other tests.
+        time.sleep(min(0.02 + waited / 10, 0.25))
     raise AssertionError(
-        f"not within {seconds * TIMEOUT_FACTOR:g} s: {what or condition}; last error: {last}"
+        f"not within {seconds * TIMEOUT_FACTOR:g} s: {what or condition}; last error: {last_error}"
     )
 
 

@@ -16,7 +16,7 @@ from tests.ports import free_block
 
 NO_RETRY = Retry(NoBackoff(), 0)
 
-#: redis-py, whose own annotations are incomplete.
+#: redis-py without type checks, because its annotations are incomplete.
 CLIENTS: Any = redis
 
 
@@ -40,7 +40,7 @@ class Site:
     """A deployment on this machine, with admin access to its servers."""
 
     def __init__(self, folder: Path, mode: str, count: int, *, engine: Binary | None = None) -> None:
-        """``count`` servers; a Sentinel deployment has its three Sentinels on the ports after them."""
+        """``count`` is the number of servers. The three Sentinels, if any, use the ports after the servers' ports."""
         self.port = free_block(count + 3)
         self.mode = mode
         self.name = f"site-{self.port}"  # unique, because an aborted run may leave its deployment behind
@@ -60,9 +60,9 @@ class Site:
 
     def apply(self) -> list[dict[str, Any]]:
         """Runs ``apply`` and returns its steps."""
-        found = self.run("apply", "--yes", "--json").ok().json
-        assert found["verified"]["ok"], found
-        return list(found["steps"])
+        result = self.run("apply", "--yes", "--json").ok().json
+        assert result["verified"]["ok"], result
+        return list(result["steps"])
 
     def destroy(self) -> None:
         self.run("destroy", "--yes", "--delete-data").ok()
@@ -85,19 +85,21 @@ class Site:
 
     def rotate(self, *arguments: str) -> dict[str, Any]:
         ready = ("--applications-ready",) if "--finish" in arguments else ()
-        found = self.run("rotate", *arguments, *ready, "--yes", "--json").ok().json
-        assert found["verified"]["ok"], found
-        return dict(found)
+        result = self.run("rotate", *arguments, *ready, "--yes", "--json").ok().json
+        assert result["verified"]["ok"], result
+        return dict(result)
 
     def links(self) -> list[Any]:
         """Returns values that change if a server restarts or a replication link breaks."""
-        found: list[Any] = []
+        states: list[Any] = []
         for port in self.servers:
             server = self.admin(port)
             info = server.info()
             replicas = sorted(c["id"] for c in server.client_list(_type="replica"))
-            found.append((info["run_id"], info["role"], info["sync_full"], info["sync_partial_ok"], replicas))
-        return found
+            states.append(
+                (info["run_id"], info["role"], info["sync_full"], info["sync_partial_ok"], replicas)
+            )
+        return states
 
     def refuses(self, password: str, *, port: int | None = None, user: str | None = None) -> bool:
         try:
@@ -116,12 +118,12 @@ class Site:
             nodes = [CLIENTS.cluster.ClusterNode("127.0.0.1", p) for p in self.servers]
             return CLIENTS.cluster.RedisCluster(startup_nodes=nodes, password=password, socket_timeout=10)
         if self.mode == "sentinel":
-            watching = [("127.0.0.1", p) for p in self.sentinels]
-            found = CLIENTS.sentinel.Sentinel(
-                watching, sentinel_kwargs={"password": password}, password=password, socket_timeout=10
+            addresses = [("127.0.0.1", p) for p in self.sentinels]
+            sentinels = CLIENTS.sentinel.Sentinel(
+                addresses, sentinel_kwargs={"password": password}, password=password, socket_timeout=10
             )
             # redis-py's own retries go to the address that failed; the next command asks the Sentinels again
-            return found.master_for(self.name, retry=NO_RETRY)
+            return sentinels.master_for(self.name, retry=NO_RETRY)
         return redis.Redis(port=self.port, password=password, socket_timeout=10)
 
     def roles(self) -> dict[int, str]:

@@ -21,8 +21,8 @@ def keygen(path: Path, kind: str = "ed25519") -> Path:
 
 def fingerprint(path: Path) -> str:
     """Returns the key's ``SHA256:...`` fingerprint."""
-    done = subprocess.run(["ssh-keygen", "-l", "-f", str(path)], check=True, capture_output=True, text=True)
-    return done.stdout.split()[1]
+    result = subprocess.run(["ssh-keygen", "-l", "-f", str(path)], check=True, capture_output=True, text=True)
+    return result.stdout.split()[1]
 
 
 @dataclass

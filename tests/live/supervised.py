@@ -10,7 +10,7 @@ from tests.live.servers import Binary
 
 _SCRIPT = """\
 #!/bin/sh
-# The server ends with us, also when we are killed.
+# The server exits with this script, even if the script is killed.
 trap 'kill "$child" 2>/dev/null; wait; exit' TERM
 while :; do
     {start} "$@" &

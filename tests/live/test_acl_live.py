@@ -30,11 +30,10 @@ from redkeep.planning.hostfiles.acl import (
 from redkeep.planning.hostfiles.gate import gate_acl_rules
 from redkeep.planning.hostfiles.quoting import quote, redis_url
 from tests.live.servers import Binary, Server, available, free_port, running, until
+from tests.live.site import CLIENTS
 
 pytestmark = pytest.mark.live
 
-#: redis-py, whose own annotations are incomplete.
-CLIENTS: Any = redis
 
 SECRETS = Secrets("app-pw", "admin-pw", "replication-pw", "sentinel-pw", "gate-pw", "watch-pw")
 
@@ -62,8 +61,8 @@ def sentinel_acl(engine: Engine) -> tuple[str, ...]:
 @pytest.fixture(scope="module")
 def server(binary: Binary, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     folder = tmp_path_factory.mktemp("acl")
-    with running(binary, folder, config(users(binary.engine), folder)) as found:
-        yield found
+    with running(binary, folder, config(users(binary.engine), folder)) as started:
+        yield started
 
 
 def permitted(client: Any, *command: str) -> bool:
@@ -181,7 +180,7 @@ def test_changed_acl_rules_are_restored_without_closing_connections(server: Serv
     wanted = users(server.binary.engine)
     with server.client("redkeep", "admin-pw") as admin, server.client(password="app-pw") as app:
         app.ping()
-        identity = app.client_id()
+        client_id = app.client_id()
         for change in (
             ["default", "+config"],
             ["default", "resetchannels", "&*", "+publish"],
@@ -194,10 +193,10 @@ def test_changed_acl_rules_are_restored_without_closing_connections(server: Serv
             for line in changes:
                 admin.execute_command("ACL", "SETUSER", *line.split())
             assert not acl_changes(wanted, admin.acl_list(), server.binary.engine)
-        assert app.client_id() == identity
+        assert app.client_id() == client_id
 
 
-def test_no_authentication_and_a_previous_password(binary: Binary, tmp_path: Path) -> None:
+def test_passwordless_app_user_and_previous_admin_password_work(binary: Binary, tmp_path: Path) -> None:
     rotating = Secrets(None, "new-pw", "r", "s", "g", "w", previous={"admin": "old-pw"})
     lines = users(binary.engine, secrets=rotating)
     with running(binary, tmp_path, config(lines, tmp_path)) as server:
@@ -229,7 +228,7 @@ def test_application_cannot_publish_on_the_sentinels_channel(
     with (
         running(binary, tmp_path, config(before, tmp_path, "notify-keyspace-events KEA\n")) as server,
         server.client(password=password) as app,
-        server.client(password=password, protocol=3) as app3,
+        server.client(password=password, protocol=3) as resp3_app,
         server.client("redkeep", "admin-pw") as admin,
         app.pubsub(ignore_subscribe_messages=True) as listener,
     ):
@@ -248,7 +247,7 @@ def test_application_cannot_publish_on_the_sentinels_channel(
             body = "function(_, a) return redis.call('publish', a[1], 'x') end"
             app.function_load(f"#!lua name=l\nredis.register_function('p', {body})")
             refused.append(["FCALL", "p", 0, HELLO])
-        for client in (app, app3):
+        for client in (app, resp3_app):
             for command in refused:
                 with pytest.raises(redis.ResponseError, match="channel"):
                     client.execute_command(*command)
@@ -259,17 +258,17 @@ def test_application_cannot_publish_on_the_sentinels_channel(
             assert app.publish(channel, "x") == int(channel == "news")
             assert app.eval(publish, 0, channel) == int(channel == "news")
         app.set("a", "1")
-        heard = [until(listener.get_message) for _ in range(4)]
-        assert [m["data"] for m in heard] == ["before", "x", "x", "a"]
+        messages = [until(listener.get_message) for _ in range(4)]
+        assert [m["data"] for m in messages] == ["before", "x", "x", "a"]
         if engine.supports(Capability.ACL_SELECTORS):
             listener.psubscribe("*")
 
 
-def test_allow_and_deny_of_the_deployment_file(server: Server) -> None:
+def test_allow_and_deny_of_the_deployment_file_take_effect(server: Server) -> None:
     """The server accepts rules with commands and categories, and lists them in a form that Redkeep recognizes."""
     engine = server.binary.engine
     if not engine.supports(Capability.ACL_SUBCOMMANDS):
-        pytest.skip("refused for this version")
+        pytest.skip("Redkeep refuses allow and deny for this version")
 
     def lines(application: Application) -> tuple[str, ...]:
         gate = gate_acl_rules(engine, "sentinel")
@@ -278,7 +277,7 @@ def test_allow_and_deny_of_the_deployment_file(server: Server) -> None:
     with server.client("redkeep", "admin-pw") as admin, server.client(password="app-pw") as app:
         app.ping()
 
-        def give(application: Application) -> None:
+        def apply_rules(application: Application) -> None:
             (line,) = (ln.split()[1:] for ln in lines(application) if ln.split()[1] == "default")
             admin.execute_command("ACL", "SETUSER", *line)
             assert not acl_changes(lines(application), admin.acl_list(), engine), application
@@ -286,35 +285,37 @@ def test_allow_and_deny_of_the_deployment_file(server: Server) -> None:
         tested = ("ping", "info", "set", "get", "del")
         for name in list(known_commands(engine))[::9]:
             if name not in tested:
-                give(Application(deny=(name,)))
-        give(Application(deny=("@scripting", "flushdb", "publish"), allow=("client|kill", "slowlog", "eval")))
+                apply_rules(Application(deny=(name,)))
+        apply_rules(
+            Application(deny=("@scripting", "flushdb", "publish"), allow=("client|kill", "slowlog", "eval"))
+        )
         for allowed in (["SLOWLOG", "GET"], ["CLIENT", "KILL", "ID", "999"], ["EVAL", "return 1", "0"]):
             assert permitted(app, *allowed), allowed
         for denied in (["EVALSHA", "x", "0"], ["FLUSHDB"], ["PUBLISH", "news", "x"]):
             assert not permitted(app, *denied), denied
         for word in ("@pubsub", "publish"):  # the Sentinels' channel stays forbidden
-            give(Application(allow=(word,)))
+            apply_rules(Application(allow=(word,)))
             assert not permitted(app, "PUBLISH", HELLO, "x")
-        give(Application(deny=("@all",), allow=("@hash", *tested)))
+        apply_rules(Application(deny=("@all",), allow=("@hash", *tested)))
         assert permitted(app, "HGETALL", "h")
         assert not permitted(app, "LRANGE", "l", "0", "1")
-        give(Application())
+        apply_rules(Application())
 
 
 def test_commands_txt_has_all_commands_of_the_server(server: Server) -> None:
     """If this fails with a new version, add the missing commands to model/commands.txt."""
 
-    def named(entries: list[Any]) -> Iterator[str]:
+    def command_names(entries: list[Any]) -> Iterator[str]:
         for entry in entries:
             yield entry[0].lower()
-            yield from named(entry[9] if len(entry) > 9 else [])
+            yield from command_names(entry[9] if len(entry) > 9 else [])
 
     if not server.binary.engine.supports(Capability.ACL_SUBCOMMANDS):
-        pytest.skip("without subcommands")
+        pytest.skip("this version does not list subcommands")
     with server.client("redkeep", "admin-pw") as admin:
         admin.response_callbacks.clear()
-        found = set(named(admin.execute_command("COMMAND")))
-    assert found == set(known_commands(server.binary.engine))
+        server_commands = set(command_names(admin.execute_command("COMMAND")))
+    assert server_commands == set(known_commands(server.binary.engine))
 
 
 @pytest.mark.parametrize("channels", ["one", "two"])
@@ -322,7 +323,7 @@ def test_replicas_log_in_as_the_replication_user(binary: Binary, tmp_path: Path,
     more = ""
     if channels == "two":
         if binary.engine.flavor != "valkey":
-            pytest.skip("dual-channel replication is Valkey's")
+            pytest.skip("only Valkey has dual-channel replication")
         more = "dual-channel-replication-enabled yes\nrepl-diskless-sync yes\nrepl-diskless-sync-delay 0\n"
     lines = users(binary.engine)
     folders = [tmp_path / "1", tmp_path / "2"]
@@ -338,7 +339,7 @@ def test_replicas_log_in_as_the_replication_user(binary: Binary, tmp_path: Path,
         until(lambda: app.wait(1, 100) == 1, what="the acknowledgement")
 
 
-TRICKY = (
+SPECIAL_PASSWORDS = (
     "with blank",
     'quote " and \\ backslash',
     "# hash",
@@ -351,7 +352,7 @@ TRICKY = (
 
 
 def test_passwords_with_special_characters(binary: Binary, tmp_path: Path) -> None:
-    for index, password in enumerate(TRICKY):
+    for index, password in enumerate(SPECIAL_PASSWORDS):
         secrets = Secrets(password, password, password, password, password, password)
         lines = users(binary.engine, secrets=secrets)
         folder = tmp_path / str(index)
@@ -367,7 +368,7 @@ def test_passwords_with_special_characters(binary: Binary, tmp_path: Path) -> No
                 assert app.ping()
 
 
-def test_asyncio_client(server: Server) -> None:
+def test_asyncio_client_works_as_the_application_user(server: Server) -> None:
     async def use() -> None:
         client = CLIENTS.asyncio.Redis(port=server.port, password="app-pw", protocol=3)
         async with client, client.pipeline(transaction=True) as pipe:
@@ -397,10 +398,16 @@ def test_cluster_client_and_slot_migration(binary: Binary, tmp_path: Path) -> No
             admins[0].execute_command("CLUSTER", "MEET", "127.0.0.1", other.port)
         admins[0].execute_command("CLUSTER", "ADDSLOTS", *range(8192))
         admins[1].execute_command("CLUSTER", "ADDSLOTS", *range(8192, 16384))
-        until(lambda: all(len(admin.cluster("NODES")) == 3 for admin in admins), what="all known")
+        until(
+            lambda: all(len(admin.cluster("NODES")) == 3 for admin in admins),
+            what="all nodes in CLUSTER NODES",
+        )
         until(lambda: admins[2].execute_command("CLUSTER", "REPLICATE", ids[0]), what="a replica")
         until(lambda: admins[2].info("replication")["master_link_status"] == "up", what="the link")
-        until(lambda: all(x.cluster("INFO")["cluster_state"] == "ok" for x in admins[:2]), what="ok")
+        until(
+            lambda: all(x.cluster("INFO")["cluster_state"] == "ok" for x in admins[:2]),
+            what="cluster_state ok",
+        )
 
         cluster = CLIENTS.cluster.RedisCluster(
             startup_nodes=[CLIENTS.cluster.ClusterNode("127.0.0.1", a.port)], password="app-pw"
@@ -426,7 +433,7 @@ def test_cluster_client_and_slot_migration(binary: Binary, tmp_path: Path) -> No
 def _slots(node: Any) -> list[list[str]]:
     """Returns the slot ranges that the node claims."""
     nodes = node.execute_command("CLUSTER NODES")
-    return next(found["slots"] for found in nodes.values() if "myself" in found["flags"])
+    return next(entry["slots"] for entry in nodes.values() if "myself" in entry["flags"])
 
 
 def _migrate(source: Any, target: Any, ids: list[str], port: int) -> None:
@@ -462,25 +469,25 @@ def sentinel_config(binary: Binary, folder: Path, primary: int, port: int) -> st
 def test_sentinels_with_acl_users_fail_over(binary: Binary, tmp_path: Path) -> None:
     """Three Sentinels find each other and the replica, fail over after a crash, and tell the application."""
     lines = users(binary.engine)
-    names = {"socket_timeout": 5}
+    timeouts = {"socket_timeout": 5}
     folders = [tmp_path / f"sentinel-{n}" for n in range(3)]
     ports = [free_port() for _ in folders]
     with (
-        running(binary, tmp_path / "1", config(lines, tmp_path / "1")) as one,
+        running(binary, tmp_path / "1", config(lines, tmp_path / "1")) as primary,
         running(
-            binary, tmp_path / "2", config(lines, tmp_path / "2", f"replicaof 127.0.0.1 {one.port}\n")
-        ) as two,
+            binary, tmp_path / "2", config(lines, tmp_path / "2", f"replicaof 127.0.0.1 {primary.port}\n")
+        ) as replica,
     ):
-        texts = [sentinel_config(binary, f, one.port, p) for f, p in zip(folders, ports, strict=True)]
+        texts = [sentinel_config(binary, f, primary.port, p) for f, p in zip(folders, ports, strict=True)]
         with (
             running(binary, folders[0], texts[0], sentinel=True, port=ports[0]) as s0,
             running(binary, folders[1], texts[1], sentinel=True, port=ports[1]) as s1,
             running(binary, folders[2], texts[2], sentinel=True, port=ports[2]) as s2,
         ):
             apps = [s.client(password="app-pw") for s in (s0, s1, s2)]
-            known = CLIENTS.Sentinel(
+            sentinel_client = CLIENTS.Sentinel(
                 [("127.0.0.1", p) for p in ports],
-                sentinel_kwargs={"password": "app-pw", **names},
+                sentinel_kwargs={"password": "app-pw", **timeouts},
                 password="app-pw",
             )
             until(
@@ -488,23 +495,23 @@ def test_sentinels_with_acl_users_fail_over(binary: Binary, tmp_path: Path) -> N
                 what="Sentinels know each other",
             )
             until(lambda: all(_master(app)["num-slaves"] == "1" for app in apps), what="the replica is known")
-            assert known.discover_master("shop") == ("127.0.0.1", one.port)
-            assert known.master_for("shop").set("a", "1")
+            assert sentinel_client.discover_master("shop") == ("127.0.0.1", primary.port)
+            assert sentinel_client.master_for("shop").set("a", "1")
             with apps[0].pubsub() as pubsub:
                 pubsub.psubscribe("*")
-            one.process.kill()
+            primary.process.kill()
             until(
-                lambda: known.discover_master("shop") == ("127.0.0.1", two.port),
+                lambda: sentinel_client.discover_master("shop") == ("127.0.0.1", replica.port),
                 seconds=30,
                 what="the failover",
             )
-            until(lambda: known.master_for("shop").set("a", "2"), what="a write on the new primary")
+            until(lambda: sentinel_client.master_for("shop").set("a", "2"), what="a write on the new primary")
             if binary.engine.supports(Capability.SENTINEL_ACL):
                 _check_sentinel_users(s0)
-            with two.client("redkeep", "admin-pw") as admin:
+            with replica.client("redkeep", "admin-pw") as admin:
                 assert [e for e in admin.acl_log() if e["username"] == "sentinel"] == []
                 assert admin.execute_command("ROLE")[0] == "master"
-                until(lambda: _master(apps[1])["flags"] == "master", what="settled")
+                until(lambda: _master(apps[1])["flags"] == "master", what="the end of the failover")
             for app in apps:
                 app.close()
 

@@ -23,7 +23,7 @@ def assert_needs_approval(site: TlsSite, expected: str, *command: str) -> None:
     site.run(*command, "--yes", "--applications-ready").ok()
 
 
-def test_yes_alone_locks_no_application_out(tmp_path: Path) -> None:
+def test_yes_alone_does_not_lock_applications_out(tmp_path: Path) -> None:
     site = TlsSite(tmp_path, "standalone", 2, next(b for b in available() if b.engine.tls))
     common = "replicas: 1\ntls: true\naccept_risk: true\n"
     site.write(common)
@@ -40,14 +40,14 @@ def test_yes_alone_locks_no_application_out(tmp_path: Path) -> None:
         ]
         assert_needs_approval(site, "must send the password", "apply")
 
-        former = f"local:{site.port}"
-        assert_needs_approval(site, f"not to {former}", "switchover", former)
+        old_primary = f"local:{site.port}"
+        assert_needs_approval(site, f"not to {old_primary}", "switchover", old_primary)
 
         # early versions did not store the CA in secrets.json
         (site.pki / "ca.crt").unlink()
         (site.pki / "ca.key").unlink()
-        record = Path(site.admin(site.port).config_get("dir")["dir"]).parents[1] / "secrets.json"
-        record.write_text(json.dumps(json.loads(record.read_text()) | {"authority": {}}))
+        secrets_file = Path(site.admin(site.port).config_get("dir")["dir"]).parents[1] / "secrets.json"
+        secrets_file.write_text(json.dumps(json.loads(secrets_file.read_text()) | {"authority": {}}))
         assert_needs_approval(site, "applications need the new CA file", "apply")
         assert site.application().ping()
         assert site.apply() == []

@@ -36,15 +36,15 @@ def test_server_with_keys_is_refused_by_default(binary: Binary, tmp_path: Path) 
         server.client(password="secret").set("mine", "x")
         url = f"redis://:secret@127.0.0.1:{server.port}"
         run("bench", url).error(4, "1 keys", "--with-data")
-        found = run("bench", url, "--with-data", "--json").ok().json
+        result = run("bench", url, "--with-data", "--json").ok().json
         assert server.client(password="secret").keys() == ["mine"]
-    assert found["most"]["throughput"] > 100
-    assert len(found["engine"]) == 10
-    assert all(step["p50_ms"] <= step["p99_ms"] <= step["p999_ms"] for step in found["engine"])
-    page = (tmp_path / found["report"]).read_text()
+    assert result["most"]["throughput"] > 100
+    assert len(result["engine"]) == 10
+    assert all(step["p50_ms"] <= step["p99_ms"] <= step["p999_ms"] for step in result["engine"])
+    page = (tmp_path / result["report"]).read_text()
     assert "<svg" in page
-    assert "http" not in page, "it must open offline"
-    assert "secret" not in page + json.dumps(found)
+    assert "http" not in page, "the report must work offline"
+    assert "secret" not in page + json.dumps(result)
 
 
 @pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGKILL])
@@ -62,23 +62,23 @@ def test_interrupted_run_leaves_no_keys_or_connections(ending: int, binary: Bina
 def test_one_second_stall_is_reported(binary: Binary, tmp_path: Path) -> None:
     program = Path(redkeep.bench.__file__).with_name("load.py")
     with running(binary, tmp_path / "server") as server:
-        at = {"host": "127.0.0.1", "port": server.port, "user": "default", "password": "", "tls": False}
-        at |= {"connections": 50, "value": 100, "writes": 0.2, "prefix": "x:"}
+        settings = {"host": "127.0.0.1", "port": server.port, "user": "default", "password": "", "tls": False}
+        settings |= {"connections": 50, "value": 100, "writes": 0.2, "prefix": "x:"}
         with subprocess.Popen(
             [sys.executable, program], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         ) as load:
             assert load.stdin
             assert load.stdout
-            print(json.dumps(at), file=load.stdin, flush=True)
+            print(json.dumps(settings), file=load.stdin, flush=True)
             assert load.stdout.readline() == "{}\n"
             print('{"seconds": 5, "rate": 1000}', file=load.stdin, flush=True)
             time.sleep(1)
             server.process.send_signal(signal.SIGSTOP)
             time.sleep(1)
             server.process.send_signal(signal.SIGCONT)
-            found = json.loads(load.stdout.readline())
+            result = json.loads(load.stdout.readline())
             load.stdin.close()
-        assert found["p99_ms"] > 700, found
+        assert result["p99_ms"] > 700, result
         assert server.client().dbsize() == 0
 
 
@@ -103,16 +103,16 @@ def _drain(socket: Any) -> None:
         pass
 
 
-def test_the_slower_one_of_two_servers_is_found(binary: Binary, tmp_path: Path) -> None:
+def test_compare_finds_the_slower_server(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path / "a") as a, running(binary, tmp_path / "b") as b, slowed_down(a):
-        told = Redkeep(tmp_path, timeout=300)(
+        command = Redkeep(tmp_path, timeout=300)(
             "bench", "compare", f"127.0.0.1:{a.port}", f"127.0.0.1:{b.port}", "--json"
         )
-    found = told.ok().json
-    assert found["verdict"] == "b", found["sentence"]
-    low, high = found["interval_percent"]
-    assert 0 < low <= found["difference_percent"] <= high
-    assert found["sentence"].startswith("B is better")
+    result = command.ok().json
+    assert result["verdict"] == "b", result["sentence"]
+    low, high = result["interval_percent"]
+    assert 0 < low <= result["difference_percent"] <= high
+    assert result["sentence"].startswith("B is better")
 
 
 @pytest.mark.long
@@ -122,13 +122,13 @@ def test_host_is_measured_from_another_host(tmp_path: Path) -> None:
 
     def body() -> None:
         with remote_host(tmp_path) as app:
-            found = app.run("bench", "app", "--from", "local", "--json", timeout=300).ok().json
+            result = app.run("bench", "app", "--from", "local", "--json", timeout=300).ok().json
             listening = ["nsenter", f"--net={app.network}", "ss", "-Hltn", "sport = :16379"]
             assert not subprocess.run(listening, capture_output=True, text=True, check=True).stdout
-        assert found["host"]["vcpus"] == os.cpu_count()
-        assert found["host"]["longest_pause_ms"] > 0
-        assert found["most"]["throughput"] > 100
-        assert "round_trip_p50_us" in found["host"] or "sockperf" in found["host"]["missing_between"]
+        assert result["host"]["vcpus"] == os.cpu_count()
+        assert result["host"]["longest_pause_ms"] > 0
+        assert result["most"]["throughput"] > 100
+        assert "round_trip_p50_us" in result["host"] or "sockperf" in result["host"]["missing_between"]
         assert not list(Path("/tmp").glob("redkeep-bench.*"))
 
     in_public_network(body)

@@ -53,12 +53,12 @@ class Cluster:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    found = Cluster(tmp_path_factory.mktemp("changed"))
+    deployed = Cluster(tmp_path_factory.mktemp("changed"))
     try:
-        found.apply()
-        yield found
+        deployed.apply()
+        yield deployed
     finally:
-        found.run("destroy", "--yes", "--delete-data").ok()
+        deployed.run("destroy", "--yes", "--delete-data").ok()
 
 
 def run_ids(cluster: Cluster) -> list[str]:
@@ -89,9 +89,11 @@ def test_apply_resets_settings_and_keeps_users_made_by_hand(cluster: Cluster) ->
 
 
 def test_setting_that_needs_a_restart_loses_no_write(cluster: Cluster) -> None:
-    app = cluster.run("url", "--reveal", "--json").ok().json["password"]
-    owner = Redis(port=cluster.port, password=app, decode_responses=True)
-    tag = next(str(i) for i in range(100_000) if key_slot(str(i).encode()) <= 5460)  # the first third
+    password = cluster.run("url", "--reveal", "--json").ok().json["password"]
+    owner = Redis(port=cluster.port, password=password, decode_responses=True)
+    tag = next(
+        str(i) for i in range(100_000) if key_slot(str(i).encode()) <= 5460
+    )  # a slot of the first shard
     for i in range(200):
         owner.set(f"{{{tag}}}:{i}", i)
     before = run_ids(cluster)
@@ -102,8 +104,8 @@ def test_setting_that_needs_a_restart_loses_no_write(cluster: Cluster) -> None:
     assert [roles[s["node"]] for s in steps] == ["replica", "primary"] * 3
     assert not set(before) & set(run_ids(cluster))
     assert {s.config_get("tcp-backlog")["tcp-backlog"] for s in cluster.all()} == {"256"}
-    kept = [server for server in cluster.all() if _serves(server, tag)]
-    assert [kept[0].get(f"{{{tag}}}:{i}") for i in range(200)] == [str(i) for i in range(200)]
+    owners = [server for server in cluster.all() if _serves(server, tag)]
+    assert [owners[0].get(f"{{{tag}}}:{i}") for i in range(200)] == [str(i) for i in range(200)]
     assert cluster.apply() == []
 
 

@@ -14,7 +14,10 @@ import pytest
 from tests.live.servers import available
 from tests.live.site import Site, TlsSite
 
-pytestmark = [pytest.mark.live, pytest.mark.skipif(os.geteuid() != 0, reason="closes others' connections")]
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.skipif(os.geteuid() != 0, reason="needs root to close connections"),
+]
 
 LIMIT = 40
 
@@ -23,48 +26,50 @@ LIMIT = 40
 def leaked(port: int, host: str = "127.0.0.1") -> Iterator[list[socket.socket]]:
     """Opens as many connections as the server accepts."""
     with ExitStack() as stack:
-        found: list[socket.socket] = []
-        while len(found) <= LIMIT:
+        connections: list[socket.socket] = []
+        while len(connections) <= LIMIT:
             connection = stack.enter_context(socket.create_connection((host, port)))
             connection.settimeout(0.05)
             with suppress(TimeoutError):
                 connection.recv(100)
                 break
-            found.append(connection)
-        yield found
+            connections.append(connection)
+        yield connections
 
 
 def server_states(site: Site) -> list[Any]:
     """Returns each server's process, role, and connections from replicas and Sentinels."""
-    named = [
+    sentinel_connections = [
         {c["id"] for c in site.admin(port).client_list() if c["name"].startswith("sentinel-")}
         for port in site.servers
     ]
-    return [*site.links(), *named]
+    return [*site.links(), *sentinel_connections]
 
 
 @pytest.mark.parametrize(("mode", "tls"), [("sentinel", True), ("cluster", False)])
 @pytest.mark.report("https://github.com/redis/node-redis/issues/1278")
-def test_apply_makes_room_and_cuts_off_no_server(tmp_path: Path, mode: str, tls: bool) -> None:
+def test_apply_closes_leaked_connections_and_keeps_those_of_servers(
+    tmp_path: Path, mode: str, tls: bool
+) -> None:
     binary = next(b for b in available() if b.engine.tls or not tls)
-    kind = TlsSite if tls else Site
-    site = kind(tmp_path, mode, 6 if mode == "cluster" else 2, engine=binary)
+    site_class = TlsSite if tls else Site
+    site = site_class(tmp_path, mode, 6 if mode == "cluster" else 2, engine=binary)
     site.write(
         f"tls: {str(tls).lower()}\naccept_risk: true\nreplicas: 1\nsettings: {{maxclients: {LIMIT}}}\n"
     )
     site.apply()
     try:
         before = server_states(site)
-        (first, *_) = (p for p in site.servers if site.admin(p).info("replication")["role"] == "master")
-        with leaked(first) as connections:
+        (primary, *_) = (p for p in site.servers if site.admin(p).info("replication")["role"] == "master")
+        with leaked(primary) as connections:
             status = site.run("status", "--json").json
-            assert f"local:{first} accepts no new client: 127.0.0.1 holds" in status["problems"][0]
+            assert f"local:{primary} accepts no new client: 127.0.0.1 holds" in status["problems"][0]
             findings = site.run("check", "--json").json["findings"]
-            (found,) = [f for f in findings if f["rule"] == "maxclients-reached"]
-            assert "127.0.0.1 holds" in found["evidence"]
+            (finding,) = [f for f in findings if f["rule"] == "maxclients-reached"]
+            assert "127.0.0.1 holds" in finding["evidence"]
 
             (step,) = site.apply()
-            assert step["id"].startswith(f"close-connections:local:{first}")
+            assert step["id"].startswith(f"close-connections:local:{primary}")
             assert server_states(site) == before
             for connection in connections:
                 with pytest.raises(ConnectionResetError):

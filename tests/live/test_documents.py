@@ -1,4 +1,4 @@
-"""Runs the commands of the README and of the pages for the first day, in their order, on a local deployment."""
+"""Runs the commands of the README and of the introductory pages, in their order, on a local deployment."""
 
 from __future__ import annotations
 

@@ -40,16 +40,16 @@ class ExpiringSite(TlsSite):
         servers.
         """
         settings = self.admin(self.port).config_get("tls-*-file")
-        for kept, used in (
+        for local_copy, server_copy in (
             (self.pki / "ca.crt", settings["tls-ca-cert-file"]),
             (self.pki / "hosts/local.crt", settings["tls-cert-file"]),
         ):
-            kept.write_bytes(expired_copy(kept.read_bytes(), (self.pki / "ca.key").read_bytes()))
-            Path(used).write_bytes(kept.read_bytes())
-        record = Path(settings["tls-ca-cert-file"]).parent.parent / "secrets.json"
-        stored = json.loads(record.read_text())
+            local_copy.write_bytes(expired_copy(local_copy.read_bytes(), (self.pki / "ca.key").read_bytes()))
+            Path(server_copy).write_bytes(local_copy.read_bytes())
+        secrets_file = Path(settings["tls-ca-cert-file"]).parent.parent / "secrets.json"
+        stored = json.loads(secrets_file.read_text())
         stored["authority"]["pki/ca.crt"] = (self.pki / "ca.crt").read_text()
-        record.write_text(json.dumps(stored, indent=2) + "\n")
+        secrets_file.write_text(json.dumps(stored, indent=2) + "\n")
         for port in self.servers:
             assert self.admin(port).config_set("tls-cert-file", settings["tls-cert-file"])
         if self.mode == "sentinel":
@@ -64,18 +64,18 @@ def crash(server: Any) -> None:
 
 def expired_copy(certificate: bytes, authority_key: bytes) -> bytes:
     """Returns a copy of the certificate, with the same key, that expired yesterday."""
-    found = x509.load_pem_x509_certificate(certificate)
+    original = x509.load_pem_x509_certificate(certificate)
     yesterday = datetime.now(UTC) - timedelta(days=1)
     builder = (
         x509.CertificateBuilder()
-        .subject_name(found.subject)
-        .issuer_name(found.issuer)
-        .public_key(found.public_key())
+        .subject_name(original.subject)
+        .issuer_name(original.issuer)
+        .public_key(original.public_key())
         .serial_number(x509.random_serial_number())
         .not_valid_before(yesterday - timedelta(days=365))
         .not_valid_after(yesterday)
     )
-    for extension in found.extensions:
+    for extension in original.extensions:
         builder = builder.add_extension(extension.value, extension.critical)
     key = load_pem_private_key(authority_key, None)
     return builder.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)  # type: ignore[arg-type]
@@ -84,13 +84,13 @@ def expired_copy(certificate: bytes, authority_key: bytes) -> bytes:
 @pytest.fixture(params=["standalone", "sentinel", "cluster"])
 def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[ExpiringSite]:
     mode = request.param
-    found = ExpiringSite(tmp_path, mode, 6 if mode == "cluster" else 3, BINARIES[0])
-    found.write("tls: true\n" + ("shards: 3\nreplicas: 1\n" if mode == "cluster" else "replicas: 2\n"))
+    deployed = ExpiringSite(tmp_path, mode, 6 if mode == "cluster" else 3, BINARIES[0])
+    deployed.write("tls: true\n" + ("shards: 3\nreplicas: 1\n" if mode == "cluster" else "replicas: 2\n"))
     try:
-        found.run("apply", "--yes").ok()
-        yield found
+        deployed.run("apply", "--yes").ok()
+        yield deployed
     finally:
-        found.destroy()
+        deployed.destroy()
 
 
 def fill(site: ExpiringSite) -> None:
@@ -103,8 +103,8 @@ def fill(site: ExpiringSite) -> None:
 
 def is_healthy(site: ExpiringSite) -> bool:
     application = site.application()
-    found = [application.get(f"key:{number}") for number in range(KEYS)]
-    return site.linked() and found == [str(number).encode() for number in range(KEYS)]
+    values = [application.get(f"key:{number}") for number in range(KEYS)]
+    return site.linked() and values == [str(number).encode() for number in range(KEYS)]
 
 
 def test_apply_renews_expired_certificates(site: ExpiringSite) -> None:
@@ -113,13 +113,13 @@ def test_apply_renews_expired_certificates(site: ExpiringSite) -> None:
     site.cut_links()
     with pytest.raises((redis.RedisError, redis.exceptions.RedisClusterException)):
         site.application().get("key:0")
-    until(lambda: not site.linked(), what="links that cannot come back")
+    until(lambda: not site.linked(), what="broken replication links")
     if site.mode != "standalone":
-        node = Path(site.admin(site.port).config_get("dir")["dir"]).parent
-        told = subprocess.run(
-            [node.parent / "bin/switchover", node], capture_output=True, text=True, check=True
+        node_folder = Path(site.admin(site.port).config_get("dir")["dir"]).parent
+        result = subprocess.run(
+            [node_folder.parent / "bin/switchover", node_folder], capture_output=True, text=True, check=True
         )
-        assert "certificates are not accepted" in told.stderr  # no switchover before the primary stops
+        assert "certificates are not accepted" in result.stderr  # no switchover before the primary stops
 
     site.apply()
     assert is_healthy(site)
@@ -133,7 +133,7 @@ def gate_decided(site: ExpiringSite, port: int, log: Path) -> bool:
 
 @pytest.mark.long
 def test_crashed_primaries_do_not_return_with_old_snapshots(site: ExpiringSite) -> None:
-    """Their replicas hold writes that the snapshots lack, and cannot be asked until certificates are renewed."""
+    """The replicas have writes that the snapshots lack. The gate cannot query them with expired certificates."""
     primaries = [port for port, role in site.roles().items() if role == "master"]
     for port in primaries:
         site.admin(port).save()

@@ -44,16 +44,16 @@ def test_host_loss_drill_keeps_the_ssh_connection(tmp_path: Path, connection: st
     with process() as child:
         script.write_text("set -e\n" + host_loss([Process(child.pid, "/")], name=NAME, ssh_port=2201).cause)
         command = 'env -i PATH="$PATH" sh "$0" && nft list ruleset; exit $?'
-        done = subprocess.run(
+        result = subprocess.run(
             ["unshare", "-n", "sh", "-c", command, str(script)],
             env=variables | ({"SSH_CONNECTION": connection} if connection else {}),
             capture_output=True,
             text=True,
             timeout=60,
         )
-        assert done.returncode == 0, done.stderr
+        assert result.returncode == 0, result.stderr
         assert child.wait(timeout=10) == -9
-    chains = done.stdout.split("chain ")[1:]
+    chains = result.stdout.split("chain ")[1:]
     assert len(chains) == 2
     for chain in chains:
         assert set(re.findall(r"dport (\d+) accept", chain)) == ports

@@ -55,15 +55,15 @@ class Installed:
 
 def _installed() -> dict[str, Installed]:
     bundled = next(b for b in available() if b.engine.flavor == "valkey")
-    found = {"bundled": Installed(bundled.engine, bundled.path, None)}
+    engines = {"bundled": Installed(bundled.engine, bundled.path, None)}
     # Further engines to try: folders with redis-server and redis-cli.
     for folder in ("/usr/bin", *filter(None, os.environ.get("REDKEEP_TEST_ENGINES", "").split(":"))):
         server, cli = shutil.which("redis-server", path=folder), shutil.which("redis-cli", path=folder)
         if server and cli:
             banner = subprocess.run([server, "--version"], capture_output=True, text=True, check=True).stdout
             engine = Engine.from_banner(banner)
-            found[str(engine).replace(" ", "-")] = Installed(engine, server, cli)
-    return found
+            engines[str(engine).replace(" ", "-")] = Installed(engine, server, cli)
+    return engines
 
 
 @dataclass(frozen=True)
@@ -100,9 +100,9 @@ def outcomes(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
             scenario = item.callspec.params["scenario"]
             assert isinstance(scenario, Scenario)
             scenarios[item.name] = scenario
-    made = Outcomes(scenarios, tmp_path_factory.mktemp("gate"))
-    yield made
-    made.pool.shutdown(cancel_futures=True)
+    results = Outcomes(scenarios, tmp_path_factory.mktemp("gate"))
+    yield results
+    results.pool.shutdown(cancel_futures=True)
 
 
 def on_engines(*variants: tuple[Any, ...], engines: dict[str, Installed] | None = None) -> Callable[..., Any]:
@@ -131,13 +131,13 @@ BUNDLED = {"bundled": ENGINES["bundled"]}
 # ---------------------------------------------------------------- a server and its files
 
 
-class Refused(Exception):
+class ErrorReply(Exception):
     """The server answered with an error."""
 
 
-def ask(port: int, *words: object, user: str = "default", password: str = APP_PASSWORD) -> Any:
+def call(port: int, *words: object, user: str = "default", password: str = APP_PASSWORD) -> Any:
     """Sends one command on a new connection."""
-    return ask_all(port, words, user=user, password=password)[-1]
+    return call_all(port, words, user=user, password=password)[-1]
 
 
 def _packed(words: tuple[object, ...]) -> bytes:
@@ -145,10 +145,10 @@ def _packed(words: tuple[object, ...]) -> bytes:
     return b"*%d\r\n" % len(encoded) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in encoded)
 
 
-def ask_all(
+def call_all(
     port: int, *commands: tuple[object, ...], user: str = "default", password: str = APP_PASSWORD
 ) -> list[Any]:
-    """Several commands in one pipeline."""
+    """Sends several commands in one pipeline."""
     with socket.create_connection((HOST, port), timeout=10) as connection:
         login = [("AUTH", user, password)] if password else []
         sent = [*login, *commands]
@@ -161,17 +161,17 @@ def ask_all(
             reader.feed(data)
             while (reply := reader.gets()) is not False:
                 if isinstance(reply, hiredis.ReplyError):
-                    raise Refused(str(reply))
+                    raise ErrorReply(str(reply))
                 replies.append(reply)
         return replies[len(login) :]
 
 
-def until(true: Callable[[], object], seconds: float = 90.0) -> float:
+def until(condition: Callable[[], object], seconds: float = 90.0) -> float:
     """Waits for the condition, ignoring errors. Returns the elapsed seconds."""
     begin = time.monotonic()
     while True:
-        with suppress(OSError, Refused, KeyError, StopIteration):
-            if true():
+        with suppress(OSError, ErrorReply, KeyError, StopIteration):
+            if condition():
                 return time.monotonic() - begin
         waited = time.monotonic() - begin
         assert waited < seconds, "did not become true in time"
@@ -179,7 +179,7 @@ def until(true: Callable[[], object], seconds: float = 90.0) -> float:
 
 
 def info(port: int) -> dict[str, str]:
-    return dict(line.split(":", 1) for line in ask(port, "INFO").splitlines() if ":" in line)
+    return dict(line.split(":", 1) for line in call(port, "INFO").splitlines() if ":" in line)
 
 
 @dataclass
@@ -307,20 +307,20 @@ class Lab:
             (base / "bin" / name).write_text(hook(name))
             (base / "bin" / name).chmod(0o755)
 
-    _given: ClassVar[set[int]] = set()
+    _allocated: ClassVar[set[int]] = set()
 
     def ports(self, count: int) -> list[int]:
         """Returns unused ports below the ephemeral range, whose bus ports are free too. Never returns a port twice."""
-        found: list[int] = []
-        while len(found) < count:
+        ports: list[int] = []
+        while len(ports) < count:
             port = random.randrange(12000, 21000)
-            with suppress(OSError), socket.socket() as one, socket.socket() as bus:
-                one.bind((HOST, port))
+            with suppress(OSError), socket.socket() as main, socket.socket() as bus:
+                main.bind((HOST, port))
                 bus.bind((HOST, port + 10000))
-                if port not in self._given:
-                    self._given.add(port)
-                    found.append(port)
-        return found
+                if port not in self._allocated:
+                    self._allocated.add(port)
+                    ports.append(port)
+        return ports
 
     def servers(
         self, installed: Installed, mode: Mode, count: int, persistence: Persistence, **more: Any
@@ -358,19 +358,19 @@ class Lab:
 
 def save(node: Node) -> None:
     """Takes a new snapshot, after any running snapshot for a replica."""
-    until(lambda: ask(node.port, "SAVE") == "OK")
+    until(lambda: call(node.port, "SAVE") == "OK")
 
 
 def write_confirmed(port: int, name: str = "k", slot_tag: str = "") -> list[str]:
     """Writes keys, waits until the replica confirms them, and returns them."""
     keys = [f"{name}{i}{slot_tag}" for i in range(WRITES)]
-    replies = ask_all(port, *(("SET", key, key) for key in keys), ("WAIT", 1, 5000))
+    replies = call_all(port, *(("SET", key, key) for key in keys), ("WAIT", 1, 5000))
     assert replies[-1] >= 1
     return keys
 
 
-def missing(port: int, keys: list[str]) -> int:
-    return sum(value is None for value in ask_all(port, *(("GET", key) for key in keys)))
+def count_missing(port: int, keys: list[str]) -> int:
+    return sum(value is None for value in call_all(port, *(("GET", key) for key in keys)))
 
 
 # ---------------------------------------------------------------- Cluster
@@ -393,28 +393,28 @@ class Cluster:
             node.wait_up()
         edges = (0, 5461, 10923, 16384)
         for i, node in enumerate(nodes):
-            ask(node.port, "CLUSTER", "SET-CONFIG-EPOCH", i + 1)
+            call(node.port, "CLUSTER", "SET-CONFIG-EPOCH", i + 1)
             if i < 3:
-                ask(node.port, "CLUSTER", "ADDSLOTS", *range(edges[i], edges[i + 1]))
+                call(node.port, "CLUSTER", "ADDSLOTS", *range(edges[i], edges[i + 1]))
         for node in nodes:
             for other in nodes:
-                ask(node.port, "CLUSTER", "MEET", HOST, other.port)
-        until(lambda: all(ask(n.port, "CLUSTER", "NODES").count("connected") == 6 for n in nodes))
+                call(node.port, "CLUSTER", "MEET", HOST, other.port)
+        until(lambda: all(call(n.port, "CLUSTER", "NODES").count("connected") == 6 for n in nodes))
         for primary, replica in zip(nodes[:3], nodes[3:], strict=True):
-            identity = ask(primary.port, "CLUSTER", "MYID")
-            until(lambda p=replica.port, i=identity: ask(p, "CLUSTER", "REPLICATE", i))  # type: ignore[misc]
+            identity = call(primary.port, "CLUSTER", "MYID")
+            until(lambda p=replica.port, i=identity: call(p, "CLUSTER", "REPLICATE", i))  # type: ignore[misc]
         cluster = cls(nodes)
         cluster.wait_healthy()
         return cluster
 
-    def patient(self) -> Cluster:
+    def with_long_timeout(self) -> Cluster:
         """Prevents a failover when this machine is too busy to restart a server quickly."""
         for node in self.nodes:
-            ask(node.port, "CONFIG", "SET", "cluster-node-timeout", 30_000)
+            call(node.port, "CONFIG", "SET", "cluster-node-timeout", 30_000)
         return self
 
     def ok(self, node: Node) -> bool:
-        return "cluster_state:ok" in ask(node.port, "CLUSTER", "INFO")
+        return "cluster_state:ok" in call(node.port, "CLUSTER", "INFO")
 
     def wait_healthy(self, seconds: float = 120.0) -> float:
         """Waits until all nodes report ok, and each of the three primaries has a connected replica."""
@@ -425,7 +425,7 @@ class Cluster:
                 len(replicas) == 3
                 and all(r["master_link_status"] == "up" for r in replicas)
                 and all(self.ok(n) for n in self.nodes)
-                and all(ask(n.port, "CLUSTER", "NODES").count("slave") == 3 for n in self.nodes)
+                and all(call(n.port, "CLUSTER", "NODES").count("slave") == 3 for n in self.nodes)
                 # A primary writes its replicas to nodes.conf a moment later.
                 and all((n.data / "nodes.conf").read_text().count("slave") == 3 for n in self.nodes)
             )
@@ -446,15 +446,17 @@ def test_without_the_gate_confirmed_writes_are_erased(lab: Lab, installed: Insta
     cluster.nodes[0].serve()
     cluster.nodes[0].wait_up()
     cluster.wait_healthy()
-    assert missing(cluster.primary_of(0).port, keys) == WRITES
+    assert count_missing(cluster.primary_of(0).port, keys) == WRITES
 
 
 @on_engines()
-def test_cluster_snapshot_only_killed_and_restarted_at_once(lab: Lab, installed: Installed) -> None:
+def test_cluster_primary_with_only_a_snapshot_is_replaced_after_a_crash(
+    lab: Lab, installed: Installed
+) -> None:
     cluster = Cluster.create(lab, installed, "rdb")
     for round_, (old, new) in enumerate(((0, 3), (3, 0))):
         if round_:
-            time.sleep(2 * NODE_TIMEOUT / 1000)  # a primary votes once in that time for one shard
+            time.sleep(2 * NODE_TIMEOUT / 1000)  # a primary votes only once per shard in that time
         save(cluster.nodes[old])
         keys = write_confirmed(cluster.nodes[old].port, f"r{round_}", cluster.tags[0])
         cluster.nodes[old].kill()
@@ -462,12 +464,12 @@ def test_cluster_snapshot_only_killed_and_restarted_at_once(lab: Lab, installed:
         cluster.nodes[old].wait_up()
         cluster.wait_healthy()
         assert cluster.primary_of(0) is cluster.nodes[new], cluster.nodes[old].journal
-        assert missing(cluster.nodes[new].port, keys) == 0
+        assert count_missing(cluster.nodes[new].port, keys) == 0
         assert "another primary has these slots" in cluster.nodes[old].journal
 
 
 @on_engines()
-def test_cluster_two_of_three_primaries_at_once(lab: Lab, installed: Installed) -> None:
+def test_cluster_fails_over_when_two_of_three_primaries_crash(lab: Lab, installed: Installed) -> None:
     """The remaining primary is not a majority. The blocked primaries must vote, or they would wait forever."""
     cluster = Cluster.create(lab, installed, "rdb")
     keys = [write_confirmed(cluster.nodes[shard].port, slot_tag=cluster.tags[shard]) for shard in (0, 1)]
@@ -479,7 +481,7 @@ def test_cluster_two_of_three_primaries_at_once(lab: Lab, installed: Installed) 
     cluster.wait_healthy()
     for shard in (0, 1):
         assert cluster.primary_of(shard) is cluster.nodes[shard + 3], cluster.nodes[shard].journal
-        assert missing(cluster.nodes[shard + 3].port, keys[shard]) == 0
+        assert count_missing(cluster.nodes[shard + 3].port, keys[shard]) == 0
 
 
 @on_engines()
@@ -497,12 +499,12 @@ def test_cluster_gate_waits_until_a_majority_can_vote(lab: Lab, installed: Insta
     # Simulate stopping the service.
     begin = time.monotonic()
     gate.terminate()
-    stopped = gate.wait(30)
+    exit_status = gate.wait(30)
     assert time.monotonic() - begin < 30
     # Bash 5.2 exits with 1 and a syntax error if a signal arrives while it re-parses a $(...).
-    assert stopped == 143 or "unexpected EOF while looking for matching" in first.journal, first.journal
-    assert stopped != 143 or not (first.data / "voter.pid").exists()
-    # A gate that was killed leaves its voter on the port; the next one removes it.
+    assert exit_status == 143 or "unexpected EOF while looking for matching" in first.journal, first.journal
+    assert exit_status != 143 or not (first.data / "voter.pid").exists()
+    # A gate that was killed leaves its voter on the port; the next gate stops that voter.
     gate = first.gate()
     until(lambda: (first.data / "voter.pid").exists())
     gate.kill()
@@ -513,7 +515,7 @@ def test_cluster_gate_waits_until_a_majority_can_vote(lab: Lab, installed: Insta
         node.wait_up(180)
     cluster.wait_healthy()
     for shard in range(3):
-        assert missing(cluster.primary_of(shard).port, keys[shard]) == 0, cluster.nodes[shard].journal
+        assert count_missing(cluster.primary_of(shard).port, keys[shard]) == 0, cluster.nodes[shard].journal
 
 
 @on_engines()
@@ -523,32 +525,35 @@ def test_cluster_without_persistence_never_comes_back_empty(lab: Lab, installed:
     cluster.nodes[1].kill()
     cluster.nodes[1].start_and_wait()
     cluster.wait_healthy()
-    assert missing(cluster.primary_of(1).port, keys) == 0
+    assert count_missing(cluster.primary_of(1).port, keys) == 0
     assert cluster.primary_of(1) is cluster.nodes[4]
 
 
 @on_engines()
-def test_cluster_replica_that_crashes_right_after_its_promotion(lab: Lab, installed: Installed) -> None:
-    """Its nodes.conf does not list the old primary as a replica yet. Regression: it started empty and erased that
-    replica.
+def test_cluster_keeps_writes_if_a_replica_crashes_right_after_its_promotion(
+    lab: Lab, installed: Installed
+) -> None:
+    """The nodes.conf of the new primary does not list the old primary as a replica yet.
+
+    Regression: the new primary started empty and erased the data of the old primary.
     """
     cluster = Cluster.create(lab, installed, "rdb")
     old, new = cluster.nodes[0], cluster.nodes[3]
     keys = write_confirmed(old.port, slot_tag=cluster.tags[0])
-    ask(new.port, "CLUSTER", "FAILOVER")
+    call(new.port, "CLUSTER", "FAILOVER")
     while info(new.port)["role"] != "master":
         pass
     new.kill()
     new.start_and_wait()
     cluster.wait_healthy()
-    assert missing(cluster.primary_of(0).port, keys) == 0, new.journal
+    assert count_missing(cluster.primary_of(0).port, keys) == 0, new.journal
 
 
 @on_engines()
-def test_cluster_replica_that_must_not_be_promoted(lab: Lab, installed: Installed) -> None:
+def test_cluster_gate_waits_while_the_replica_must_not_be_promoted(lab: Lab, installed: Installed) -> None:
     cluster = Cluster.create(lab, installed, "rdb")
     primary, replica = cluster.nodes[0], cluster.nodes[3]
-    ask(replica.port, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
+    call(replica.port, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
     keys = write_confirmed(primary.port, slot_tag=cluster.tags[0])
     primary.kill()
     gate = primary.gate()
@@ -556,18 +561,18 @@ def test_cluster_replica_that_must_not_be_promoted(lab: Lab, installed: Installe
     time.sleep(1)
     assert gate.poll() is None
     assert info(replica.port)["role"] == "slave"
-    ask(replica.port, "CONFIG", "SET", "cluster-replica-no-failover", "no")
+    call(replica.port, "CONFIG", "SET", "cluster-replica-no-failover", "no")
     assert gate.wait(60) == 0
     primary.serve()
     primary.wait_up()
     cluster.wait_healthy()
-    assert missing(cluster.primary_of(0).port, keys) == 0
+    assert count_missing(cluster.primary_of(0).port, keys) == 0
 
 
 @on_engines()
 def test_cluster_that_lost_nothing_restarts_at_once(lab: Lab, installed: Installed) -> None:
     """Nothing is lost with an append-only file after kill -9, or with the snapshot of a clean shutdown."""
-    cluster = Cluster.create(lab, installed, "aof").patient()
+    cluster = Cluster.create(lab, installed, "aof").with_long_timeout()
     keys = write_confirmed(cluster.nodes[0].port, slot_tag=cluster.tags[0])
     cluster.nodes[0].kill()
     gate = cluster.nodes[0].gate()
@@ -578,12 +583,12 @@ def test_cluster_that_lost_nothing_restarts_at_once(lab: Lab, installed: Install
     cluster.nodes[0].wait_up()
     cluster.wait_healthy()
     assert cluster.primary_of(0) is cluster.nodes[0]
-    assert missing(cluster.nodes[0].port, keys) == 0
+    assert count_missing(cluster.nodes[0].port, keys) == 0
 
 
 @on_engines()
 def test_cluster_orderly_shutdown_restarts_at_once(lab: Lab, installed: Installed) -> None:
-    cluster = Cluster.create(lab, installed, "rdb").patient()
+    cluster = Cluster.create(lab, installed, "rdb").with_long_timeout()
     keys = write_confirmed(cluster.nodes[0].port, slot_tag=cluster.tags[0])
     cluster.nodes[0].kill(signal.SIGTERM)
     gate = cluster.nodes[0].gate()
@@ -593,11 +598,13 @@ def test_cluster_orderly_shutdown_restarts_at_once(lab: Lab, installed: Installe
     cluster.nodes[0].serve()
     cluster.nodes[0].wait_up()
     cluster.wait_healthy()
-    assert missing(cluster.primary_of(0).port, keys) == 0
+    assert count_missing(cluster.primary_of(0).port, keys) == 0
 
 
 @on_engines(("rdb",), ("none",))
-def test_cluster_total_power_cut(lab: Lab, installed: Installed, persistence: Persistence) -> None:
+def test_cluster_recovers_from_a_total_power_cut(
+    lab: Lab, installed: Installed, persistence: Persistence
+) -> None:
     """The nodes do not deadlock, and saved data survives."""
     cluster = Cluster.create(lab, installed, persistence)
     keys = write_confirmed(cluster.nodes[2].port, slot_tag=cluster.tags[2])
@@ -610,11 +617,11 @@ def test_cluster_total_power_cut(lab: Lab, installed: Installed, persistence: Pe
     for node in cluster.nodes:
         node.wait_up()
     cluster.wait_healthy()
-    assert missing(cluster.primary_of(2).port, keys) == (0 if persistence == "rdb" else WRITES)
+    assert count_missing(cluster.primary_of(2).port, keys) == (0 if persistence == "rdb" else WRITES)
 
 
 @on_engines()
-def test_cluster_primary_that_was_replaced_meanwhile(lab: Lab, installed: Installed) -> None:
+def test_cluster_primary_that_was_replaced_erases_no_writes(lab: Lab, installed: Installed) -> None:
     cluster = Cluster.create(lab, installed, "rdb")
     keys = write_confirmed(cluster.nodes[0].port, slot_tag=cluster.tags[0])
     cluster.nodes[0].kill()
@@ -622,31 +629,31 @@ def test_cluster_primary_that_was_replaced_meanwhile(lab: Lab, installed: Instal
     cluster.nodes[0].start_and_wait()
     cluster.wait_healthy()
     assert "another primary has these slots" in cluster.nodes[0].journal
-    assert missing(cluster.nodes[3].port, keys) == 0
+    assert count_missing(cluster.nodes[3].port, keys) == 0
 
 
 @on_engines(("rdb",), ("aof",))
-def test_cluster_primary_replaced_while_slots_move(
+def test_cluster_primary_replaced_while_slots_move_returns_as_a_replica(
     lab: Lab, installed: Installed, persistence: Persistence
 ) -> None:
     """Valkey finishes an import with a new config epoch once the source releases the slot. The old primary would then
     win its shard back.
     """
     cluster = Cluster.create(lab, installed, persistence)
-    old, giver, slot = cluster.nodes[0], cluster.nodes[1], 8000
-    ids = [ask(n.port, "CLUSTER", "MYID") for n in (old, giver)]
-    assert ask(old.port, "CLUSTER", "SETSLOT", slot, "IMPORTING", ids[1]) == "OK"
-    assert ask(giver.port, "CLUSTER", "SETSLOT", slot, "MIGRATING", ids[0]) == "OK"
+    old, source, slot = cluster.nodes[0], cluster.nodes[1], 8000
+    ids = [call(n.port, "CLUSTER", "MYID") for n in (old, source)]
+    assert call(old.port, "CLUSTER", "SETSLOT", slot, "IMPORTING", ids[1]) == "OK"
+    assert call(source.port, "CLUSTER", "SETSLOT", slot, "MIGRATING", ids[0]) == "OK"
     keys = write_confirmed(old.port, slot_tag=cluster.tags[0])
     old.kill()
     until(lambda: info(cluster.nodes[3].port)["role"] == "master")
     later = [f"later{i}{cluster.tags[0]}" for i in range(WRITES)]
-    assert set(ask_all(cluster.nodes[3].port, *(("SET", key, key) for key in later))) == {"OK"}
+    assert set(call_all(cluster.nodes[3].port, *(("SET", key, key) for key in later))) == {"OK"}
     keys += later
-    assert ask(giver.port, "CLUSTER", "SETSLOT", slot, "NODE", ids[0]) == "OK"
+    assert call(source.port, "CLUSTER", "SETSLOT", slot, "NODE", ids[0]) == "OK"
     old.start_and_wait()
     until(lambda: info(old.port)["role"] == "slave")
-    assert missing(cluster.nodes[3].port, keys) == 0
+    assert count_missing(cluster.nodes[3].port, keys) == 0
     assert "unfinished slot moves" in old.journal
     assert "-<-" not in (old.data / "nodes.conf").read_text()
 
@@ -684,7 +691,7 @@ class Sentinels:
         ports = lab.ports(3)
         addresses = tuple(Address(f"127.0.0.{i}", port) for i, port in enumerate(ports, 1))
         nodes = replication(lab, installed, persistence, 2, sentinels=addresses, primary_name="main")
-        made = cls(nodes, ports, base=lab.base)
+        deployment = cls(nodes, ports, base=lab.base)
         for port in ports:
             folder = lab.base / f"sentinel-{port}" / "data"
             folder.mkdir(parents=True)
@@ -697,10 +704,10 @@ class Sentinels:
                 f"sentinel auth-pass main {LINK_PASSWORD}\nsentinel down-after-milliseconds main {down_after}\n"
                 f"sentinel failover-timeout main 4000\n"
             )
-        lab.closing.append(made.kill)
-        made.start(installed.server)
-        until(made.complete)
-        return made
+        lab.closing.append(deployment.kill)
+        deployment.start(installed.server)
+        until(deployment.complete)
+        return deployment
 
     def start(self, server: str, count: int = 3) -> None:
         for port in self.ports[:count]:
@@ -708,9 +715,9 @@ class Sentinels:
             self.processes.append(subprocess.Popen([server, conf, "--sentinel"], stdout=subprocess.DEVNULL))
 
     def complete(self) -> bool:
-        """Every Sentinel knows the other two, and both replicas."""
+        """Returns whether every Sentinel has discovered the other two Sentinels and both replicas."""
         for port in self.ports:
-            reply = ask(port, "SENTINEL", "MASTER", "main")
+            reply = call(port, "SENTINEL", "MASTER", "main")
             entry = dict(zip(reply[::2], reply[1::2], strict=True))
             if (entry["num-other-sentinels"], entry["num-slaves"], entry["flags"]) != ("2", "2", "master"):
                 return False
@@ -730,7 +737,7 @@ class Sentinels:
             primary = self.primary()
             replicas = [info(n.port) for n in self.nodes if n is not primary]
             return all(r["role"] == "slave" and r["master_link_status"] == "up" for r in replicas) and all(
-                ask(p, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "main") == [HOST, str(primary.port)]
+                call(p, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "main") == [HOST, str(primary.port)]
                 for p in self.ports
             )
 
@@ -741,231 +748,239 @@ class Sentinels:
 def test_sentinel_primary_waits_for_the_election(
     lab: Lab, installed: Installed, persistence: Persistence
 ) -> None:
-    made = Sentinels.create(lab, installed, persistence)
-    old = made.nodes[0]
+    deployment = Sentinels.create(lab, installed, persistence)
+    old = deployment.nodes[0]
     keys = write_confirmed(old.port)
     old.kill()
     old.start()
     old.wait_up()
-    # It starts as a replica, so it never accepts a write.
+    # The old primary starts as a replica, so it never accepts a write.
     assert info(old.port)["role"] == "slave", old.journal
-    made.wait_healthy()
-    assert made.primary() is not old
-    assert missing(made.primary().port, keys) == 0
+    deployment.wait_healthy()
+    assert deployment.primary() is not old
+    assert count_missing(deployment.primary().port, keys) == 0
     assert (old.data / "node.conf").read_text().count("replicaof") == 1
 
 
 @on_engines()
 def test_sentinel_primary_that_returns_later_becomes_a_replica(lab: Lab, installed: Installed) -> None:
     """Regression: a returning primary stayed writable for 10 s, and lost the writes it acknowledged."""
-    made = Sentinels.create(lab, installed, "aof")
-    old = made.nodes[0]
+    deployment = Sentinels.create(lab, installed, "aof")
+    old = deployment.nodes[0]
     old.kill()
-    until(lambda: any(info(n.port)["role"] == "master" for n in made.nodes[1:]))
-    keys = write_confirmed(made.primary().port)
+    until(lambda: any(info(n.port)["role"] == "master" for n in deployment.nodes[1:]))
+    keys = write_confirmed(deployment.primary().port)
     old.start_and_wait()
-    with pytest.raises(Refused, match="READONLY"):
-        ask(old.port, "SET", "zombie", 1)
-    made.wait_healthy()
-    assert missing(made.primary().port, keys) == 0
+    with pytest.raises(ErrorReply, match="READONLY"):
+        call(old.port, "SET", "zombie", 1)
+    deployment.wait_healthy()
+    assert count_missing(deployment.primary().port, keys) == 0
 
 
 @on_engines()
-def test_sentinel_replica_that_died_in_a_switchover(lab: Lab, installed: Installed) -> None:
-    """The command was killed while no server was a primary, and the only replica has an old snapshot: the Sentinels would
-    promote it."""
+def test_sentinel_replica_that_died_in_a_switchover_is_not_promoted(lab: Lab, installed: Installed) -> None:
+    """The command was killed while no server was a primary. The Sentinels would promote the only replica, although it
+    has an old snapshot.
+    """
     primary, second = replication(lab, installed, "rdb", primary_name="main")
     save(second)
     keys = write_confirmed(primary.port)
-    ask(primary.port, "REPLICAOF", HOST, 1)
+    call(primary.port, "REPLICAOF", HOST, 1)
     second.kill()
     second.start_and_wait()
     assert info(primary.port)["role"] == "master", second.journal
     until(lambda: info(second.port)["master_link_status"] == "up")
-    assert missing(second.port, keys) == 0
+    assert count_missing(second.port, keys) == 0
 
 
 @on_engines(("none", False), ("rdb", True))
-def test_sentinel_candidate_that_died_in_a_switchover(
+def test_sentinel_candidate_that_died_in_a_switchover_erases_no_writes(
     lab: Lab, installed: Installed, persistence: Persistence, promoted: bool
 ) -> None:
     """The old primary already replicates from the candidate (step 3 of run/steps/sentinelswitchover.py). The
     candidate restarts with old data, before its promotion or before any Sentinel has noticed the promotion.
     """
-    made = Sentinels.create(lab, installed, persistence)
-    old, new, other = made.nodes
-    ask(other.port, "CONFIG", "SET", "replica-priority", 200)
+    deployment = Sentinels.create(lab, installed, persistence)
+    old, new, other = deployment.nodes
+    call(other.port, "CONFIG", "SET", "replica-priority", 200)
     if persistence == "rdb":
         save(new)
-    until(lambda: all(_replica(port, other)["slave-priority"] == "200" for port in made.ports))
+    until(lambda: all(_replica_entry(port, other)["slave-priority"] == "200" for port in deployment.ports))
     keys = write_confirmed(old.port)
-    ask(old.port, "REPLICAOF", HOST, 1)
-    ask(old.port, "REPLICAOF", HOST, new.port)
-    ask(made.ports[0], "SENTINEL", "FAILOVER", "main")
+    call(old.port, "REPLICAOF", HOST, 1)
+    call(old.port, "REPLICAOF", HOST, new.port)
+    call(deployment.ports[0], "SENTINEL", "FAILOVER", "main")
     if promoted:
         until(lambda: info(new.port)["role"] == "master")
     else:
-        until(lambda: _entry(made.ports[0])["failover-state"] == "send_slaveof_noone")
+        until(lambda: _primary_entry(deployment.ports[0])["failover-state"] == "send_slaveof_noone")
     new.kill()
     new.start()
-    until(lambda: any(_role(n) == "master" for n in made.nodes))
+    until(lambda: any(_role(n) == "master" for n in deployment.nodes))
     new.wait_up()
-    made.wait_healthy()
-    assert missing(made.primary().port, keys) == 0, new.journal
+    deployment.wait_healthy()
+    assert count_missing(deployment.primary().port, keys) == 0, new.journal
 
 
 def _role(node: Node) -> str:
-    with suppress(OSError, KeyError, Refused):
+    with suppress(OSError, KeyError, ErrorReply):
         return info(node.port)["role"]
     return ""
 
 
-def _entry(sentinel: int) -> dict[str, str]:
-    reply = ask(sentinel, "SENTINEL", "MASTER", "main")
+def _primary_entry(sentinel: int) -> dict[str, str]:
+    reply = call(sentinel, "SENTINEL", "MASTER", "main")
     return {"failover-state": "", **dict(zip(reply[::2], reply[1::2], strict=True))}
 
 
-def _replica(sentinel: int, node: Node) -> dict[str, str]:
-    entries = [dict(zip(e[::2], e[1::2], strict=True)) for e in ask(sentinel, "SENTINEL", "REPLICAS", "main")]
+def _replica_entry(sentinel: int, node: Node) -> dict[str, str]:
+    entries = [
+        dict(zip(e[::2], e[1::2], strict=True)) for e in call(sentinel, "SENTINEL", "REPLICAS", "main")
+    ]
     return next(e for e in entries if e["port"] == str(node.port))
 
 
 @on_engines()
-def test_sentinel_replica_that_the_operator_promoted(lab: Lab, installed: Installed) -> None:
+def test_sentinel_replica_that_the_operator_promoted_stays_primary(lab: Lab, installed: Installed) -> None:
     """The gate asked for the promotion, because the link had been down too long.
 
     Regression: the old primary then started with old data, and the Sentinels made the new primary replicate from it.
     """
-    made = Sentinels.create(lab, installed, "rdb")
-    old, new, other = made.nodes
+    deployment = Sentinels.create(lab, installed, "rdb")
+    old, new, other = deployment.nodes
     save(old)
     keys = write_confirmed(old.port)
     other.kill()
-    ask(new.port, "CONFIG", "SET", "masterauth", "wrong")
-    ask(new.port, "CLIENT", "KILL", "TYPE", "master")
-    for port in made.ports:
-        ask(port, "SENTINEL", "SET", "main", "failover-timeout", 15_000)  # Sentinels retry every 30 s
+    call(new.port, "CONFIG", "SET", "masterauth", "wrong")
+    call(new.port, "CLIENT", "KILL", "TYPE", "master")
+    for port in deployment.ports:
+        call(port, "SENTINEL", "SET", "main", "failover-timeout", 15_000)  # Sentinels retry every 30 s
     time.sleep(20)  # Sentinels tolerate a link that is down for 10 x down-after-milliseconds
     old.kill()
     old.start()
     until(lambda: "promote it (REPLICAOF NO ONE" in old.journal)
-    ask_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
-    made.nodes.remove(other)
-    made.wait_healthy()
-    assert made.primary() is new, old.journal
-    assert missing(new.port, keys) == 0
+    call_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
+    deployment.nodes.remove(other)
+    deployment.wait_healthy()
+    assert deployment.primary() is new, old.journal
+    assert count_missing(new.port, keys) == 0
 
 
 @on_engines()
 def test_sentinel_primary_that_lost_nothing_restarts_at_once(lab: Lab, installed: Installed) -> None:
-    made = Sentinels.create(lab, installed, "aof", down_after=30_000)
-    keys = write_confirmed(made.nodes[0].port)
-    made.nodes[0].kill()
-    made.nodes[0].start_and_wait()
-    made.wait_healthy()
-    assert made.primary() is made.nodes[0]
-    assert missing(made.nodes[0].port, keys) == 0
+    deployment = Sentinels.create(lab, installed, "aof", down_after=30_000)
+    keys = write_confirmed(deployment.nodes[0].port)
+    deployment.nodes[0].kill()
+    deployment.nodes[0].start_and_wait()
+    deployment.wait_healthy()
+    assert deployment.primary() is deployment.nodes[0]
+    assert count_missing(deployment.nodes[0].port, keys) == 0
 
 
 @on_engines()
-def test_sentinel_total_power_cut(lab: Lab, installed: Installed) -> None:
-    made = Sentinels.create(lab, installed, "rdb")
-    keys = write_confirmed(made.nodes[0].port)
-    for node in made.nodes:
+def test_sentinel_deployment_recovers_from_a_total_power_cut(lab: Lab, installed: Installed) -> None:
+    deployment = Sentinels.create(lab, installed, "rdb")
+    keys = write_confirmed(deployment.nodes[0].port)
+    for node in deployment.nodes:
         save(node)
-    made.kill()
-    kill_at_once(*made.nodes)
-    for node in made.nodes:
+    deployment.kill()
+    kill_at_once(*deployment.nodes)
+    for node in deployment.nodes:
         node.start()
-    made.start(installed.server)
-    for node in made.nodes:
+    deployment.start(installed.server)
+    for node in deployment.nodes:
         node.wait_up()
-    made.wait_healthy()
-    assert missing(made.primary().port, keys) == 0
+    deployment.wait_healthy()
+    assert count_missing(deployment.primary().port, keys) == 0
 
 
 @on_engines(engines=BUNDLED)
-def test_sentinel_majority_gone_then_back(lab: Lab, installed: Installed) -> None:
-    made = Sentinels.create(lab, installed, "rdb")
-    old = made.nodes[0]
+def test_sentinel_gate_waits_until_the_sentinels_are_back(lab: Lab, installed: Installed) -> None:
+    deployment = Sentinels.create(lab, installed, "rdb")
+    old = deployment.nodes[0]
     keys = write_confirmed(old.port)
-    made.kill()
+    deployment.kill()
     old.kill()
     gate = old.gate()
     time.sleep(4)
     assert gate.poll() is None, old.journal
-    made.start(installed.server)
+    deployment.start(installed.server)
     assert gate.wait(60) == 0
     old.serve()
     old.wait_up()
-    made.wait_healthy()
-    assert made.primary() is not old
-    assert missing(made.primary().port, keys) == 0
+    deployment.wait_healthy()
+    assert deployment.primary() is not old
+    assert count_missing(deployment.primary().port, keys) == 0
 
 
 @on_engines(("aof",), ("rdb",))
-def test_sentinel_primary_that_returns_alone(
+def test_sentinel_primary_that_returns_alone_waits(
     lab: Lab, installed: Installed, persistence: Persistence
 ) -> None:
-    """The other hosts may have a newer primary. Regression: it accepted writes after a few seconds, and lost them
-    later.
+    """The other hosts may have a newer primary.
+
+    Regression: the old primary accepted writes after a few seconds, and lost them later.
     """
-    made = Sentinels.create(lab, installed, persistence, down_after=600_000)
-    old = made.nodes[0]
+    deployment = Sentinels.create(lab, installed, persistence, down_after=600_000)
+    old = deployment.nodes[0]
     write_confirmed(old.port)
     save(old)
-    made.kill()
-    kill_at_once(*made.nodes)
-    # the Sentinel of its own host runs, and has just started
-    made.start(installed.server, count=1)
+    deployment.kill()
+    kill_at_once(*deployment.nodes)
+    # only the Sentinel on the primary's host runs, and has just started
+    deployment.start(installed.server, count=1)
     gate = old.gate()
     until(lambda: "--lost" in old.journal)
     assert gate.poll() is None, old.journal
     # all hosts are back, and recovery needs no operator
-    made.kill()
-    made.start(installed.server)
+    deployment.kill()
+    deployment.start(installed.server)
     assert gate.wait(60) == 0, old.journal
 
 
 @on_engines()
-def test_sentinel_primary_with_a_former_password(lab: Lab, installed: Installed) -> None:
-    """Its host was restored from an older copy, so the local Sentinel accepts the password. Regression: there were
-    two primaries.
+def test_sentinel_primary_with_an_old_password_does_not_start(lab: Lab, installed: Installed) -> None:
+    """The primary's host was restored from an older copy, so the local Sentinel accepts the old password.
+
+    Regression: there were two primaries.
     """
-    made = Sentinels.create(lab, installed, "aof", down_after=600_000)
-    old, *others = made.nodes
+    deployment = Sentinels.create(lab, installed, "aof", down_after=600_000)
+    old, *others = deployment.nodes
     old.kill()
-    for port in (*made.ports[1:], *(node.port for node in others)):
-        ask(port, "ACL", "SETUSER", "gate", "resetpass", ">other")
+    for port in (*deployment.ports[1:], *(node.port for node in others)):
+        call(port, "ACL", "SETUSER", "gate", "resetpass", ">other")
     assert old.gate().wait(90) == 1, old.journal
     assert "refuse this node's password" in old.journal
 
 
 @on_engines()
-def test_sentinel_primary_that_crashed_while_it_was_alone(lab: Lab, installed: Installed) -> None:
-    """It was the primary until the crash, and has every write."""
-    made = Sentinels.create(lab, installed, "aof", down_after=600_000)
-    old = made.nodes[0]
+def test_sentinel_primary_that_crashed_alone_restarts_as_primary(lab: Lab, installed: Installed) -> None:
+    """The server was the primary until the crash, and has every write."""
+    deployment = Sentinels.create(lab, installed, "aof", down_after=600_000)
+    old = deployment.nodes[0]
     keys = write_confirmed(old.port)
-    made.kill(first=1)
-    kill_at_once(*made.nodes[1:])
+    deployment.kill(first=1)
+    kill_at_once(*deployment.nodes[1:])
     old.kill()
     old.start_and_wait()
     assert info(old.port)["role"] == "master"
-    assert missing(old.port, keys) == 0
+    assert count_missing(old.port, keys) == 0
 
 
 @on_engines(("rdb",), ("none",))
 def test_plain_primary_gets_newer_writes_back(
     lab: Lab, installed: Installed, persistence: Persistence
 ) -> None:
-    """Applications use its address. Regression: it waited for an operator, who could only promote another server."""
+    """Applications use the primary's address, so the same server must be the primary again.
+
+    Regression: the gate waited for an operator, who could only promote another server.
+    """
     primary, second = replication(lab, installed, persistence, wait_peers_seconds=60, query_seconds=20)
     keys = write_confirmed(primary.port)
     primary.kill()
     primary.start()
-    until(lambda: ask(primary.port, "SET", "late", "1") == "OK")
-    assert missing(primary.port, keys) == 0, primary.journal
+    until(lambda: call(primary.port, "SET", "late", "1") == "OK")
+    assert count_missing(primary.port, keys) == 0, primary.journal
     until(lambda: info(second.port)["master_link_status"] == "up")
     until(lambda: not (primary.data / "gate.returns").exists())
     assert "replicaof" not in (primary.data / "node.conf").read_text()
@@ -973,7 +988,7 @@ def test_plain_primary_gets_newer_writes_back(
 
 
 @on_engines(engines=BUNDLED)
-def test_plain_primary_that_crashes_repeatedly_while_it_copies_newer_writes(
+def test_plain_primary_keeps_writes_if_it_crashes_repeatedly_while_copying_them(
     lab: Lab, installed: Installed
 ) -> None:
     primary, second = replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
@@ -982,11 +997,11 @@ def test_plain_primary_that_crashes_repeatedly_while_it_copies_newer_writes(
         primary.kill()
         primary.start()
         time.sleep(random.uniform(0, 2))
-        with suppress(OSError, Refused):  # only writes that the replica confirmed count
-            if ask_all(primary.port, ("SET", f"x{i}", i), ("WAIT", 1, 500))[-1] == 1:
+        with suppress(OSError, ErrorReply):  # only writes that the replica confirmed count
+            if call_all(primary.port, ("SET", f"x{i}", i), ("WAIT", 1, 500))[-1] == 1:
                 keys.append(f"x{i}")
-    until(lambda: ask(primary.port, "SET", "late", "1") == "OK")
-    assert missing(primary.port, keys) == 0, primary.journal + second.journal
+    until(lambda: call(primary.port, "SET", "late", "1") == "OK")
+    assert count_missing(primary.port, keys) == 0, primary.journal + second.journal
     until(lambda: info(second.port)["master_link_status"] == "up")
 
 
@@ -995,59 +1010,62 @@ def test_plain_primary_follows_a_replica_that_the_operator_promoted(lab: Lab, in
     primary, second = replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
     keys = write_confirmed(primary.port)
     primary.kill()
-    ask_all(second.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
+    call_all(second.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
     primary.start()
     until(lambda: info(primary.port)["master_link_status"] == "up")
     time.sleep(1)
     assert info(primary.port)["role"] == "slave"
-    assert missing(primary.port, keys) == 0
+    assert count_missing(primary.port, keys) == 0
 
 
 @on_engines()
 def test_plain_primary_that_was_cut_off_is_fenced(lab: Lab, installed: Installed) -> None:
-    """The operator promoted its replica. Regression: both accepted writes until the next apply."""
+    """The operator promoted the replica. Regression: both servers accepted writes until the next apply."""
     old, new = replication(lab, installed, "rdb", query_seconds=20)
     keys = write_confirmed(old.port)
     old.processes[0].send_signal(signal.SIGSTOP)
-    ask_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
-    beside = subprocess.Popen([lab.base / "bin/gate", "--fence", new.folder])
+    call_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
+    gate_process = subprocess.Popen([lab.base / "bin/gate", "--fence", new.folder])
     old.processes[0].send_signal(signal.SIGCONT)
     until(lambda: info(old.port)["role"] == "slave")
-    with pytest.raises(Refused, match="READONLY"):
-        ask(old.port, "SET", "k", "v")
-    assert missing(old.port, keys) == 0
-    assert ask(new.port, "SET", "k", "v") == "OK"
-    ask(old.port, "REPLICAOF", HOST, new.port)  # as redkeep apply does
-    assert beside.wait(60) == 0
-    assert not (new.data / "gate.fences").exists(), "the old one may be promoted again later"
+    with pytest.raises(ErrorReply, match="READONLY"):
+        call(old.port, "SET", "k", "v")
+    assert count_missing(old.port, keys) == 0
+    assert call(new.port, "SET", "k", "v") == "OK"
+    call(old.port, "REPLICAOF", HOST, new.port)  # as redkeep apply does
+    assert gate_process.wait(60) == 0
+    assert not (new.data / "gate.fences").exists(), "the old primary may be promoted again later"
 
 
 @on_engines()
-def test_plain_primary_that_was_promoted_restarts_beside_the_former_one(
+def test_plain_promoted_primary_keeps_its_role_when_the_old_one_returns(
     lab: Lab, installed: Installed
 ) -> None:
-    """Regression: it replicated from the returning old primary, and lost all writes since its promotion."""
+    """Regression: the new primary replicated from the old primary, and lost all writes since its promotion."""
     old, new = replication(lab, installed, "aof", query_seconds=20)
     write_confirmed(old.port)
     old.processes[0].send_signal(signal.SIGSTOP)
-    ask_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
-    beside = subprocess.Popen([lab.base / "bin/gate", "--fence", new.folder])
+    call_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
+    gate_process = subprocess.Popen([lab.base / "bin/gate", "--fence", new.folder])
     until(lambda: (new.data / "gate.fences").exists())
-    ask_all(new.port, *(("SET", f"n{i}", i) for i in range(100)))
+    call_all(new.port, *(("SET", f"n{i}", i) for i in range(100)))
     new.kill()
-    beside.kill()
-    beside.wait()
+    gate_process.kill()
+    gate_process.wait()
     old.processes[0].send_signal(signal.SIGCONT)
     new.start_and_wait()
     assert info(new.port)["role"] == "master", new.journal
-    assert missing(new.port, [f"n{i}" for i in range(100)]) == 0, new.journal
+    assert count_missing(new.port, [f"n{i}" for i in range(100)]) == 0, new.journal
     until(lambda: info(old.port)["role"] == "slave")
 
 
 @on_engines()
-def test_plain_primary_whose_host_was_restored_from_an_older_copy(lab: Lab, installed: Installed) -> None:
-    """The copy was taken after a clean shutdown. Regression: the primary started with old data and overwrote its
-    replica.
+def test_plain_primary_restored_from_an_older_copy_gets_newer_writes_back(
+    lab: Lab, installed: Installed
+) -> None:
+    """The copy was taken after a clean shutdown.
+
+    Regression: the primary started with old data and overwrote its replica.
     """
     primary, second = replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
     primary.kill(signal.SIGTERM)
@@ -1064,8 +1082,8 @@ def test_plain_primary_whose_host_was_restored_from_an_older_copy(lab: Lab, inst
     state = primary.data / "gate.boot"
     state.write_text(" ".join(["another-boot", *state.read_text().split()[1:]]))
     primary.start()
-    until(lambda: ask(primary.port, "SET", "late", "1") == "OK")
-    assert missing(primary.port, keys) == 0, primary.journal
+    until(lambda: call(primary.port, "SET", "late", "1") == "OK")
+    assert count_missing(primary.port, keys) == 0, primary.journal
 
 
 @on_engines()
@@ -1079,18 +1097,18 @@ def test_plain_primary_keeps_a_newer_snapshot_than_that_of_its_replica(
     save(second)
     keys = write_confirmed(primary.port)
     save(primary)
-    ask(primary.port, "SET", "large", "x" * 12_000_000)  # exceeds the backlog, which forces a full sync
+    call(primary.port, "SET", "large", "x" * 12_000_000)  # exceeds the backlog, which forces a full sync
     write_confirmed(primary.port, "newer")
     primary.kill()
-    ask(second.port, "CONFIG", "SET", "rdb-key-save-delay", 50000)  # microseconds: the copy takes 20 s
+    call(second.port, "CONFIG", "SET", "rdb-key-save-delay", 50000)  # microseconds: the copy takes 20 s
     primary.start()
     until(
         lambda: info(second.port)["role"] == "master" and info(primary.port)["master_sync_in_progress"] == "1"
     )
     second.kill()
     second.start()
-    until(lambda: ask(primary.port, "SET", "late", "1") == "OK")
-    assert missing(primary.port, keys) == 0, primary.journal
+    until(lambda: call(primary.port, "SET", "late", "1") == "OK")
+    assert count_missing(primary.port, keys) == 0, primary.journal
     until(lambda: info(second.port)["master_link_status"] == "up")
 
 
@@ -1104,30 +1122,35 @@ def test_plain_primary_waits_for_the_replica_that_crashed_with_newer_writes(
     primary, second, third = replication(lab, installed, "aof", 2, wait_peers_seconds=60, query_seconds=20)
     write_confirmed(primary.port, "first")
     until(lambda: all(info(n.port)["aof_rewrite_in_progress"] == "0" for n in (second, third)))
-    ask(third.port, "CONFIG", "SET", "masterauth", "wrong")
-    ask(third.port, "CLIENT", "KILL", "TYPE", "master")
+    call(third.port, "CONFIG", "SET", "masterauth", "wrong")
+    call(third.port, "CLIENT", "KILL", "TYPE", "master")
     until(lambda: info(third.port)["master_link_status"] == "down")
     time.sleep(4)
     keys = write_confirmed(primary.port)
     primary.kill()
     state = primary.data / "gate.boot"
     state.write_text(" ".join(["another-boot", *state.read_text().split()[1:]]))
-    ask(second.port, "CONFIG", "SET", "rdb-key-save-delay", 50000)
+    call(second.port, "CONFIG", "SET", "rdb-key-save-delay", 50000)
     primary.start()
     until(
         lambda: info(second.port)["role"] == "master" and info(primary.port)["master_sync_in_progress"] == "1"
     )
     second.kill()
     second.start()
-    until(lambda: ask(primary.port, "SET", "late", "1") == "OK")
-    assert missing(primary.port, keys) == 0, primary.journal
+    until(lambda: call(primary.port, "SET", "late", "1") == "OK")
+    assert count_missing(primary.port, keys) == 0, primary.journal
 
 
 @on_engines()
-def test_plain_primary_that_died_before_its_replica_followed_it_again(lab: Lab, installed: Installed) -> None:
-    """It dies in the last step of recovering its writes. Regression: the replica had no primary until the next apply."""
+def test_plain_primary_reattaches_its_replica_after_an_interrupted_recovery(
+    lab: Lab, installed: Installed
+) -> None:
+    """The primary dies in the last step of recovering its writes.
+
+    Regression: the replica had no primary until the next apply.
+    """
     primary, second = replication(lab, installed, "aof", query_seconds=20)
-    ask_all(second.port, ("REPLICAOF", HOST, 1), ("CONFIG", "REWRITE"))
+    call_all(second.port, ("REPLICAOF", HOST, 1), ("CONFIG", "REWRITE"))
     primary.kill()
     (primary.data / "gate.returns").write_text(f"{HOST},{second.port}\n")
     primary.start_and_wait()
@@ -1135,13 +1158,13 @@ def test_plain_primary_that_died_before_its_replica_followed_it_again(lab: Lab, 
 
 
 @on_engines()
-def test_plain_primary_that_cannot_reach_the_new_one(lab: Lab, installed: Installed) -> None:
-    """Regression: it took over the new primary's replica, and became a second primary."""
+def test_plain_old_primary_waits_for_an_unreachable_new_primary(lab: Lab, installed: Installed) -> None:
+    """Regression: the old primary took over the new primary's replica, and became a second primary."""
     old, new, third = replication(lab, installed, "rdb", 2)
     write_confirmed(old.port)
     old.kill()
-    ask_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
-    ask_all(third.port, ("REPLICAOF", HOST, new.port), ("CONFIG", "REWRITE"))
+    call_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
+    call_all(third.port, ("REPLICAOF", HOST, new.port), ("CONFIG", "REWRITE"))
     until(lambda: info(third.port)["master_link_status"] == "up")
     keys = write_confirmed(new.port, "n")
     new.processes[0].send_signal(signal.SIGSTOP)
@@ -1150,16 +1173,18 @@ def test_plain_primary_that_cannot_reach_the_new_one(lab: Lab, installed: Instal
     new.processes[0].send_signal(signal.SIGCONT)
     until(lambda: info(old.port)["master_link_status"] == "up")
     assert info(new.port)["role"] == "master"
-    assert missing(old.port, keys) == 0
+    assert count_missing(old.port, keys) == 0
 
 
 @on_engines()
-def test_plain_primary_that_returns_after_another_one_took_over(lab: Lab, installed: Installed) -> None:
-    """Regression: it made the new primary refuse writes, and continued with its own old data."""
+def test_plain_primary_that_returns_late_does_not_fence_the_current_primary(
+    lab: Lab, installed: Installed
+) -> None:
+    """Regression: the returning server made the current primary refuse writes, and continued with its own old data."""
     former, promoted, third = replication(lab, installed, "aof", 2)
     promoted.kill()
-    own = promoted.data / "node.conf"
-    own.write_text(own.read_text().replace("replicaof", "# replicaof"))
+    node_conf = promoted.data / "node.conf"
+    node_conf.write_text(node_conf.read_text().replace("replicaof", "# replicaof"))
     fences = promoted.data / "gate.fences"
     fences.write_text(f" {HOST},{former.port}\n")
     os.utime(fences, (time.time() - 3600,) * 2)
@@ -1169,46 +1194,48 @@ def test_plain_primary_that_returns_after_another_one_took_over(lab: Lab, instal
     assert info(former.port)["role"] == "master", promoted.journal
     fences.unlink()
     until(lambda: info(promoted.port)["master_link_status"] == "up")
-    assert missing(promoted.port, keys) == 0
+    assert count_missing(promoted.port, keys) == 0
     assert info(third.port)["master_port"] == str(former.port)
 
 
 @on_engines(engines=BUNDLED)
-def test_plain_primary_whose_disk_is_full(lab: Lab, installed: Installed) -> None:
-    """Regression: its node.conf was replaced by an empty file, so it served old data and overwrote its replica."""
+def test_plain_primary_with_a_full_disk_does_not_start(lab: Lab, installed: Installed) -> None:
+    """Regression: node.conf was replaced by an empty file, so the primary served old data and overwrote its replica."""
     primary, _second = replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
     write_confirmed(primary.port)
     primary.kill()
-    own = (primary.data / "node.conf").read_text()
+    node_conf = (primary.data / "node.conf").read_text()
     (primary.data / "node.conf.gate").mkdir()  # fails as on a full disk
     assert primary.gate().wait(60) == 1, primary.journal
     assert "node.conf cannot be written" in primary.journal
-    assert (primary.data / "node.conf").read_text() == own
+    assert (primary.data / "node.conf").read_text() == node_conf
 
 
 @on_engines()
-def test_plain_primary_whose_password_was_changed_while_it_was_down(lab: Lab, installed: Installed) -> None:
-    """Regression: it started as a primary, and clients with old addresses wrote to it."""
+def test_plain_primary_does_not_start_if_the_password_changed_while_it_was_down(
+    lab: Lab, installed: Installed
+) -> None:
+    """Regression: the old primary started as a primary, and clients with old addresses wrote to it."""
     old, new = replication(lab, installed, "rdb")
     old.kill()
-    ask(new.port, "REPLICAOF", "NO", "ONE")
-    ask(new.port, "SET", "k", "v")
-    ask(new.port, "ACL", "SETUSER", "gate", "resetpass", ">other")
+    call(new.port, "REPLICAOF", "NO", "ONE")
+    call(new.port, "SET", "k", "v")
+    call(new.port, "ACL", "SETUSER", "gate", "resetpass", ">other")
     assert old.gate().wait(60) == 1, old.journal
     assert "refuse this node's password" in old.journal
-    ask(new.port, "ACL", "SETUSER", "gate", _digest(GATE_PASSWORD))
+    call(new.port, "ACL", "SETUSER", "gate", _digest(GATE_PASSWORD))
     old.start_and_wait()
     assert info(old.port)["role"] == "slave", old.journal
 
 
 @on_engines()
 def test_plain_replica_that_was_promoted_starts_as_the_primary(lab: Lab, installed: Installed) -> None:
-    """Its file still configures a replica, because the switchover was interrupted before the file was rewritten."""
+    """The switchover was interrupted before it rewrote node.conf, so the new primary's file still has ``replicaof``."""
     old, new = replication(lab, installed, "aof")
     until(lambda: "state=online" in info(old.port).get("slave0", ""))
     # A replica rewrites its append-only file after its first sync. A crash during the rewrite leaves the file empty.
     until(lambda: info(new.port)["aof_rewrite_in_progress"] == info(new.port)["aof_rewrite_scheduled"] == "0")
-    ask(old.port, "FAILOVER", "TO", HOST, new.port, "TIMEOUT", 5000)
+    call(old.port, "FAILOVER", "TO", HOST, new.port, "TIMEOUT", 5000)
     until(lambda: info(new.port)["role"] == "master" and info(old.port)["master_link_status"] == "up")
     keys = write_confirmed(new.port)
     assert f"replicaof {HOST} {old.port}" in (new.data / "node.conf").read_text()
@@ -1216,73 +1243,76 @@ def test_plain_replica_that_was_promoted_starts_as_the_primary(lab: Lab, install
     new.start_and_wait()
     assert info(new.port)["role"] == "master", new.journal
     until(lambda: info(old.port)["master_link_status"] == "up")
-    assert missing(new.port, keys) == 0
+    assert count_missing(new.port, keys) == 0
 
 
 @on_engines()
-def test_plain_primary_that_died_before_its_first_aof_was_complete(lab: Lab, installed: Installed) -> None:
-    """A replica writes its append-only file after its first sync, and is promoted and killed meanwhile. Regression:
-    it started empty and erased the old primary.
+def test_plain_primary_with_an_incomplete_first_aof_erases_no_writes(lab: Lab, installed: Installed) -> None:
+    """A replica writes its append-only file after its first sync, and is promoted and killed meanwhile.
+
+    Regression: that server started empty and erased the data of the old primary.
     """
     old, new = lab.servers(installed, "standalone", 2, "aof")
     old.prepare()
     old.start_and_wait()
     keys = [f"k{i}" for i in range(WRITES)]
-    ask_all(old.port, *(("SET", key, key) for key in keys))
+    call_all(old.port, *(("SET", key, key) for key in keys))
     new.prepare(replica_of=old.port)
     with (new.folder / "conf/managed.conf").open("a") as settings:
         settings.write("rdb-key-save-delay 50000\n")  # microseconds: the file takes ten seconds
     new.start()
     until(lambda: info(new.port)["master_link_status"] == "up")
-    ask_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
-    ask(old.port, "REPLICAOF", HOST, new.port)
+    call_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
+    call(old.port, "REPLICAOF", HOST, new.port)
     until(lambda: info(old.port)["master_link_status"] == "up")
     new.kill()
     new.start()
     until(lambda: "holds writes" in new.journal or info(old.port)["master_link_status"] == "up")
-    assert missing(old.port, keys) == 0, new.journal
+    assert count_missing(old.port, keys) == 0, new.journal
 
 
 @on_engines()
 def test_a_snapshot_is_kept_when_the_append_only_file_is_turned_on(lab: Lab, installed: Installed) -> None:
-    """Regression: the server stopped before it had written that file, and started empty."""
+    """Regression: the server stopped before it had written the append-only file, and started empty."""
     (node,) = lab.servers(installed, "standalone", 1, "rdb")
     node.prepare()
     node.start_and_wait()
-    ask_all(node.port, ("SET", "k", "v"), ("SAVE",))
+    call_all(node.port, ("SET", "k", "v"), ("SAVE",))
     node.kill()
     managed = node.folder / "conf/managed.conf"
     managed.write_text(managed.read_text().replace("appendonly no", "appendonly yes"))
     (node.folder / "conf/gate.env").write_text(gate_env(replace(node.settings, persistence="rdb+aof")))
     for _ in range(2):
         node.start_and_wait()
-        assert missing(node.port, ["k"]) == 0, node.journal
+        assert count_missing(node.port, ["k"]) == 0, node.journal
         node.kill()
 
 
 @on_engines()
-def test_plain_replica_that_died_before_its_promotion_stays_one(lab: Lab, installed: Installed) -> None:
+def test_plain_replica_that_died_before_its_promotion_erases_no_writes(
+    lab: Lab, installed: Installed
+) -> None:
     old, new = replication(lab, installed, "aof")
     keys = write_confirmed(old.port)
     new.processes[0].send_signal(signal.SIGSTOP)
     # FORCE does not wait for the replica's acknowledgement. The old primary replicates from it and asks it to take
     # over.
-    ask(old.port, "FAILOVER", "TO", HOST, new.port, "FORCE", "TIMEOUT", 100)
+    call(old.port, "FAILOVER", "TO", HOST, new.port, "FORCE", "TIMEOUT", 100)
     until(lambda: info(old.port)["master_failover_state"] == "failover-in-progress")
     new.kill()
     new.start_and_wait()
     until(lambda: sorted(info(n.port)["role"] for n in (old, new)) == ["master", "slave"])
     primary = old if info(old.port)["role"] == "master" else new
-    assert missing(primary.port, keys) == 0
+    assert count_missing(primary.port, keys) == 0
 
 
 @on_engines()
-def test_plain_primary_whose_candidate_never_returns(lab: Lab, installed: Installed) -> None:
+def test_plain_failover_is_aborted_if_the_candidate_never_returns(lab: Lab, installed: Installed) -> None:
     """The engine would retry the failover forever, and accept no writes."""
     old, new = replication(lab, installed, "rdb")
     write_confirmed(old.port)  # the replica is online
     new.processes[0].send_signal(signal.SIGSTOP)
-    ask(old.port, "FAILOVER", "TO", HOST, new.port, "FORCE", "TIMEOUT", 100)
+    call(old.port, "FAILOVER", "TO", HOST, new.port, "FORCE", "TIMEOUT", 100)
     until(lambda: info(old.port)["master_failover_state"] == "failover-in-progress")
     new.kill()
     subprocess.run([lab.base / "bin/gate", "--failover", old.folder], check=True, timeout=20)
@@ -1290,19 +1320,19 @@ def test_plain_primary_whose_candidate_never_returns(lab: Lab, installed: Instal
 
 
 @on_engines()
-def test_plain_primary_that_is_slow_when_its_candidate_dies(lab: Lab, installed: Installed) -> None:
+def test_plain_failover_is_aborted_even_if_the_primary_is_slow(lab: Lab, installed: Installed) -> None:
     """Regression: the failover was not aborted, because the primary did not answer in time."""
     old, new = replication(lab, installed, "rdb")
     write_confirmed(old.port)
     new.processes[0].send_signal(signal.SIGSTOP)
-    ask(old.port, "FAILOVER", "TO", HOST, new.port, "FORCE", "TIMEOUT", 100)
+    call(old.port, "FAILOVER", "TO", HOST, new.port, "FORCE", "TIMEOUT", 100)
     until(lambda: info(old.port)["master_failover_state"] == "failover-in-progress")
     new.kill()
     old.processes[0].send_signal(signal.SIGSTOP)
-    beside = subprocess.Popen([lab.base / "bin/gate", "--failover", old.folder])
+    gate_process = subprocess.Popen([lab.base / "bin/gate", "--failover", old.folder])
     time.sleep(10)
     old.processes[0].send_signal(signal.SIGCONT)
-    beside.wait(60)
+    gate_process.wait(60)
     assert info(old.port)["role"] == "master"
 
 
@@ -1317,42 +1347,42 @@ def test_plain_replica_with_an_old_snapshot_is_not_promoted(lab: Lab, installed:
     save(new)
     keys = write_confirmed(old.port)
     new.processes[0].send_signal(signal.SIGSTOP)
-    ask(old.port, "FAILOVER", "TO", HOST, new.port, "FORCE", "TIMEOUT", 100)
+    call(old.port, "FAILOVER", "TO", HOST, new.port, "FORCE", "TIMEOUT", 100)
     until(lambda: info(old.port)["master_failover_state"] == "failover-in-progress")
     new.kill()
     new.start_and_wait()
     until(lambda: sorted(info(n.port)["role"] for n in (old, new)) == ["master", "slave"])
     primary = old if info(old.port)["role"] == "master" else new
-    assert missing(primary.port, keys) == 0
+    assert count_missing(primary.port, keys) == 0
 
 
 @on_engines()
 def test_plain_primary_does_not_wait_for_an_outdated_replica(lab: Lab, installed: Installed) -> None:
     """The replica's link broke before the primary's last snapshot, so promoting the replica would lose data."""
     primary, second = replication(lab, installed, "rdb")
-    ask(second.port, "CONFIG", "SET", "masterauth", "wrong")
-    ask(second.port, "CLIENT", "KILL", "TYPE", "master")
+    call(second.port, "CONFIG", "SET", "masterauth", "wrong")
+    call(second.port, "CLIENT", "KILL", "TYPE", "master")
     until(lambda: info(second.port)["master_link_status"] == "down")
-    ask(primary.port, "SET", "newer", "1")
+    call(primary.port, "SET", "newer", "1")
     save(primary)
     primary.kill()
     primary.start_and_wait()
-    assert ask(primary.port, "GET", "newer") == "1"
+    assert call(primary.port, "GET", "newer") == "1"
 
 
 @on_engines()
 def test_append_only_file_may_lack_writes_after_a_power_failure(lab: Lab, installed: Installed) -> None:
     primary, _second = replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
-    assert ask_all(primary.port, ("SET", "k", "v"), ("WAIT", 1, 8_000))[-1] == 1  # WAIT is per connection
+    assert call_all(primary.port, ("SET", "k", "v"), ("WAIT", 1, 8_000))[-1] == 1  # WAIT is per connection
     state = primary.data / "gate.boot"
     primary.kill()
     _, *rest = state.read_text().split()
     state.write_text(" ".join(["another-boot", *rest]) + "\n")
-    own = (primary.data / "node.conf").read_text()
+    node_conf = (primary.data / "node.conf").read_text()
     assert primary.gate().wait(60) == 0
     assert "has writes that this node lacks" in primary.journal
     (primary.data / "gate.returns").unlink()
-    (primary.data / "node.conf").write_text(own)
+    (primary.data / "node.conf").write_text(node_conf)
     # With appendfsync always every acknowledged write was on the disk.
     always = replace(primary.settings, appendfsync="always")
     (primary.folder / "conf/gate.env").write_text(gate_env(always))
@@ -1361,9 +1391,11 @@ def test_append_only_file_may_lack_writes_after_a_power_failure(lab: Lab, instal
 
 
 @on_engines()
-def test_append_only_file_counts_after_a_clean_shutdown_and_a_reboot(lab: Lab, installed: Installed) -> None:
+def test_append_only_file_is_trusted_after_a_clean_shutdown_and_a_reboot(
+    lab: Lab, installed: Installed
+) -> None:
     primary, _second = replication(lab, installed, "aof")
-    ask(primary.port, "SET", "k", "v")
+    call(primary.port, "SET", "k", "v")
     primary.kill(signal.SIGTERM)
     state = primary.data / "gate.boot"
     _, *rest = state.read_text().split()
@@ -1408,8 +1440,8 @@ def supervised(tmp_path: Path) -> Iterator[Node]:
 
 def test_supervisor_restarts_a_crashed_server(supervised: Node) -> None:
     begin = time.monotonic()
-    done = supervise(supervised)
-    assert (done.returncode, done.stderr) == (0, "")
+    first = supervise(supervised)
+    assert (first.returncode, first.stderr) == (0, "")
     assert time.monotonic() - begin < 30
     supervised.wait_up()
     assert (supervised.data / "server.log").stat().st_mode & 0o777 == 0o600

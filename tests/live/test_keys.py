@@ -33,18 +33,18 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Serv
     """A Valkey and a Redis 7.0 with keys of all types, and an empty server of each engine."""
     folder = tmp_path_factory.mktemp("servers")
     with ExitStack() as stack:
-        found = {}
+        by_name = {}
         for name, binary in {"valkey": valkey(), "redis": redis_7_0()}.items():
-            found[name] = stack.enter_context(running(binary, folder / name))
-            found[f"empty {name}"] = stack.enter_context(running(binary, folder / f"empty-{name}"))
-            fill(found[name].client())
-        yield found
+            by_name[name] = stack.enter_context(running(binary, folder / name))
+            by_name[f"empty {name}"] = stack.enter_context(running(binary, folder / f"empty-{name}"))
+            fill(by_name[name].client())
+        yield by_name
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
-    with fleet(valkey(), tmp_path_factory.mktemp("cluster")) as found:
-        yield found
+    with fleet(valkey(), tmp_path_factory.mktemp("cluster")) as started:
+        yield started
 
 
 def copy_and_compare(
@@ -53,32 +53,34 @@ def copy_and_compare(
 
     async def run() -> tuple[CopyResult | None, CompareResult]:
         async with AsyncExitStack() as stack:
-            one = await stack.enter_async_context(primaries_at_url(source, Access()))
-            other = await stack.enter_async_context(primaries_at_url(target, Access(), write=True))
-            copied = await copy(one, other, **more) if copying else None
-            return copied, await compare(one, other, databases=more.get("databases"))
+            source_primaries = await stack.enter_async_context(primaries_at_url(source, Access()))
+            target_primaries = await stack.enter_async_context(primaries_at_url(target, Access(), write=True))
+            copied = await copy(source_primaries, target_primaries, **more) if copying else None
+            return copied, await compare(source_primaries, target_primaries, databases=more.get("databases"))
 
     return asyncio.run(run())
 
 
 @pytest.mark.parametrize("source", ["valkey", "redis"])
 @pytest.mark.parametrize("target", ["empty valkey", "empty redis"])
-def test_everything_arrives_in_any_version(servers: dict[str, Server], source: str, target: str) -> None:
+def test_all_keys_are_copied_between_any_engines(
+    servers: dict[str, Server], source: str, target: str
+) -> None:
     servers[target].client().flushall()
-    want = contents(servers[source])
+    expected = contents(servers[source])
     copied, compared = copy_and_compare(url(servers[source]), url(servers[target]))
-    assert copied == CopyResult(written=len(want))
-    assert compared == CompareResult(equal=len(want))
-    assert contents(servers[target]) == want
+    assert copied == CopyResult(written=len(expected))
+    assert compared == CompareResult(equal=len(expected))
+    assert contents(servers[target]) == expected
     again, _ = copy_and_compare(url(servers[source]), url(servers[target]))
-    assert again == CopyResult(same=len(want))
+    assert again == CopyResult(same=len(expected))
 
 
 def test_every_difference_is_named(servers: dict[str, Server]) -> None:
-    one, other = servers["valkey"], servers["empty redis"]
-    other.client().flushall()
-    copy_and_compare(url(one), url(other))
-    client = other.client()
+    source, target = servers["valkey"], servers["empty redis"]
+    target.client().flushall()
+    copy_and_compare(url(source), url(target))
+    client = target.client()
     client.delete("user:1")
     client.hset("hash", "f3", "changed")
     client.pexpire("user:2", 10_000_000)
@@ -87,7 +89,7 @@ def test_every_difference_is_named(servers: dict[str, Server]) -> None:
     client.set("more", "1")
     client.srem("{big}set", "member-7")
     client.xack("events", "mail", "3-0")
-    _, compared = copy_and_compare(url(one), url(other), copying=False)
+    _, compared = copy_and_compare(url(source), url(target), copying=False)
     assert {d.key: d.what for d in compared.differences} == {
         b"user:1": "missing",
         b"hash": "another value",
@@ -97,16 +99,16 @@ def test_every_difference_is_named(servers: dict[str, Server]) -> None:
         b"{big}set": "another value",
         b"events": "another value",
     }
-    assert (compared.different, compared.equal) == (7, len(contents(one)) - 6)
-    kept, _ = copy_and_compare(url(one), url(other))
-    assert kept == CopyResult(written=1, kept=5, same=len(contents(one)) - 6)
-    replaced, compared = copy_and_compare(url(one), url(other), replace=True)
-    assert replaced == CopyResult(replaced=5, same=len(contents(one)) - 5)
+    assert (compared.different, compared.equal) == (7, len(contents(source)) - 6)
+    kept, _ = copy_and_compare(url(source), url(target))
+    assert kept == CopyResult(written=1, kept=5, same=len(contents(source)) - 6)
+    replaced, compared = copy_and_compare(url(source), url(target), replace=True)
+    assert replaced == CopyResult(replaced=5, same=len(contents(source)) - 5)
     assert [d.key for d in compared.differences] == [b"more"]
 
 
-def test_keys_that_the_source_refuses(servers: dict[str, Server]) -> None:
-    """Without DUMP they are read by other commands. Those that cannot be read are not skipped."""
+def test_keys_are_copied_without_permission_for_dump(servers: dict[str, Server]) -> None:
+    """If DUMP is denied, other commands read the keys. A key that cannot be read at all is an error."""
     source, target = servers["valkey"], servers["empty valkey"]
     target.client().flushall()
     source.client().execute_command(
@@ -121,18 +123,18 @@ def test_keys_that_the_source_refuses(servers: dict[str, Server]) -> None:
         copy_and_compare(address, url(target))
 
 
-def test_into_a_cluster_and_back(servers: dict[str, Server], cluster: Fleet) -> None:
-    want = contents(servers["redis"])
+def test_keys_are_copied_into_a_cluster_and_back(servers: dict[str, Server], cluster: Fleet) -> None:
+    expected = contents(servers["redis"])
     copied, compared = copy_and_compare(url(servers["redis"]), url(cluster.replica))
-    assert (copied, compared) == (CopyResult(written=len(want)), CompareResult(equal=len(want)))
+    assert (copied, compared) == (CopyResult(written=len(expected)), CompareResult(equal=len(expected)))
     servers["empty valkey"].client().flushall()
     copied, compared = copy_and_compare(url(cluster.primaries[2]), url(servers["empty valkey"]))
-    assert (copied, compared) == (CopyResult(written=len(want)), CompareResult(equal=len(want)))
-    assert contents(servers["empty valkey"]) == want
+    assert (copied, compared) == (CopyResult(written=len(expected)), CompareResult(equal=len(expected)))
+    assert contents(servers["empty valkey"]) == expected
 
 
-def test_files_are_loaded_with_the_digest_of_their_server(tmp_path: Path) -> None:
-    """An RDB file, and an append-only directory; a key that has expired since counts, but is not copied."""
+def test_loaded_files_have_the_digest_of_their_server(tmp_path: Path) -> None:
+    """Loads an RDB file and an append-only directory. An expired key counts in the digest, but is not compared."""
     config = "appendonly yes\nappendfsync always\nenable-debug-command local\n"
     with running(valkey(), tmp_path / "old", config) as server:
         client = server.client()
@@ -144,14 +146,14 @@ def test_files_are_loaded_with_the_digest_of_their_server(tmp_path: Path) -> Non
         (tmp_path / "rdb").mkdir()
         shutil.copy(server.folder / "dump.rdb", tmp_path / "rdb")
         shutil.copytree(server.folder / "appendonlydir", tmp_path / "aof/appendonlydir")
-        want = contents(server)  # reading an expired key removes it
+        expected = contents(server)  # reading an expired key removes it
 
-        async def load(folder: Path, how: LoadOptions) -> None:
-            async with run_engine(folder, await binary_at(None, ignore), how, ignore) as engine:
+        async def load(folder: Path, options: LoadOptions) -> None:
+            async with run_engine(folder, await binary_at(None, ignore), options, ignore) as engine:
                 source = await engine.primaries()
                 assert (await source.nodes[0].client.call("DEBUG", "DIGEST")).decode() == digest
                 async with primaries_at_url(url(server), Access()) as other:
-                    assert await compare(source, other) == CompareResult(equal=len(want))
+                    assert await compare(source, other) == CompareResult(equal=len(expected))
 
         settings = ("enable-debug-command local", "replicaof 127.0.0.1 1")  # a replica keeps expired keys
         asyncio.run(load(tmp_path / "rdb", LoadOptions(settings=settings)))
@@ -168,7 +170,7 @@ def test_cluster_accepts_only_one_database(servers: dict[str, Server], cluster: 
     assert copied == CopyResult(written=1)
 
 
-def test_a_sentinel_names_the_primary(servers: dict[str, Server], tmp_path: Path) -> None:
+def test_sentinel_url_leads_to_the_primary(servers: dict[str, Server], tmp_path: Path) -> None:
     source, target = servers["redis"], servers["empty redis"]
     target.client(db=3).flushall()
     config = f"sentinel monitor shop 127.0.0.1 {source.port} 1\n"

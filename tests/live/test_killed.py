@@ -1,4 +1,4 @@
-"""kill -9 of ``apply`` after one of its steps, then ``apply``: a Cluster of six on this machine."""
+"""Kills ``apply`` after a step of creating a local Cluster of six nodes. The next ``apply`` finishes the Cluster."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.live
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("every", [5, pytest.param(1, marks=pytest.mark.long)])
-def test_killed_after_a_step_the_next_apply_finishes(tmp_path: Path, every: int) -> None:
+def test_next_apply_finishes_a_killed_apply(tmp_path: Path, every: int) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
     port = free_block(6)  # also in the name, because an aborted run may leave its deployment behind
     run.write(f"name: killed-{port}\nmode: cluster\nhosts: [local]\nport: {port}\n")

@@ -36,10 +36,10 @@ async def test_observation_names_the_lock_holder(tmp_path: Path) -> None:
     users = tmp_path / "6379/conf/users.acl"
     users.parent.mkdir(parents=True)
     users.write_text("user exporter on nopass ~* +info\n")
-    wanted = FactsQuery(str(tmp_path), owners=False)
-    free = await gather_facts(LocalHost(), wanted, root=False)
+    query = FactsQuery(str(tmp_path), owners=False)
+    free = await gather_facts(LocalHost(), query, root=False)
     async with locked([(LocalHost(), str(tmp_path))], purpose="apply"):
-        held = await gather_facts(LocalHost(), wanted, root=False)
+        held = await gather_facts(LocalHost(), query, root=False)
     assert (free.lock_holder, "(apply)" in held.lock_holder) == ("", True)
     assert free.acl_lines == held.acl_lines == (f"{users}:user exporter on nopass ~* +info",)
 
@@ -55,7 +55,7 @@ async def _work_and_lose_lock(folder: Path) -> None:
     async with locked([(LocalHost(), str(folder))], purpose="apply"):
         os.kill(_holder(folder / OPERATOR_LOCK), signal.SIGKILL)
         await asyncio.sleep(20)
-        pytest.fail("the work went on without the lock")
+        pytest.fail("the work continued without the lock")
 
 
 def _holder(path: Path) -> int:
@@ -66,13 +66,13 @@ def _holder(path: Path) -> int:
                 return int(process.parents[1].name)
         except OSError:
             continue
-    raise AssertionError("nobody holds it")
+    raise AssertionError("no process holds the lock")
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="becomes another user")
-def test_a_user_without_a_name() -> None:
-    """As in a container that runs with an arbitrary UID."""
-    done = subprocess.run(
+def test_user_without_a_name_is_shown_by_uid() -> None:
+    """Containers often run with a UID that has no user name."""
+    result = subprocess.run(
         [
             sys.executable,
             "-c",
@@ -83,4 +83,4 @@ def test_a_user_without_a_name() -> None:
         text=True,
         timeout=60,
     )
-    assert done.stdout == "uid 54321\n", done.stderr
+    assert result.stdout == "uid 54321\n", result.stderr

@@ -27,8 +27,8 @@ def binary(request: pytest.FixtureRequest) -> Binary:
 
 @pytest.fixture(scope="module")
 def server(binary: Binary, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    with running(binary, tmp_path_factory.mktemp("alone"), "maxmemory 100mb\n") as found:
-        yield found
+    with running(binary, tmp_path_factory.mktemp("alone"), "maxmemory 100mb\n") as started:
+        yield started
 
 
 async def view_of(server: Server, login: Login | None = None) -> NodeView:
@@ -36,7 +36,7 @@ async def view_of(server: Server, login: Login | None = None) -> NodeView:
         return await observe(client)
 
 
-async def test_standalone(server: Server) -> None:
+async def test_view_of_a_standalone_server(server: Server) -> None:
     with server.client() as client:
         client.set("a", "1")
         client.set("b", "1")
@@ -54,7 +54,7 @@ async def test_standalone(server: Server) -> None:
     assert [line.split()[1] for line in view.acl] == ["default"]
 
 
-async def test_an_account_with_few_rights(server: Server) -> None:
+async def test_view_of_a_user_with_few_permissions(server: Server) -> None:
     """Fields that the user may not read stay empty. Without INFO, there is no view at all."""
     with server.client() as client:
         client.execute_command("ACL", "SETUSER", "watcher", "on", ">pw", "+info", "+ping")
@@ -70,51 +70,60 @@ async def test_an_account_with_few_rights(server: Server) -> None:
     assert raised.value.code in ("WRONGPASS", "ERR")
 
 
-async def test_a_primary_with_its_replica(binary: Binary, tmp_path: Path) -> None:
+async def test_views_of_a_primary_and_its_replica(binary: Binary, tmp_path: Path) -> None:
     with (
-        running(binary, tmp_path / "one", "repl-diskless-sync-delay 0\n") as one,
+        running(binary, tmp_path / "one", "repl-diskless-sync-delay 0\n") as primary_server,
         running(
-            binary, tmp_path / "two", f"replicaof 127.0.0.1 {one.port}\nreplica-announce-ip 127.0.0.2\n"
-        ) as two,
+            binary,
+            tmp_path / "two",
+            f"replicaof 127.0.0.1 {primary_server.port}\nreplica-announce-ip 127.0.0.2\n",
+        ) as replica_server,
     ):
-        with two.client() as client:
+        with replica_server.client() as client:
             await asyncio.to_thread(until, lambda: client.info("replication")["master_link_status"] == "up")
-        with one.client() as client:
+        with primary_server.client() as client:
             await asyncio.to_thread(
                 until, lambda: client.info("replication").get("slave0", {}).get("state") == "online"
             )
-        primary, replica = await view_of(one), await view_of(two)
+        primary, replica = await view_of(primary_server), await view_of(replica_server)
         assert (replica.role, str(replica.primary), replica.link_up) == (
             "replica",
-            f"127.0.0.1:{one.port}",
+            f"127.0.0.1:{primary_server.port}",
             True,
         )
-        assert [str(line.address) for line in primary.replicas] == [f"127.0.0.2:{two.port}"]
+        assert [str(line.address) for line in primary.replicas] == [f"127.0.0.2:{replica_server.port}"]
         assert primary.replicas[0].state == "online"
 
 
-async def test_a_node_of_a_cluster(binary: Binary, tmp_path: Path) -> None:
+async def test_view_of_a_cluster_node(binary: Binary, tmp_path: Path) -> None:
     config = "cluster-enabled yes\ncluster-node-timeout 1000\n"
-    with running(binary, tmp_path / "one", config) as one, running(binary, tmp_path / "two", config) as two:
-        with one.client() as first, two.client() as second:
+    with (
+        running(binary, tmp_path / "one", config) as first_server,
+        running(binary, tmp_path / "two", config) as second_server,
+    ):
+        with first_server.client() as first, second_server.client() as second:
             first.execute_command("CLUSTER", "ADDSLOTS", *range(8000))
             second.execute_command("CLUSTER", "ADDSLOTS", *range(8000, SLOTS))
             second.execute_command("CLUSTER", "SET-CONFIG-EPOCH", 7)
-            lonely = await view_of(one)
-            assert lonely.cluster is not None
-            assert (lonely.cluster.slots_assigned, len(lonely.cluster.nodes)) == (8000, 1)
-            first.execute_command("CLUSTER", "MEET", "127.0.0.1", two.port)
+            before_meet = await view_of(first_server)
+            assert before_meet.cluster is not None
+            assert (before_meet.cluster.slots_assigned, len(before_meet.cluster.nodes)) == (8000, 1)
+            first.execute_command("CLUSTER", "MEET", "127.0.0.1", second_server.port)
             await asyncio.to_thread(until, lambda: _serves_all(first))
             target = second.execute_command("CLUSTER", "MYID")
             first.execute_command("CLUSTER", "SETSLOT", 7, "MIGRATING", target)
-        view = (await view_of(one)).cluster
+        view = (await view_of(first_server)).cluster
         assert view is not None
         assert (view.state_ok, view.slots_assigned, view.current_epoch) == (True, SLOTS, 7)
         assert [str(r) for r in view.me.slots] == ["0-7999"]
         assert view.me.migrating == {7: target}
         other = view.by_id(target)
         assert other is not None
-        assert (other.address.port, other.bus_port, other.config_epoch) == (two.port, two.port + 10000, 7)
+        assert (other.address.port, other.bus_port, other.config_epoch) == (
+            second_server.port,
+            second_server.port + 10000,
+            7,
+        )
         assert other.is_primary
         assert other.link_up
 
@@ -127,23 +136,25 @@ def _serves_all(client: Any) -> bool:
     return bool(state["cluster_state"] == "ok" and int(state["cluster_slots_assigned"]) == SLOTS)
 
 
-async def test_a_sentinel(binary: Binary, tmp_path: Path) -> None:
-    with running(binary, tmp_path / "one") as one:
-        config = f"sentinel monitor shop 127.0.0.1 {one.port} 2\nsentinel down-after-milliseconds shop 1234\n"
-        with running(binary, tmp_path / "watcher", config, sentinel=True) as watcher:
-            view = await view_of(watcher)
+async def test_view_of_a_sentinel(binary: Binary, tmp_path: Path) -> None:
+    with running(binary, tmp_path / "one") as primary:
+        config = (
+            f"sentinel monitor shop 127.0.0.1 {primary.port} 2\nsentinel down-after-milliseconds shop 1234\n"
+        )
+        with running(binary, tmp_path / "watcher", config, sentinel=True) as sentinel:
+            view = await view_of(sentinel)
     assert view.role == "sentinel"
     assert view.engine.version == binary.engine.version
     assert view.cluster is None
     (entry,) = view.monitored
-    assert (entry.name, str(entry.address), entry.quorum) == ("shop", f"127.0.0.1:{one.port}", 2)
+    assert (entry.name, str(entry.address), entry.quorum) == ("shop", f"127.0.0.1:{primary.port}", 2)
     assert entry.settings["down-after-milliseconds"] == "1234"
     assert "master" in entry.flags
     assert (entry.replicas, entry.sentinels) == ((), ())
 
 
 async def test_loading_server_gives_no_partial_view(binary: Binary, tmp_path: Path) -> None:
-    """If it answers only INFO, it would seem not to belong to a Cluster."""
+    """A view that is built from INFO alone would wrongly show the server outside a Cluster."""
     cluster = "cluster-enabled yes\n"
     with running(binary, tmp_path, cluster) as first, first.client() as client:
         client.execute_command("CLUSTER", "ADDSLOTS", *range(SLOTS))
@@ -154,10 +165,10 @@ async def test_loading_server_gives_no_partial_view(binary: Binary, tmp_path: Pa
         pipeline.execute()
         client.save()
     # The delay is in microseconds per key. The server handles clients every few hundred bytes.
-    slowly = f"{cluster}key-load-delay 1000\nloading-process-events-interval-bytes 1024\n"
-    with running(binary, tmp_path, slowly, port=first.port) as again:
+    slow_loading = f"{cluster}key-load-delay 1000\nloading-process-events-interval-bytes 1024\n"
+    with running(binary, tmp_path, slow_loading, port=first.port) as restarted:
         try:
-            view = await view_of(again)
+            view = await view_of(restarted)
         except ReplyError as error:
             assert error.code == "LOADING"
             return
@@ -167,7 +178,7 @@ async def test_loading_server_gives_no_partial_view(binary: Binary, tmp_path: Pa
         assert view.cluster.me.slot_count == SLOTS
 
 
-async def test_unreachable_server(server: Server) -> None:
+async def test_refused_connection_raises_node_unreachable(server: Server) -> None:
     with pytest.raises(NodeUnreachable) as raised:
         await Client.open(direct("127.0.0.1", 1), where="here")
     assert raised.value.refused

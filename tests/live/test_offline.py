@@ -12,7 +12,7 @@ from tests.cli import Redkeep
 pytestmark = pytest.mark.live
 
 
-def test_a_computer_without_a_network(tmp_path: Path) -> None:
+def test_missing_network_is_reported(tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
     hosts = "".join(f"  - {{name: h{i}, ssh: root@192.0.2.{i}, private: 10.0.0.{i}}}\n" for i in (1, 2, 3))
     run.write(f"name: shop\nmode: sentinel\nhosts:\n{hosts}")
@@ -24,7 +24,7 @@ def test_a_computer_without_a_network(tmp_path: Path) -> None:
         )
 
     for command in ("status", "check"):
-        told = offline(command)
-        assert (told.returncode, told.stdout) == (1, ""), "where the nodes are is not known here"
-        assert "this computer reaches none of the 3 hosts" in told.stderr
-        assert "check this computer's network" in told.stderr
+        result = offline(command)
+        assert (result.returncode, result.stdout) == (1, ""), "without a network, there are no nodes to show"
+        assert "this computer reaches none of the 3 hosts" in result.stderr
+        assert "check this computer's network" in result.stderr

@@ -29,18 +29,18 @@ pytestmark = [pytest.mark.live, pytest.mark.skipif(os.geteuid() != 0, reason="be
 
 USER = "nobody"
 #: Replaces every temporary folder in the first folder with a link to the second folder.
-LINKS = """
+SYMLINK_ATTACK = """
 chdir $ARGV[0] or die;
 $| = 1; print "ready\\n";
 while (1) { for (glob ".redkeep-*") { -l or rename $_, "aside$_" and symlink $ARGV[1], $_ } }
 """
 #: Locks every file and folder that it can open.
-LOCKS = """
+LOCK_ATTACK = """
 for f in "$1" "$1"/*; do { exec {n}<"$f"; } 2>/dev/null && flock -n $n; done
 echo ready; exec sleep 600
 """
 #: Listens as a process whose name has line breaks, which ss prints as they are.
-NAMED = """
+PROCESS_NAME_ATTACK = """
 import socket, time
 open("/proc/self/comm", "w").write("q\\n@identity\\n")
 listening = socket.create_server(("127.0.0.1", 0))
@@ -48,7 +48,7 @@ print("ready", flush=True)
 time.sleep(600)
 """
 #: Binds a port as soon as it is free, answers every request, and logs the requests to a file.
-LISTENS = """
+PORT_ATTACK = """
 use IO::Socket::INET; $| = 1;
 my ($port, $path) = @ARGV;
 my $socket;
@@ -88,14 +88,14 @@ def attacker(*command: str) -> Iterator[int]:
 
 
 async def test_links_of_other_users_reveal_no_files_of_root(folder: Path) -> None:
-    own, secret = folder / "own", folder / "secret"
-    own.mkdir(mode=0o700)
-    shutil.chown(own, USER)
+    user_folder, secret = folder / "own", folder / "secret"
+    user_folder.mkdir(mode=0o700)
+    shutil.chown(user_folder, USER)
     secret.mkdir(mode=0o700)
     (secret / "node.conf").write_text("for root only")
     (secret / "node.conf").chmod(0o600)
-    file = RemoteFile(f"{own}/node.conf", b"new", 0o600, USER)
-    with attacker("perl", "-e", LINKS, str(own), str(secret)):
+    file = RemoteFile(f"{user_folder}/node.conf", b"new", 0o600, USER)
+    with attacker("perl", "-e", SYMLINK_ATTACK, str(user_folder), str(secret)):
         for _ in range(20):
             with suppress(CommandFailed):
                 await LocalHost().write([file])
@@ -105,26 +105,26 @@ async def test_links_of_other_users_reveal_no_files_of_root(folder: Path) -> Non
     assert (secret / "node.conf").read_text() == "for root only"
     with pytest.raises(CommandFailed) as refused:
         await LocalHost().write([file])
-    assert f"chown root: {own}" in refused.value.next
+    assert f"chown root: {user_folder}" in refused.value.next
 
 
 async def test_a_file_in_a_users_folder_is_written_as_that_user(folder: Path) -> None:
-    own = folder / "own"
-    own.mkdir(mode=0o700)
-    shutil.chown(own, USER)
-    await LocalHost().write([RemoteFile(f"{own}/node.conf", b"new", 0o600, USER)], user=USER)
-    assert [p.name for p in own.iterdir()] == ["node.conf"]
-    found = (own / "node.conf").stat()
-    assert (found.st_uid, found.st_mode & 0o777) == (pwd.getpwnam(USER).pw_uid, 0o600)
+    user_folder = folder / "own"
+    user_folder.mkdir(mode=0o700)
+    shutil.chown(user_folder, USER)
+    await LocalHost().write([RemoteFile(f"{user_folder}/node.conf", b"new", 0o600, USER)], user=USER)
+    assert [p.name for p in user_folder.iterdir()] == ["node.conf"]
+    status = (user_folder / "node.conf").stat()
+    assert (status.st_uid, status.st_mode & 0o777) == (pwd.getpwnam(USER).pw_uid, 0o600)
 
 
 async def test_doctor_reads_only_files_that_the_server_can_read(folder: Path) -> None:
-    own, program = folder / "own", folder / "server"
-    own.mkdir(mode=0o700)
+    user_folder, program = folder / "own", folder / "server"
+    user_folder.mkdir(mode=0o700)
     shutil.copy(available()[0].path, program)
-    config, secret = own / "node.conf", folder / "secret.conf"
-    config.write_text(f'port 0\nunixsocket {own}/socket\nsave ""\nmaxmemory 5mb\n')
-    for path in (own, config):
+    config, secret = user_folder / "node.conf", folder / "secret.conf"
+    config.write_text(f'port 0\nunixsocket {user_folder}/socket\nsave ""\nmaxmemory 5mb\n')
+    for path in (user_folder, config):
         shutil.chown(path, USER)
     secret.write_text("maxmemory 7mb\n")
     secret.chmod(0o600)
@@ -132,28 +132,28 @@ async def test_doctor_reads_only_files_that_the_server_can_read(folder: Path) ->
     with attacker("sh", "-c", start, "start", str(program), str(config)) as pid:
         server = ServerProcess(pid, str(config))
 
-        async def maximum(asked: ServerProcess) -> object:
-            settings = (await processes(LocalHost(), [asked]))[asked.pid].settings
+        async def maxmemory_of(process: ServerProcess) -> object:
+            settings = (await processes(LocalHost(), [process]))[process.pid].settings
             return settings and settings.get("maxmemory")
 
-        assert await maximum(server) == ("5mb",)
+        assert await maxmemory_of(server) == ("5mb",)
         config.unlink()
         config.symlink_to(secret)
-        assert await maximum(server) is None
+        assert await maxmemory_of(server) is None
         config.unlink()
         config.write_text(f"include {secret}\nmaxmemory 6mb\n")
-        assert await maximum(server) == ("6mb",)
+        assert await maxmemory_of(server) == ("6mb",)
         # the PID and the file's path come from the server itself
-        assert await maximum(ServerProcess(os.getpid(), str(secret))) is None
+        assert await maxmemory_of(ServerProcess(os.getpid(), str(secret))) is None
 
 
 async def test_no_other_user_can_hold_the_operators_lock(folder: Path) -> None:
     base = folder / "shop"
     base.mkdir()
-    with attacker("bash", "-c", LOCKS, "locks", str(base)):
+    with attacker("bash", "-c", LOCK_ATTACK, "locks", str(base)):
         async with locked([(LocalHost(), str(base))], purpose="apply"):
             pass
-    with attacker("bash", "-c", LOCKS, "locks", str(base)):
+    with attacker("bash", "-c", LOCK_ATTACK, "locks", str(base)):
         async with locked([(LocalHost(), str(base))], purpose="apply"):
             pass
     assert [(p.name, p.stat().st_mode & 0o777) for p in base.iterdir()] == [("operator.lock", 0o600)]
@@ -163,21 +163,21 @@ def test_no_password_is_sent_to_another_user_who_listens_on_a_servers_port(
     folder: Path, tmp_path: Path
 ) -> None:
     run = Redkeep(tmp_path)
-    port, heard = free_port(), folder / "heard"
+    port, received = free_port(), folder / "heard"
     name = f"users-{port}"
-    heard.touch()
-    shutil.chown(heard, USER)
+    received.touch()
+    shutil.chown(received, USER)
     run.write(f"name: {name}\nmode: standalone\nport: {port}\nhosts: [local]\n")
     run("apply", "--yes").ok()
     try:
         supervisor = int(Path(f"/var/lib/redkeep/{name}/{port}/data/supervisor.pid").read_text())
         os.kill(supervisor, signal.SIGTERM)
-        with attacker("perl", "-e", LISTENS, str(port), str(heard)):
+        with attacker("perl", "-e", PORT_ATTACK, str(port), str(received)):
             (node,) = run("status", "--json").json["nodes"]
             assert "another user of this machine" in str(node)
             run("apply", "--yes")
             run("check")
-        assert b"AUTH" not in heard.read_bytes()
+        assert b"AUTH" not in received.read_bytes()
         run("apply", "--yes").ok()
     finally:
         run("destroy", "--yes", "--delete-data").ok()
@@ -185,7 +185,9 @@ def test_no_password_is_sent_to_another_user_who_listens_on_a_servers_port(
 
 def test_process_name_cannot_forge_facts_of_the_host() -> None:
     """Regression: the name was parsed as the record of another deployment, and every apply was refused."""
-    with subprocess.Popen([sys.executable, "-c", NAMED], stdout=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen(
+        [sys.executable, "-c", PROCESS_NAME_ATTACK], stdout=subprocess.PIPE, text=True
+    ) as process:
         try:
             assert process.stdout
             assert process.stdout.readline() == "ready\n"

@@ -9,61 +9,61 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.live.resharding import Cluster, ModelWriter, cluster
+from tests.live.resharding import Cluster, ModelWriter, deployed_cluster
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with cluster(tmp_path_factory.mktemp("redis"), "{flavor: redis, source: bundled}") as found:
-        yield found
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with deployed_cluster(tmp_path_factory.mktemp("redis"), "{flavor: redis, source: bundled}") as deployed:
+        yield deployed
 
 
-def test_slots_move_atomically_while_a_client_writes(made: Cluster) -> None:
-    before = made.owners()
-    with ModelWriter(made) as writer:
-        sources = f"{made.name(0)},{made.name(1)}"
-        moved = made.reshard("--from", sources, "--to", made.name(2), "--slots", "900")
+def test_slots_move_atomically_while_a_client_writes(cluster: Cluster) -> None:
+    before = cluster.owners()
+    with ModelWriter(cluster) as writer:
+        sources = f"{cluster.name(0)},{cluster.name(1)}"
+        moved = cluster.reshard("--from", sources, "--to", cluster.name(2), "--slots", "900")
     assert (moved["moved_slots"], moved["method"]) == (900, "atomic")
     assert moved["moved_keys"] > 0
-    assert len(made.owners()[2] - before[2]) == 900
+    assert len(cluster.owners()[2] - before[2]) == 900
     assert writer.writes
     assert not writer.errors
-    made.check()
+    cluster.check()
 
 
-def test_short_max_pause_moves_key_by_key(made: Cluster) -> None:
-    arguments = ("--from", made.name(2), "--to", made.name(0), "--slots", "200", "--max-pause", "15ms")
-    assert made.reshard(*arguments)["method"] == "migrate"
-    made.check()
+def test_short_max_pause_moves_key_by_key(cluster: Cluster) -> None:
+    arguments = ("--from", cluster.name(2), "--to", cluster.name(0), "--slots", "200", "--max-pause", "15ms")
+    assert cluster.reshard(*arguments)["method"] == "migrate"
+    cluster.check()
 
 
-def test_engine_continues_after_redkeep_is_killed(made: Cluster) -> None:
-    arguments = ("reshard", "--from", made.name(2), "--to", made.name(1), "--slots", "600")
+def test_engine_continues_after_redkeep_is_killed(cluster: Cluster) -> None:
+    arguments = ("reshard", "--from", cluster.name(2), "--to", cluster.name(1), "--slots", "600")
     tool = subprocess.Popen(
-        list(made.run.argv(*arguments, "--yes")), cwd=made.run.folder, env=made.run.variables(),
+        list(cluster.run.argv(*arguments, "--yes")), cwd=cluster.run.folder, env=cluster.run.variables(),
         stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
     )  # fmt: skip
     deadline = time.monotonic() + 60
-    while not made.admin(1).execute_command("CLUSTER", "MIGRATION", "STATUS", "ALL"):
+    while not cluster.admin(1).execute_command("CLUSTER", "MIGRATION", "STATUS", "ALL"):
         assert time.monotonic() < deadline
     tool.send_signal(signal.SIGKILL)
     tool.wait()
-    made.reshard("--from", made.name(2), "--to", made.name(1), "--slots", "600")
-    assert sum(map(len, made.owners())) == 16384
-    made.check()
+    cluster.reshard("--from", cluster.name(2), "--to", cluster.name(1), "--slots", "600")
+    assert sum(map(len, cluster.owners())) == 16384
+    cluster.check()
 
 
-def test_a_source_that_hangs_is_waited_for(made: Cluster) -> None:
+def test_reshard_finishes_after_the_source_hangs(cluster: Cluster) -> None:
     """The engine retries by itself, without losing keys."""
-    process = int(made.admin(0).info("server")["process_id"])
-    arguments = ("--from", made.name(0), "--to", made.name(2), "--slots", "300")
-    with ModelWriter(made):
+    pid = int(cluster.admin(0).info("server")["process_id"])
+    arguments = ("--from", cluster.name(0), "--to", cluster.name(2), "--slots", "300")
+    with ModelWriter(cluster):
         subprocess.run(
-            ["sh", "-c", f"(sleep 1.4; kill -STOP {process}; sleep 3; kill -CONT {process}) &"], check=True
+            ["sh", "-c", f"(sleep 1.4; kill -STOP {pid}; sleep 3; kill -CONT {pid}) &"], check=True
         )
-        made.run("reshard", *arguments, "--yes")
+        cluster.run("reshard", *arguments, "--yes")
         time.sleep(4)
-    made.reshard(*arguments)
-    made.check()
+    cluster.reshard(*arguments)
+    cluster.check()

@@ -45,7 +45,7 @@ def test_setting_that_needs_a_restart_loses_no_write(mode: str, tmp_path: Path) 
 
 
 @pytest.fixture(scope="module")
-def lone(tmp_path_factory: pytest.TempPathFactory) -> Any:
+def single_server(tmp_path_factory: pytest.TempPathFactory) -> Any:
     """One server that keeps nothing on disk."""
     site = Site(tmp_path_factory.mktemp("lone"), "standalone", 1)
     site.write("persistence: none\n")
@@ -56,39 +56,39 @@ def lone(tmp_path_factory: pytest.TempPathFactory) -> Any:
         site.destroy()
 
 
-def test_restart_in_place_keeps_data_without_persistence(lone: Site) -> None:
-    with redis.Redis(port=lone.port, password=lone.password()) as client:
+def test_restart_in_place_keeps_data_without_persistence(single_server: Site) -> None:
+    with redis.Redis(port=single_server.port, password=single_server.password()) as client:
         client.set("kept", "yes")
-        lone.write("persistence: none\nsettings: {tcp-backlog: 300}\n")
-        (step,) = [s for s in lone.apply() if s["action"] == "restart"]
+        single_server.write("persistence: none\nsettings: {tcp-backlog: 300}\n")
+        (step,) = [s for s in single_server.apply() if s["action"] == "restart"]
         assert "it has no replica" in step["why"]
         assert client.get("kept") == b"yes"
-    folder = Path(lone.admin(lone.port).config_get("dir")["dir"])
+    folder = Path(single_server.admin(single_server.port).config_get("dir")["dir"])
     assert not (folder / "dump.rdb").exists()
-    assert lone.admin(lone.port).config_get("save")["save"] == ""
+    assert single_server.admin(single_server.port).config_get("save")["save"] == ""
 
 
-def test_a_setting_taken_out_of_the_file_goes_back_to_the_default(lone: Site) -> None:
-    admin = lone.admin(lone.port)
-    lone.write("persistence: none\nsettings: {hz: 50, tcp-backlog: 300, slowlog-max-len: 7}\n")
-    lone.apply()
+def test_a_setting_taken_out_of_the_file_goes_back_to_the_default(single_server: Site) -> None:
+    admin = single_server.admin(single_server.port)
+    single_server.write("persistence: none\nsettings: {hz: 50, tcp-backlog: 300, slowlog-max-len: 7}\n")
+    single_server.apply()
     assert admin.config_get("hz")["hz"] == "50"
-    admin.config_rewrite()  # as Sentinels do: now the server's own file has it too
-    lone.write("persistence: none\nsettings: {slowlog-max-len: 7}\n")
-    assert [s["action"] for s in lone.apply()] == ["write-files", "set", "restart"]
-    found = admin.config_get("*")
-    assert (found["hz"], found["tcp-backlog"], found["slowlog-max-len"]) == ("10", "511", "7")
-    assert lone.apply() == []
+    admin.config_rewrite()  # as Sentinels do: now the server's own file has the settings too
+    single_server.write("persistence: none\nsettings: {slowlog-max-len: 7}\n")
+    assert [s["action"] for s in single_server.apply()] == ["write-files", "set", "restart"]
+    settings = admin.config_get("*")
+    assert (settings["hz"], settings["tcp-backlog"], settings["slowlog-max-len"]) == ("10", "511", "7")
+    assert single_server.apply() == []
 
 
 @pytest.mark.parametrize("binary", available(), ids=str)
 def test_recorded_defaults_match_the_engine(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path) as server:
-        found = server.client().config_get("*")
-        assert {k: found.get(k) for k in DEFAULTS} == DEFAULTS
+        settings = server.client().config_get("*")
+        assert {k: settings.get(k) for k in DEFAULTS} == DEFAULTS
 
 
-def test_restart_on_request(tmp_path: Path) -> None:
+def test_restart_command_restarts_each_requested_node_once(tmp_path: Path) -> None:
     """Restarts a host or a node. A killed restart resumes with the remaining nodes; a finished one starts over."""
     site = Site(tmp_path, "sentinel", 2)
     site.write("replicas: 1\n")
@@ -97,10 +97,10 @@ def test_restart_on_request(tmp_path: Path) -> None:
         before, roles = run_ids(site), site.roles()
         with Traffic({"app": site.client}) as traffic:
             assert killed_after(site.run, ("restart", "--yes"), 1) == 1
-            done = site.run("restart", "--yes", "--json").ok().json
-        assert done["verified"]["ok"], done
+            result = site.run("restart", "--yes", "--json").ok().json
+        assert result["verified"]["ok"], result
         assert not set(before.values()) & set(run_ids(site).values())
-        assert [s["action"] for s in done["steps"]][:2] == ["switchover", "restart"]
+        assert [s["action"] for s in result["steps"]][:2] == ["switchover", "restart"]
         assert site.roles() != roles
         assert traffic.lost(site.client()) == []
         assert traffic.unexpected(site.mode) == []
@@ -121,7 +121,7 @@ def test_restart_on_request(tmp_path: Path) -> None:
         assert stored.requests == {}
         stored.put(restart={first: site.admin(site.sentinels[0]).info("server")["run_id"]})
         assert f"restart was interrupted before {first}" in site.run("status").ok().text
-        assert [s["node"] for s in site.apply()] == [first], "apply finishes it as well"
+        assert [s["node"] for s in site.apply()] == [first], "apply also finishes an interrupted restart"
         assert stored.requests == {}
         site.run("restart", "elsewhere", "--yes").error(2, "no such node or host: elsewhere")
         until(lambda: site.run("restart", f"local:{replica}").error(4, "confirmation needed"))

@@ -1,4 +1,4 @@
-"""After a break-in every secret is replaced, the CA too, while applications read and write."""
+"""Replacing every secret, including the CA, as after a break-in, while applications read and write."""
 
 from __future__ import annotations
 
@@ -32,13 +32,15 @@ pytestmark = [
 def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[TlsSite]:
     mode = request.param
     (tmp_path / "first").mkdir()
-    found = TlsSite(tmp_path / "first", mode, 6 if mode == "cluster" else 2, BINARIES[-1])
-    found.write("tls: true\nreplicas: 1\n" + ("shards: 3\n" if mode == "cluster" else "accept_risk: true\n"))
+    deployed = TlsSite(tmp_path / "first", mode, 6 if mode == "cluster" else 2, BINARIES[-1])
+    deployed.write(
+        "tls: true\nreplicas: 1\n" + ("shards: 3\n" if mode == "cluster" else "accept_risk: true\n")
+    )
     try:
-        found.apply()
-        yield found
+        deployed.apply()
+        yield deployed
     finally:
-        found.destroy()
+        deployed.destroy()
 
 
 def copied(path: Path, name: str) -> Path:
@@ -48,19 +50,24 @@ def copied(path: Path, name: str) -> Path:
 
 def test_rotate_all_keeps_connections_of_applications(site: TlsSite) -> None:
     old_ca, old_password, links = copied(site.pki / "ca.crt", "old.crt"), site.password(), site.links()
-    key, host = copied(site.pki / "ca.key", "ca.key"), copied(site.pki / "hosts/local.crt", "local.crt")
-    host_key = copied(site.pki / "hosts/local.key", "local.key")
-    old = partial(site.application, ca=old_ca, password=old_password)
-    with Traffic({"held": old}, {"fresh": old}) as traffic:
+    old_ca_key, old_certificate = (
+        copied(site.pki / "ca.key", "ca.key"),
+        copied(site.pki / "hosts/local.crt", "local.crt"),
+    )
+    old_key = copied(site.pki / "hosts/local.key", "local.key")
+    old_application = partial(site.application, ca=old_ca, password=old_password)
+    with Traffic({"held": old_application}, {"fresh": old_application}) as traffic:
         assert site.rotate("all")["waiting"] == ["app", "ca"]
     assert traffic.errors == []
 
-    both = copied(site.pki / "ca.crt", "both.crt")
+    old_and_new_ca = copied(site.pki / "ca.crt", "both.crt")
     site.run("rotate", "--finish", "--yes").error(4, "without the new password and CA file")
-    assert old().set("k", "v"), "--yes does not answer that"
-    with Traffic({"held": old}, {"fresh": partial(site.application, ca=both)}) as traffic:
+    assert old_application().set("k", "v"), "--yes alone must not revoke the old credentials"
+    with Traffic(
+        {"held": old_application}, {"fresh": partial(site.application, ca=old_and_new_ca)}
+    ) as traffic:
         assert site.rotate("--finish")["roles"] == ["app", "ca"]
-    assert traffic.errors == [], "connections that were open stay open, also with what has ended"
+    assert traffic.errors == [], "connections that used the old credentials must stay open"
     assert traffic.lost(site.application()) == []
     assert site.links() == links
 
@@ -70,10 +77,10 @@ def test_rotate_all_keeps_connections_of_applications(site: TlsSite) -> None:
     with pytest.raises((redis.AuthenticationError, redis.exceptions.RedisClusterException)):
         site.application(password=old_password).get("k")
     for port in site.servers:
-        assert not accepts_certificate(site, port, host, host_key)
+        assert not accepts_certificate(site, port, old_certificate, old_key)
         assert accepts_certificate(site, port, site.pki / "hosts/local.crt", site.pki / "hosts/local.key")
     base = Path(site.admin(site.port).config_get("tls-ca-cert-file")["tls-ca-cert-file"]).parents[1]
-    secret = key.read_text().splitlines()[2]
+    secret = old_ca_key.read_text().splitlines()[2]
     files = [path for folder in (base, site.run.folder) for path in folder.rglob("*") if path.is_file()]
     assert [path for path in files if secret in path.read_text(errors="replace")] == []
     assert site.apply() == []
@@ -115,24 +122,24 @@ def second_computer(site: TlsSite, name: str) -> Redkeep:
 @pytest.mark.parametrize("site", ["standalone"], indirect=True)
 def test_killed_rotation_continues_on_another_computer(site: TlsSite) -> None:
     """The application is given the CA file before ``--finish``, as the command says."""
-    file = copied(site.pki / "ca.crt", "application.crt")
+    ca_file = copied(site.pki / "ca.crt", "application.crt")
     finish = ("rotate", "ca", "--finish", "--applications-ready", "--yes")
-    with Traffic({}, {"fresh": partial(site.application, ca=file)}) as traffic:
+    with Traffic({}, {"fresh": partial(site.application, ca=ca_file)}) as traffic:
         for steps in itertools.count(0, 2):
-            begun = killed_after(site.run, ("rotate", "ca", "--yes"), steps)
+            start_killed_after = killed_after(site.run, ("rotate", "ca", "--yes"), steps)
             second = second_computer(site, f"second-{steps}")
             again = second("rotate", "ca", "--yes")  # refused if the first computer completed this phase
             assert again.status == 0 or "redkeep rotate --finish" in again.stderr, again.transcript
             second("url").ok()
-            shutil.copy(second.folder / ".redkeep" / site.name / "pki/ca.crt", file.with_suffix(".new"))
-            file.with_suffix(".new").replace(file)
-            ended = killed_after(second, finish, steps)
+            shutil.copy(second.folder / ".redkeep" / site.name / "pki/ca.crt", ca_file.with_suffix(".new"))
+            ca_file.with_suffix(".new").replace(ca_file)
+            finish_killed_after = killed_after(second, finish, steps)
             third = second_computer(site, f"third-{steps}")
             third(*finish).ok()
             assert third("apply", "--yes", "--json").ok().json["changed"] is False
-            kept = third.folder / ".redkeep" / site.name / "pki"
-            assert [(kept / name).read_text().count("BEGIN") for name in ("ca.crt", "ca.key")] == [1, 1]
-            if begun is None and ended is None:
+            pki = third.folder / ".redkeep" / site.name / "pki"
+            assert [(pki / name).read_text().count("BEGIN") for name in ("ca.crt", "ca.key")] == [1, 1]
+            if start_killed_after is None and finish_killed_after is None:
                 break
         assert steps > 5
     assert traffic.errors == []
@@ -140,7 +147,7 @@ def test_killed_rotation_continues_on_another_computer(site: TlsSite) -> None:
 
 @pytest.mark.parametrize("site", ["standalone"], indirect=True)
 def test_server_that_still_has_the_old_ca_is_repaired(site: TlsSite) -> None:
-    """Its host was restored from an older copy. Then apply was interrupted after writing the current files."""
+    """The server's host was restored from an older copy, and ``apply`` was interrupted after it wrote the new files."""
     replica = site.admin(site.servers[1])
     settings = replica.config_get("tls-*-file")
     files = [Path(settings[f"tls-{name}-file"]) for name in ("ca-cert", "cert", "key")]

@@ -16,8 +16,8 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 
 @pytest.fixture(params=available(), ids=str, scope="module")
-def watched(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    """A primary, two replicas and three Sentinels, of each engine that is here."""
+def sentinel_site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    """A primary, two replicas and three Sentinels, for each available engine."""
     binary = request.param
     site = Site(tmp_path_factory.mktemp("watched"), "sentinel", 3, engine=binary)
     site.write("replicas: 2\n")
@@ -28,64 +28,66 @@ def watched(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
         site.run("destroy", "--yes", "--delete-data").ok()
 
 
-def test_all_passwords_change_and_no_connection_is_refused_or_cut(watched: Site) -> None:
-    old, links = watched.password(), watched.links()
-    old_admin = watched.password("admin")
-    sentinel = watched.port + 3
-    with redis.Redis(port=watched.port, password=old) as listener:
+def test_all_passwords_change_and_no_connection_is_refused_or_cut(sentinel_site: Site) -> None:
+    old, links = sentinel_site.password(), sentinel_site.links()
+    old_admin = sentinel_site.password("admin")
+    sentinel = sentinel_site.port + 3
+    with redis.Redis(port=sentinel_site.port, password=old) as listener:
         channel = listener.pubsub()
         channel.subscribe("news")
         assert channel.get_message(timeout=5)
-        held = {"held": lambda: watched.app(old)}
-        with Traffic(held, {"fresh": lambda: watched.app(old)}) as traffic:
-            done = watched.rotate("all")
-            new = watched.run("url", "--reveal", "--json").ok().json["password"]
-            with watched.app(new) as client:
+        held = {"held": lambda: sentinel_site.app(old)}
+        with Traffic(held, {"fresh": lambda: sentinel_site.app(old)}) as traffic:
+            result = sentinel_site.rotate("all")
+            new = sentinel_site.run("url", "--reveal", "--json").ok().json["password"]
+            with sentinel_site.app(new) as client:
                 client.publish("news", "hello")
         assert (channel.get_message(timeout=5) or {})["data"] == b"hello"
     assert traffic.errors == []
     assert new != old
-    assert traffic.lost(watched.app(new)) == []
-    assert watched.links() == links
-    assert (set(done["roles"]), done["waiting"]) == (
+    assert traffic.lost(sentinel_site.app(new)) == []
+    assert sentinel_site.links() == links
+    assert (set(result["roles"]), result["waiting"]) == (
         {"app", "admin", "replication", "sentinel", "gate", "watch"},
         ["app"],
     )
-    assert watched.refuses(old_admin, user="redkeep")
-    assert not watched.refuses(old)
-    assert not watched.refuses(old, port=sentinel)
-    assert watched.run("apply", "--yes", "--json").ok().json["changed"] is False
-    with Traffic({"held": lambda: watched.app(old)}, {"fresh": lambda: watched.app(new)}) as traffic:
-        assert watched.rotate("app", "--finish")["finished"] is True
+    assert sentinel_site.refuses(old_admin, user="redkeep")
+    assert not sentinel_site.refuses(old)
+    assert not sentinel_site.refuses(old, port=sentinel)
+    assert sentinel_site.run("apply", "--yes", "--json").ok().json["changed"] is False
+    with Traffic(
+        {"held": lambda: sentinel_site.app(old)}, {"fresh": lambda: sentinel_site.app(new)}
+    ) as traffic:
+        assert sentinel_site.rotate("app", "--finish")["finished"] is True
     assert traffic.errors == []  # including the connection that was opened with the old password
-    assert watched.refuses(old)
-    assert watched.refuses(old, port=sentinel)
-    assert watched.rotate("app", "--finish")["roles"] == []
-    assert watched.links() == links
+    assert sentinel_site.refuses(old)
+    assert sentinel_site.refuses(old, port=sentinel)
+    assert sentinel_site.rotate("app", "--finish")["roles"] == []
+    assert sentinel_site.links() == links
 
 
-def test_replicas_and_sentinels_come_back_with_the_new_passwords(watched: Site) -> None:
+def test_replicas_and_sentinels_come_back_with_the_new_passwords(sentinel_site: Site) -> None:
     """Existing connections stay authenticated, so the test closes them."""
-    watched.rotate("replication", "sentinel")
-    for port in watched.servers:
-        watched.admin(port).execute_command("CLIENT", "KILL", "TYPE", "replica", "SKIPME", "yes")
-        watched.admin(port).execute_command("CLIENT", "KILL", "USER", "sentinel")
-    applied = watched.run("apply", "--yes", "--json").ok().json
+    sentinel_site.rotate("replication", "sentinel")
+    for port in sentinel_site.servers:
+        sentinel_site.admin(port).execute_command("CLIENT", "KILL", "TYPE", "replica", "SKIPME", "yes")
+        sentinel_site.admin(port).execute_command("CLIENT", "KILL", "USER", "sentinel")
+    applied = sentinel_site.run("apply", "--yes", "--json").ok().json
     assert applied["verified"]["ok"], applied
     for i in range(3):
-        sentinel = watched.admin(watched.port + 3 + i)
-        assert sentinel.execute_command("SENTINEL", "CKQUORUM", watched.name)
+        sentinel = sentinel_site.admin(sentinel_site.port + 3 + i)
+        assert sentinel.execute_command("SENTINEL", "CKQUORUM", sentinel_site.name)
 
 
-def test_rotation_must_finish_before_the_next_one(watched: Site) -> None:
-    watched.rotate("app")
-    assert "the old password of app still works" in watched.run("status").ok().text
-    before = watched.vault
-    watched.run("rotate", "app", "--yes").error(4, "still works", "redkeep rotate --finish")
-    watched.run("rotate", "nobody", "--yes").error(2, "no such password: nobody")
-    watched.run("rotate", "--yes").error(2, "rotate which password?")
-    assert watched.vault == before
-    watched.rotate("app", "--finish")
+def test_rotation_must_finish_before_the_next_one(sentinel_site: Site) -> None:
+    sentinel_site.rotate("app")
+    assert "the old password of app still works" in sentinel_site.run("status").ok().text
+    before = sentinel_site.vault
+    sentinel_site.run("rotate", "app", "--yes").error(4, "still works", "redkeep rotate --finish")
+    sentinel_site.run("rotate", "nobody", "--yes").error(2, "no such password: nobody")
+    sentinel_site.run("rotate", "--yes").error(2, "rotate which password?")
+    assert sentinel_site.vault == before
+    sentinel_site.rotate("app", "--finish")
 
 
 @pytest.fixture(scope="module")
@@ -134,12 +136,12 @@ def test_killed_rotation_resumes(pair: Site) -> None:
         for steps in range(1, 40, 4):
             before = pair.password("replication")
             killed = killed_after(pair.run, ("rotate", "replication", "gate", "sentinel", "--yes"), steps)
-            found = pair.rotate("replication", "gate", "sentinel")
+            result = pair.rotate("replication", "gate", "sentinel")
             after = pair.vault
             assert after["passwords"]["replication"] != before
             assert after["previous"] == {}
             assert "rotation" not in after
-            assert found["verified"]["ok"], (steps, found)
+            assert result["verified"]["ok"], (steps, result)
             if killed is None:
                 break
         assert steps > 10

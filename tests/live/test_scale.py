@@ -40,8 +40,8 @@ class ScalingSite:
         return list(applied["steps"])
 
     def nodes(self, role: str = "") -> dict[str, dict[str, Any]]:
-        found = self.run("status", "--json").ok().json["nodes"]
-        return {n["name"]: n for n in found if role in ("", n["role"])}
+        nodes = self.run("status", "--json").ok().json["nodes"]
+        return {n["name"]: n for n in nodes if role in ("", n["role"])}
 
     def admin(self, name: str) -> Any:
         password = self.run("url", "--user", "admin", "--reveal", "--json").ok().json["password"]
@@ -60,13 +60,13 @@ class ScalingSite:
 
 
 def deployed(folder: Path, mode: str) -> Iterator[ScalingSite]:
-    found = ScalingSite(folder, mode)
+    site = ScalingSite(folder, mode)
     try:
-        found.apply()
-        yield found
+        site.apply()
+        yield site
     finally:
-        found.run("destroy", "--yes", "--delete-data").ok()
-        delete_removed_data(found.name)
+        site.run("destroy", "--yes", "--delete-data").ok()
+        delete_removed_data(site.name)
 
 
 @pytest.fixture(scope="module")
@@ -93,8 +93,8 @@ def test_from_three_shards_to_four_and_back(cluster: ScalingSite) -> None:
         steps = cluster.apply(shards=3)
     assert load.acknowledged > 500
     assert load.lost() == 0
-    gone = {s["node"] for s in steps if s["action"] == "remove-node"}
-    assert len(gone) == 2
+    removed = {s["node"] for s in steps if s["action"] == "remove-node"}
+    assert len(removed) == 2
     assert len(cluster.members()) == 6
     assert sorted(n["slots"] for n in cluster.nodes("primary").values()) == [5461, 5461, 5462]
 
@@ -110,31 +110,32 @@ def test_add_and_remove_a_replica(cluster: ScalingSite) -> None:
     assert load.lost() == 0
     removed = [s["node"] for s in steps if s["action"] == "remove-node"]
     assert len(removed) == 3
-    assert first["name"] not in removed, "it had become the primary"
+    assert first["name"] not in removed, "the promoted replica must stay"
     assert len(cluster.members()) == 6
 
 
 def test_add_and_remove_sentinels_and_replicas(sentinel: ScalingSite) -> None:
     with writing(access_of(sentinel.run), streams=1) as load:
         sentinel.apply(sentinels=5, replicas=3)
-        assert {e["quorum"] for e in _entries(sentinel)} == {3}
+        assert {e["quorum"] for e in _primary_entries(sentinel)} == {3}
         sentinel.apply(sentinels=3, replicas=1)
     assert load.lost() == 0
-    entries = _entries(sentinel)
+    entries = _primary_entries(sentinel)
     assert len(entries) == 3
     assert {(e["quorum"], e["num-other-sentinels"], e["num-slaves"]) for e in entries} == {(2, 2, 1)}
 
 
-def _entries(sentinel: ScalingSite) -> list[dict[str, Any]]:
+def _primary_entries(sentinel: ScalingSite) -> list[dict[str, Any]]:
+    """Returns each Sentinel's reply to SENTINEL MASTER."""
     return [sentinel.admin(n).sentinel_master(sentinel.name) for n in sentinel.nodes("sentinel")]
 
 
 @pytest.mark.long
 def test_plain_replication_grows_and_shrinks(tmp_path: Path) -> None:
-    for found in deployed(tmp_path, "standalone"):
-        with writing(access_of(found.run), streams=1) as load:
-            found.apply(replicas=2)
-            assert len(found.nodes("replica")) == 2
-            found.apply(replicas=0)
+    for site in deployed(tmp_path, "standalone"):
+        with writing(access_of(site.run), streams=1) as load:
+            site.apply(replicas=2)
+            assert len(site.nodes("replica")) == 2
+            site.apply(replicas=0)
         assert load.lost() == 0
-        assert list(found.nodes()) == [f"local:{found.port}"]
+        assert list(site.nodes()) == [f"local:{site.port}"]

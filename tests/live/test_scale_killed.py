@@ -18,7 +18,7 @@ FILE = "name: resized-{port}\nmode: cluster\nhosts: [local]\nport: {port}\nrepli
 
 
 @pytest.mark.timeout(900)
-def test_killed_after_each_step_of_growing_and_of_shrinking(tmp_path: Path) -> None:
+def test_scaling_resumes_after_a_kill_at_each_step(tmp_path: Path) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
     port = free_block(8)
     file = FILE.format(port=port)
@@ -35,11 +35,11 @@ def test_killed_after_each_step_of_growing_and_of_shrinking(tmp_path: Path) -> N
             while apply_killed_after(run, 1) is not None:
                 killed += 1
                 assert killed < 60, run("log").stdout
-            assert killed >= 6, "every step is killed after once"
+            assert killed >= 6, "apply must be killed once after each step"
             assert run("apply", "--yes", "--json").ok().json["steps"] == []
-            owners = [n["slots"] for n in run("status", "--json").ok().json["nodes"]]
-            assert len(owners) == shards
-            assert sum(owners) == 16384
+            slot_counts = [n["slots"] for n in run("status", "--json").ok().json["nodes"]]
+            assert len(slot_counts) == shards
+            assert sum(slot_counts) == 16384
             assert_values(client, values)
     finally:
         run("destroy", "--yes", "--delete-data").ok()

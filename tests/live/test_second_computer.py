@@ -21,20 +21,20 @@ pytestmark = [
 
 class Computer(Redkeep):
     def steps(self, *command: str) -> list[str]:
-        found = self(*command, "--yes", "--json").ok().json
-        assert found["verified"]["ok"], found
-        return [step["action"] for step in found["steps"]]
+        result = self(*command, "--yes", "--json").ok().json
+        assert result["verified"]["ok"], result
+        return [step["action"] for step in result["steps"]]
 
 
 @pytest.fixture
 def site(tmp_path: Path) -> Iterator[Site]:
     (tmp_path / "first").mkdir()
-    encrypted = next(b for b in available() if b.engine.tls)
-    found = Site(tmp_path / "first", "standalone", 2, engine=encrypted)
-    found.write("replicas: 1\ntls: true\naccept_risk: true\n")
-    found.apply()
-    yield found
-    found.destroy()
+    tls_binary = next(b for b in available() if b.engine.tls)
+    deployed = Site(tmp_path / "first", "standalone", 2, engine=tls_binary)
+    deployed.write("replicas: 1\ntls: true\naccept_risk: true\n")
+    deployed.apply()
+    yield deployed
+    deployed.destroy()
 
 
 def new_computer(site: Site, name: str) -> Computer:
@@ -54,27 +54,31 @@ def test_a_second_computer_needs_the_deployment_file_only(site: Site) -> None:
     assert second("status", "--json").ok().json["state"] == "ok"
     second("plan").ok()
     second("check").ok()
-    assert list(second.folder.iterdir()) == [second.folder / "redkeep.yaml"], "looking writes nothing"
+    assert list(second.folder.iterdir()) == [second.folder / "redkeep.yaml"], (
+        "read-only commands write no files"
+    )
     assert second.steps("apply") == []
     assert second("url", "--reveal", "--json").ok().json["password"] == site.password()
     assert second("cli", "PING").ok().stdout == "PONG\n"
     assert "role:slave" in second("cli", f"local:{site.port + 1}", "INFO", "replication").ok().stdout
 
     assert second.steps("rotate", "admin")
-    assert first("status", "--json").ok().json["state"] == "ok", "it has an older copy of the passwords"
+    assert first("status", "--json").ok().json["state"] == "ok", (
+        "status must work with outdated local passwords"
+    )
     assert first.steps("apply") == []
     assert first.steps("rotate", "replication")
     assert second.steps("apply") == []
 
     shutil.rmtree(first.folder / ".redkeep")
     assert first.steps("apply") == []
-    assert application.set("k", "v"), "the connection, and the CA file, were good all the time"
+    assert application.set("k", "v"), "the application's password and CA file must still work"
     with CLIENTS.Redis(port=site.port, password=site.password(), ssl=True, ssl_ca_certs=str(ca)) as fresh:
         assert fresh.get("k") == b"v"
 
 
 def test_old_computer_does_not_restore_old_passwords(site: Site) -> None:
-    """Regression: it wrote back its old CA and passwords, and broke replication."""
+    """Regression: the computer wrote back its old CA and passwords, and broke replication."""
     first = Computer(site.run.folder, environment=site.run.environment, timeout=300)
     second = new_computer(site, "second")
     old = site.password()
@@ -87,7 +91,7 @@ def test_old_computer_does_not_restore_old_passwords(site: Site) -> None:
 
 
 def test_older_deployment_file_removes_nothing_without_being_asked(site: Site) -> None:
-    """Regression: it removed a newer shard and its host after a single confirmation."""
+    """Regression: ``apply`` with the older file removed a newer shard and its host after a single confirmation."""
     old = new_computer(site, "old")
     site.write("replicas: 2\ntls: true\naccept_risk: true\n")
     added = site.port + 2
@@ -95,12 +99,12 @@ def test_older_deployment_file_removes_nothing_without_being_asked(site: Site) -
     old("apply", "--yes").error(4, f"local:{added}", "older copy", "--remove local")
     assert site.apply() == []
     site.write("replicas: 1\ntls: true\naccept_risk: true\n")
-    assert site.apply(), "here it is known: --yes is enough"
+    assert site.apply(), "--yes is enough on the computer that added the replica"
     assert old.steps("apply") == []
 
 
 def test_users_created_by_others_are_kept(tmp_path: Path) -> None:
-    """Regression: they were deleted, and every exporter reported its server as down."""
+    """Regression: ``apply`` deleted these users, and every exporter reported its server as down."""
     site = Site(tmp_path, "standalone", 2)
     site.write("replicas: 0\naccept_risk: true\n")
     site.apply()
@@ -108,7 +112,9 @@ def test_users_created_by_others_are_kept(tmp_path: Path) -> None:
         site.admin(site.port).execute_command(
             "ACL", "SETUSER", "exporter", "on", ">secret", "-@all", "+info", "+ping"
         )
-        assert [step["action"] for step in site.apply()] == ["write-files"], "for the next start"
+        assert [step["action"] for step in site.apply()] == ["write-files"], (
+            "the user is saved for the next start"
+        )
         assert site.apply() == []
         site.run("restart", "--yes").ok()
         assert redis.Redis(port=site.port, username="exporter", password="secret").info()

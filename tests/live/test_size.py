@@ -17,19 +17,19 @@ pytestmark = pytest.mark.live
 
 def test_predicted_memory_is_what_a_server_uses(tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
-    told = run("size", "--keys", "20k", "--value", "1000B", "--write", "new.yaml", "--json").ok().json
+    prediction = run("size", "--keys", "20k", "--value", "1000B", "--write", "new.yaml", "--json").ok().json
     bundled = next(b for b in available() if b.engine.flavor == "valkey")
     with running(bundled, tmp_path / "server") as server:
         with server.client() as client:
             for first in range(0, 20_000, 500):
                 client.mset({f"{i:020}": f"x{i:0999}" for i in range(first, first + 500)})
 
-        def used() -> bool:  # once the buffers of that connection are gone
+        def matches_prediction() -> bool:  # true once the server has freed the writer's buffers
             memory = server.client().info("memory")["used_memory"]
-            return bool(told["memory_bytes_per_node"] == pytest.approx(memory, rel=0.05))
+            return bool(prediction["memory_bytes_per_node"] == pytest.approx(memory, rel=0.05))
 
-        until(used, what=f"{told['memory_bytes_per_node']} bytes in use")
-    best = told["options"][0]
+        until(matches_prediction, what=f"{prediction['memory_bytes_per_node']} bytes in use")
+    best = prediction["options"][0]
     assert best["fits"]
     assert len(yaml.safe_load((tmp_path / "new.yaml").read_text())["hosts"]) == best["count"]
 
@@ -37,13 +37,13 @@ def test_predicted_memory_is_what_a_server_uses(tmp_path: Path) -> None:
 def examples() -> list[tuple[str, ...]]:
     page = Path(__file__).parents[2] / "docs/size-examples.md"
     result = r"\*\*(\d+) x (\S+), (\w+)\. First limit: (.+), ([\d.]+)x\*\*"
-    found = re.findall(rf"^    redkeep (size .+)\n\n{result}$", page.read_text(encoding="utf-8"), re.M)
-    assert len(found) == 5
-    return found
+    matches = re.findall(rf"^    redkeep (size .+)\n\n{result}$", page.read_text(encoding="utf-8"), re.M)
+    assert len(matches) == 5
+    return matches
 
 
 @pytest.mark.parametrize("example", examples(), ids=lambda e: e[0])
-def test_the_examples_of_the_documentation(example: tuple[str, ...], tmp_path: Path) -> None:
+def test_documented_examples_give_the_documented_results(example: tuple[str, ...], tmp_path: Path) -> None:
     command, count, name, mode, limit, times = example
     best = Redkeep(tmp_path)(*command.split(), "--json").ok().json["options"][0]
     assert (best["count"], best["type"], best["mode"], best["limited_by"]) == (int(count), name, mode, limit)
@@ -52,18 +52,18 @@ def test_the_examples_of_the_documentation(example: tuple[str, ...], tmp_path: P
 
 def fill_heavy_tail(server: Server, kind: str, count: int) -> None:
     """Creates hashes, sorted sets or lists. Their numbers of elements follow a Pareto distribution with shape 1.2."""
-    chance = random.Random(kind)
+    generator = random.Random(kind)
     command = {"hash": "HSET", "zset": "ZADD", "list": "RPUSH"}[kind]
     script = f"for i = 1, ARGV[1] do redis.call('{command}', KEYS[1], i, string.format('m%015d', i)) end"
     with server.client(socket_timeout=120) as client:
         for first in range(0, count, 1000):
             pipe = client.pipeline(transaction=False)
             for i in range(first, min(count, first + 1000)):
-                pipe.eval(script, 1, f"key:{i}", int(5 * chance.paretovariate(1.2)))
+                pipe.eval(script, 1, f"key:{i}", int(5 * generator.paretovariate(1.2)))
             pipe.execute()
 
 
-def test_a_few_giant_keys_count(tmp_path: Path) -> None:
+def test_estimate_includes_a_few_very_large_keys(tmp_path: Path) -> None:
     bundled = next(b for b in available() if b.engine.flavor == "valkey")
     with running(bundled, tmp_path / "server") as server, server.client() as client:
         fill_heavy_tail(server, "zset", 20_000)

@@ -34,15 +34,15 @@ MODES = {
 
 
 #: These combinations always run; the others are marked ``long``.
-OFTEN = {("cluster", "valkey"), ("sentinel", "redis")}
+ALWAYS_RUN = {("cluster", "valkey"), ("sentinel", "redis")}
 VARIANTS = [
-    pytest.param((m, e), id=f"{m}-{e}", marks=() if (m, e) in OFTEN else pytest.mark.long)
+    pytest.param((m, e), id=f"{m}-{e}", marks=() if (m, e) in ALWAYS_RUN else pytest.mark.long)
     for m in MODES
     for e in ENGINES
 ]
 
 
-#: In plain replication, applications have the primary's address in their settings.
+#: Plain replication needs ``--applications-ready``, because applications have the primary's address in their settings.
 YES = ("--yes", "--applications-ready")
 
 
@@ -70,8 +70,8 @@ class Deployment:
         self.run("destroy", "--yes", "--delete-data").ok()
 
     def nodes(self, role: str = "") -> list[dict[str, Any]]:
-        found = self.run("status", "--json").json["nodes"]  # the exit status is nonzero if unhealthy
-        return [n for n in found if role in ("", n["role"])]
+        nodes = self.run("status", "--json").json["nodes"]  # the exit status is nonzero if unhealthy
+        return [n for n in nodes if role in ("", n["role"])]
 
     def admin(self, node: str) -> Any:
         """Returns the node's cached client, which reconnects after a restart of the server."""
@@ -86,11 +86,11 @@ class Deployment:
 
     def primary(self) -> str:
         """Returns the primary of the first shard."""
-        found = [n["name"] for n in self.nodes("primary")]
+        names = [n["name"] for n in self.nodes("primary")]
         if self.mode == "cluster":
-            found = [n for n in found if n in (f"local:{self.port}", f"local:{self.port + 3}")]
-        assert len(found) == 1, found
-        return str(found[0])
+            names = [n for n in names if n in (f"local:{self.port}", f"local:{self.port + 3}")]
+        assert len(names) == 1, names
+        return str(names[0])
 
     def replicas_of(self, primary: str) -> list[str]:
         return [n["name"] for n in self.nodes("replica") if n["primary"] == primary]
@@ -112,12 +112,12 @@ class Deployment:
         target = self.target()
         return Writer(lambda: connect(target), target.tags)
 
-    def settled(self) -> None:
+    def assert_settled(self) -> None:
         """Asserts that nothing is left to do and no switchover is running."""
         assert self.run("plan", "--json").ok().json["steps"] == []
         assert StoredRequests(self.admin(self.primary())).requests == {}
 
-    def failovers_asked(self) -> list[int]:
+    def failover_requests(self) -> list[int]:
         """Returns the number of failover requests to each Sentinel, in the order in which clients list the Sentinels."""
         folder = Path(self.admin(self.primary()).config_get("dir")["dir"]).parents[1]
         ports = [n["name"].partition(":")[2] for n in self.nodes("sentinel")]
@@ -132,11 +132,11 @@ class Deployment:
 @pytest.fixture(scope="module", params=VARIANTS)
 def deployment(request: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
     mode, engine = request.param
-    found = Deployment(tmp_path_factory.mktemp(f"{mode}-{engine}"), mode, engine)
+    deployed = Deployment(tmp_path_factory.mktemp(f"{mode}-{engine}"), mode, engine)
     try:
-        yield found
+        yield deployed
     finally:
-        found.close()
+        deployed.close()
 
 
 def test_no_write_is_lost(deployment: Deployment) -> None:
@@ -144,28 +144,27 @@ def test_no_write_is_lost(deployment: Deployment) -> None:
     first = deployment.primary()
     with deployment.writer() as writer:
         writer.wait_for_writes()
-        done = deployment.run("switchover", first, *YES, "--json").ok().json
-        assert (done["from"], done["lost"], done["window_ms"]) == (first, None, None)
-        assert done["to"] in {n["name"] for n in deployment.nodes("primary")}
+        switched = deployment.run("switchover", first, *YES, "--json").ok().json
+        assert (switched["from"], switched["lost"], switched["window_ms"]) == (first, None, None)
+        assert switched["to"] in {n["name"] for n in deployment.nodes("primary")}
         writer.wait_for_writes()
         back = deployment.run("switchover", "1", "--to", first, *YES, "--json").ok().json
-        assert (back["from"], back["to"]) == (done["to"], first)
+        assert (back["from"], back["to"]) == (switched["to"], first)
         writer.wait_for_writes()
     assert writer.lost() == []
     assert writer.count() > 500
     assert first in {n["name"] for n in deployment.nodes("primary")}
-    deployment.settled()
-    if (
-        deployment.mode == "sentinel"
-    ):  # clients ask the first Sentinel, and the Sentinel that runs a failover reports the result last
-        asked = deployment.failovers_asked()
-        assert (asked[0], sum(asked)) == (0, 2)
+    deployment.assert_settled()
+    if deployment.mode == "sentinel":
+        # Clients ask the first Sentinel, and the Sentinel that runs a failover is the last to report the result.
+        requests = deployment.failover_requests()
+        assert (requests[0], sum(requests)) == (0, 2)
 
 
 def skip_valkey_sentinel(deployment: Deployment) -> None:
     """A Sentinel switchover takes ten seconds (the replica poll interval), and is the same on both engines."""
     if (deployment.mode, deployment.engine) == ("sentinel", "valkey"):
-        pytest.skip("tried with Redis")
+        pytest.skip("tested with Redis only")
 
 
 def test_repeated_switchover_does_not_switch_back(deployment: Deployment) -> None:
@@ -176,15 +175,15 @@ def test_repeated_switchover_does_not_switch_back(deployment: Deployment) -> Non
     assert (again["changed"], again["moves"]) == (False, [])
     assert deployment.run("switchover", "--to", new, *YES, "--json").ok().json["changed"] is False
     assert new in {n["name"] for n in deployment.nodes("primary")}
-    stored, done = StoredRequests(deployment.admin(first)), [{"shard": 0, "from": first, "to": new}]
-    stored.put(switchover=done)  # as if killed after the last step
+    stored, finished_moves = StoredRequests(deployment.admin(first)), [{"shard": 0, "from": first, "to": new}]
+    stored.put(switchover=finished_moves)  # as if killed after the last step
     assert f"redkeep switchover {new}" in deployment.run("switchover", "1", *YES).ok().stderr
     assert new in {n["name"] for n in deployment.nodes("primary")}
     stored.put(switchover=[{"shard": 0, "from": new, "to": "local:1"}])  # a server that no longer exists
     deployment.run("apply", *YES).ok()
-    assert new in {n["name"] for n in deployment.nodes("primary")}, "nobody asked for another move"
+    assert new in {n["name"] for n in deployment.nodes("primary")}, "apply must not start another switchover"
     assert stored.requests == {}
-    stored.put(switchover=done)
+    stored.put(switchover=finished_moves)
     assert deployment.run("switchover", new, *YES, "--json").ok().json["from"] == new
     restored = deployment.run("switchover", "--restore", *YES, "--json").ok().json
     assert len(restored["moves"]) <= 1
@@ -192,10 +191,10 @@ def test_repeated_switchover_does_not_switch_back(deployment: Deployment) -> Non
 
 
 def test_the_probe_measures_and_cleans_up(deployment: Deployment) -> None:
-    found = deployment.run("switchover", "1", "--probe", *YES, "--json").ok().json
-    assert found["lost"] == 0
-    assert found["acknowledged"] > 10
-    assert 0 < found["window_ms"] < 30_000
+    result = deployment.run("switchover", "1", "--probe", *YES, "--json").ok().json
+    assert result["lost"] == 0
+    assert result["acknowledged"] > 10
+    assert 0 < result["window_ms"] < 30_000
     for node in deployment.nodes("primary"):
         assert list(deployment.admin(node["name"]).scan_iter("redkeep:drill*")) == []
 
@@ -227,18 +226,18 @@ def test_killed_switchover_continues(deployment: Deployment) -> None:
             if by_apply:
                 before = deployment.primary()
                 deployment.run("apply", *YES).ok()
-                if deployment.mode == "standalone":  # applications have its address
+                if deployment.mode == "standalone":  # applications use the primary's address
                     assert deployment.primary() == before
             if not by_apply or deployment.mode == "standalone":
                 deployment.run("switchover", first, *YES).ok()
             assert first not in {n["name"] for n in deployment.nodes("primary")}
             writer.wait_for_writes()
-            deployment.settled()
+            deployment.assert_settled()
     assert writer.lost() == []
 
 
-def test_connections_to_the_old_primary_end(deployment: Deployment) -> None:
-    """A library that looks for the primary only when it connects would write to a replica for ever."""
+def test_connections_to_the_old_primary_are_closed(deployment: Deployment) -> None:
+    """A library that looks for the primary only when it connects would write to a replica forever."""
     if deployment.mode != "sentinel":
         pytest.skip("a Cluster answers MOVED; in plain replication clients know the primary by its address")
     first = deployment.primary()
@@ -269,7 +268,7 @@ def test_refused_when_the_replica_is_cut_off(deployment: Deployment) -> None:
                 4, "can take over", "shard 1"
             )  # no link, or still copying
             writer.wait_for_writes()
-        assert writer.window() < 30
+        assert writer.longest_gap() < 30
     finally:
         for node in [*replicas, first]:
             deployment.admin(node).execute_command("ACL", "SETUSER", "replication", "on")
@@ -282,9 +281,9 @@ def test_refused_when_the_replica_is_cut_off(deployment: Deployment) -> None:
 
 @pytest.mark.long
 def test_refused_while_another_replica_cannot_sync(deployment: Deployment) -> None:
-    """It could be promoted, without the latest writes, if the candidate died in the switchover."""
+    """If the candidate died during the switchover, that replica could be promoted without the latest writes."""
     if deployment.mode != "sentinel":
-        pytest.skip("only Sentinels promote another one than the candidate")
+        pytest.skip("only Sentinels can promote a replica other than the candidate")
     first = deployment.primary()
     candidate, other = deployment.replicas_of(first)
     replica = deployment.admin(other)
@@ -301,7 +300,7 @@ def test_refused_while_another_replica_cannot_sync(deployment: Deployment) -> No
     until(lambda: replica.info("replication")["master_link_status"] == "up", what="the link")
 
 
-def test_unknown_shard_node_or_host(deployment: Deployment) -> None:
+def test_unknown_target_and_missing_confirmation_are_refused(deployment: Deployment) -> None:
     deployment.run("switchover", "9", *YES).error(2, "no such shard, node or host: 9", "redkeep status")
     deployment.run("switchover", "--to", "local:1", *YES).error(2, "no such node: local:1")
     words = (
@@ -313,8 +312,9 @@ def test_unknown_shard_node_or_host(deployment: Deployment) -> None:
 
 
 def test_stopping_a_primary_switches_over_first(deployment: Deployment) -> None:
-    """Stops it through the supervisor. Plain replication does not switch over, because clients use the primary's
-    address.
+    """Stops the primary through its supervisor.
+
+    Plain replication does not switch over, because clients use the primary's address.
     """
     first = deployment.primary()
     supervisor = deployment.supervisor(first)
@@ -327,7 +327,7 @@ def test_stopping_a_primary_switches_over_first(deployment: Deployment) -> None:
         assert deployment.primary() == first
         return
     if deployment.mode == "cluster":
-        # before Valkey 9.1 a primary votes once in two node timeouts about the same shard, and there were votes just now
+        # Before Valkey 9.1, a primary votes once per shard in two node timeouts. Earlier tests have just caused votes.
         time.sleep(31)
     else:
         # Sentinels poll replicas every ten seconds, and some replicas were just disconnected
@@ -341,13 +341,13 @@ def test_stopping_a_primary_switches_over_first(deployment: Deployment) -> None:
     deployment.run("apply", "--yes").ok()
     assert first not in {n["name"] for n in deployment.nodes("primary")}
     # with `failover: patient`, an automatic failover would take longer
-    assert writer.window() < 20, (writer.errors[:3], log.read_text()[-1000:])
+    assert writer.longest_gap() < 20, (writer.errors[:3], log.read_text()[-1000:])
 
 
 def test_roles_survive_a_restart_after_a_switchover(deployment: Deployment) -> None:
-    """Restarted in order after a switchover, the new primary starts as one, and the old one as its replica."""
+    """After a clean restart, the new primary is still the primary, and the old primary is its replica."""
     if deployment.mode == "cluster":
-        pytest.skip("a Cluster's roles are in nodes.conf; the gate's own tests restart those")
+        pytest.skip("a Cluster stores roles in nodes.conf; test_gate.py tests its restarts")
     first = deployment.primary()
     new = deployment.run("switchover", first, *YES, "--json").ok().json["to"]
     for node in (first, new):
@@ -372,14 +372,14 @@ def _restarted(deployment: Deployment, node: str, before: str) -> bool:
         return False
 
 
-def _wait_for_exit(process: int) -> None:
+def _wait_for_exit(pid: int) -> None:
     deadline = time.monotonic() + 60
-    while Path(f"/proc/{process}").exists() and time.monotonic() < deadline:
+    while Path(f"/proc/{pid}").exists() and time.monotonic() < deadline:
         time.sleep(0.02)
-    assert not Path(f"/proc/{process}").exists()
+    assert not Path(f"/proc/{pid}").exists()
 
 
-def test_killed_while_the_sentinels_promote(tmp_path: Path) -> None:
+def test_no_write_is_lost_if_killed_while_the_sentinels_promote(tmp_path: Path) -> None:
     """The old primary accepts no writes while another server is promoted, even though Redkeep no longer runs."""
     deployment = Deployment(tmp_path, "sentinel", "redis", "")
     try:
@@ -402,7 +402,7 @@ def test_killed_while_the_sentinels_promote(tmp_path: Path) -> None:
         assert writer.lost() == []
         deployment.run("apply", "--yes").ok()
         deployment.run("switchover", "--restore", *YES).ok()
-        deployment.settled()
+        deployment.assert_settled()
     finally:
         deployment.close()
 
@@ -417,42 +417,42 @@ def test_apply_finishes_a_change_of_the_primary(tmp_path: Path) -> None:
     site.write("replicas: 1\n")
     try:
         site.apply()
-        one, two = (site.admin(port) for port in site.servers)
-        one.execute_command("FAILOVER", "TO", "127.0.0.1", site.port + 1)
-        until(lambda: two.set("k", "v") and one.get("k") == "v", what="the new primary")
+        old, new = (site.admin(port) for port in site.servers)
+        old.execute_command("FAILOVER", "TO", "127.0.0.1", site.port + 1)
+        until(lambda: new.set("k", "v") and old.get("k") == "v", what="the new primary")
         assert [s["action"] for s in site.apply()] == ["save-role", "save-role"]
         assert site.apply() == []
-        two.replicaof("127.0.0.1", site.port)
+        new.replicaof("127.0.0.1", site.port)
         assert site.run("switchover", "--yes").status == 4
         assert "promote" in {s["action"] for s in site.apply()}
         assert site.apply() == []
         assert sorted(site.roles().values()) == ["master", "slave"]
-        assert (one.get("k"), two.get("k")) == ("v", "v")
+        assert (old.get("k"), new.get("k")) == ("v", "v")
     finally:
         site.destroy()
 
 
-def test_apply_while_a_crashed_primary_gets_newer_writes_back(tmp_path: Path) -> None:
-    """Its start script makes both servers replicas for a moment, and changes roles at the same time as apply."""
+def test_apply_succeeds_while_a_crashed_primary_recovers_newer_writes(tmp_path: Path) -> None:
+    """The start gate makes both servers replicas for a moment, and changes roles at the same time as ``apply``."""
     site = Site(tmp_path, "standalone", 2)
     site.write("replicas: 1\n")
     try:
         site.apply()
-        one, two = (site.admin(port) for port in site.servers)
-        one.set("k", "v")
-        until(lambda: two.get("k") == "v", what="the copy")
-        returns = Path(one.config_get("dir")["dir"]) / "gate.returns"
-        os.kill(one.info("server")["process_id"], signal.SIGKILL)
+        crashed, replica = (site.admin(port) for port in site.servers)
+        crashed.set("k", "v")
+        until(lambda: replica.get("k") == "v", what="the copy")
+        recovery_marker = Path(crashed.config_get("dir")["dir"]) / "gate.returns"
+        os.kill(crashed.info("server")["process_id"], signal.SIGKILL)
         until(lambda: site.run("apply", "--yes").status == 0, seconds=120, what="an apply that succeeds")
-        until(lambda: not returns.exists(), seconds=60, what="the end of the start script")
+        until(lambda: not recovery_marker.exists(), seconds=60, what="the end of the recovery")
         until(lambda: sorted(site.roles().values()) == ["master", "slave"], seconds=60, what="one primary")
         assert site.apply() == []
-        assert (one.get("k"), two.get("k")) == ("v", "v")
+        assert (crashed.get("k"), replica.get("k")) == ("v", "v")
         primary = next(
             port for port in site.servers if site.admin(port).info("replication")["role"] == "master"
         )
-        first = site.run("url", "--json").ok().json["urls"][0]
-        assert first.endswith(f":{primary}"), "applications are given the primary"
+        first_url = site.run("url", "--json").ok().json["urls"][0]
+        assert first_url.endswith(f":{primary}"), "the first URL must be that of the primary"
     finally:
         site.destroy()
 
@@ -465,18 +465,18 @@ def test_promotion_is_noticed_while_another_replica_hangs(tmp_path: Path) -> Non
     site.write("replicas: 2\n")
     try:
         site.apply()
-        hung = int(site.admin(site.port + 1).info("server")["process_id"])
+        hung_pid = int(site.admin(site.port + 1).info("server")["process_id"])
         target = WriteTarget(
             "sentinel", tuple(site.servers), site.password(), tuple(site.sentinels), site.name, ("a",)
         )
         with Writer(lambda: connect(target), target.tags) as writer:
             writer.wait_for_writes()
-            os.kill(hung, signal.SIGSTOP)
+            os.kill(hung_pid, signal.SIGSTOP)
             try:
-                told = site.run("switchover", "--yes", "--json")
+                result = site.run("switchover", "--yes", "--json")
             finally:
-                os.kill(hung, signal.SIGCONT)
-            assert told.ok().json["to"] == f"local:{site.port + 2}"
+                os.kill(hung_pid, signal.SIGCONT)
+            assert result.ok().json["to"] == f"local:{site.port + 2}"
             writer.wait_for_writes()
         assert writer.lost() == []
         roles = site.roles()
@@ -486,21 +486,19 @@ def test_promotion_is_noticed_while_another_replica_hangs(tmp_path: Path) -> Non
 
 
 def test_a_former_primary_that_was_cut_off_stays_fenced(tmp_path: Path) -> None:
-    """It was fenced only by the server that the operator had promoted, and the switchover makes that server a
-    replica.
-    """
+    """Only the server that the operator promoted fences the old primary. The switchover demotes that server."""
     site = Site(tmp_path, "standalone", 3)
     site.write("replicas: 2\n")
     try:
         site.apply()
         former = site.admin(site.port + 2)
-        process = int(former.info("server")["process_id"])
+        pid = int(former.info("server")["process_id"])
         former.execute_command("REPLICAOF", "NO", "ONE")
-        os.kill(process, signal.SIGSTOP)
+        os.kill(pid, signal.SIGSTOP)
         try:
             site.run("switchover", *YES).ok()
         finally:
-            os.kill(process, signal.SIGCONT)
+            os.kill(pid, signal.SIGCONT)
         until(lambda: site.admin(site.port + 2).info("replication")["role"] == "slave", what="the fence")
     finally:
         site.destroy()

@@ -9,7 +9,6 @@ from contextlib import ExitStack
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import pytest
 import redis
@@ -22,11 +21,10 @@ from redkeep.wire.tls import tls_context
 from tests.live.doctor.diagnosis import doctor
 from tests.live.doctor.fixes import run_fix
 from tests.live.servers import Binary, Server, available, free_port, running, until
+from tests.live.site import CLIENTS
 
 pytestmark = pytest.mark.live
 
-#: redis-py, whose own annotations are incomplete.
-CLIENTS: Any = redis
 
 BINARIES = [binary for binary in available() if binary.engine.tls]
 NOW = datetime.now(UTC)
@@ -56,29 +54,33 @@ def settings(pki: Pki, folder: Path, name: str, *, clients: str = "no", now: dat
     )
 
 
-def trusting(server: Server) -> Server:
+def with_tls_clients(server: Server) -> Server:
+    """Makes ``server.client()`` use TLS and trust the server's CA."""
     server.defaults = {"ssl": True, "ssl_ca_certs": str(server.folder / "ca.crt")}
     return server
 
 
 def test_clients_verify_the_server(binary: Binary, pki: Pki, tmp_path: Path) -> None:
     folder = tmp_path / "one"
-    with running(binary, folder, settings(pki, folder, "sz-1"), tls=True) as plain:
-        server = trusting(plain)
+    with running(binary, folder, settings(pki, folder, "sz-1"), tls=True) as started:
+        server = with_tls_clients(started)
         for address in ("127.0.0.1", "localhost"):
             arguments = {"ssl_ca_certs": str(folder / "ca.crt"), "ssl_check_hostname": True}
             with CLIENTS.Redis(address, server.port, ssl=True, **arguments) as client:
                 assert client.ping()
-        stranger = Pki(Vault(tmp_path / "elsewhere" / "redkeep.yaml", "other"))
+        other_pki = Pki(Vault(tmp_path / "elsewhere" / "redkeep.yaml", "other"))
         (tmp_path / "elsewhere").mkdir()
-        (tmp_path / "wrong.crt").write_bytes(stranger.authority(NOW))
+        (tmp_path / "wrong.crt").write_bytes(other_pki.authority(NOW))
         with (
             server.client(ssl_ca_certs=str(tmp_path / "wrong.crt")) as client,
             pytest.raises(redis.ConnectionError),
         ):
             client.ping()
-        with CLIENTS.Redis(port=server.port, socket_timeout=2) as clear, pytest.raises(redis.RedisError):
-            clear.ping()
+        with (
+            CLIENTS.Redis(port=server.port, socket_timeout=2) as plain_client,
+            pytest.raises(redis.RedisError),
+        ):
+            plain_client.ping()
 
 
 async def test_idle_connection_that_the_server_closed_is_not_usable(
@@ -91,69 +93,71 @@ async def test_idle_connection_that_the_server_closed_is_not_usable(
             for _ in range(2):
                 assert await client.is_usable()
                 assert await client.call("PING") == b"PONG"
-            assert trusting(server).client().client_kill_filter(_type="normal") == 1
+            assert with_tls_clients(server).client().client_kill_filter(_type="normal") == 1
             async with asyncio.timeout(30):
                 while await client.is_usable():  # noqa: ASYNC110
                     await asyncio.sleep(0.01)
 
 
 @pytest.mark.skipif(not shutil.which("redis-cli"), reason="no redis-cli here")
-def test_redis_cli(binary: Binary, pki: Pki, tmp_path: Path) -> None:
+def test_redis_cli_connects_with_the_ca_file(binary: Binary, pki: Pki, tmp_path: Path) -> None:
     folder = tmp_path / "one"
     with running(binary, folder, settings(pki, folder, "sz-1"), tls=True) as server:
         command = ["redis-cli", "-p", str(server.port), "--tls", "--cacert", f"{folder}/ca.crt", "ping"]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=10, check=True)
-        assert done.stdout.strip() == "PONG"
+        result = subprocess.run(command, capture_output=True, text=True, timeout=10, check=True)
+        assert result.stdout.strip() == "PONG"
 
 
-def test_replication_where_clients_must_show_a_certificate(binary: Binary, pki: Pki, tmp_path: Path) -> None:
+def test_replication_works_when_client_certificates_are_required(
+    binary: Binary, pki: Pki, tmp_path: Path
+) -> None:
     """With ``tls-auth-clients yes``, the replica uses its host's certificate as a client certificate."""
     a, b = tmp_path / "a", tmp_path / "b"
     with ExitStack() as stack:
-        primary = trusting(
+        primary = with_tls_clients(
             stack.enter_context(running(binary, a, settings(pki, a, "a", clients="yes"), tls=True))
         )
         text = settings(pki, b, "b", clients="yes") + f"replicaof 127.0.0.1 {primary.port}\n"
-        replica = trusting(stack.enter_context(running(binary, b, text, tls=True)))
-        own = {"ssl_certfile": f"{b}/host.crt", "ssl_keyfile": f"{b}/host.key"}
-        client = stack.enter_context(replica.client(**own))
+        replica = with_tls_clients(stack.enter_context(running(binary, b, text, tls=True)))
+        client_certificate = {"ssl_certfile": f"{b}/host.crt", "ssl_keyfile": f"{b}/host.key"}
+        client = stack.enter_context(replica.client(**client_certificate))
         until(lambda: client.info("replication")["master_link_status"] == "up", what="the link")
-        with primary.client() as bare, pytest.raises(redis.RedisError):
-            bare.ping()
+        with primary.client() as without_certificate, pytest.raises(redis.RedisError):
+            without_certificate.ping()
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/11574")
-def test_a_replica_that_does_not_speak_tls(binary: Binary, pki: Pki, tmp_path: Path) -> None:
+def test_doctor_fixes_a_replica_that_replicates_without_tls(binary: Binary, pki: Pki, tmp_path: Path) -> None:
     """The printed fix uses the CA that was passed to the doctor."""
     a, b = tmp_path / "a", tmp_path / "b"
     with running(binary, a, settings(pki, a, "a"), tls=True) as primary:
         text = settings(pki, b, "b").replace("tls-replication yes", "tls-replication no")
         with running(binary, b, f"{text}replicaof 127.0.0.1 {primary.port}\n", tls=True) as replica:
-            look = partial(doctor, f"rediss://127.0.0.1:{replica.port}", ca=b / "ca.crt")
-            until(lambda: "accepts only TLS" in str(look().of("replication-broken")))
-            assert look().findings[0].rule == "replication-broken"
-            run_fix(look().only("replication-broken"))
+            diagnose = partial(doctor, f"rediss://127.0.0.1:{replica.port}", ca=b / "ca.crt")
+            until(lambda: "accepts only TLS" in str(diagnose().of("replication-broken")))
+            assert diagnose().findings[0].rule == "replication-broken"
+            run_fix(diagnose().only("replication-broken"))
             until(
-                lambda: trusting(replica).client().info("replication")["master_link_status"] == "up",
+                lambda: with_tls_clients(replica).client().info("replication")["master_link_status"] == "up",
                 seconds=30,
             )
-            assert not look().of("replication-broken")
+            assert not diagnose().of("replication-broken")
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/7068")
-def test_sentinels_that_do_not_speak_tls(binary: Binary, pki: Pki, tmp_path: Path) -> None:
+def test_doctor_finds_sentinels_without_tls(binary: Binary, pki: Pki, tmp_path: Path) -> None:
     folder = tmp_path / "a"
     with running(binary, folder, settings(pki, folder, "a"), tls=True) as primary:
         watch = (
             f"sentinel monitor shop 127.0.0.1 {primary.port} 1\nsentinel down-after-milliseconds shop 1000\n"
         )
         with running(binary, tmp_path / "s", watch, sentinel=True) as sentinel:
-            look = partial(doctor, f"sentinel://127.0.0.1:{sentinel.port}/shop", ca=folder / "ca.crt")
-            until(lambda: "the primary accepts only TLS" in str(look().of("failover-blocked")))
-            assert look().findings[0].rule == "failover-blocked"
+            diagnose = partial(doctor, f"sentinel://127.0.0.1:{sentinel.port}/shop", ca=folder / "ca.crt")
+            until(lambda: "the primary accepts only TLS" in str(diagnose().of("failover-blocked")))
+            assert diagnose().findings[0].rule == "failover-blocked"
 
 
-def test_cluster_bus(binary: Binary, pki: Pki, tmp_path: Path) -> None:
+def test_cluster_forms_over_tls(binary: Binary, pki: Pki, tmp_path: Path) -> None:
     folders = [tmp_path / name for name in "abc"]
     with ExitStack() as stack:
         nodes = []
@@ -162,7 +166,7 @@ def test_cluster_bus(binary: Binary, pki: Pki, tmp_path: Path) -> None:
                 settings(pki, folder, folder.name)
                 + "tls-cluster yes\ncluster-enabled yes\ncluster-node-timeout 2000\n"
             )
-            nodes.append(trusting(stack.enter_context(running(binary, folder, text, tls=True))))
+            nodes.append(with_tls_clients(stack.enter_context(running(binary, folder, text, tls=True))))
         clients = [stack.enter_context(node.client()) for node in nodes]
         for index, client in enumerate(clients):
             client.execute_command(
@@ -180,41 +184,47 @@ def test_cluster_bus(binary: Binary, pki: Pki, tmp_path: Path) -> None:
         cluster.close()
 
 
-def test_sentinels(binary: Binary, pki: Pki, tmp_path: Path) -> None:
+def test_sentinels_fail_over_with_tls(binary: Binary, pki: Pki, tmp_path: Path) -> None:
     a, b = tmp_path / "a", tmp_path / "b"
     with ExitStack() as stack:
-        one = trusting(stack.enter_context(running(binary, a, settings(pki, a, "a"), tls=True)))
-        text = settings(pki, b, "b") + f"replicaof 127.0.0.1 {one.port}\n"
-        two = trusting(stack.enter_context(running(binary, b, text, tls=True)))
+        primary = with_tls_clients(stack.enter_context(running(binary, a, settings(pki, a, "a"), tls=True)))
+        text = settings(pki, b, "b") + f"replicaof 127.0.0.1 {primary.port}\n"
+        replica = with_tls_clients(stack.enter_context(running(binary, b, text, tls=True)))
         ports = [free_port() for _ in range(3)]
         for index, port in enumerate(ports):
             folder = tmp_path / f"s{index}"
             watch = (
-                f"sentinel monitor shop 127.0.0.1 {one.port} 2\nsentinel down-after-milliseconds shop 800\n"
+                f"sentinel monitor shop 127.0.0.1 {primary.port} 2\nsentinel down-after-milliseconds shop 800\n"
                 f"sentinel failover-timeout shop 4000\n"
             )
             text = settings(pki, folder, f"s{index}") + watch
             stack.enter_context(running(binary, folder, text, sentinel=True, tls=True, port=port))
         trust = {"ssl": True, "ssl_ca_certs": str(a / "ca.crt"), "socket_timeout": 5}
-        known = CLIENTS.Sentinel([("127.0.0.1", port) for port in ports], sentinel_kwargs=trust, **trust)
-        watchers = known.sentinels
-        until(
-            lambda: all(w.sentinel_master("shop")["num-other-sentinels"] == 2 for w in watchers),
-            what="each other",
+        sentinel_client = CLIENTS.Sentinel(
+            [("127.0.0.1", port) for port in ports], sentinel_kwargs=trust, **trust
         )
-        until(lambda: all(w.sentinel_master("shop")["num-slaves"] == 1 for w in watchers), what="the replica")
-        one.process.kill()
+        sentinels = sentinel_client.sentinels
         until(
-            lambda: known.discover_master("shop") == ("127.0.0.1", two.port), seconds=30, what="the failover"
+            lambda: all(s.sentinel_master("shop")["num-other-sentinels"] == 2 for s in sentinels),
+            what="all Sentinels",
         )
-        until(lambda: known.master_for("shop").set("a", "1"), what="a write")
+        until(
+            lambda: all(s.sentinel_master("shop")["num-slaves"] == 1 for s in sentinels), what="the replica"
+        )
+        primary.process.kill()
+        until(
+            lambda: sentinel_client.discover_master("shop") == ("127.0.0.1", replica.port),
+            seconds=30,
+            what="the failover",
+        )
+        until(lambda: sentinel_client.master_for("shop").set("a", "1"), what="a write")
 
 
 def test_renewed_certificate_is_loaded_without_a_restart(binary: Binary, pki: Pki, tmp_path: Path) -> None:
     folder = tmp_path / "one"
     text = settings(pki, folder, "sz-1", now=NOW - VALID + RENEW_BEFORE)
-    with running(binary, folder, text, tls=True) as plain:
-        server = trusting(plain)
+    with running(binary, folder, text, tls=True) as started:
+        server = with_tls_clients(started)
         with server.client() as client:
             assert client.ping()
             settings(pki, folder, "sz-1")
@@ -222,7 +232,7 @@ def test_renewed_certificate_is_loaded_without_a_restart(binary: Binary, pki: Pk
         with server.client() as client:
             client.ping()
             connection = client.connection_pool.get_connection()
-            shown = connection._sock.getpeercert(binary_form=False)
-            ends = datetime.strptime(shown["notAfter"], "%b %d %H:%M:%S %Y %Z").replace(tzinfo=UTC)
-            assert ends > NOW + RENEW_BEFORE
+            certificate = connection._sock.getpeercert(binary_form=False)
+            expiry = datetime.strptime(certificate["notAfter"], "%b %d %H:%M:%S %Y %Z").replace(tzinfo=UTC)
+            assert expiry > NOW + RENEW_BEFORE
             client.connection_pool.release(connection)

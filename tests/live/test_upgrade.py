@@ -17,10 +17,10 @@ pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(900)]
 
 
 def newest(flavor: str) -> Binary:
-    found = [b for b in available() if b.engine.flavor == flavor]
-    if not found:
+    binaries = [b for b in available() if b.engine.flavor == flavor]
+    if not binaries:
         pytest.skip(f"no {flavor} here")
-    return found[-1]
+    return binaries[-1]
 
 
 def versions(site: Site) -> set[str]:
@@ -31,11 +31,11 @@ def versions(site: Site) -> set[str]:
 
 def assert_order(steps: list[dict[str, Any]], roles: dict[int, str]) -> None:
     """Asserts the order in each shard: the replica, the switchover, then the old primary."""
-    turn = [(s["action"], int(s["node"].partition(":")[2])) for s in steps if s["stage"] == "restart"]
-    for at, (action, port) in enumerate(turn):
+    actions = [(s["action"], int(s["node"].partition(":")[2])) for s in steps if s["stage"] == "restart"]
+    for index, (action, port) in enumerate(actions):
         if action == "restart" and roles.get(port) == "master":
-            assert turn[at - 1] == ("switchover", port)
-            replica = turn[at - 2]
+            assert actions[index - 1] == ("switchover", port)
+            replica = actions[index - 2]
             assert replica[0] == "restart"
             assert roles[replica[1]] == "slave"
 
@@ -68,8 +68,8 @@ def test_from_redis_to_valkey_and_not_back(mode: str, tmp_path: Path) -> None:
 
 
 def test_from_redis_6_to_7_with_an_append_only_file(tmp_path: Path) -> None:
-    """In 7.0 the append-only file becomes a folder, and the syntax of users and settings changes. The data on disk is
-    loaded.
+    """The upgrade keeps the data, although 7.0 stores the append-only file as a folder and changes the syntax of users
+    and settings.
     """
     site = Site(
         tmp_path, "sentinel", 2, engine=Binary(downloaded("redis-6.2"), Engine("redis", Version(6, 2)))

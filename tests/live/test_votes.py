@@ -25,47 +25,49 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 @pytest.fixture(params=available(), ids=str, scope="module")
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     """A primary, a replica and three Sentinels; applications need no password."""
-    found = Site(tmp_path_factory.mktemp("votes"), "sentinel", 2, engine=request.param)
-    found.write("replicas: 1\nauth: none\nallow_from: [127.0.0.1]\n")
+    deployed = Site(tmp_path_factory.mktemp("votes"), "sentinel", 2, engine=request.param)
+    deployed.write("replicas: 1\nauth: none\nallow_from: [127.0.0.1]\n")
     try:
-        found.apply()
-        yield found
+        deployed.apply()
+        yield deployed
     finally:
-        found.destroy()
+        deployed.destroy()
 
 
-def message(site: Site, identity: int, *, primary: int, epoch: int) -> str:
+def hello_message(site: Site, sentinel_id: int, *, primary: int, epoch: int) -> str:
     """Returns a hello message: the Sentinel's address, ID and epoch, then the primary's name, address and epoch."""
-    return f"127.0.0.1,{free_port()},{identity:040x},{epoch},{site.name},127.0.0.1,{primary},{epoch}"
+    return f"127.0.0.1,{free_port()},{sentinel_id:040x},{epoch},{site.name},127.0.0.1,{primary},{epoch}"
 
 
-def test_no_application_replaces_the_primary(site: Site) -> None:
+def test_application_cannot_replace_the_primary(site: Site) -> None:
     for port in site.servers:
         with redis.Redis(port=port) as app:
             assert app.publish("news", "x") == 0
             with pytest.raises(redis.ResponseError, match="channel"):
-                app.publish(HELLO, message(site, 1, primary=free_port(), epoch=99))
+                app.publish(HELLO, hello_message(site, 1, primary=free_port(), epoch=99))
     assert site.apply() == []
     assert site.run("status", "--json").ok().json["problems"] == []
 
 
-def test_a_vote_that_cannot_succeed_is_noticed(site: Site) -> None:
+def test_status_reports_that_no_vote_can_succeed(site: Site) -> None:
     """Announces three Sentinels that do not exist, with an epoch that cannot be increased."""
     with site.admin(site.port) as admin:
-        for identity in (1, 2, 3):
-            admin.publish(HELLO, message(site, identity, primary=site.port, epoch=2**64 - 1))
+        for sentinel_id in (1, 2, 3):
+            admin.publish(HELLO, hello_message(site, sentinel_id, primary=site.port, epoch=2**64 - 1))
 
     def problems() -> list[str]:
-        found = site.run("status", "--json").ok().json
-        assert found["state"] == ("degraded" if found["problems"] else "ok")
-        return list(found["problems"])
+        reported = site.run("status", "--json").ok().json
+        assert reported["state"] == ("degraded" if reported["problems"] else "ok")
+        return list(reported["problems"])
 
-    unknown, unable, epoch = until(lambda: len(found := problems()) == 3 and found, what="all problems")
+    unknown, no_majority, epoch = until(
+        lambda: len(reported := problems()) == 3 and reported, what="all problems"
+    )
     assert unknown.startswith("unknown Sentinel 127.0.0.1:")
-    assert unable.startswith("3 of 6 Sentinels answer, and 4 must agree")
+    assert no_majority.startswith("3 of 6 Sentinels answer, and 4 must agree")
     assert f"epoch {2**64 - 1} " in epoch
 
-    async def failed() -> list[str]:
+    async def failed_checks() -> list[str]:
         file = site.run.file
         async with open_deployment(
             load(file.read_text()), file, keep=False, approve=refuse_all
@@ -73,13 +75,13 @@ def test_a_vote_that_cannot_succeed_is_noticed(site: Site) -> None:
             checks = await verify(deployment, await deployment.observe(), seconds=0)
         return [c.detail for c in checks if not c.ok]
 
-    assert asyncio.run(failed()) == [unknown, unable, epoch]
+    assert asyncio.run(failed_checks()) == [unknown, no_majority, epoch]
 
 
 @pytest.mark.long  # the repair takes minutes on a busy machine
-def test_the_repair_of_an_impossible_epoch(site: Site) -> None:
+def test_documented_repair_of_an_impossible_epoch_works(site: Site) -> None:
     with site.admin(site.port) as admin:
-        admin.publish(HELLO, message(site, 1, primary=site.port, epoch=2**64 - 1))
+        admin.publish(HELLO, hello_message(site, 1, primary=site.port, epoch=2**64 - 1))
     until(lambda: site.run("status", "--json").ok().json["problems"], what="the problem")
     page = site.run("explain", "sentinel-epoch").ok().stdout
     command = next(line.strip() for line in page.splitlines() if "sed -i" in line)

@@ -21,10 +21,10 @@ def test_the_wheel_works_in_an_empty_environment(root: Path, tmp_path: Path) -> 
     run(sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", tmp_path, cwd=root)
     (wheel,) = tmp_path.glob("*.whl")
     with zipfile.ZipFile(wheel) as packed:
-        there = {name for name in packed.namelist() if name.startswith("redkeep/")}
+        packaged = {name for name in packed.namelist() if name.startswith("redkeep/")}
     source = root / "src"
     files = {path.relative_to(source) for path in (source / "redkeep").rglob("*") if path.is_file()}
-    assert there == {str(path) for path in files if "__pycache__" not in path.parts}
+    assert packaged == {str(path) for path in files if "__pycache__" not in path.parts}
 
     uv = Path(sys.executable).with_name("uv")
     run(uv, "venv", "--quiet", "--python", sys.executable, "empty")

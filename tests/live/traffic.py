@@ -78,7 +78,7 @@ class Traffic:
         while not all(writer.acknowledged for writer in self.writers):
             if time.monotonic() > deadline:
                 self.__exit__(None, None, None)
-                raise AssertionError(f"no write comes through: {self.errors[:3]}")
+                raise AssertionError(f"a writer got no write acknowledged: {self.errors[:3]}")
             time.sleep(0.01)
         return self
 
@@ -102,8 +102,13 @@ class Traffic:
         Cluster clients see no error. Sentinel clients get READONLY or a closed connection, and then ask the Sentinels
         again.
         """
-        told = ("previous master is now a slave", "No master found", "Connection refused", "closed by server")
-        return [e for e in self.errors if mode != "sentinel" or not any(words in e for words in told)]
+        expected = (
+            "previous master is now a slave",
+            "No master found",
+            "Connection refused",
+            "closed by server",
+        )
+        return [e for e in self.errors if mode != "sentinel" or not any(words in e for words in expected)]
 
     def lost(self, reader: Any) -> list[str]:
         """Acknowledged writes that an independent reader does not find."""
@@ -114,10 +119,10 @@ class Traffic:
                 pipeline = reader.pipeline(transaction=False)
                 for number in numbers:
                     pipeline.get(writer.key(number))
-                found = pipeline.execute()
+                values = pipeline.execute()
                 missing += [
                     writer.key(n)
-                    for n, v in zip(numbers, found, strict=True)
+                    for n, v in zip(numbers, values, strict=True)
                     if v not in (str(n), str(n).encode())
                 ]
         return missing

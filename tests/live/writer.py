@@ -41,8 +41,8 @@ def connect(target: WriteTarget) -> Any:
         return RedisCluster(startup_nodes=nodes, **common)
     if target.mode == "sentinel":
         addresses = [(target.host, p) for p in target.sentinels]
-        watch: Any = Sentinel(addresses, sentinel_kwargs={"password": target.password}, **common)
-        return watch.master_for(target.name)
+        sentinels: Any = Sentinel(addresses, sentinel_kwargs={"password": target.password}, **common)
+        return sentinels.master_for(target.name)
     for port in target.ports:
         client: Any = Redis(host=target.host, port=port, **common)
         if client.execute_command("ROLE")[0] in ("master", b"master"):
@@ -108,15 +108,15 @@ class Writer:
     def count(self) -> int:
         return sum(map(len, self.acknowledged.values()))
 
-    def window(self) -> float:
-        """The longest time in seconds between two acknowledged writes of one lane."""
+    def longest_gap(self) -> float:
+        """The longest time in seconds between two acknowledged writes of one hash tag."""
         return max(b - a for times in self.times.values() for a, b in itertools.pairwise(times))
 
     def wait_for_writes(self, writes: int = 200) -> None:
         """Waits for ``writes`` more acknowledged writes of each hash tag."""
-        before = {tag: len(found) for tag, found in self.acknowledged.items()}
+        before = {tag: len(numbers) for tag, numbers in self.acknowledged.items()}
         deadline = time.monotonic() + 60
-        while any(len(found) < before[tag] + writes for tag, found in self.acknowledged.items()):
+        while any(len(numbers) < before[tag] + writes for tag, numbers in self.acknowledged.items()):
             assert time.monotonic() < deadline, self.errors[-3:]
             time.sleep(0.01)
 
@@ -128,8 +128,8 @@ class Writer:
             for tag, numbers in self.acknowledged.items():
                 for first in range(0, len(numbers), 500):
                     part = numbers[first : first + 500]
-                    found = client.mget([self.key(tag, n) for n in part])
-                    missing += [self.key(tag, n) for n, v in zip(part, found, strict=True) if v != str(n)]
+                    values = client.mget([self.key(tag, n) for n in part])
+                    missing += [self.key(tag, n) for n, v in zip(part, values, strict=True) if v != str(n)]
         finally:
             client.close()
         return missing

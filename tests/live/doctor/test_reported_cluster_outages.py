@@ -133,7 +133,7 @@ def test_an_open_slot_with_a_key_on_both_sides(cluster: Fleet) -> None:
                 [f"! redis-cli --cluster fix 127.0.0.1:{a.port}"], refused=True
             )
         found = first_finding(doctor(a), "slots-open")
-        cluster.tell("CONFIG", "SET", "requirepass", "a/b &c")
+        cluster.send_to_all("CONFIG", "SET", "requirepass", "a/b &c")
         run_fix(with_yes(found), auth="a/b &c")
         for server in cluster.all:
             server.client(password="a/b &c").config_set("requirepass", "")

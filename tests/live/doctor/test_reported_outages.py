@@ -370,7 +370,7 @@ class TestApplications:
         client.config_resetstat()
 
     def test_redirects_that_are_followed(self, cluster: Fleet) -> None:
-        cluster.tell("CONFIG", "RESETSTAT")
+        cluster.send_to_all("CONFIG", "RESETSTAT")
         run_lines([f"seq 100 | sed 's/.*/SET k& v/' | redis-cli -c -p {cluster.primaries[0].port}"])
         assert not self.errors(*cluster.primaries)
 

@@ -46,7 +46,7 @@ def test_healthy(cluster: Fleet) -> None:
 
 
 def test_slots_uncovered(cluster: Fleet) -> None:
-    cluster.tell("CLUSTER", "DELSLOTS", 7, 8, 100)
+    cluster.send_to_all("CLUSTER", "DELSLOTS", 7, 8, 100)
     found = doctor(cluster.replica).only("slots-uncovered")
     assert found.severity == "error"
     assert found.subject == "slots 7-8, 100"

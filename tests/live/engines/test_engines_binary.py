@@ -26,25 +26,25 @@ def script(path: Path, text: str) -> Path:
     return path
 
 
-async def test_a_server_and_its_cli_beside_it(host: LocalHost, tmp_path: Path) -> None:
+async def test_server_and_cli_are_found_and_the_flavor_is_checked(host: LocalHost, tmp_path: Path) -> None:
     facts = await facts_of(host)
     bundled = await engines.install(
         host, await facts_of(host, root=False), EngineRequest("valkey", "bundled"), print
     )
     server = tmp_path / "valkey-server"
     server.symlink_to(bundled.server)
-    want = EngineRequest("valkey", "binary", path=str(server))
-    alone = await engines.install(host, facts, want, print)
-    assert (alone.server, alone.cli, alone.engine) == (str(server), None, bundled.engine)
+    request = EngineRequest("valkey", "binary", path=str(server))
+    without_cli = await engines.install(host, facts, request, print)
+    assert (without_cli.server, without_cli.cli, without_cli.engine) == (str(server), None, bundled.engine)
     cli = script(tmp_path / "valkey-cli", ":")
-    assert (await engines.install(host, facts, want, print)).cli == str(cli)
-    found = await engines.find(host, facts, want)
-    assert found is not None
-    assert found.cli == str(cli)
-    wrong = EngineRequest("redis", "binary", path=str(server))
-    assert await engines.find(host, facts, wrong) is None
+    assert (await engines.install(host, facts, request, print)).cli == str(cli)
+    with_cli = await engines.find(host, facts, request)
+    assert with_cli is not None
+    assert with_cli.cli == str(cli)
+    other_flavor = EngineRequest("redis", "binary", path=str(server))
+    assert await engines.find(host, facts, other_flavor) is None
     with pytest.raises(EngineError, match="redis was requested, but this is valkey"):
-        await engines.install(host, facts, wrong, print)
+        await engines.install(host, facts, other_flavor, print)
 
 
 async def test_version_must_match_the_pinned_one(host: LocalHost) -> None:
@@ -53,10 +53,10 @@ async def test_version_must_match_the_pinned_one(host: LocalHost) -> None:
         host, await facts_of(host, root=False), EngineRequest("valkey", "bundled"), print
     )
     major = bundled.engine.version.major
-    fitting = EngineRequest(
+    matching = EngineRequest(
         "valkey", "binary", version=f"{major}.{bundled.engine.version.minor}", path=bundled.server
     )
-    assert await engines.find(host, facts, fitting) is not None
+    assert await engines.find(host, facts, matching) is not None
     other = EngineRequest("valkey", "binary", version="8.0", path=bundled.server)
     assert await engines.find(host, facts, other) is None
     with pytest.raises(EngineError, match=r"version 8\.0 was requested"):
@@ -72,7 +72,9 @@ async def test_version_must_match_the_pinned_one(host: LocalHost) -> None:
         ("echo 'error while loading shared libraries: libssl.so.1.1' >&2; exit 127", "libssl"),
     ],
 )
-async def test_invalid_server_programs(host: LocalHost, tmp_path: Path, text: str, complaint: str) -> None:
+async def test_invalid_server_programs_are_refused(
+    host: LocalHost, tmp_path: Path, text: str, complaint: str
+) -> None:
     facts = await facts_of(host)
     server = script(tmp_path / "redis-server", text)
     with pytest.raises(EngineError, match=complaint) as refusal:
@@ -80,7 +82,7 @@ async def test_invalid_server_programs(host: LocalHost, tmp_path: Path, text: st
     assert len(str(refusal.value).splitlines()) == 3
 
 
-async def test_no_server_and_no_path(host: LocalHost, tmp_path: Path) -> None:
+async def test_missing_server_and_relative_path_are_refused(host: LocalHost, tmp_path: Path) -> None:
     facts = await facts_of(host)
     missing = EngineRequest("redis", "binary", path=f"{tmp_path}/redis-server")
     assert await engines.find(host, facts, missing) is None

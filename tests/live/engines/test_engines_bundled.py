@@ -20,7 +20,7 @@ from tests.live.servers import downloaded
 
 pytestmark = pytest.mark.live
 
-WANT = EngineRequest("valkey", "bundled")
+REQUEST = EngineRequest("valkey", "bundled")
 
 
 @pytest.fixture
@@ -30,11 +30,11 @@ def host() -> LocalHost:
 
 async def test_demo_uses_the_download_in_place(host: LocalHost) -> None:
     facts = await facts_of(host)
-    want = replace(WANT, in_place=True)
-    installed = await engines.install(host, facts, want, print)
+    request = replace(REQUEST, in_place=True)
+    installed = await engines.install(host, facts, request, print)
     assert installed.server == downloaded("valkey")
-    assert installed == await engines.find(host, facts, want)
-    assert installed.engine == await engines.expected(want)
+    assert installed == await engines.find(host, facts, request)
+    assert installed.engine == await engines.expected(request)
     assert installed == await identify(host, installed.server)  # as the programs report it, including TLS
 
 
@@ -64,16 +64,16 @@ async def test_server_is_copied_once_with_its_aliases(
 ) -> None:
     monkeypatch.setattr("redkeep.run.engines.bundled.prefix", lambda host, facts: f"{tmp_path}/engines")
     facts = replace(await facts_of(host), root=True)
-    assert await engines.find(host, facts, WANT) is None
+    assert await engines.find(host, facts, REQUEST) is None
     notes: list[str] = []
-    installed = await engines.install(host, facts, WANT, notes.append)
-    again = await engines.install(host, facts, WANT, notes.append)
-    assert installed == again == await engines.find(host, facts, WANT)
+    installed = await engines.install(host, facts, REQUEST, notes.append)
+    again = await engines.install(host, facts, REQUEST, notes.append)
+    assert installed == again == await engines.find(host, facts, REQUEST)
     assert len(notes) == 1
     folder = Path(installed.server).parent
     for name in ("valkey-check-rdb", "valkey-check-aof"):
-        told = await host.run(shlex.quote(str(folder / name)), check=False)
-        assert name in told.stdout + told.stderr
+        result = await host.run(shlex.quote(str(folder / name)), check=False)
+        assert name in result.stdout + result.stderr
     assert folder.stat().st_mode & 0o7777 == 0o755
 
 
@@ -81,26 +81,28 @@ async def test_server_is_copied_once_with_its_aliases(
 async def test_an_old_c_library_is_refused(host: LocalHost, libc: str) -> None:
     facts = replace(await facts_of(host), libc=libc)
     with pytest.raises(EngineError, match=r"glibc 2\.17 or later") as refusal:
-        await engines.install(host, facts, WANT, print)
+        await engines.install(host, facts, REQUEST, print)
     assert len(str(refusal.value).splitlines()) == 3
     assert "source: tarball" in refusal.value.next
 
 
-async def test_another_processor_is_refused(host: LocalHost) -> None:
+async def test_unsupported_architecture_is_refused(host: LocalHost) -> None:
     facts = replace(await facts_of(host), architecture="riscv64")
     with pytest.raises(EngineError, match="for riscv64 there is none"):
-        await engines.install(host, facts, WANT, print)
+        await engines.install(host, facts, REQUEST, print)
 
 
 @pytest.mark.parametrize(("flavor", "version"), [("valkey", "9.0"), ("redis", "7.2"), ("redis", None)])
-async def test_a_version_is_chosen(host: LocalHost, flavor: Flavor, version: str | None) -> None:
-    want = EngineRequest(flavor, "bundled", version=version)
-    engine = await engines.expected(want)
+async def test_requested_flavor_and_version_are_chosen(
+    host: LocalHost, flavor: Flavor, version: str | None
+) -> None:
+    request = EngineRequest(flavor, "bundled", version=version)
+    engine = await engines.expected(request)
     assert str(engine).startswith(f"{flavor} {version or ''}")
 
 
-async def test_unknown_version(host: LocalHost) -> None:
-    want = EngineRequest("valkey", "bundled", version="7.2")
-    assert await engines.find(host, await facts_of(host), want) is None
+async def test_unknown_version_is_refused(host: LocalHost) -> None:
+    request = EngineRequest("valkey", "bundled", version="7.2")
+    assert await engines.find(host, await facts_of(host), request) is None
     with pytest.raises(EngineError, match=r"valkey 7\.2 .* only valkey 9"):
-        await engines.install(host, await facts_of(host), want, print)
+        await engines.install(host, await facts_of(host), request, print)

@@ -1,4 +1,4 @@
-"""LocalHost against this machine."""
+"""``LocalHost``: commands, files and connections on this machine."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def mode(path: Path) -> int:
     return path.stat().st_mode & 0o7777
 
 
-def running(text: str) -> bool:
+def is_running(text: str) -> bool:
     listed = subprocess.run(["ps", "-eo", "stat,args"], capture_output=True, text=True, check=True).stdout
     return any(text in line and not line.startswith("Z") for line in listed.splitlines())
 
@@ -51,7 +51,7 @@ async def test_failed_command_gives_a_three_line_error(host: LocalHost) -> None:
     assert len(str(failure.value).splitlines()) == 3
 
 
-async def test_broken_bytes_are_replaced(host: LocalHost) -> None:
+async def test_invalid_utf8_in_the_output_is_replaced(host: LocalHost) -> None:
     assert (await host.run(r"printf 'a\377b'")).stdout == "a�b"
 
 
@@ -60,13 +60,13 @@ async def test_timeout_kills_child_processes(host: LocalHost) -> None:
     with pytest.raises(CommandFailed, match="took longer than"):
         await host.run("sleep 5711 & sleep 5712", timeout=0.3)
     assert time.monotonic() - started < 30
-    assert not running("sleep 571")
+    assert not is_running("sleep 571")
 
 
-async def test_a_command_that_will_not_end_is_killed(host: LocalHost) -> None:
+async def test_command_that_ignores_sigterm_is_killed(host: LocalHost) -> None:
     with pytest.raises(CommandFailed, match="took longer than"):
         await host.run("trap '' TERM; while :; do sleep 5713; done", timeout=0.3)
-    assert not running("sleep 5713")
+    assert not is_running("sleep 5713")
 
 
 async def test_cancelling_ends_the_command(host: LocalHost) -> None:
@@ -75,41 +75,43 @@ async def test_cancelling_ends_the_command(host: LocalHost) -> None:
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
-    assert not running("sleep 5714")
+    assert not is_running("sleep 5714")
 
 
-@pytest.mark.parametrize("turns", range(12))
-async def test_cancelling_during_process_creation(host: LocalHost, turns: int) -> None:
+@pytest.mark.parametrize("iterations", range(12))
+async def test_cancelling_during_process_creation(host: LocalHost, iterations: int) -> None:
     """Cancels at each iteration of the event loop, with unread output."""
     task = asyncio.create_task(host.run("yes | head -c 300000; sleep 5716"))
-    for _ in range(turns):
+    for _ in range(iterations):
         await asyncio.sleep(0)
     task.cancel()
-    done, _ = await asyncio.wait([task], timeout=60)
-    assert done, "still waiting for a process that was never there"
+    finished, _ = await asyncio.wait([task], timeout=60)
+    assert finished, "the cancelled task did not finish"
     assert task.cancelled()
-    assert not running("sleep 5716")
+    assert not is_running("sleep 5716")
 
 
-async def test_files_of_all_kinds(host: LocalHost, tmp_path: Path) -> None:
-    odd = {
+async def test_unusual_files_are_written_and_read_unchanged(host: LocalHost, tmp_path: Path) -> None:
+    contents = {
         "plain": b"text\n",
         "empty": b"",
         "binary": bytes(range(256)) * 999,
         "- 'q' \"d\" $x": b"\0",
         "ü*": b"1",
     }
-    files = [RemoteFile(f"{tmp_path}/new/er folder/{name}", content, 0o600) for name, content in odd.items()]
+    files = [
+        RemoteFile(f"{tmp_path}/new/er folder/{name}", content, 0o600) for name, content in contents.items()
+    ]
     await host.write(files)
     for file in files:
         assert await host.read(file.path) == file.content
     folder = tmp_path / "new" / "er folder"
-    assert names(folder) == sorted(odd)
-    assert {mode(folder / name) for name in odd} == {0o600}
+    assert names(folder) == sorted(contents)
+    assert {mode(folder / name) for name in contents} == {0o600}
     assert mode(folder) == mode(folder.parent) == 0o750
 
 
-async def test_writing_again_replaces_and_keeps_the_mode_asked_for(host: LocalHost, tmp_path: Path) -> None:
+async def test_write_replaces_the_content_and_the_mode(host: LocalHost, tmp_path: Path) -> None:
     target = tmp_path / "file"
     target.write_text("old, open to all")
     target.chmod(0o666)
@@ -126,7 +128,7 @@ async def test_a_link_is_replaced_not_followed(host: LocalHost, tmp_path: Path) 
     assert not (tmp_path / "link").is_symlink()
 
 
-async def test_writing_a_file_where_a_folder_is(host: LocalHost, tmp_path: Path) -> None:
+async def test_write_fails_if_the_path_is_a_folder(host: LocalHost, tmp_path: Path) -> None:
     (tmp_path / "taken").mkdir()
     with pytest.raises(CommandFailed):
         await host.write([RemoteFile(f"{tmp_path}/taken", b"x")])
@@ -140,13 +142,15 @@ async def test_relative_path_is_refused(host: LocalHost) -> None:
             await host.write([RemoteFile(path, b"")])
 
 
-async def test_reading_a_missing_file(host: LocalHost, tmp_path: Path) -> None:
+async def test_read_returns_none_for_a_missing_file_and_fails_for_a_folder(
+    host: LocalHost, tmp_path: Path
+) -> None:
     assert await host.read(f"{tmp_path}/nothing") is None
     with pytest.raises(CommandFailed, match="reading"):
         await host.read(str(tmp_path))
 
 
-async def test_uploading(host: LocalHost, tmp_path: Path) -> None:
+async def test_upload_copies_the_file_and_sets_its_mode(host: LocalHost, tmp_path: Path) -> None:
     source = tmp_path / "source"
     source.write_bytes(os.urandom(3_000_000))
     await host.upload(str(source), f"{tmp_path}/a b/copy", mode=0o750)
@@ -156,7 +160,7 @@ async def test_uploading(host: LocalHost, tmp_path: Path) -> None:
     assert names(copy.parent) == ["copy"]
 
 
-async def test_connecting(host: LocalHost) -> None:
+async def test_connect_opens_a_tcp_connection(host: LocalHost) -> None:
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"hello")
         await writer.drain()
@@ -175,7 +179,7 @@ async def test_connecting(host: LocalHost) -> None:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="becomes another user")
 def test_local_deployment_does_not_use_sudo(tmp_path: Path) -> None:
-    """Even if the user has passwordless sudo: the user's servers could not read files owned by root."""
+    """The user has passwordless sudo, but the user's servers could not read files owned by root."""
     tools = tmp_path / "tools"
     tools.mkdir()
     (tools / "sudo").write_text(
@@ -195,7 +199,7 @@ def test_local_deployment_does_not_use_sudo(tmp_path: Path) -> None:
         "    print(await (await host.session('id -u')).line(timeout=10))\n"
         "os.setuid(54321); asyncio.run(main())\n"
     )
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", script],
         env={**os.environ, "PATH": f"{tools}:{os.environ['PATH']}", "HOME": "/"},
         cwd="/",
@@ -203,4 +207,4 @@ def test_local_deployment_does_not_use_sudo(tmp_path: Path) -> None:
         text=True,
         timeout=60,
     )
-    assert done.stdout.split() == ["54321", "54321"], done.stdout + done.stderr
+    assert result.stdout.split() == ["54321", "54321"], result.stdout + result.stderr

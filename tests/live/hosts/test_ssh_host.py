@@ -45,12 +45,12 @@ class Operator:
         self.config.write_text(
             f"Host *\n  IdentityFile {self.key}\n  IdentitiesOnly yes\n  IdentityAgent none\n"
         )
-        self.asked: list[tuple[str, str]] = []
+        self.prompts: list[tuple[str, str]] = []
         self.answer = True
         self.keys = HostKeys(folder / ".redkeep" / "known_hosts", self.accept, user=folder / "known_hosts")
 
     async def accept(self, keys: Mapping[str, str]) -> bool:
-        self.asked += keys.items()
+        self.prompts += keys.items()
         return self.answer
 
     @asynccontextmanager
@@ -85,11 +85,11 @@ def login(sshd: Sshd) -> str:
 
 
 @pytest.fixture
-def somebody() -> Iterator[str]:
+def plain_user() -> Iterator[str]:
     """A user who is not root, and has no right to sudo."""
     name = "redkeep-test-ops"
     subprocess.run(["useradd", "-m", "-s", "/bin/sh", name], check=True)
-    subprocess.run(["usermod", "-p", "*", name], check=True)  # no password, yet not locked for sshd
+    subprocess.run(["usermod", "-p", "*", name], check=True)  # sshd refuses locked accounts
     yield name
     subprocess.run(["userdel", "-f", "-r", name], check=True, capture_output=True)
 
@@ -139,7 +139,7 @@ async def test_many_commands_at_once_on_one_session(operator: Operator, login: s
     assert [r.stdout for r in results] == [f"{n}\n" for n in range(40)]
 
 
-async def test_a_hanging_command_is_ended_on_the_host_too(operator: Operator, login: str) -> None:
+async def test_timeout_kills_the_command_on_the_host(operator: Operator, login: str) -> None:
     async with operator.host(login) as host:
         started = time.monotonic()
         with pytest.raises(CommandFailed, match=r"took longer than 0\.5 s"):
@@ -148,7 +148,7 @@ async def test_a_hanging_command_is_ended_on_the_host_too(operator: Operator, lo
         assert (await host.run("ps -eo args | grep '^sleep 471[12]$'", check=False)).stdout == ""
 
 
-async def test_a_host_cannot_fill_our_memory(operator: Operator, login: str) -> None:
+async def test_endless_output_of_a_host_is_refused(operator: Operator, login: str) -> None:
     """Root on the host could link a file that Redkeep reads to /dev/zero."""
     async with operator.host(login) as host:
         with pytest.raises(HostError, match="printed more than 64 MB"):
@@ -166,7 +166,7 @@ async def test_unusual_files_are_transferred_unchanged(
     operator: Operator, login: str, tmp_path: Path
 ) -> None:
     target = tmp_path / "on the host" / "it's $HOME `x` ü"
-    odd = {
+    contents = {
         "plain": b"text\n",
         "empty": b"",
         "binary": bytes(range(256)) * 1000,
@@ -174,7 +174,7 @@ async def test_unusual_files_are_transferred_unchanged(
         "a" * 180: b"long name",
         'quote"d': "pass wörd # 'x'".encode(),
     }
-    files = [RemoteFile(f"{target}/{name}", content, 0o600, "nobody") for name, content in odd.items()]
+    files = [RemoteFile(f"{target}/{name}", content, 0o600, "nobody") for name, content in contents.items()]
     async with operator.host(login) as host:
         await host.write([*files, RemoteFile(f"{tmp_path}/public", b"x", 0o644)])
         await host.write(files)
@@ -183,7 +183,7 @@ async def test_unusual_files_are_transferred_unchanged(
         assert await host.read(f"{target}/missing") is None
         with pytest.raises(CommandFailed, match="Is a directory"):
             await host.read(str(target))
-    assert sorted(p.name for p in target.iterdir()) == sorted(odd)
+    assert sorted(p.name for p in target.iterdir()) == sorted(contents)
     status = (target / "plain").stat()
     assert (status.st_mode & 0o7777, status.st_uid) == (0o600, pwd.getpwnam("nobody").pw_uid)
     assert target.stat().st_mode & 0o7777 == 0o750
@@ -201,7 +201,9 @@ async def test_a_failed_write_leaves_the_old_file_and_nothing_else(
     assert [p.name for p in (tmp_path / "w").iterdir()] == ["a"]
 
 
-async def test_an_upload_of_some_megabytes(operator: Operator, login: str, tmp_path: Path) -> None:
+async def test_upload_copies_a_large_file_and_sets_its_mode(
+    operator: Operator, login: str, tmp_path: Path
+) -> None:
     source = tmp_path / "source"
     source.write_bytes(os.urandom(12_000_000))
     async with operator.host(login) as host:
@@ -211,7 +213,7 @@ async def test_an_upload_of_some_megabytes(operator: Operator, login: str, tmp_p
     assert [p.name for p in (tmp_path / "up").iterdir()] == ["bin"]
 
 
-async def test_a_connection_from_the_host(operator: Operator, login: str) -> None:
+async def test_connect_opens_a_tcp_connection_from_the_host(operator: Operator, login: str) -> None:
     async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(await reader.readline())
         await writer.drain()
@@ -248,16 +250,16 @@ async def test_idle_connection_that_the_server_closed_is_not_usable(
                     await asyncio.sleep(0.01)
 
 
-async def test_first_use_asks_once_and_remembers(operator: Operator, sshd: Sshd, login: str) -> None:
+async def test_new_host_key_is_confirmed_once_and_stored(operator: Operator, sshd: Sshd, login: str) -> None:
     for _ in range(2):
         async with operator.host(login) as host:
             await host.run("true")
-    assert operator.asked == [(f"sz-1 ([127.0.0.1]:{sshd.port})", fingerprint(sshd.host_key))]
+    assert operator.prompts == [(f"sz-1 ([127.0.0.1]:{sshd.port})", fingerprint(sshd.host_key))]
     assert operator.keys.own.stat().st_mode & 0o777 == 0o600
     assert operator.keys.own.read_text().startswith(f"[127.0.0.1]:{sshd.port} ssh-ed25519 ")
 
 
-async def test_first_use_refused(operator: Operator, login: str) -> None:
+async def test_declined_host_key_is_not_stored(operator: Operator, login: str) -> None:
     operator.answer = False
     async with operator.host(login) as host:
         with pytest.raises(HostUnreachable, match="not known") as failure:
@@ -266,12 +268,14 @@ async def test_first_use_refused(operator: Operator, login: str) -> None:
     assert not operator.keys.own.exists()
 
 
-async def test_a_key_known_to_ssh_is_not_asked_about(operator: Operator, sshd: Sshd, login: str) -> None:
+async def test_host_key_in_known_hosts_needs_no_confirmation(
+    operator: Operator, sshd: Sshd, login: str
+) -> None:
     key = sshd.host_key.with_suffix(".pub").read_text()
     operator.keys.user.write_text(f"broken line\n[127.0.0.1]:{sshd.port} {key}")
     async with operator.host(login) as host:
         await host.run("true")
-    assert operator.asked == []
+    assert operator.prompts == []
 
 
 async def test_a_changed_key_is_never_accepted(operator: Operator, sshd: Sshd, login: str) -> None:
@@ -287,11 +291,11 @@ async def test_a_changed_key_is_never_accepted(operator: Operator, sshd: Sshd, l
         assert len(lines) == 3
         assert f"expected {before}, offered {fingerprint(sshd.host_key)}" in lines[1]
         assert "ssh-keygen -R" in lines[2]
-    assert len(operator.asked) == 1
+    assert len(operator.prompts) == 1
 
 
 @pytest.mark.parametrize("kind", ["ed25519", "ecdsa", "rsa"])
-async def test_a_fingerprint_from_the_file_needs_no_question(
+async def test_fingerprint_in_the_deployment_file_needs_no_confirmation(
     operator: Operator, sshd: Sshd, login: str, kind: str, tmp_path: Path
 ) -> None:
     key = sshd.host_key
@@ -302,10 +306,12 @@ async def test_a_fingerprint_from_the_file_needs_no_question(
         sshd.start()
     async with operator.host(login, fingerprint=fingerprint(key)) as host:
         await host.run("true")
-    assert operator.asked == []
+    assert operator.prompts == []
 
 
-async def test_host_key_differs_from_the_fingerprint(operator: Operator, sshd: Sshd, login: str) -> None:
+async def test_host_key_with_another_fingerprint_is_refused(
+    operator: Operator, sshd: Sshd, login: str
+) -> None:
     expected = "SHA256:" + "A" * 43
     async with operator.host(login, fingerprint=expected) as host:
         with pytest.raises(HostUnreachable, match="has changed") as failure:
@@ -313,7 +319,7 @@ async def test_host_key_differs_from_the_fingerprint(operator: Operator, sshd: S
     assert f"expected {expected}, offered {fingerprint(sshd.host_key)}" in failure.value.where
 
 
-async def test_unauthorized_key(operator: Operator, sshd: Sshd, login: str) -> None:
+async def test_unauthorized_key_suggests_ssh_copy_id(operator: Operator, sshd: Sshd, login: str) -> None:
     sshd.authorized.write_text("")
     async with operator.host(login) as host:
         with pytest.raises(HostUnreachable, match="does not accept this login") as failure:
@@ -321,7 +327,7 @@ async def test_unauthorized_key(operator: Operator, sshd: Sshd, login: str) -> N
     assert "ssh-copy-id" in failure.value.next
 
 
-async def test_a_key_from_the_agent(operator: Operator, login: str, agent: Path) -> None:
+async def test_login_uses_the_key_from_the_agent(operator: Operator, login: str, agent: Path) -> None:
     operator.config.write_text(f"Host *\n  IdentityAgent {agent}\n")
     async with operator.host(login) as host:
         assert (await host.run("echo in")).stdout == "in\n"
@@ -331,19 +337,21 @@ async def test_a_key_from_the_agent(operator: Operator, login: str, agent: Path)
             await host.run("true")
 
 
-async def test_connection_refused(operator: Operator) -> None:
+async def test_refused_connection_is_reported(operator: Operator) -> None:
     async with operator.host(f"root@127.0.0.1:{free_port()}") as host:
         with pytest.raises(HostUnreachable, match="refuses SSH connections"):
             await host.run("true")
 
 
-async def test_an_unknown_name(operator: Operator) -> None:
+async def test_unknown_host_name_is_reported(operator: Operator) -> None:
     async with operator.host("root@no-such-host.invalid") as host:
         with pytest.raises(HostUnreachable, match="could not be resolved"):
             await host.run("true")
 
 
-async def test_port_that_does_not_answer(operator: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_port_that_does_not_answer_is_reported(
+    operator: Operator, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("redkeep.hosts.ssh.CONNECT_TIMEOUT", 0.3)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         async with operator.host(f"root@127.0.0.1:{silent.getsockname()[1]}") as host:
@@ -351,26 +359,30 @@ async def test_port_that_does_not_answer(operator: Operator, monkeypatch: pytest
                 await host.run("true")
 
 
-async def test_invalid_ssh_login(operator: Operator) -> None:
+async def test_invalid_ssh_login_is_refused(operator: Operator) -> None:
     with pytest.raises(HostUnreachable, match="not an SSH login"):
         SshHost("sz-1", "root@[::1", operator.keys)
 
 
-async def test_a_user_without_sudo(operator: Operator, sshd: Sshd, somebody: str) -> None:
-    async with operator.host(f"{somebody}@127.0.0.1:{sshd.port}") as host:
-        assert (await host.run("id -un", root=False)).stdout == f"{somebody}\n"
+async def test_user_without_sudo_cannot_run_commands_as_root(
+    operator: Operator, sshd: Sshd, plain_user: str
+) -> None:
+    async with operator.host(f"{plain_user}@127.0.0.1:{sshd.port}") as host:
+        assert (await host.run("id -un", root=False)).stdout == f"{plain_user}\n"
         with pytest.raises(HostUnreachable, match="sudo") as failure:
             await host.run("id -u")
         assert "NOPASSWD" in failure.value.next
 
 
 @pytest.mark.skipif(not shutil.which("sudo"), reason="needs sudo")
-async def test_a_user_with_sudo(operator: Operator, sshd: Sshd, somebody: str, tmp_path: Path) -> None:
-    rule = Path("/etc/sudoers.d") / somebody
-    rule.write_text(f"{somebody} ALL=(ALL) NOPASSWD: ALL\n")
+async def test_user_with_sudo_runs_commands_as_root(
+    operator: Operator, sshd: Sshd, plain_user: str, tmp_path: Path
+) -> None:
+    rule = Path("/etc/sudoers.d") / plain_user
+    rule.write_text(f"{plain_user} ALL=(ALL) NOPASSWD: ALL\n")
     rule.chmod(0o440)
     try:
-        async with operator.host(f"{somebody}@127.0.0.1:{sshd.port}") as host:
+        async with operator.host(f"{plain_user}@127.0.0.1:{sshd.port}") as host:
             assert (await host.run("id -u; cat", stdin=b"secret")).stdout == "0\nsecret"
             with pytest.raises(CommandFailed, match="status 3"):
                 await host.run("exit 3")
@@ -388,16 +400,18 @@ async def test_the_bundled_server_is_copied_over_ssh(
     operator: Operator, login: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("redkeep.run.engines.bundled.prefix", lambda host, facts: f"{tmp_path}/engines")
-    want = EngineRequest("valkey", "bundled")
+    request = EngineRequest("valkey", "bundled")
     async with operator.host(login) as host:
         facts = await gather_facts(host, FactsQuery("/var/lib/redkeep"))
-        installed = await engines.install(host, facts, want, print)
+        installed = await engines.install(host, facts, request, print)
         assert installed.server.startswith(f"{tmp_path}/engines/valkey-")
-        assert installed == await engines.find(host, facts, want)
+        assert installed == await engines.find(host, facts, request)
         assert "Valkey server" in (await host.run(f"{installed.server} --version", root=False)).stdout
 
 
-async def test_through_a_bastion(operator: Operator, sshd: Sshd, login: str, tmp_path: Path) -> None:
+async def test_hosts_share_one_connection_to_their_bastion(
+    operator: Operator, sshd: Sshd, login: str, tmp_path: Path
+) -> None:
     bastion = Sshd(tmp_path / "bastion")
     bastion.folder.mkdir()
     shutil.copy(operator.key.with_suffix(".pub"), bastion.authorized)
@@ -413,12 +427,12 @@ async def test_through_a_bastion(operator: Operator, sshd: Sshd, login: str, tmp
             SshHost(name, name, operator.keys, config=[operator.config], bastions=bastions)
             for name in ("inside-1", "inside-2")
         ]
-        seen = await asyncio.gather(*(host.run("echo $SSH_CLIENT") for host in hosts))
-        assert all(r.stdout.startswith("127.0.0.1 ") for r in seen)
+        results = await asyncio.gather(*(host.run("echo $SSH_CLIENT") for host in hosts))
+        assert all(r.stdout.startswith("127.0.0.1 ") for r in results)
         assert len(bastions) == 1
         log = (bastion.folder / "sshd.log").read_text()
         assert log.count("Accepted publickey for root") == 1
-        assert len(operator.asked) == 2  # the bastion's key and the hosts' common one
+        assert len(operator.prompts) == 2  # the bastion's key, and the key that both hosts share
         await hosts[0].close()
         assert (await hosts[1].run("echo still")).stdout == "still\n"
         await hosts[1].close()

@@ -17,7 +17,7 @@ from redkeep.run.vault import Vault
 from tests.live.migrate.test_migrate import FUNCTION, migrate
 from tests.live.servers import Binary, available, downloaded, running, until
 from tests.live.site import Site
-from tests.live.test_tls_live import settings, trusting
+from tests.live.test_tls_live import settings, with_tls_clients
 from tests.live.writer import Writer, WriteTarget, connect
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
@@ -115,7 +115,7 @@ def test_old_server_accepts_writes_again_after_a_killed_cut_over(tls: bool, tmp_
     try:
         site.apply()
         with running(available()[0], folder, config, tls=tls) as old:
-            client = (trusting(old) if tls else old).client(password="old")
+            client = (with_tls_clients(old) if tls else old).client(password="old")
             client.mset({f"k{i}": i for i in range(30_000)})  # the last copy must last until the kill
             url = f"{'rediss' if tls else 'redis'}://:old@127.0.0.1:{old.port}"
             migrate(site, url, *(["--ca", str(folder / "ca.crt")] if tls else []))

@@ -10,7 +10,7 @@ from redkeep.run.pki import Pki
 from redkeep.run.vault import Vault
 from tests.live.servers import available, running, until
 from tests.live.site import Site, TlsSite
-from tests.live.test_tls_live import settings, trusting
+from tests.live.test_tls_live import settings, with_tls_clients
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
@@ -39,7 +39,7 @@ def test_cut_over_and_back(mode: str, old_tls: bool, new_tls: bool, tmp_path: Pa
             files = {name: str(folder / name) for name in ("ca.crt", "host.crt", "host.key")}
             options = ["--ca", files["ca.crt"], "--cert", files["host.crt"], "--key", files["host.key"]]
             if old_tls:
-                trusting(old).defaults |= {
+                with_tls_clients(old).defaults |= {
                     "ssl_certfile": files["host.crt"],
                     "ssl_keyfile": files["host.key"],
                 }
