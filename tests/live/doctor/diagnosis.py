@@ -31,11 +31,13 @@ class Diagnosis:
 
     def only(self, rule: str) -> Finding:
         """Returns the only finding of the rule, and asserts that none of its texts is empty."""
-        found = self.of(rule)
-        assert len(found) == 1, self.summary
-        finding = found[0]
+        findings = self.of(rule)
+        assert len(findings) == 1, self.summary
+        finding = findings[0]
         assert all((finding.subject, finding.evidence, finding.why, finding.fix)), finding
-        assert not re.search(r"(?m)^(?!  ).*redis-cli -", finding.fix), "a command in a sentence is wrapped"
+        assert not re.search(r"(?m)^(?!  ).*redis-cli -", finding.fix), (
+            "a command must be on a line of its own"
+        )
         return finding
 
     @property

@@ -27,12 +27,12 @@ _REFUSED = re.compile(
 )
 
 
-def commands(finding: Finding, **words: str) -> list[str]:
+def commands(finding: Finding, **placeholders: str) -> list[str]:
     """Returns the finding's command lines or, if it has none, the ``redis-cli`` commands in its text."""
-    found = list(finding.commands) or _IN_TEXT.findall(finding.fix)
-    for word, meant in words.items():
-        found = [re.sub(rf"\b{word}\b", lambda _, m=meant: m, line) for line in found]
-    return found
+    lines = list(finding.commands) or _IN_TEXT.findall(finding.fix)
+    for placeholder, value in placeholders.items():
+        lines = [re.sub(rf"\b{placeholder}\b", lambda _, m=value: m, line) for line in lines]
+    return lines
 
 
 def with_yes(finding: Finding) -> Finding:
@@ -42,17 +42,17 @@ def with_yes(finding: Finding) -> Finding:
     )
 
 
-def run_fix(finding: Finding, *, auth: str = "", refused: bool = False, **words: str) -> str:
+def run_fix(finding: Finding, *, auth: str = "", refused: bool = False, **placeholders: str) -> str:
     """Runs the finding's commands in one shell and returns their output. ``refused`` allows error replies."""
-    lines = commands(finding, **words)
-    assert lines, f"there is nothing to type in: {finding.fix}"
+    lines = commands(finding, **placeholders)
+    assert lines, f"the fix has no commands: {finding.fix}"
     return run_lines(lines, auth=auth, refused=refused)
 
 
 def run_lines(lines: Sequence[str], *, auth: str = "", refused: bool = False) -> str:
-    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"  # for this ``redkeep``
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"  # finds the ``redkeep`` under test
     environment = {**os.environ, "PATH": path, **({"REDISCLI_AUTH": auth} if auth else {})}
-    done = subprocess.run(
+    process = subprocess.run(
         ["sh"],
         input="\n".join(lines),
         env=environment,
@@ -61,16 +61,16 @@ def run_lines(lines: Sequence[str], *, auth: str = "", refused: bool = False) ->
         text=True,
         timeout=300,
     )
-    said = f"{done.stdout}{done.stderr}"
-    errors = [line for line in said.splitlines() if _REFUSED.match(line)]
-    assert done.returncode == 0, f"{lines}\n{said}"
-    assert refused or not errors, f"{lines}\n{said}"
-    return said
+    output = f"{process.stdout}{process.stderr}"
+    errors = [line for line in output.splitlines() if _REFUSED.match(line)]
+    assert process.returncode == 0, f"{lines}\n{output}"
+    assert refused or not errors, f"{lines}\n{output}"
+    return output
 
 
 def cure(rule: str, *targets: Server | str, password: str = "") -> Finding:
     """Checks the targets, asserts that the first finding is of this rule, and runs its fix."""
-    told = doctor(*targets, **({"password": password} if password else {}))
-    assert told.findings[0].rule == rule, told.summary
-    run_fix(with_yes(told.findings[0]), auth=password)
-    return told.findings[0]
+    diagnosis = doctor(*targets, **({"password": password} if password else {}))
+    assert diagnosis.findings[0].rule == rule, diagnosis.summary
+    run_fix(with_yes(diagnosis.findings[0]), auth=password)
+    return diagnosis.findings[0]

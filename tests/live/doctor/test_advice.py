@@ -15,17 +15,20 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 @pytest.fixture
 def site(tmp_path: Path) -> Iterator[Site]:
-    found = Site(tmp_path, "standalone", 3, engine=available()[0])
-    found.write("replicas: 2\naccept_risk: true\n")
+    site = Site(tmp_path, "standalone", 3, engine=available()[0])
+    site.write("replicas: 2\naccept_risk: true\n")
     try:
-        found.apply()
-        yield found
+        site.apply()
+        yield site
     finally:
-        found.destroy()
+        site.destroy()
 
 
-def assert_repaired(site: Site, *others: str) -> None:
-    """``others`` are rules that must not give conflicting advice."""
+def assert_repaired(site: Site, *other_rules: str) -> None:
+    """Asserts that ``status`` and ``check`` advise ``apply``, and that ``apply`` repairs the deployment.
+
+    ``other_rules`` must report nothing, because their advice would conflict.
+    """
     status = site.run("status", "--json").json
     assert status["state"] == "down"
     assert "redkeep apply" in str(status["problems"])
@@ -35,7 +38,7 @@ def assert_repaired(site: Site, *others: str) -> None:
     findings = [f for f in site.run("check", "--json").json["findings"] if not f.get("cause")]
     assert findings[0]["rule"] == "deployment-degraded", check.transcript
     assert "redkeep apply" in findings[0]["fix"]
-    assert not {f["rule"] for f in findings} & {*others}, check.transcript
+    assert not {f["rule"] for f in findings} & {*other_rules}, check.transcript
     assert site.apply()
     assert site.run("status", "--json").json["state"] == "ok"
     rules = {f["rule"] for f in site.run("check", "--json").ok().json["findings"]}
@@ -49,15 +52,15 @@ def test_changed_admin_password_is_repaired(site: Site) -> None:
     assert_repaired(site)
 
 
-def test_all_servers_replicate_from_a_stale_address(site: Site) -> None:
-    gone = free_port()
+def test_servers_that_replicate_from_a_stale_address_are_repaired(site: Site) -> None:
+    unused_port = free_port()
     for port in site.servers:
         with site.admin(port) as admin:
-            admin.execute_command("REPLICAOF", "127.0.0.1", gone)
+            admin.execute_command("REPLICAOF", "127.0.0.1", unused_port)
     assert_repaired(site, "signs-of-intrusion", "replication-broken")
 
 
-def test_host_name_stands_for_its_only_server(tmp_path: Path) -> None:
+def test_host_name_is_refused_as_target_if_the_host_has_two_servers(tmp_path: Path) -> None:
     site = Site(tmp_path, "standalone", 2, engine=available()[0])
     site.write("replicas: 1\naccept_risk: true\n")
     site.apply()

@@ -23,7 +23,7 @@ from tests.live.deployments import clustered, linked, replicated
 from tests.live.doctor.diagnosis import doctor
 from tests.live.fleets import cluster_nodes, fleet, my_id, three_sentinels, wait_for_discovery
 from tests.live.netns import PUBLIC, in_public_network, needs_network
-from tests.live.servers import Binary, Server, available, running, until
+from tests.live.servers import Binary, Server, running, until
 from tests.ports import free_block
 
 pytestmark = pytest.mark.live
@@ -31,29 +31,17 @@ pytestmark = pytest.mark.live
 STRONG = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
 
 
-@pytest.fixture(params=available(), ids=str)
-def binary(request: pytest.FixtureRequest) -> Binary:
-    assert isinstance(request.param, Binary)
-    return request.param
-
-
-@pytest.fixture
-def any_binary() -> Binary:
-    """One engine, for tests that need no other."""
-    return available()[0]
-
-
 class Operator:
     """Gives the same answer to every prompt, and records prompts, output and steps."""
 
     def __init__(self, answer: bool = True) -> None:
         self.answer = answer
-        self.asked: list[Approval] = []
+        self.prompts: list[Approval] = []
         self.shown: list[Sequence[Repair | MachineRepair]] = []
         self.events: list[Event] = []
 
     async def approve(self, approval: Approval) -> bool:
-        self.asked.append(approval)
+        self.prompts.append(approval)
         return self.answer
 
     def fix(self, *targets: Server | str, **access: Any) -> FixResult:
@@ -65,21 +53,21 @@ class Operator:
     def started(self) -> list[str]:
         return [e.step.id for e in self.events if isinstance(e, StepStarted)]
 
-    def has_seen(self, secret: str) -> bool:
-        return secret in f"{self.asked}{self.shown}{self.events}"
+    def was_shown(self, secret: str) -> bool:
+        return secret in f"{self.prompts}{self.shown}{self.events}"
 
 
 def fix_all(*targets: Server | str, **access: Any) -> FixResult:
     """Runs all repairs, and asserts that a second run has nothing to do and asks nothing."""
-    found = Operator().fix(*targets, **access)
-    again = Operator()
-    assert not again.fix(*targets, **access).steps
-    assert not again.asked
-    return found
+    result = Operator().fix(*targets, **access)
+    second_run = Operator()
+    assert not second_run.fix(*targets, **access).steps
+    assert not second_run.prompts
+    return result
 
 
-def rules(found: FixResult) -> set[str]:
-    return {f.rule for f in found.checked.report.findings}
+def rules(result: FixResult) -> set[str]:
+    return {f.rule for f in result.checked.report.findings}
 
 
 def test_the_primary_can_rejoin_after_a_failover(binary: Binary, tmp_path: Path) -> None:
@@ -90,11 +78,11 @@ def test_the_primary_can_rejoin_after_a_failover(binary: Binary, tmp_path: Path)
         for server in (primary, replica):
             server.client().config_set("requirepass", STRONG)
         operator = Operator()
-        found = operator.fix(primary, **login)
-        assert "primary-cannot-rejoin" not in rules(found)
-        assert not operator.has_seen(STRONG)
-        assert STRONG not in str(found.as_json())
-        (step,) = found.as_json()["fix"]["steps"]
+        result = operator.fix(primary, **login)
+        assert "primary-cannot-rejoin" not in rules(result)
+        assert not operator.was_shown(STRONG)
+        assert STRONG not in str(result.as_json())
+        (step,) = result.as_json()["fix"]["steps"]
         assert "CONFIG SET masterauth PASSWORD; CONFIG REWRITE" in step["id"]
         assert not Operator().fix(primary, **login).steps
 
@@ -104,7 +92,7 @@ def test_the_primary_can_rejoin_after_a_failover(binary: Binary, tmp_path: Path)
         until(partial(linked, primary, STRONG), what="the old primary follows")
 
 
-def test_a_replica_that_cannot_log_in(any_binary: Binary, tmp_path: Path) -> None:
+def test_replica_that_cannot_log_in_gets_the_password(any_binary: Binary, tmp_path: Path) -> None:
     """The password comes from the user: no server has it in its settings."""
     login = {"password": STRONG}
     with replicated(any_binary, tmp_path) as (primary, replica):
@@ -114,41 +102,41 @@ def test_a_replica_that_cannot_log_in(any_binary: Binary, tmp_path: Path) -> Non
         primary.client(**login).execute_command("CLIENT", "KILL", "TYPE", "replica")
         until(lambda: replica.client(**login).info("replication")["master_link_status"] == "down")
         assert doctor(primary, replica, **login).of("replication-auth")
-        found = fix_all(primary, replica, **login)
-        assert not rules(found) & {"replication-auth", "replication-broken"}
+        result = fix_all(primary, replica, **login)
+        assert not rules(result) & {"replication-auth", "replication-broken"}
         assert linked(replica, STRONG)
 
 
-def test_nothing_without_approval(any_binary: Binary, tmp_path: Path) -> None:
+def test_nothing_is_changed_without_approval(any_binary: Binary, tmp_path: Path) -> None:
     with running(any_binary, tmp_path, "tcp-keepalive 0\n") as server:
-        unwilling = Operator(answer=False)
+        operator = Operator(answer=False)
         with pytest.raises(RefusedError, match="not approved"):
-            unwilling.fix(server)
-        assert [a.kind for a in unwilling.asked] == ["ordinary"]
-        assert not unwilling.started
+            operator.fix(server)
+        assert [a.kind for a in operator.prompts] == ["ordinary"]
+        assert not operator.started
         assert server.client().config_get("tcp-keepalive") == {"tcp-keepalive": "0"}
         doctor(server)
         assert server.client().config_get("tcp-keepalive") == {"tcp-keepalive": "0"}
 
 
-def test_on_the_command_line(any_binary: Binary, tmp_path: Path) -> None:
+def test_fix_option_needs_confirmation_and_prints_the_repairs(any_binary: Binary, tmp_path: Path) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
     with running(any_binary, tmp_path / "a", "tcp-keepalive 0\n") as server:
         target = f"127.0.0.1:{server.port}"
         run("check", target, "--fix").error(
             4, "confirmation needed, but this is not an interactive terminal", "--yes"
         )
-        told = run("check", target, "--fix", "--yes")
-        assert "REPAIRS (1)" in told.stderr
-        assert "CONFIG SET tcp-keepalive 60; CONFIG REWRITE" in told.stderr
-        assert "1 repair carried out." in told.stdout
-        assert "left to fix by hand" in told.stdout
+        result = run("check", target, "--fix", "--yes")
+        assert "REPAIRS (1)" in result.stderr
+        assert "CONFIG SET tcp-keepalive 60; CONFIG REWRITE" in result.stderr
+        assert "1 repair carried out." in result.stdout
+        assert "left to fix by hand" in result.stdout
         assert "tcp-keepalive 60" in (tmp_path / "a/server.conf").read_text()
         document = run("check", target, "--fix", "--yes", "--json").json
         assert document["fix"] == {"changed": False, "steps": [], "left": document["fix"]["left"]}
 
 
-def test_fix_without_a_config_file_says_that_it_does_not_last(any_binary: Binary, tmp_path: Path) -> None:
+def test_fix_warns_if_the_config_file_cannot_be_rewritten(any_binary: Binary, tmp_path: Path) -> None:
     with running(any_binary, tmp_path / "a", "tcp-keepalive 0\n") as server:
         (tmp_path / "a/server.conf").unlink()
         (tmp_path / "a/server.conf").mkdir()  # cannot be rewritten
@@ -159,8 +147,10 @@ def test_fix_without_a_config_file_says_that_it_does_not_last(any_binary: Binary
 
 
 @contextmanager
-def shop(binary: Binary, folder: Path, replicas: int = 2) -> Iterator[tuple[list[Server], list[Server]]]:
-    """A primary, its replicas, and three Sentinels that know each other."""
+def sentinel_deployment(
+    binary: Binary, folder: Path, replicas: int = 2
+) -> Iterator[tuple[list[Server], list[Server]]]:
+    """A primary, its replicas, and three Sentinels that have discovered each other."""
     with ExitStack() as stack:
         servers = stack.enter_context(replicated(binary, folder, replicas=("",) * replicas))
         sentinels = stack.enter_context(three_sentinels(binary, folder, servers[0], down_after=1000))
@@ -169,7 +159,7 @@ def shop(binary: Binary, folder: Path, replicas: int = 2) -> Iterator[tuple[list
 
 
 def test_sentinels_drop_stale_entries_one_at_a_time(binary: Binary, tmp_path: Path) -> None:
-    with shop(binary, tmp_path, replicas=1) as (servers, sentinels):
+    with sentinel_deployment(binary, tmp_path, replicas=1) as (servers, sentinels):
         lost = sentinels.pop()
         lost.process.kill()
         lost.process.wait(5)
@@ -179,8 +169,8 @@ def test_sentinels_drop_stale_entries_one_at_a_time(binary: Binary, tmp_path: Pa
         )
         target = f"sentinel://127.0.0.1:{sentinels[0].port}/shop"
         operator = Operator()
-        found = operator.fix(target)
-        assert "sentinel-ghost" not in rules(found)
+        result = operator.fix(target)
+        assert "sentinel-ghost" not in rules(result)
         assert len(operator.started) == 2
         wait_for_discovery(sentinels)
         assert not Operator().fix(target).steps
@@ -192,7 +182,7 @@ def test_sentinels_drop_stale_entries_one_at_a_time(binary: Binary, tmp_path: Pa
 
 
 def test_stale_entries_are_kept_while_the_primary_is_down(any_binary: Binary, tmp_path: Path) -> None:
-    with shop(any_binary, tmp_path, replicas=1) as (servers, sentinels):
+    with sentinel_deployment(any_binary, tmp_path, replicas=1) as (servers, sentinels):
         for server in servers:
             server.process.kill()
             server.process.wait(5)
@@ -200,34 +190,40 @@ def test_stale_entries_are_kept_while_the_primary_is_down(any_binary: Binary, tm
         assert not Operator().fix(f"sentinel://127.0.0.1:{sentinels[0].port}/shop").steps
 
 
-def test_quorum(any_binary: Binary, tmp_path: Path) -> None:
-    with shop(any_binary, tmp_path, replicas=1) as (_, sentinels):
+def test_wrong_quorums_are_repaired(any_binary: Binary, tmp_path: Path) -> None:
+    with sentinel_deployment(any_binary, tmp_path, replicas=1) as (_, sentinels):
         for sentinel, value in zip(sentinels, (1, 3, 2), strict=True):
             sentinel.client().execute_command("SENTINEL", "SET", "shop", "quorum", value)
-        found = fix_all(f"sentinel://127.0.0.1:{sentinels[0].port}/shop")
-        assert len(found.steps) == 2
-        assert not rules(found) & {"quorum-too-low", "quorum-too-high", "sentinels-disagree"}
+        result = fix_all(f"sentinel://127.0.0.1:{sentinels[0].port}/shop")
+        assert len(result.steps) == 2
+        assert not rules(result) & {"quorum-too-low", "quorum-too-high", "sentinels-disagree"}
 
 
 @needs_network
-def test_deployment_from_a_tutorial(binary: Binary, tmp_path: Path) -> None:
-    """It uses loopback addresses and has the password only in some places, but clients are remote. Then the primary
-    dies.
-    """
-    listen = f"bind {PUBLIC} 127.0.0.1\nprotected-mode no\n"
-    secret = f"{listen}requirepass {STRONG}\nrepl-diskless-sync-delay 0\n"
+def test_repaired_tutorial_deployment_survives_a_failover(binary: Binary, tmp_path: Path) -> None:
+    """The deployment announces loopback addresses to remote clients, and lacks the password in some settings."""
+    bind = f"bind {PUBLIC} 127.0.0.1\nprotected-mode no\n"
+    base_config = f"{bind}requirepass {STRONG}\nrepl-diskless-sync-delay 0\n"
     access = {"password": STRONG, "allow_clear_text": True}
 
     def body() -> None:
         with ExitStack() as stack:
             enter = stack.enter_context
-            primary = enter(running(binary, tmp_path / "p", f"{secret}replica-announce-ip 127.0.0.1\n"))
-            follow = f"{secret}masterauth {STRONG}\nreplica-announce-ip 127.0.0.1\n"
-            replica = enter(running(binary, tmp_path / "r", f"{follow}replicaof 127.0.0.1 {primary.port}\n"))
+            primary = enter(running(binary, tmp_path / "p", f"{base_config}replica-announce-ip 127.0.0.1\n"))
+            replica_config = f"{base_config}masterauth {STRONG}\nreplica-announce-ip 127.0.0.1\n"
+            replica = enter(
+                running(binary, tmp_path / "r", f"{replica_config}replicaof 127.0.0.1 {primary.port}\n")
+            )
             until(partial(linked, replica, STRONG), what="the link")
-            watch = f"{listen}sentinel monitor shop 127.0.0.1 {primary.port} 2\nsentinel auth-pass shop {STRONG}\n"
-            watch += "sentinel down-after-milliseconds shop 1500\nsentinel failover-timeout shop 20000\n"
-            sentinels = [enter(running(binary, tmp_path / f"s{i}", watch, sentinel=True)) for i in range(3)]
+            sentinel_config = (
+                f"{bind}sentinel monitor shop 127.0.0.1 {primary.port} 2\nsentinel auth-pass shop {STRONG}\n"
+            )
+            sentinel_config += (
+                "sentinel down-after-milliseconds shop 1500\nsentinel failover-timeout shop 20000\n"
+            )
+            sentinels = [
+                enter(running(binary, tmp_path / f"s{i}", sentinel_config, sentinel=True)) for i in range(3)
+            ]
             wait_for_discovery(sentinels)
             nodes = [f"{PUBLIC}:{s.port}" for s in (primary, replica)]
             nodes += [f"sentinel://{PUBLIC}:{s.port}/shop" for s in sentinels]
@@ -235,10 +231,15 @@ def test_deployment_from_a_tutorial(binary: Binary, tmp_path: Path) -> None:
             assert before.of("announce-loopback")
             assert before.of("primary-cannot-rejoin")
 
-            found = fix_all(*nodes, **access)
-            mended = {"announce-loopback", "announce-differs", "sentinel-ghost", "primary-cannot-rejoin"}
-            assert not rules(found) & mended, found
-            assert STRONG not in str(found.as_json())
+            result = fix_all(*nodes, **access)
+            repaired_rules = {
+                "announce-loopback",
+                "announce-differs",
+                "sentinel-ghost",
+                "primary-cannot-rejoin",
+            }
+            assert not rules(result) & repaired_rules, result
+            assert STRONG not in str(result.as_json())
             for sentinel in sentinels:
                 entry = sentinel.client().sentinel_master("shop")
                 assert (entry["ip"], entry["port"], entry["quorum"]) == (PUBLIC, primary.port, 2)
@@ -249,13 +250,13 @@ def test_deployment_from_a_tutorial(binary: Binary, tmp_path: Path) -> None:
 
             primary.process.kill()
             primary.process.wait(5)
-            asked = sentinels[0].client()
-            now = (PUBLIC, replica.port)
-            until(lambda: asked.sentinel_get_master_addr_by_name("shop") == now, seconds=40)
+            client = sentinels[0].client()
+            new_primary = (PUBLIC, replica.port)
+            until(lambda: client.sentinel_get_master_addr_by_name("shop") == new_primary, seconds=40)
             # restart with the rewritten configuration file
-            file = (tmp_path / "p/server.conf").read_text()
-            again = enter(running(binary, tmp_path / "again", file, port=primary.port))
-            until(partial(link_is_up, again), seconds=40, what="the old primary follows")
+            saved_config = (tmp_path / "p/server.conf").read_text()
+            restarted = enter(running(binary, tmp_path / "again", saved_config, port=primary.port))
+            until(partial(link_is_up, restarted), seconds=40, what="the old primary follows")
 
     in_public_network(body)
 
@@ -270,21 +271,21 @@ def config_text(sentinel: Server) -> str:
 
 def test_fix_leaves_settings_of_the_deployment_file_to_apply(tmp_path: Path) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
-    accepted = "".join(
+    suppressions = "".join(
         f"  - {{rule: {r}, because: a test}}\n" for r in ("overcommit", "transparent-huge-pages")
     )
     run.write(
         f"name: fix\nmode: standalone\nhosts: [local]\nport: {free_block(2)}\npersistence: aof\n"
-        f"maxmemory: 64MiB\nsuppress:\n{accepted}"
+        f"maxmemory: 64MiB\nsuppress:\n{suppressions}"
     )
     try:
         run("apply", "--yes").ok()
         url = run("url", "--user", "admin", "--reveal", "--json").ok().json["urls"][0]
         with redis.Redis.from_url(url) as client:
             client.config_set("tcp-keepalive", 0)
-        told = run("check", "--fix")
-        assert "keepalive-off" in told.stdout
-        assert "redkeep apply to make it match the file" in told.stdout
+        result = run("check", "--fix")
+        assert "keepalive-off" in result.stdout
+        assert "redkeep apply to make it match the file" in result.stdout
         document = run("check", "--fix", "--json").json
         assert document["fix"]["next"] == "redkeep apply"
         assert not document["fix"]["changed"]
@@ -293,16 +294,16 @@ def test_fix_leaves_settings_of_the_deployment_file_to_apply(tmp_path: Path) -> 
 
 
 @needs_network
-def test_cluster_that_remote_clients_cannot_use(binary: Binary, tmp_path: Path) -> None:
+def test_cluster_that_announces_loopback_is_repaired(binary: Binary, tmp_path: Path) -> None:
     def body() -> None:
         extra = f"bind {PUBLIC} 127.0.0.1\nprotected-mode no\n"
         with clustered(binary, tmp_path, extra=extra) as nodes:
             targets = [f"{PUBLIC}:{s.port}" for s in nodes]
             assert doctor(*targets).of("announce-loopback")
-            found = fix_all(*targets)
-            assert "announce-loopback" not in rules(found), found
-            told = nodes[0].client().execute_command("CLUSTER", "SLOTS")
-            assert "127.0.0.1" not in str(told)
+            result = fix_all(*targets)
+            assert "announce-loopback" not in rules(result), result
+            slots = nodes[0].client().execute_command("CLUSTER", "SLOTS")
+            assert "127.0.0.1" not in str(slots)
             assert all(n.client().cluster("INFO")["cluster_state"] == "ok" for n in nodes)
 
     in_public_network(body)
@@ -315,9 +316,9 @@ def test_open_slots_without_keys_stay_where_they_are(binary: Binary, tmp_path: P
             b.client().execute_command("CLUSTER", "SETSLOT", slot, "IMPORTING", my_id(a))
             a.client().execute_command("CLUSTER", "SETSLOT", slot, "MIGRATING", my_id(b))
         a.client().execute_command("CLUSTER", "SETSLOT", 1, "STABLE")
-        found = fix_all(a)
-        assert len(found.steps) == 3
-        assert "slots-open" not in rules(found)
+        result = fix_all(a)
+        assert len(result.steps) == 3
+        assert "slots-open" not in rules(result)
 
 
 def test_open_slots_with_keys_on_the_other_side_need_manual_repair(
@@ -334,23 +335,27 @@ def test_open_slots_with_keys_on_the_other_side_need_manual_repair(
             pipe.execute_command("ASKING")
             pipe.execute_command("SET", "3560", "x")
             pipe.execute()
-        found = Operator().fix(a)
-        assert not found.steps
-        assert "slots-open" in rules(found)
+        result = Operator().fix(a)
+        assert not result.steps
+        assert "slots-open" in rules(result)
 
 
-def test_a_forgotten_node_is_forgotten_by_all(any_binary: Binary, tmp_path: Path) -> None:
+def test_node_that_one_primary_has_forgotten_is_removed_everywhere(
+    any_binary: Binary, tmp_path: Path
+) -> None:
     with fleet(any_binary, tmp_path) as cluster:
         a, b, _ = cluster.primaries
-        gone = my_id(cluster.replica)
+        replica_id = my_id(cluster.replica)
         a.client().set("3560", "x")  # its primary has the data
         cluster.replica.process.kill()
         cluster.replica.process.wait(5)
-        until(lambda: all(_marked_fail(s, gone) for s in cluster.primaries), seconds=30)
-        a.client().execute_command("CLUSTER", "FORGET", gone)
-        found = Operator().fix(b)
-        assert "node-stale" not in rules(found)
-        assert all(gone not in str(s.client().execute_command("CLUSTER", "NODES")) for s in cluster.primaries)
+        until(lambda: all(_marked_fail(s, replica_id) for s in cluster.primaries), seconds=30)
+        a.client().execute_command("CLUSTER", "FORGET", replica_id)
+        result = Operator().fix(b)
+        assert "node-stale" not in rules(result)
+        assert all(
+            replica_id not in str(s.client().execute_command("CLUSTER", "NODES")) for s in cluster.primaries
+        )
 
 
 def _marked_fail(server: Server, node_id: str) -> bool:

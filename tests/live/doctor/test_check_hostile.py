@@ -22,8 +22,8 @@ INFO = (
 )
 
 
-def bulk(text: str) -> bytes:
-    data = text.encode()
+def bulk(value: str) -> bytes:
+    data = value.encode()
     return b"$%d\r\n%s\r\n" % (len(data), data)
 
 
@@ -53,7 +53,7 @@ def fake_replicas(count: int, hosts: str) -> str:
 
 
 def diagnose(answer: Answer) -> Diagnosis | RedkeepError:
-    """Runs the doctor against a fake server. It must finish within a few seconds."""
+    """Runs the doctor against a fake server, and asserts that it finishes within 90 seconds."""
     started = time.monotonic()
     with fake_server(answer) as server:
         try:
@@ -110,16 +110,16 @@ def diagnose(answer: Answer) -> Diagnosis | RedkeepError:
         fake_info("redis_mode:sentinel", other=b"*1\r\n*2\r\n$4\r\nname\r\n$1\r\nx\r\n"),
     ],
 )
-def test_invalid_replies(answer: Answer) -> None:
-    found = diagnose(answer)
-    if isinstance(found, RedkeepError):
-        assert found.what
-        assert found.where
+def test_invalid_replies_cause_no_crash(answer: Answer) -> None:
+    result = diagnose(answer)
+    if isinstance(result, RedkeepError):
+        assert result.what
+        assert result.where
 
 
 @pytest.mark.parametrize("seed", range(25))
-def test_noise(seed: int) -> None:
-    noise = random.Random(seed)
+def test_random_replies_cause_no_crash(seed: int) -> None:
+    generator = random.Random(seed)
 
     def answer(data: bytes) -> bytes:
         pieces = [
@@ -136,19 +136,21 @@ def test_noise(seed: int) -> None:
             b"\x00\xff",
             bulk("a:b"),
         ]
-        return b"".join(noise.choice(pieces) for _ in range(noise.randrange(40) * count_commands(data)))
+        return b"".join(
+            generator.choice(pieces) for _ in range(generator.randrange(40) * count_commands(data))
+        )
 
     diagnose(answer)
 
 
-def test_truncated_and_corrupted_real_replies(tmp_path: Path) -> None:
+def test_truncated_and_corrupted_real_replies_cause_no_crash(tmp_path: Path) -> None:
     import socket
 
     with running(available()[0], tmp_path) as server:
         for seed in range(6):
-            noise = random.Random(seed)
+            generator = random.Random(seed)
 
-            def answer(data: bytes, noise: random.Random = noise) -> bytes:
+            def answer(data: bytes, generator: random.Random = generator) -> bytes:
                 with socket.create_connection(("127.0.0.1", server.port), 2) as real:
                     real.settimeout(0.05)
                     real.sendall(data)
@@ -158,9 +160,9 @@ def test_truncated_and_corrupted_real_replies(tmp_path: Path) -> None:
                             reply += part
                     except TimeoutError:
                         pass
-                for _ in range(noise.randrange(4) if reply else 0):
-                    reply[noise.randrange(len(reply))] = noise.randrange(256)
-                return bytes(reply[: noise.randint(len(reply) // 2, len(reply))])
+                for _ in range(generator.randrange(4) if reply else 0):
+                    reply[generator.randrange(len(reply))] = generator.randrange(256)
+                return bytes(reply[: generator.randint(len(reply) // 2, len(reply))])
 
             diagnose(answer)
 
@@ -168,6 +170,8 @@ def test_truncated_and_corrupted_real_replies(tmp_path: Path) -> None:
 def test_timeout_of_a_silent_node_is_waited_for_once(tmp_path: Path) -> None:
     with fake_server(lambda data: None) as silent, running(available()[0], tmp_path) as server:
         started = time.monotonic()
-        found = doctor(server, f"127.0.0.1:{silent.port}")
+        diagnosis = doctor(server, f"127.0.0.1:{silent.port}")
         assert time.monotonic() - started < 5
-        assert any("but does not answer" in f.evidence for f in found.of("not-checked")), found.summary
+        assert any("but does not answer" in f.evidence for f in diagnosis.of("not-checked")), (
+            diagnosis.summary
+        )

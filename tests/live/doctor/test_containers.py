@@ -42,18 +42,18 @@ def image(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     socket = f"unix://{tmp_path}/socket"
     monkeypatch.setenv("DOCKER_HOST", socket)
     options = f"--data-root {tmp_path}/data --exec-root {tmp_path}/run -p {tmp_path}/pid -H {socket} --storage-driver vfs"
-    apart = f"--iptables=false --ip-masq=false --bridge=none --cgroup-parent /{GROUP}"
+    isolation = f"--iptables=false --ip-masq=false --bridge=none --cgroup-parent /{GROUP}"
     with (tmp_path / "log").open("wb") as log:
-        daemon = subprocess.Popen(["dockerd", *options.split(), *apart.split()], stdout=log, stderr=log)
+        daemon = subprocess.Popen(["dockerd", *options.split(), *isolation.split()], stdout=log, stderr=log)
 
-    def answers() -> bool:
+    def is_ready() -> bool:
         if daemon.poll() is not None:  # the tests run in an unprivileged container
             pytest.skip(f"dockerd does not run here: {(tmp_path / 'log').read_text()[-300:]}")
         return not subprocess.run(["docker", "info"], capture_output=True, check=False).returncode
 
     try:
-        until(answers, seconds=60)
-        yield _image(tmp_path / "root")
+        until(is_ready, seconds=60)
+        yield _build_image(tmp_path / "root")
     finally:
         with suppress(subprocess.CalledProcessError):
             sh("docker rm -f $(docker ps -aq)")
@@ -66,7 +66,7 @@ def image(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
             group.rmdir()
 
 
-def _image(root: Path) -> str:
+def _build_image(root: Path) -> str:
     """Builds an image from this machine's server and its libraries."""
     server = shutil.which("redis-server")
     libraries = re.findall(r"/\S+", sh(f"ldd {server} | grep -o '/[^ ]*'"))
@@ -77,23 +77,23 @@ def _image(root: Path) -> str:
 
 
 @pytest.mark.report("https://github.com/netbox-community/netbox-docker/issues/1121")
-def test_a_container_that_does_not_start(image: str, tmp_path: Path) -> None:
+def test_container_that_does_not_start_is_diagnosed_and_repaired(image: str, tmp_path: Path) -> None:
     port, volume = free_port(), tmp_path / "volume"
     with running(available()[0], tmp_path / "other") as other:
-        look = partial(doctor, other, f"127.0.0.1:{port}")
+        diagnose = partial(doctor, other, f"127.0.0.1:{port}")
         command = f"redis-server --port {port} --appendonly yes"
         sh(f"docker run -d --name shop --network host -v {volume}:/data {image} {command}")
         client = redis.Redis(port=port, decode_responses=True)
         until(lambda: client.set("k", "v"))
 
-        def first(words: str) -> Finding:
-            found: Finding = until(
-                lambda: next((f for f in look().findings[:1] if words in f.evidence), None)
+        def wait_for_finding(evidence: str) -> Finding:
+            finding: Finding = until(
+                lambda: next((f for f in diagnose().findings[:1] if evidence in f.evidence), None)
             )
-            return found
+            return finding
 
         sh("docker stop shop")
-        run_fix(first("container shop is inactive"))
+        run_fix(wait_for_finding("container shop is inactive"))
         until(client.ping)
 
         sh("docker stop shop")
@@ -101,16 +101,16 @@ def test_a_container_that_does_not_start(image: str, tmp_path: Path) -> None:
         with file.open("a") as damaged:
             damaged.write("broken\nbroken\n")
         sh("docker start shop")
-        run_fix(first("Bad file format"))
+        run_fix(wait_for_finding("Bad file format"))
         until(client.ping)
         assert client.get("k") == "v"
-        assert not look().of("start-failed")
+        assert not diagnose().of("start-failed")
 
         other.client().replicaof("127.0.0.1", port)
         until(lambda: other.client().get("k"), seconds=30)
         sh("docker stop shop")
-        found = first("container shop is inactive")
-        assert found.fix.index("REPLICAOF NO ONE") < found.fix.index("docker ")
-        run_fix(found)
+        finding = wait_for_finding("container shop is inactive")
+        assert finding.fix.index("REPLICAOF NO ONE") < finding.fix.index("docker ")
+        run_fix(finding)
         assert other.client().role()[0] == "master"
         assert not sh("docker ps -q").strip()

@@ -14,25 +14,19 @@ from redkeep.doctor.explain import page, pages
 from tests.live.deployments import clustered, one_sentinel
 from tests.live.doctor.fixes import run_lines
 from tests.live.doctor.test_rules_access import tls_files
-from tests.live.doctor.test_typed_fixes import assert_failover, shop
+from tests.live.doctor.test_typed_fixes import assert_failover, sentinel_deployment
 from tests.live.fleets import my_id
-from tests.live.servers import Binary, Server, available, running, until
+from tests.live.servers import Binary, Server, running, until
 
 pytestmark = pytest.mark.live
 
 OLD, NEW = "123456", "a4f09c1be77d4c55b12f8e02d9c3a6e1"
 
 
-@pytest.fixture(params=available(), ids=str)
-def binary(request: pytest.FixtureRequest) -> Binary:
-    assert isinstance(request.param, Binary)
-    return request.param
-
-
-def blocks(topic: str, heading: str) -> Iterator[list[str]]:
+def command_blocks(topic: str, heading: str) -> Iterator[list[str]]:
     """The lines of each block of commands below a heading."""
-    text = page(topic).text.split(f"## {heading}\n")[1].split("\n## ")[0]
-    for block in re.findall(r"```sh\n(.*?)```", text, flags=re.DOTALL):
+    section = page(topic).text.split(f"## {heading}\n")[1].split("\n## ")[0]
+    for block in re.findall(r"```sh\n(.*?)```", section, flags=re.DOTALL):
         yield block.splitlines()
 
 
@@ -40,18 +34,18 @@ def run_on(
     server: Server, lines: list[str], *, auth: str = "", refused: bool = False, **variables: str
 ) -> str:
     """Runs the lines, with the server's address for HOST and PORT."""
-    typed = [
+    filled_in = [
         re.sub(r"\bPORT\b|\b26379\b", str(server.port), re.sub(r"\b[A-Z]*HOST\b", "127.0.0.1", line))
         for line in lines
     ]
-    return run_lines([*(f"{k}='{v}'" for k, v in variables.items()), *typed], auth=auth, refused=refused)
+    return run_lines([*(f"{k}='{v}'" for k, v in variables.items()), *filled_in], auth=auth, refused=refused)
 
 
 def saved_config(folder: Path) -> str:
-    """What a server wrote into its configuration file, without what ``running`` writes itself."""
-    own = ("port", "bind", "dir", "logfile")
+    """Returns the server's configuration file, without the settings that ``running`` adds."""
+    added_by_running = ("port", "bind", "dir", "logfile")
     lines = (folder / "server.conf").read_text().splitlines()
-    return "\n".join(line for line in lines if line.split(" ")[0] not in own)
+    return "\n".join(line for line in lines if line.split(" ")[0] not in added_by_running)
 
 
 def test_servers_accept_the_read_only_commands(binary: Binary, tmp_path: Path) -> None:
@@ -60,27 +54,30 @@ def test_servers_accept_the_read_only_commands(binary: Binary, tmp_path: Path) -
         running(binary, tmp_path / "server") as server,
         one_sentinel(binary, tmp_path / "sentinel", server) as sentinel,
     ):
-        every = {
-            ln for found in pages() for block in blocks(found.topic, "Check it yourself") for ln in block
+        all_lines = {
+            ln
+            for topic_page in pages()
+            for block in command_blocks(topic_page.topic, "Check it yourself")
+            for ln in block
         }
-        asked = {line.split(" | ")[0] for line in every if re.match(r"redis-cli -|env ", line)}
-        # some need certificates, one takes a minute, and those with a comment are for one engine
-        asked = {line for line in asked if not re.search(r"--tls|--intrinsic-latency|#", line)}
-        assert len(asked) > 60
-        meant = {"NAME": "shop", "NODE_ID": my_id(node), "SLOT": "1"}
-        for line in sorted(asked):
-            words = re.sub(r"\b(REPLICA|PRIMARY|ANNOUNCED)\b", "HOST", line)
-            words = re.sub(r" (NAME|NODE_ID|SLOT)\b", lambda word: f" {meant[word[1]]}", words)
-            run_on(sentinel if "26379" in line else node, [words])
+        queries = {line.split(" | ")[0] for line in all_lines if re.match(r"redis-cli -|env ", line)}
+        # Skip commands that need certificates, take a minute, or work with one engine only (these have a comment).
+        queries = {line for line in queries if not re.search(r"--tls|--intrinsic-latency|#", line)}
+        assert len(queries) > 60
+        values = {"NAME": "shop", "NODE_ID": my_id(node), "SLOT": "1"}
+        for line in sorted(queries):
+            command = re.sub(r"\b(REPLICA|PRIMARY|ANNOUNCED)\b", "HOST", line)
+            command = re.sub(r" (NAME|NODE_ID|SLOT)\b", lambda word: f" {values[word[1]]}", command)
+            run_on(sentinel if "26379" in line else node, [command])
 
 
 def test_the_first_password_keeps_connections_and_failovers(binary: Binary, tmp_path: Path) -> None:
-    masterauth, requirepass, auth_pass = blocks("no-password", "Fix it")
-    with shop(binary, tmp_path) as (servers, sentinels):
+    masterauth, requirepass, auth_pass = command_blocks("no-password", "Fix it")
+    with sentinel_deployment(binary, tmp_path) as (servers, sentinels):
         application = servers[0].client()
         application.ping()
-        for lines, those in ((masterauth, servers), (requirepass, servers), (auth_pass, sentinels)):
-            for server in those:
+        for lines, targets in ((masterauth, servers), (requirepass, servers), (auth_pass, sentinels)):
+            for server in targets:
                 run_on(server, [line.replace("NAME", "shop") for line in lines], NEW=NEW)
         assert application.set("connected before", "1")
         with pytest.raises(redis.AuthenticationError):
@@ -89,22 +86,22 @@ def test_the_first_password_keeps_connections_and_failovers(binary: Binary, tmp_
 
 
 def test_new_password_works_alongside_the_old_one_and_after_a_restart(binary: Binary, tmp_path: Path) -> None:
-    make, add, remove = blocks("weak-password", "Fix it")
-    new = run_lines(make).strip()
+    generate, add, remove = command_blocks("weak-password", "Fix it")
+    new_password = run_lines(generate).strip()
     with running(binary, tmp_path / "first", f"requirepass {OLD}\n") as server:
-        run_on(server, add, auth=OLD, NEW=new)
-        assert server.client(password=new).ping()
+        run_on(server, add, auth=OLD, NEW=new_password)
+        assert server.client(password=new_password).ping()
         assert server.client(password=OLD).ping()
-        run_on(server, remove, auth=new, OLD=OLD)
-        server.client(password=new).config_rewrite()
+        run_on(server, remove, auth=new_password, OLD=OLD)
+        server.client(password=new_password).config_rewrite()
     with running(binary, tmp_path / "second", saved_config(tmp_path / "first")) as server:
-        assert server.client(password=new).ping()
+        assert server.client(password=new_password).ping()
         with pytest.raises(redis.AuthenticationError):
             server.client(password=OLD).ping()
 
 
 def test_script_that_has_written_is_only_stopped_by_shutdown(binary: Binary, tmp_path: Path) -> None:
-    kill, shutdown = blocks("server-refuses", "Fix it")
+    kill, shutdown = command_blocks("server-refuses", "Fix it")
     with running(binary, tmp_path, "lua-time-limit 50\n") as server:
         with suppress(redis.TimeoutError):
             server.client(socket_timeout=0.5).eval("redis.call('set', 'a', 1) while true do end", 0)
@@ -113,7 +110,7 @@ def test_script_that_has_written_is_only_stopped_by_shutdown(binary: Binary, tmp
         assert server.process.wait(20) == 0
 
 
-def test_a_cluster_with_the_tls_settings_of_the_page(binary: Binary, tmp_path: Path) -> None:
+def test_cluster_works_with_the_tls_settings_of_the_page(binary: Binary, tmp_path: Path) -> None:
     (lines,) = re.findall(r"```conf\nport 0\n(.*?)```", page("bus-exposed").text, flags=re.DOTALL)
     tls_files(tmp_path, "127.0.0.1")
     for word, file in (("CERT_FILE", "host.crt"), ("KEY_FILE", "host.key"), ("CA_FILE", "ca.crt")):
@@ -123,8 +120,8 @@ def test_a_cluster_with_the_tls_settings_of_the_page(binary: Binary, tmp_path: P
             server.client().config_rewrite()
     with ExitStack() as stack:
         for server in before:
-            text = f"{saved_config(server.folder)}\n{lines.replace('tls-port 6379', '')}"
-            after = stack.enter_context(running(binary, server.folder, text, port=server.port, tls=True))
+            config = f"{saved_config(server.folder)}\n{lines.replace('tls-port 6379', '')}"
+            after = stack.enter_context(running(binary, server.folder, config, port=server.port, tls=True))
         client = after.client(ssl=True, ssl_ca_certs=f"{tmp_path}/ca.crt")
         until(lambda: [n["connected"] for n in client.cluster("NODES").values()] == [True] * 2, seconds=30)
         until(lambda: client.cluster("INFO")["cluster_state"] == "ok", seconds=30)

@@ -19,8 +19,8 @@ def sentinel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrillSite]:
     yield from drill_site(tmp_path_factory.mktemp("sentinel"), "sentinel", failover="balanced")
 
 
-def computed(here: DrillSite, *words: str) -> dict[str, dict[str, Any]]:
-    document = here.run("explain", *words, "--json").ok().json
+def computed_figures(site: DrillSite, *arguments: str) -> dict[str, dict[str, Any]]:
+    document = site.run("explain", *arguments, "--json").ok().json
     assert document["computed"]["source"] == "seen"
     return {f["figure"]: f["values"] for f in document["computed"]["figures"]}
 
@@ -31,31 +31,31 @@ def test_predicted_replica_is_promoted(sentinel: DrillSite) -> None:
     primary = next(n["name"] for n in nodes if n["role"] == "primary")
     chosen = max(n["name"] for n in nodes if n["role"] == "replica")
     sentinel.admin(_port(chosen)).config_set("replica-priority", 5)
-    watchers = [sentinel.admin(sentinel.port + 7 + i) for i in range(3)]
+    sentinels = [sentinel.admin(sentinel.port + 7 + i) for i in range(3)]
 
-    def known() -> bool:
+    def priority_is_known() -> bool:
         """A Sentinel asks for INFO every ten seconds."""
-        lists = [w.sentinel_slaves(f"drilled-{sentinel.port}") for w in watchers]
+        lists = [w.sentinel_slaves(f"drilled-{sentinel.port}") for w in sentinels]
         return all(any(int(r["slave-priority"]) == 5 for r in replicas) for replicas in lists)
 
-    until(known, seconds=40)
-    told = computed(sentinel, "election")["election.by-priority"]
-    assert (told["primary"], told["successor"]) == (primary, chosen)
+    until(priority_is_known, seconds=40)
+    prediction = computed_figures(sentinel, "election")["election.by-priority"]
+    assert (prediction["primary"], prediction["successor"]) == (primary, chosen)
     (run,) = sentinel.drill("primary-hang", "--hold", "20")["runs"]
     assert [e["node"] for e in run["events"] if e["what"] == "is primary"][:1] == [chosen]
-    last = computed(sentinel, "consistency")["consistency.drill"]
-    assert (last["fault"], last["lost"], last["acknowledged"]) == (
+    last_drill = computed_figures(sentinel, "consistency")["consistency.drill"]
+    assert (last_drill["fault"], last_drill["lost"], last_drill["acknowledged"]) == (
         "primary-hang",
         run["lost"],
         run["acknowledged"],
     )
 
 
-def test_by_address_and_in_chinese(sentinel: DrillSite) -> None:
-    reader = {
+def test_figures_for_a_url_are_shown_in_chinese(sentinel: DrillSite) -> None:
+    environment = {
         "REDKEEP_PASSWORD": sentinel.run("url", "--user", "admin", "--reveal", "--json").ok().json["password"]
     }
-    found = sentinel.run(
+    result = sentinel.run(
         "explain",
         "quorum",
         f"redis://127.0.0.1:{sentinel.port}",
@@ -63,9 +63,9 @@ def test_by_address_and_in_chinese(sentinel: DrillSite) -> None:
         "redkeep",
         "--lang",
         "zh",
-        env=reader,
+        env=environment,
     ).ok()
-    assert "共 3 个哨兵：2 个判定主节点下线" in found.stdout, found.stdout
+    assert "共 3 个哨兵：2 个判定主节点下线" in result.stdout, result.stdout
 
 
 def test_what_cannot_be_computed_is_refused(sentinel: DrillSite, tmp_path: Path) -> None:

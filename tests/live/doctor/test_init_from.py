@@ -30,27 +30,29 @@ def run(tmp_path: Path) -> Redkeep:
     return Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
 
 
-def spec(folder: Path) -> Spec:
+def read_spec(folder: Path) -> Spec:
     return load((folder / "redkeep.yaml").read_text())
 
 
-def test_a_primary_with_a_replica_and_a_password(binary: Binary, run: Redkeep, tmp_path: Path) -> None:
-    secret = f"requirepass {STRONG}\nmasterauth {STRONG}\nmaxmemory 64mb\nmaxmemory-policy allkeys-lru\n"
-    secret += "appendonly yes\nappendfsync always\ntcp-keepalive 0\n"
-    with replicated(binary, tmp_path, primary=secret, replicas=(secret,), password=STRONG) as nodes:
+def test_primary_with_a_replica_and_a_password_is_adopted(
+    binary: Binary, run: Redkeep, tmp_path: Path
+) -> None:
+    config = f"requirepass {STRONG}\nmasterauth {STRONG}\nmaxmemory 64mb\nmaxmemory-policy allkeys-lru\n"
+    config += "appendonly yes\nappendfsync always\ntcp-keepalive 0\n"
+    with replicated(binary, tmp_path, primary=config, replicas=(config,), password=STRONG) as nodes:
         port = min(s.port for s in nodes)
         target = f"127.0.0.1:{nodes[0].port}"
         run("init", "--from", target).error(1, "a password is needed")
         run = Redkeep(tmp_path, environment={"HOME": str(tmp_path), "REDKEEP_PASSWORD": STRONG})
-        told = run("init", "--from", target, "--json").ok().json
-        assert told == {"file": "redkeep.yaml", "name": "main", "mode": "standalone", "hosts": ["local"]}
-        text = (tmp_path / "redkeep.yaml").read_text()
-        assert STRONG not in text
-        found = spec(tmp_path)
-        assert (found.adopted, found.mode, found.replicas, found.port) == (True, "standalone", 1, port)
-        assert (found.maxmemory, found.eviction, found.tls) == (64 * 1024**2, "allkeys-lru", False)
-        assert (found.persistence, found.appendfsync) == ("aof", "always")
-        assert found.engine.flavor == binary.engine.flavor
+        document = run("init", "--from", target, "--json").ok().json
+        assert document == {"file": "redkeep.yaml", "name": "main", "mode": "standalone", "hosts": ["local"]}
+        file_text = (tmp_path / "redkeep.yaml").read_text()
+        assert STRONG not in file_text
+        spec = read_spec(tmp_path)
+        assert (spec.adopted, spec.mode, spec.replicas, spec.port) == (True, "standalone", 1, port)
+        assert (spec.maxmemory, spec.eviction, spec.tls) == (64 * 1024**2, "allkeys-lru", False)
+        assert (spec.persistence, spec.appendfsync) == ("aof", "always")
+        assert spec.engine.flavor == binary.engine.flavor
         run("init", "--from", target).error(4, "already exists", "--force")
 
         status = run("status", "--json").ok().json
@@ -61,21 +63,21 @@ def test_a_primary_with_a_replica_and_a_password(binary: Binary, run: Redkeep, t
         assert "keepalive-off" in {f["rule"] for f in checked.json["findings"]}
         assert "redkeep apply" not in str(checked.json)
 
-        for verb in (("plan",), ("apply", "--yes"), ("destroy", "--yes"), ("url",)):
-            run(*verb).error(4, "Redkeep d", "this deployment")
+        for command in (("plan",), ("apply", "--yes"), ("destroy", "--yes"), ("url",)):
+            run(*command).error(4, "Redkeep d", "this deployment")
         assert not (tmp_path / ".redkeep").exists()
 
         assert run("check", "--fix", "--yes", "--json").json["fix"]["changed"]
         assert "keepalive-off" not in {f["rule"] for f in run("check", "--json").json["findings"]}
         (tmp_path / "redkeep.yaml").write_text(
-            f"{text}suppress: [{{rule: dangerous-commands, because: a test}}]\n"
+            f"{file_text}suppress: [{{rule: dangerous-commands, because: a test}}]\n"
         )
-        kept = run("check", "--json").json
-        assert {f["because"] for f in kept["suppressed"]} == {"a test"}
-        assert "dangerous-commands" not in {f["rule"] for f in kept["findings"]}
+        report = run("check", "--json").json
+        assert {f["because"] for f in report["suppressed"]} == {"a test"}
+        assert "dangerous-commands" not in {f["rule"] for f in report["findings"]}
 
 
-def test_with_sentinels(binary: Binary, run: Redkeep, tmp_path: Path) -> None:
+def test_sentinel_deployment_is_adopted(binary: Binary, run: Redkeep, tmp_path: Path) -> None:
     with (
         replicated(binary, tmp_path) as (primary, replica),
         one_sentinel(binary, tmp_path / "s1", primary) as first,
@@ -84,10 +86,10 @@ def test_with_sentinels(binary: Binary, run: Redkeep, tmp_path: Path) -> None:
         until(lambda: first.client().sentinel_slaves("shop"), seconds=30, what="the replica is known")
         wait_for_discovery((first, second))
         run("init", "--from", f"sentinel://127.0.0.1:{first.port}/shop").ok()
-        found = spec(tmp_path)
-        assert (found.name, found.mode, found.replicas, found.sentinels) == ("shop", "sentinel", 1, 2)
-        assert found.sentinel_port == min(first.port, second.port)
-        assert found.failover == 500
+        spec = read_spec(tmp_path)
+        assert (spec.name, spec.mode, spec.replicas, spec.sentinels) == ("shop", "sentinel", 1, 2)
+        assert spec.sentinel_port == min(first.port, second.port)
+        assert spec.failover == 500
         assert run("status", "--json").ok().json["state"] == "ok"
         replica.process.kill()
         replica.process.wait(5)
@@ -98,12 +100,12 @@ def test_with_sentinels(binary: Binary, run: Redkeep, tmp_path: Path) -> None:
         assert status["state"] == "degraded"
 
 
-def test_a_cluster(binary: Binary, run: Redkeep, tmp_path: Path) -> None:
+def test_cluster_is_adopted(binary: Binary, run: Redkeep, tmp_path: Path) -> None:
     with fleet(binary, tmp_path) as cluster:
         run("init", "--from", f"127.0.0.1:{cluster.replica.port}").ok()
-        found = spec(tmp_path)
-        assert (found.mode, found.shards, found.replicas, found.failover) == ("cluster", 3, 1, 1000)
-        assert found.port == min(s.port for s in cluster.all)
+        spec = read_spec(tmp_path)
+        assert (spec.mode, spec.shards, spec.replicas, spec.failover) == ("cluster", 3, 1, 1000)
+        assert spec.port == min(s.port for s in cluster.all)
         assert "not the same everywhere: 0 to 1" in (tmp_path / "redkeep.yaml").read_text()
         status = run("status", "--json").ok().json
         assert status["state"] == "ok"
@@ -118,15 +120,17 @@ def test_hosts_are_listed_by_address(binary: Binary, tmp_path: Path) -> None:
     def body() -> None:
         run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
         with running(binary, tmp_path / "a", f"bind {PUBLIC} 127.0.0.1\nprotected-mode no\n") as primary:
-            follow = f"bind {ALSO_PUBLIC} 127.0.0.1\nprotected-mode no\nreplica-announce-ip {ALSO_PUBLIC}\n"
-            follow += f"replicaof {PUBLIC} {primary.port}\n"
-            with running(binary, tmp_path / "b", follow) as replica:
+            replica_config = (
+                f"bind {ALSO_PUBLIC} 127.0.0.1\nprotected-mode no\nreplica-announce-ip {ALSO_PUBLIC}\n"
+            )
+            replica_config += f"replicaof {PUBLIC} {primary.port}\n"
+            with running(binary, tmp_path / "b", replica_config) as replica:
                 until(partial(linked, replica), what="the link")
                 run("init", "--from", f"{PUBLIC}:{primary.port}").ok()
-                found = spec(tmp_path)
-                assert [(h.name, h.public) for h in found.hosts] == [("h1", PUBLIC), ("h2", ALSO_PUBLIC)]
-                assert found.clients == "public"
-                assert [h.ssh for h in found.hosts] == [f"root@{PUBLIC}", f"root@{ALSO_PUBLIC}"]
+                spec = read_spec(tmp_path)
+                assert [(h.name, h.public) for h in spec.hosts] == [("h1", PUBLIC), ("h2", ALSO_PUBLIC)]
+                assert spec.clients == "public"
+                assert [h.ssh for h in spec.hosts] == [f"root@{PUBLIC}", f"root@{ALSO_PUBLIC}"]
                 status = run("status", "--json").ok().json
                 assert {n["name"] for n in status["nodes"]} == {
                     f"{PUBLIC}:{primary.port}",
@@ -139,22 +143,22 @@ def test_hosts_are_listed_by_address(binary: Binary, tmp_path: Path) -> None:
 
 @needs_network
 def test_wrong_and_unknown_values_are_reported(binary: Binary, tmp_path: Path) -> None:
-    """A replica that announces a wrong address; and settings that could not be read."""
+    """A replica announces a wrong address, and the settings cannot be read because CONFIG is disabled."""
 
     def body() -> None:
         run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
-        closed = 'protected-mode no\nrename-command CONFIG ""\n'
-        with running(binary, tmp_path / "a", f"bind {PUBLIC} 127.0.0.1\n{closed}") as primary:
-            follow = f"bind {ALSO_PUBLIC} 127.0.0.1\n{closed}replica-announce-ip 10.99.0.12\n"
-            follow += f"replicaof {PUBLIC} {primary.port}\n"
-            with running(binary, tmp_path / "b", follow) as replica:
+        without_config = 'protected-mode no\nrename-command CONFIG ""\n'
+        with running(binary, tmp_path / "a", f"bind {PUBLIC} 127.0.0.1\n{without_config}") as primary:
+            replica_config = f"bind {ALSO_PUBLIC} 127.0.0.1\n{without_config}replica-announce-ip 10.99.0.12\n"
+            replica_config += f"replicaof {PUBLIC} {primary.port}\n"
+            with running(binary, tmp_path / "b", replica_config) as replica:
                 until(partial(linked, replica), what="the link")
                 run("init", f"--from={PUBLIC}:{primary.port}", f"--from={ALSO_PUBLIC}:{replica.port}").ok()
-        text = (tmp_path / "redkeep.yaml").read_text()
-        assert spec(tmp_path).replicas == 1
-        assert f"{ALSO_PUBLIC} also announces 10.99.0.12: check this" in text
+        file_text = (tmp_path / "redkeep.yaml").read_text()
+        assert read_spec(tmp_path).replicas == 1
+        assert f"{ALSO_PUBLIC} also announces 10.99.0.12: check this" in file_text
         for key in ("maxmemory", "eviction", "persistence"):
-            assert f"# {key}: could not be read" in text
+            assert f"# {key}: could not be read" in file_text
 
     in_public_network(body)
 

@@ -18,9 +18,14 @@ from redkeep.cli.findings import checked_text
 from tests.live.deployments import has_replicas, linked, replicated
 from tests.live.doctor.diagnosis import doctor
 from tests.live.doctor.fixes import cure, run_fix, run_lines
-from tests.live.doctor.test_reported_lost_primaries import RETRY, wait_for_primary, wait_for_replicas, write
+from tests.live.doctor.test_reported_lost_primaries import (
+    QUICK_RETRY,
+    wait_for_primary,
+    wait_for_replicas,
+    write,
+)
 from tests.live.doctor.test_reported_outages import STRONG, first_finding
-from tests.live.doctor.test_rules_copies import AT_ONCE
+from tests.live.doctor.test_rules_copies import NO_SYNC_DELAY
 from tests.live.doctor.test_rules_memory import fill
 from tests.live.doctor.test_rules_outage import kill
 from tests.live.fleets import cluster_nodes, fleet, three_sentinels
@@ -29,27 +34,21 @@ from tests.live.site import Site
 
 pytestmark = pytest.mark.live
 
-OTHER = STRONG[::-1]
-PASSWORD = f"requirepass {STRONG}\nmasterauth {STRONG}\n"
-ONE_COPY = "min-replicas-to-write 1\n"
-USERS = f"{AT_ONCE}user default off\nuser ops on >{STRONG} ~* &* +@all\n"
-
-
-@pytest.fixture(params=available(), ids=str)
-def binary(request: pytest.FixtureRequest) -> Binary:
-    assert isinstance(request.param, Binary)
-    return request.param
+NEW_PASSWORD = STRONG[::-1]
+AUTH_CONFIG = f"requirepass {STRONG}\nmasterauth {STRONG}\n"
+MIN_ONE_REPLICA = "min-replicas-to-write 1\n"
+USERS = f"{NO_SYNC_DELAY}user default off\nuser ops on >{STRONG} ~* &* +@all\n"
 
 
 def test_commands_log_in_as_the_user_of_the_check(binary: Binary, tmp_path: Path) -> None:
     """The replica logs in as another user, whose password was changed. Then the primary fails."""
-    with running(binary, tmp_path / "a", f"{USERS}user copy on >{OTHER} +@all\n") as primary:
-        text = f"{USERS}replicaof 127.0.0.1 {primary.port}\nmasteruser copy\nmasterauth old\n"
-        with running(binary, tmp_path / "b", text) as replica:
+    with running(binary, tmp_path / "a", f"{USERS}user copy on >{NEW_PASSWORD} +@all\n") as primary:
+        config = f"{USERS}replicaof 127.0.0.1 {primary.port}\nmasteruser copy\nmasterauth old\n"
+        with running(binary, tmp_path / "b", config) as replica:
             primary.client("ops", STRONG).set("k", "v")
-            told = doctor(replica, user="ops", password=STRONG)
-            assert "export REDISCLI_AUTH=" in checked_text(told.checked)
-            run_fix(first_finding(told, "replication-auth"), auth=STRONG)
+            diagnosis = doctor(replica, user="ops", password=STRONG)
+            assert "export REDISCLI_AUTH=" in checked_text(diagnosis.checked)
+            run_fix(first_finding(diagnosis, "replication-auth"), auth=STRONG)
             until(lambda: replica.client("ops", STRONG).get("k"))
             kill(primary)
             run_fix(first_finding(doctor(replica, user="ops", password=STRONG), "host-down"), auth=STRONG)
@@ -57,21 +56,23 @@ def test_commands_log_in_as_the_user_of_the_check(binary: Binary, tmp_path: Path
 
 
 def test_noreplicas_because_of_a_wrong_password(binary: Binary, tmp_path: Path) -> None:
-    with replicated(binary, tmp_path, primary=PASSWORD + ONE_COPY, replicas=(PASSWORD,), password=STRONG) as (
+    with replicated(
+        binary, tmp_path, primary=AUTH_CONFIG + MIN_ONE_REPLICA, replicas=(AUTH_CONFIG,), password=STRONG
+    ) as (
         primary,
         replica,
     ):
         replica.client(password=STRONG).config_set("masterauth", "old")
         primary.client(password=STRONG).client_kill_filter(_type="replica")
         until(lambda: not linked(replica, STRONG))
-        found = cure("replication-auth", replica, password=STRONG)
-        assert "NOREPLICAS" in found.why
-        assert "min-replicas-to-write" not in found.fix
+        finding = cure("replication-auth", replica, password=STRONG)
+        assert "NOREPLICAS" in finding.why
+        assert "min-replicas-to-write" not in finding.fix
         write(primary, replica, password=STRONG)
 
 
-def test_the_promoted_replica_would_require_a_replica(binary: Binary, tmp_path: Path) -> None:
-    with replicated(binary, tmp_path, replicas=(ONE_COPY,)) as (primary, replica):
+def test_promoted_replica_accepts_writes_despite_min_replicas(binary: Binary, tmp_path: Path) -> None:
+    with replicated(binary, tmp_path, replicas=(MIN_ONE_REPLICA,)) as (primary, replica):
         write(primary, replica)
         kill(primary)
         cure("host-down", replica)
@@ -81,8 +82,8 @@ def test_the_promoted_replica_would_require_a_replica(binary: Binary, tmp_path: 
 @pytest.mark.long
 def test_noreplicas_after_a_failover(binary: Binary, tmp_path: Path) -> None:
     with (
-        replicated(binary, tmp_path, replicas=(ONE_COPY,)) as (primary, replica),
-        three_sentinels(binary, tmp_path, primary, down_after=1000, extra=RETRY) as sentinels,
+        replicated(binary, tmp_path, replicas=(MIN_ONE_REPLICA,)) as (primary, replica),
+        three_sentinels(binary, tmp_path, primary, down_after=1000, extra=QUICK_RETRY) as sentinels,
     ):
         wait_for_replicas(sentinels)
         write(primary, replica)
@@ -93,56 +94,62 @@ def test_noreplicas_after_a_failover(binary: Binary, tmp_path: Path) -> None:
 
 
 def change_password(primary: Server) -> None:
-    """Changes the password of this server alone, and disconnects its clients."""
+    """Changes the password on this server only, and disconnects its clients."""
     with primary.client(password=STRONG) as client:
-        client.config_set("requirepass", OTHER)
+        client.config_set("requirepass", NEW_PASSWORD)
         for kind in ("replica", "normal", "pubsub"):
             client.client_kill_filter(_type=kind)
 
 
-@pytest.mark.parametrize("known", [STRONG, OTHER], ids=["old", "new"])
-def test_only_the_primary_got_a_new_password(binary: Binary, tmp_path: Path, known: str) -> None:
-    with replicated(binary, tmp_path, primary=PASSWORD, replicas=(PASSWORD,), password=STRONG) as servers:
+@pytest.mark.parametrize("password", [STRONG, NEW_PASSWORD], ids=["old", "new"])
+def test_only_the_primary_got_a_new_password(binary: Binary, tmp_path: Path, password: str) -> None:
+    with replicated(
+        binary, tmp_path, primary=AUTH_CONFIG, replicas=(AUTH_CONFIG,), password=STRONG
+    ) as servers:
         change_password(servers[0])
         run_fix(
-            first_finding(doctor(*servers, password=known), "replication-auth"), auth=known, PASSWORD=OTHER
+            first_finding(doctor(*servers, password=password), "replication-auth"),
+            auth=password,
+            PASSWORD=NEW_PASSWORD,
         )
-        until(partial(has_replicas, servers[0], 1, OTHER))
+        until(partial(has_replicas, servers[0], 1, NEW_PASSWORD))
 
 
 @pytest.mark.long
 def test_replica_and_sentinels_have_the_old_password(binary: Binary, tmp_path: Path) -> None:
     login = f"sentinel auth-pass shop {STRONG}\n"
     with (
-        replicated(binary, tmp_path, primary=PASSWORD, replicas=(PASSWORD,), password=STRONG) as servers,
+        replicated(
+            binary, tmp_path, primary=AUTH_CONFIG, replicas=(AUTH_CONFIG,), password=STRONG
+        ) as servers,
         three_sentinels(binary, tmp_path, servers[0], down_after=60_000, extra=login) as sentinels,
     ):
         wait_for_replicas(sentinels)
         change_password(servers[0])
 
-        def silence() -> int:
+        def ms_since_ping_reply() -> int:
             return int(sentinels[0].client().sentinel_master("shop")["last-ok-ping-reply"])
 
-        until(lambda: silence() > 2500)
-        cure("replication-auth", sentinels[0], password=OTHER)
-        write(*servers, password=OTHER)
-        until(lambda: silence() < 1500)
+        until(lambda: ms_since_ping_reply() > 2500)
+        cure("replication-auth", sentinels[0], password=NEW_PASSWORD)
+        write(*servers, password=NEW_PASSWORD)
+        until(lambda: ms_since_ping_reply() < 1500)
 
 
 @pytest.mark.parametrize(
-    ("text", "rule"),
-    [("maxmemory 8mb\n", "memory-full"), (ONE_COPY, "server-refuses")],
+    ("config", "rule"),
+    [("maxmemory 8mb\n", "memory-full"), (MIN_ONE_REPLICA, "server-refuses")],
     ids=["oom", "copies"],
 )
-def test_config_has_another_name(binary: Binary, tmp_path: Path, text: str, rule: str) -> None:
-    with running(binary, tmp_path, f"{text}rename-command CONFIG settings\n") as server:
+def test_fix_uses_the_renamed_config_command(binary: Binary, tmp_path: Path, config: str, rule: str) -> None:
+    with running(binary, tmp_path, f"{config}rename-command CONFIG settings\n") as server:
         with pytest.raises(redis.ResponseError):
             fill(server, 1000)
         cure(rule, server)
         assert server.client().set("new", "x" * 200_000)
 
 
-def test_config_is_removed(binary: Binary, tmp_path: Path) -> None:
+def test_fix_edits_the_file_if_config_is_disabled(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path, 'maxmemory 8mb\nrename-command CONFIG ""\n') as server:
         with pytest.raises(redis.OutOfMemoryError):
             fill(server, 1000)
@@ -163,22 +170,22 @@ def test_evicted_jobs_in_another_database(binary: Binary, tmp_path: Path) -> Non
 
 
 @pytest.mark.long
-def test_a_cluster_node_that_loads_explains_its_failure(binary: Binary, tmp_path: Path) -> None:
+def test_loading_cluster_node_is_reported_as_the_cause(binary: Binary, tmp_path: Path) -> None:
     with fleet(binary, tmp_path) as cluster:
         first, _, old = cluster.primaries
         old.client().mset({f"{{a}}{i}": "x" * 100 for i in range(10_000)})
         old.client().save()
         kill(old)
         until(lambda: any("fail" in line[2].split(",") for line in cluster_nodes(first)))
-        slow = f"{cluster.config}key-load-delay 10000\nloading-process-events-interval-bytes 1024\n"
-        with running(binary, old.folder, slow, port=old.port) as loading:
+        slow_loading = f"{cluster.config}key-load-delay 10000\nloading-process-events-interval-bytes 1024\n"
+        with running(binary, old.folder, slow_loading, port=old.port) as loading:
             try:
                 until(lambda: loading.client().info()["loading"])
-                told = doctor(first)
+                diagnosis = doctor(first)
             finally:
                 kill(loading)
-        first_finding(told, "server-refuses")
-        assert not {f.rule for f in told.findings if not f.cause} & {"node-failing", "slots-uncovered"}
+        first_finding(diagnosis, "server-refuses")
+        assert not {f.rule for f in diagnosis.findings if not f.cause} & {"node-failing", "slots-uncovered"}
 
 
 @pytest.mark.long
@@ -187,9 +194,9 @@ def test_a_cluster_node_announces_a_wrong_port(binary: Binary, tmp_path: Path) -
         first, second, _ = cluster.primaries
         second.client().config_set("cluster-announce-port", port := free_port())
         until(lambda: all(f":{port}@" in str(cluster_nodes(s)) for s in cluster.all))
-        found = first_finding(doctor(first), "announce-unroutable")
-        assert "start the server" not in found.fix
-        assert found.commands[0].endswith(f":{first.port} 127.0.0.1:{second.port}")
+        finding = first_finding(doctor(first), "announce-unroutable")
+        assert "start the server" not in finding.fix
+        assert finding.commands[0].endswith(f":{first.port} 127.0.0.1:{second.port}")
         cure("announce-unroutable", first, second)
         until(lambda: f":{second.port}@" in str(cluster_nodes(first)))
 
@@ -221,7 +228,7 @@ def run_commands(site: Site, fix: str) -> None:
 
 
 @pytest.mark.long
-def test_own_deployment_with_a_script_that_has_written(tmp_path: Path) -> None:
+def test_redkeep_deployment_recovers_from_an_unkillable_script(tmp_path: Path) -> None:
     with (
         deployed(tmp_path, "standalone") as site,
         socket.create_connection(("127.0.0.1", site.port)) as caller,
@@ -235,7 +242,7 @@ def test_own_deployment_with_a_script_that_has_written(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_own_deployment_without_an_eligible_replica(tmp_path: Path) -> None:
+def test_redkeep_deployment_recovers_without_an_eligible_replica(tmp_path: Path) -> None:
     """The Sentinel answers NOGOODSLAVE until it has read the new priority."""
     with deployed(tmp_path, "sentinel") as site:
         primary, replica = sorted(site.servers, key=site.roles().__getitem__)
@@ -251,7 +258,7 @@ def test_own_deployment_without_an_eligible_replica(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_own_deployment_is_full(tmp_path: Path) -> None:
+def test_redkeep_deployment_recovers_from_full_memory(tmp_path: Path) -> None:
     with deployed(tmp_path, "standalone", "maxmemory: 32MiB\n") as site:
         with suppress(redis.OutOfMemoryError), site.client() as client:
             for key in range(1000):

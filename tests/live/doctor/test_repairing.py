@@ -24,26 +24,26 @@ from tests.live.servers import Server, available, running
 pytestmark = pytest.mark.live
 
 STRONG = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
-SET = (("CONFIG", "SET", "tcp-keepalive", "60"),)
-UNTOUCHED = "tcp-keepalive 77\n"
-UNSET = (("CONFIG", "SET", "tcp-keepalive", "1"),)
+SET_KEEPALIVE = (("CONFIG", "SET", "tcp-keepalive", "60"),)
+OTHER_KEEPALIVE = "tcp-keepalive 77\n"
+UNDO_KEEPALIVE = (("CONFIG", "SET", "tcp-keepalive", "1"),)
 
 
 def run_repair(
-    server: Server, commands: Any, before: Callable[[], object] = lambda: None, **more: Any
+    server: Server, commands: Any, before: Callable[[], object] = lambda: None, **options: Any
 ) -> list[Event]:
     """Observes the server and runs the repair on it."""
 
     async def body() -> list[Event]:
         events: list[Event] = []
         checkup, visitor = await examine(targets_of([f"127.0.0.1:{server.port}"]), Access())
-        named = more.pop("named", visitor.named)
-        case = RepairInput(checkup, (), ReplicaLogin("", STRONG), visitor.policy, named)
-        wanted = Repair("keepalive-off", checkup.nodes[0].name, "test", commands, "test", **more)
-        plan, by_id = steps(case, [wanted])
+        named = options.pop("named", visitor.named)
+        repair_input = RepairInput(checkup, (), ReplicaLogin("", STRONG), visitor.policy, named)
+        wanted = Repair("keepalive-off", checkup.nodes[0].name, "test", commands, "test", **options)
+        plan, by_id = steps(repair_input, [wanted])
         before()
         for step in plan:
-            await repair(RepairContext(case, visitor, by_id, events.append, limit=0.5), step)
+            await repair(RepairContext(repair_input, visitor, by_id, events.append, limit=0.5), step)
         return events
 
     return asyncio.run(body())
@@ -55,21 +55,21 @@ def keepalive(server: Server) -> str:
 
 def test_repair_without_effect_is_undone(tmp_path: Path) -> None:
     with running(available()[0], tmp_path) as server:
-        never = AddressListed(Address("203.0.113.1", 1), (f"127.0.0.1:{server.port}",))
+        never_true = AddressListed(Address("203.0.113.1", 1), (f"127.0.0.1:{server.port}",))
         with pytest.raises(EngineError, match=r"no effect within 0 s .* the change was reverted"):
-            run_repair(server, SET, settled=never, undo=UNSET)
+            run_repair(server, SET_KEEPALIVE, settled=never_true, undo=UNDO_KEEPALIVE)
         assert keepalive(server) == "1"
 
 
 def test_no_repair_if_the_server_changed_since_the_check(tmp_path: Path) -> None:
     with running(available()[0], tmp_path) as server:
-        was = keepalive(server)
+        before = keepalive(server)
         with pytest.raises(EngineError, match="another client is changing"):
-            run_repair(server, SET, guards=((("DBSIZE",), "7"),))
-        assert keepalive(server) == was
+            run_repair(server, SET_KEEPALIVE, guards=((("DBSIZE",), "7"),))
+        assert keepalive(server) == before
 
 
-def test_a_refusal_does_not_repeat_the_password(tmp_path: Path) -> None:
+def test_error_message_does_not_contain_the_password(tmp_path: Path) -> None:
     """The error for an unknown command includes all its arguments."""
     with running(available()[0], tmp_path) as server:
         with pytest.raises(EngineError) as caught:
@@ -89,11 +89,11 @@ def test_another_server_at_the_same_address_is_left_alone(tmp_path: Path) -> Non
     with ExitStack() as stack:
         server = stack.enter_context(running(available()[0], tmp_path / "a"))
 
-        def replaced() -> None:
+        def replace_server() -> None:
             server.process.kill()
             server.process.wait(5)
-            stack.enter_context(running(available()[0], tmp_path / "b", UNTOUCHED, port=server.port))
+            stack.enter_context(running(available()[0], tmp_path / "b", OTHER_KEEPALIVE, port=server.port))
 
         with pytest.raises(WireError, match="a different server answers there now"):
-            run_repair(server, SET, before=replaced)
+            run_repair(server, SET_KEEPALIVE, before=replace_server)
         assert keepalive(server) == "77"

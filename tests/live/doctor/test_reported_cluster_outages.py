@@ -16,30 +16,25 @@ from redkeep.model.slots import even_shares
 from tests.live.deployments import cluster_ok, linked
 from tests.live.doctor.diagnosis import doctor
 from tests.live.doctor.fixes import cure, run_fix, run_lines, with_yes
-from tests.live.doctor.test_reported_outages import NODE, first_finding
-from tests.live.doctor.test_typed_cluster_fixes import client, fill, kill, lost, restarted
+from tests.live.doctor.test_reported_outages import CLUSTER_CONFIG, first_finding
+from tests.live.doctor.test_typed_cluster_fixes import client, count_lost_keys, fill, restarted
+from tests.live.doctor.test_typed_fixes import kill
 from tests.live.fleets import Fleet, cluster_nodes, fleet, my_id
 from tests.live.servers import Binary, Server, available, free_port, running, until
 
 pytestmark = [pytest.mark.live, pytest.mark.long]
 
 
-@pytest.fixture(params=available(), ids=str)
-def binary(request: pytest.FixtureRequest) -> Binary:
-    assert isinstance(request.param, Binary)
-    return request.param
-
-
 @pytest.fixture
 def cluster(binary: Binary, tmp_path: Path) -> Iterator[Fleet]:
     """A Cluster with keys and without persistence."""
-    with fleet(binary, tmp_path, timeout=2000, extra='save ""\n') as found:
-        fill(found)
-        wait_for_copy(found.replica, found.primaries[0])
-        yield found
+    with fleet(binary, tmp_path, timeout=2000, extra='save ""\n') as cluster:
+        fill(cluster)
+        wait_for_sync(cluster.replica, cluster.primaries[0])
+        yield cluster
 
 
-def wait_for_copy(replica: Server, primary: Server) -> None:
+def wait_for_sync(replica: Server, primary: Server) -> None:
     until(lambda: linked(replica) and replica.client().dbsize() == primary.client().dbsize(), seconds=30)
 
 
@@ -48,7 +43,7 @@ def add_replica(replica: Server, primary: Server, *others: Server) -> None:
         replica.client().execute_command("CLUSTER", "MEET", "127.0.0.1", server.port)
     until(lambda: replica.client().execute_command("CLUSTER", "REPLICATE", my_id(primary)))
     until(lambda: all(my_id(replica) in str(cluster_nodes(s)) for s in others))
-    wait_for_copy(replica, primary)
+    wait_for_sync(replica, primary)
 
 
 @pytest.mark.report("https://github.com/bitnami/charts/issues/15698")
@@ -59,23 +54,25 @@ def test_most_primaries_are_down_and_have_no_files(cluster: Fleet, tmp_path: Pat
         kill(a)
         kill(b)
         until(lambda: not cluster_ok(c))
-        found = first_finding(doctor(c), "host-down")
-        assert "Writes: stopped for all slots." in found.evidence
+        finding = first_finding(doctor(c), "host-down")
+        assert "Writes: stopped for all slots." in finding.evidence
         assert (
-            found.fix.index("only copy") < found.fix.rindex("TAKEOVER") < found.fix.index("start the server")
+            finding.fix.index("only copy")
+            < finding.fix.rindex("TAKEOVER")
+            < finding.fix.index("start the server")
         )
-        run_fix(found)
+        run_fix(finding)
         with restarted(cluster, a), restarted(cluster, b):
-            wait_for_copy(a, cluster.replica)
-            wait_for_copy(b, replica)
-            until(lambda: lost(c) == 0, seconds=30)
+            wait_for_sync(a, cluster.replica)
+            wait_for_sync(b, replica)
+            until(lambda: count_lost_keys(c) == 0, seconds=30)
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/6424")
 def test_the_only_primary_is_gone(tmp_path: Path) -> None:
-    text = "cluster-enabled yes\ncluster-node-timeout 2000\nrepl-diskless-sync-delay 0\n"
+    config = "cluster-enabled yes\ncluster-node-timeout 2000\nrepl-diskless-sync-delay 0\n"
     with ExitStack() as stack:
-        primary, replica = (stack.enter_context(running(available()[0], tmp_path / n, text)) for n in "ab")
+        primary, replica = (stack.enter_context(running(available()[0], tmp_path / n, config)) for n in "ab")
         primary.client().execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         until(lambda: primary.client().set("key", 1))
         add_replica(replica, primary)
@@ -97,24 +94,24 @@ def test_a_shard_lost_its_nodes_conf(cluster: Fleet) -> None:
         assert "RESTARTED:PORT" in first_finding(doctor(b), "slots-uncovered").fix
         run_fix(first_finding(doctor(b, cluster.replica, a), "slots-uncovered"))
         until(lambda: all(cluster_ok(s) for s in (a, b, c)), seconds=30)
-        assert lost(b) == 0
+        assert count_lost_keys(b) == 0
         until(lambda: not [f for f in doctor(b).findings if f.rule.startswith(("slots-", "node-"))])
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/4375")
 def test_a_shard_is_gone_and_its_primary_forgotten(cluster: Fleet) -> None:
     a, b, c = cluster.primaries
-    forgotten, keys = my_id(a), a.client().dbsize()
+    primary_id, keys = my_id(a), a.client().dbsize()
     until(lambda: all("slave" in str(cluster_nodes(s)) for s in (b, c)))
     kill(cluster.replica)
     kill(a)
     for server in (b, c):
-        server.client().execute_command("CLUSTER", "FORGET", forgotten)
-    found = first_finding(doctor(b), "host-down")
-    assert "Writes: stopped for all slots." in found.evidence
-    run_fix(with_yes(found))
+        server.client().execute_command("CLUSTER", "FORGET", primary_id)
+    finding = first_finding(doctor(b), "host-down")
+    assert "Writes: stopped for all slots." in finding.evidence
+    run_fix(with_yes(finding))
     until(lambda: cluster_ok(b) and cluster_ok(c), seconds=30)
-    assert lost(b) == keys
+    assert count_lost_keys(b) == keys
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/2764")
@@ -132,15 +129,15 @@ def test_an_open_slot_with_a_key_on_both_sides(cluster: Fleet) -> None:
             assert "Target key exists" in run_lines(
                 [f"! redis-cli --cluster fix 127.0.0.1:{a.port}"], refused=True
             )
-        found = first_finding(doctor(a), "slots-open")
+        finding = first_finding(doctor(a), "slots-open")
         cluster.send_to_all("CONFIG", "SET", "requirepass", "a/b &c")
-        run_fix(with_yes(found), auth="a/b &c")
+        run_fix(with_yes(finding), auth="a/b &c")
         for server in cluster.all:
             server.client(password="a/b &c").config_set("requirepass", "")
         until(lambda: not [f for f in doctor(a).findings if f.rule.startswith("slots-")], seconds=30)
         with client(a) as application:
             assert {k: application.get(k) for k in values} == values
-    assert lost(a) == 0
+    assert count_lost_keys(a) == 0
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/13234")
@@ -151,17 +148,17 @@ def test_only_the_replica_of_a_shard_came_back(cluster: Fleet) -> None:
     kill(a)
     with restarted(cluster, cluster.replica) as replica:
         until(lambda: not cluster_ok(b))
-        found = first_finding(doctor(b), "host-down")
-        assert "does not promote" in found.why
-        run_fix(found)
+        finding = first_finding(doctor(b), "host-down")
+        assert "does not promote" in finding.why
+        run_fix(finding)
         until(lambda: replica.client().role()[0] == "master", seconds=30)
         with restarted(cluster, a):
-            wait_for_copy(a, replica)
-            until(lambda: lost(b) == 0, seconds=30)
+            wait_for_sync(a, replica)
+            until(lambda: count_lost_keys(b) == 0, seconds=30)
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/7267")
-def test_the_primary_is_down_and_its_replica_never_had_a_copy(binary: Binary, tmp_path: Path) -> None:
+def test_the_primary_is_down_and_its_replica_never_synced(binary: Binary, tmp_path: Path) -> None:
     """The only copy is on the primary's disk, so the replica must not be promoted."""
     with fleet(binary, tmp_path, timeout=2000, extra="appendonly yes\nappendfsync always\n") as cluster:
         a, b, _ = cluster.primaries
@@ -172,35 +169,35 @@ def test_the_primary_is_down_and_its_replica_never_had_a_copy(binary: Binary, tm
         with restarted(replace(cluster, config=f"{cluster.config}masterauth wrong\n"), cluster.replica):
             kill(a)
             until(lambda: not cluster_ok(b))
-            found = first_finding(doctor(b), "host-down")
-            assert found.fix.startswith("start the server")
-            assert "FAILOVER" not in found.fix
+            finding = first_finding(doctor(b), "host-down")
+            assert finding.fix.startswith("start the server")
+            assert "FAILOVER" not in finding.fix
             with restarted(cluster, a):
                 until(lambda: cluster_ok(a) and cluster_ok(b), seconds=30)
-                assert lost(b) == 0
+                assert count_lost_keys(b) == 0
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts a small file system")
 @pytest.mark.report("https://github.com/redis/redis/issues/12012")
 def test_the_disk_of_a_primary_is_full(binary: Binary, tmp_path: Path) -> None:
-    """The Cluster starts no failover for that."""
-    small = tmp_path / "a"
-    small.mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", small], check=True)
+    """A full disk does not make the Cluster start a failover."""
+    small_disk = tmp_path / "a"
+    small_disk.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", small_disk], check=True)
     try:
         with fleet(binary, tmp_path, timeout=2000, extra="appendonly yes\n") as cluster:
             a, b, _ = cluster.primaries
             fill(cluster)
             with suppress(OSError):
-                (small / "other").write_bytes(bytes(2_000_000))
+                (small_disk / "other").write_bytes(bytes(2_000_000))
             a.client().set("{b}", os.urandom(20_000))
             with pytest.raises(redis.ResponseError, match="MISCONF"):
                 a.client().set("{b}", "new")
             cure("persistence-failing", b)
             until(lambda: client(b).set("{b}", "new"))
-            until(lambda: lost(b) == 0)
+            until(lambda: count_lost_keys(b) == 0)
     finally:
-        subprocess.run(["umount", "-l", small], check=True)
+        subprocess.run(["umount", "-l", small_disk], check=True)
 
 
 @pytest.mark.report("https://github.com/bitnami/charts/issues/3933")
@@ -215,8 +212,8 @@ def test_a_former_primary_came_back_without_its_files(cluster: Fleet) -> None:
         until(lambda: "noaddr" in str(cluster_nodes(b)))
         cure("foreign-node", b, a)
         until(lambda: a.client().role()[0] == "slave")
-        wait_for_copy(a, cluster.replica)
-        assert lost(b) == 0
+        wait_for_sync(a, cluster.replica)
+        assert count_lost_keys(b) == 0
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/6755")
@@ -229,16 +226,18 @@ def test_a_primary_without_slots_should_be_a_replica(cluster: Fleet) -> None:
     cluster.settled()
     cure("no-replica", b)
     until(lambda: cluster.replica.client().role()[0] == "slave" and linked(cluster.replica))
-    assert lost(b) == 0
+    assert count_lost_keys(b) == 0
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/10954")
 @pytest.mark.report("https://github.com/redis/redis/issues/6432")
 def test_the_nodes_got_their_slots_but_never_met(binary: Binary, tmp_path: Path) -> None:
-    """``--cluster create`` waits for ever, because it used the default bus ports."""
+    """``--cluster create`` waits forever, because it assumes the default bus ports."""
     with ExitStack() as stack:
         nodes = [
-            stack.enter_context(running(binary, tmp_path / n, f"{NODE}cluster-port {free_port()}\n"))
+            stack.enter_context(
+                running(binary, tmp_path / n, f"{CLUSTER_CONFIG}cluster-port {free_port()}\n")
+            )
             for n in "abc"
         ]
         for epoch, (node, share) in enumerate(zip(nodes, even_shares(3), strict=True), start=1):

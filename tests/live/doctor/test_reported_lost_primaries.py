@@ -11,22 +11,16 @@ from tests.live.deployments import linked, replicated
 from tests.live.doctor.diagnosis import doctor
 from tests.live.doctor.fixes import cure
 from tests.live.doctor.test_reported_outages import STRONG, first_finding
-from tests.live.doctor.test_rules_copies import AT_ONCE
+from tests.live.doctor.test_rules_copies import NO_SYNC_DELAY
 from tests.live.doctor.test_rules_outage import kill, role
 from tests.live.fleets import three_sentinels, wait_for_discovery
 from tests.live.netns import in_public_network, needs_network
-from tests.live.servers import Binary, Server, available, running, until
+from tests.live.servers import Binary, Server, running, until
 
 pytestmark = pytest.mark.live
 
 #: Repeat an aborted failover after seconds, not minutes.
-RETRY = "sentinel failover-timeout shop 3000\n"
-
-
-@pytest.fixture(params=available(), ids=str)
-def binary(request: pytest.FixtureRequest) -> Binary:
-    assert isinstance(request.param, Binary)
-    return request.param
+QUICK_RETRY = "sentinel failover-timeout shop 3000\n"
 
 
 def write(primary: Server, *replicas: Server, key: str = "k", password: str | None = None) -> None:
@@ -46,15 +40,15 @@ def wait_for_primary(sentinels: tuple[Server, ...], *servers: Server) -> Server:
         ports = {s.client().sentinel_master("shop")["port"] for s in sentinels}
         return next((s for s in servers if ports == {s.port} and role(s) == "master"), None)
 
-    found: Server = until(agreed, seconds=30)
-    return found
+    primary: Server = until(agreed, seconds=30)
+    return primary
 
 
 @needs_network
 @pytest.mark.report("https://github.com/redis/docker-library-redis/issues/227")
 @pytest.mark.report("https://github.com/safe-global/safe-transaction-service/issues/1252")
-def test_a_stranger_made_the_server_a_replica(binary: Binary, tmp_path: Path) -> None:
-    """The stranger's server no longer answers."""
+def test_an_intruder_made_the_server_a_replica(binary: Binary, tmp_path: Path) -> None:
+    """The intruder's server no longer answers."""
 
     def body() -> None:
         with running(binary, tmp_path, "bind 0.0.0.0\nprotected-mode no\n") as server:
@@ -92,19 +86,24 @@ def test_both_servers_stopped_and_only_the_replica_started(binary: Binary, tmp_p
 @pytest.mark.report("https://github.com/redis/redis/issues/4755")
 def test_all_servers_and_sentinels_wait_for_a_former_address(binary: Binary, tmp_path: Path) -> None:
     """All pods were recreated. Only the second one has its data."""
-    with replicated(binary, tmp_path) as (gone, old):
-        write(gone, old)
-        old.client().save()
-    follow = f"replicaof 127.0.0.1 {gone.port}\n{AT_ONCE}"
-    watch = f"sentinel monitor shop 127.0.0.1 {gone.port} 2\nsentinel down-after-milliseconds shop 1000\n"
+    with replicated(binary, tmp_path) as (old_primary, old_replica):
+        write(old_primary, old_replica)
+        old_replica.client().save()
+    replica_config = f"replicaof 127.0.0.1 {old_primary.port}\n{NO_SYNC_DELAY}"
+    sentinel_config = (
+        f"sentinel monitor shop 127.0.0.1 {old_primary.port} 2\nsentinel down-after-milliseconds shop 1000\n"
+    )
     with ExitStack() as stack:
-        servers = [stack.enter_context(running(binary, f, follow)) for f in (tmp_path / "a", old.folder)]
+        servers = [
+            stack.enter_context(running(binary, f, replica_config))
+            for f in (tmp_path / "a", old_replica.folder)
+        ]
         sentinels = tuple(
-            stack.enter_context(running(binary, tmp_path / n, watch, sentinel=True)) for n in "xyz"
+            stack.enter_context(running(binary, tmp_path / n, sentinel_config, sentinel=True)) for n in "xyz"
         )
         until(lambda: all(s.client().sentinel_master("shop")["is_sdown"] for s in sentinels))
-        alone = first_finding(doctor(sentinels[0]), "host-down")
-        assert alone.fix.startswith("if the primary has replicas, do not start it yet")
+        sentinel_only = first_finding(doctor(sentinels[0]), "host-down")
+        assert sentinel_only.fix.startswith("if the primary has replicas, do not start it yet")
         cure("host-down", *sentinels, *servers)
         write(wait_for_primary(sentinels, *servers), *servers, key="new")
         assert all(s.client().get("k") for s in servers)
@@ -117,7 +116,7 @@ def test_only_the_replica_waits_for_a_former_address(binary: Binary, tmp_path: P
         old.client().save()
         kill(old)
         with (
-            running(binary, old.folder, AT_ONCE) as primary,
+            running(binary, old.folder, NO_SYNC_DELAY) as primary,
             three_sentinels(binary, tmp_path, primary) as sentinels,
         ):
             write(primary, key="new")
@@ -128,10 +127,10 @@ def test_only_the_replica_waits_for_a_former_address(binary: Binary, tmp_path: P
 
 @pytest.mark.report("https://github.com/OT-CONTAINER-KIT/redis-operator/issues/802")
 def test_the_primary_came_back_empty_at_another_address(binary: Binary, tmp_path: Path) -> None:
-    with replicated(binary, tmp_path, replicas=(AT_ONCE, AT_ONCE)) as (old, *replicas):
+    with replicated(binary, tmp_path, replicas=(NO_SYNC_DELAY, NO_SYNC_DELAY)) as (old, *replicas):
         write(old, *replicas)
         kill(old)
-        with running(binary, tmp_path / "new", AT_ONCE) as empty:
+        with running(binary, tmp_path / "new", NO_SYNC_DELAY) as empty:
             cure("host-down", empty, *replicas)
             primary = until(lambda: next((r for r in replicas if role(r) == "master"), None))
             write(primary, *replicas, key="new")
@@ -142,10 +141,10 @@ def test_the_primary_came_back_empty_at_another_address(binary: Binary, tmp_path
 @pytest.mark.report("https://github.com/bitnami/charts/issues/5418")
 @pytest.mark.report("https://github.com/helm/charts/issues/21303")
 def test_the_former_primary_came_back_as_a_second_primary(binary: Binary, tmp_path: Path) -> None:
-    """It has a new address, so the Sentinels do not make it a replica."""
+    """The former primary has a new address, so the Sentinels do not make it a replica."""
     with (
-        replicated(binary, tmp_path, replicas=(AT_ONCE,)) as (old, replica),
-        three_sentinels(binary, tmp_path, old, down_after=1000, extra=RETRY) as sentinels,
+        replicated(binary, tmp_path, replicas=(NO_SYNC_DELAY,)) as (old, replica),
+        three_sentinels(binary, tmp_path, old, down_after=1000, extra=QUICK_RETRY) as sentinels,
     ):
         wait_for_replicas(sentinels)
         write(old, replica)
@@ -177,7 +176,7 @@ def test_the_primary_is_a_replica_of_itself(binary: Binary, tmp_path: Path) -> N
 def test_the_quorum_needs_the_sentinel_of_the_lost_host(binary: Binary, tmp_path: Path) -> None:
     with (
         replicated(binary, tmp_path) as (primary, replica),
-        three_sentinels(binary, tmp_path, primary, down_after=1000, extra=RETRY) as sentinels,
+        three_sentinels(binary, tmp_path, primary, down_after=1000, extra=QUICK_RETRY) as sentinels,
     ):
         wait_for_replicas(sentinels)
         for sentinel in sentinels:
@@ -193,7 +192,7 @@ def test_the_quorum_needs_the_sentinel_of_the_lost_host(binary: Binary, tmp_path
 
 @pytest.mark.report("https://github.com/kubernetes-up-and-running/examples/issues/4")
 def test_the_name_of_the_primary_does_not_resolve(binary: Binary, tmp_path: Path) -> None:
-    with running(binary, tmp_path / "a", AT_ONCE) as primary:
+    with running(binary, tmp_path / "a", NO_SYNC_DELAY) as primary:
         write(primary)
         with running(binary, tmp_path / "b", f"replicaof redis-0.invalid {primary.port}\n") as replica:
             cure("address-changed", primary, replica)
@@ -203,9 +202,13 @@ def test_the_name_of_the_primary_does_not_resolve(binary: Binary, tmp_path: Path
 
 @pytest.mark.report("https://github.com/redis/redis/issues/9009")
 def test_the_former_primary_has_no_masterauth(binary: Binary, tmp_path: Path) -> None:
-    text = f"requirepass {STRONG}\n"
+    config = f"requirepass {STRONG}\n"
     with replicated(
-        binary, tmp_path, primary=text, replicas=(f"{text}masterauth {STRONG}\n{AT_ONCE}",), password=STRONG
+        binary,
+        tmp_path,
+        primary=config,
+        replicas=(f"{config}masterauth {STRONG}\n{NO_SYNC_DELAY}",),
+        password=STRONG,
     ) as (former, primary):
         write(former, primary, password=STRONG)
         primary.client(password=STRONG).replicaof("NO", "ONE")
@@ -217,11 +220,11 @@ def test_the_former_primary_has_no_masterauth(binary: Binary, tmp_path: Path) ->
 
 @pytest.mark.report("https://github.com/redis/redis/issues/2025")
 def test_the_new_primary_has_no_password(binary: Binary, tmp_path: Path) -> None:
-    """Its replica sends one."""
-    with running(binary, tmp_path / "a", f"masterauth {STRONG}\n{AT_ONCE}") as primary:
+    """The replica still sends a password."""
+    with running(binary, tmp_path / "a", f"masterauth {STRONG}\n{NO_SYNC_DELAY}") as primary:
         write(primary)
-        text = f"masterauth {STRONG}\nreplicaof 127.0.0.1 {primary.port}\n"
-        with running(binary, tmp_path / "b", text) as replica:
+        config = f"masterauth {STRONG}\nreplicaof 127.0.0.1 {primary.port}\n"
+        with running(binary, tmp_path / "b", config) as replica:
             until(lambda: "Unable to AUTH" in replica.log)
             cure("replication-auth", replica)
             until(lambda: linked(replica))
@@ -238,7 +241,7 @@ def test_the_primary_is_lost_and_the_sentinels_lack_the_password_of_the_replica(
     ):
         write(primary, replica)
         replica.client().config_set("requirepass", STRONG)
-        with three_sentinels(binary, tmp_path, primary, down_after=1000, extra=RETRY) as sentinels:
+        with three_sentinels(binary, tmp_path, primary, down_after=1000, extra=QUICK_RETRY) as sentinels:
             wait_for_replicas(sentinels)
             kill(primary)
             until(lambda: sentinels[0].client().sentinel_master("shop")["is_odown"])
@@ -274,7 +277,7 @@ def test_the_primary_is_lost_and_its_only_replica_is_empty(binary: Binary, tmp_p
 
 
 def test_one_replica_was_promoted_by_hand_and_the_other_forgotten(binary: Binary, tmp_path: Path) -> None:
-    with replicated(binary, tmp_path, replicas=(AT_ONCE, AT_ONCE, AT_ONCE)) as (
+    with replicated(binary, tmp_path, replicas=(NO_SYNC_DELAY, NO_SYNC_DELAY, NO_SYNC_DELAY)) as (
         old,
         primary,
         moved,
@@ -293,7 +296,7 @@ def test_one_replica_was_promoted_by_hand_and_the_other_forgotten(binary: Binary
 @pytest.mark.long
 @pytest.mark.report("https://github.com/redis/redis/issues/13658")
 def test_one_sentinel_names_another_primary_after_a_restart(binary: Binary, tmp_path: Path) -> None:
-    """It names the replica, and all Sentinels have the same epoch."""
+    """That Sentinel monitors the replica, and all Sentinels have the same epoch."""
     with (
         replicated(binary, tmp_path) as (primary, replica),
         three_sentinels(binary, tmp_path, primary, count=2) as sentinels,

@@ -1,6 +1,6 @@
 """Outages from public reports, reproduced with real servers. The first finding names the cause, and its fix works.
 
-Other tests are marked with a report too: grep -rh 'mark.report' tests
+To list all tests that reproduce a report: grep -rh 'mark.report' tests
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ from tests.live.servers import Binary, Server, available, free_port, running, un
 pytestmark = pytest.mark.live
 
 STRONG = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
-NODE = "cluster-enabled yes\ncluster-node-timeout 2000\n"
+CLUSTER_CONFIG = "cluster-enabled yes\ncluster-node-timeout 2000\n"
 
 
 @pytest.fixture
 def binary() -> Binary:
-    """One engine, for tests that need no other."""
+    """The first available engine, for tests that do not depend on the engine."""
     return available()[0]
 
 
@@ -47,20 +47,20 @@ def newest() -> Binary:
     return available()[-1]
 
 
-def first_finding(told: Diagnosis, rule: str) -> Finding:
+def first_finding(diagnosis: Diagnosis, rule: str) -> Finding:
     """Returns the rule's only finding, and asserts that it is listed first."""
-    assert told.findings[0].rule == rule, told.summary
-    return told.only(rule)
+    assert diagnosis.findings[0].rule == rule, diagnosis.summary
+    return diagnosis.only(rule)
 
 
 @contextmanager
 def server_at(
-    binary: Binary, folder: Path, address: str, text: str, port: int, password: str = ""
+    binary: Binary, folder: Path, address: str, config: str, port: int, password: str = ""
 ) -> Iterator[Server]:
     """Runs a server at this address in the test's network namespace."""
-    door = f"bind 127.0.0.1 {address}\nbind-source-addr {address}\nprotected-mode no\n"
-    secret = f"requirepass {password}\nmasterauth {password}\n" if password else ""
-    with running(binary, folder, f"{door}{secret}{text}", port=port) as server:
+    bind_config = f"bind 127.0.0.1 {address}\nbind-source-addr {address}\nprotected-mode no\n"
+    auth_config = f"requirepass {password}\nmasterauth {password}\n" if password else ""
+    with running(binary, folder, f"{bind_config}{auth_config}{config}", port=port) as server:
         yield server
 
 
@@ -73,25 +73,25 @@ def test_all_nodes_of_a_cluster_got_new_addresses(newest: Binary, tmp_path: Path
 
     def body() -> None:
         with ExitStack() as stack:
-            a, b = _started(stack, before)
+            a, b = start_nodes(stack, before)
             for server, slots in ((a, (0, 8191)), (b, (8192, 16383))):
                 server.client().execute_command("CLUSTER", "ADDSLOTSRANGE", *slots)
             a.client().execute_command("CLUSTER", "MEET", before[1], ports[1])
             until(lambda: cluster_ok(a) and cluster_ok(b), seconds=30)
         with ExitStack() as stack:
-            a, b = _started(stack, after)
+            a, b = start_nodes(stack, after)
             names = [f"{address}:{port}" for address, port in zip(after, ports, strict=True)]
             until(lambda: not cluster_ok(a) and not cluster_ok(b))
             assert "name all nodes" in first_finding(doctor(names[0]), "address-changed").fix
-            found = first_finding(doctor(*names), "address-changed")
-            assert f"looks for this node at {before[0]}" in found.evidence
-            run_fix(found)
+            finding = first_finding(doctor(*names), "address-changed")
+            assert f"looks for this node at {before[0]}" in finding.evidence
+            run_fix(finding)
             until(lambda: cluster_ok(a) and cluster_ok(b), seconds=30)
             until(lambda: not doctor(*names).of("address-changed"))
 
-    def _started(stack: ExitStack, addresses: tuple[str, ...]) -> list[Server]:
+    def start_nodes(stack: ExitStack, addresses: tuple[str, ...]) -> list[Server]:
         return [
-            stack.enter_context(server_at(newest, tmp_path / str(port), address, NODE, port))
+            stack.enter_context(server_at(newest, tmp_path / str(port), address, CLUSTER_CONFIG, port))
             for address, port in zip(addresses, ports, strict=True)
         ]
 
@@ -101,23 +101,27 @@ def test_all_nodes_of_a_cluster_got_new_addresses(newest: Binary, tmp_path: Path
 @needs_network
 @pytest.mark.report("https://github.com/bitnami/containers/issues/2967")
 def test_a_primary_that_got_a_new_address(binary: Binary, tmp_path: Path) -> None:
-    """Its replica and its Sentinel still use the old address."""
-    port, other = free_port(), free_port()
+    """The replica and the Sentinel still use the old address."""
+    port, replica_port = free_port(), free_port()
 
     def body() -> None:
         with ExitStack() as stack:
-            text = "save 3600 1\nrepl-diskless-sync-delay 0\n"
-            with server_at(binary, tmp_path / "a", "10.1.0.1", text, port) as primary:
-                follow = f"replicaof 10.1.0.1 {port}\n"
-                replica = stack.enter_context(server_at(binary, tmp_path / "b", "10.1.0.2", follow, other))
-                watch = f"sentinel monitor shop 10.1.0.1 {port} 1\n"
-                sentinel = stack.enter_context(running(binary, tmp_path / "s", watch, sentinel=True))
+            config = "save 3600 1\nrepl-diskless-sync-delay 0\n"
+            with server_at(binary, tmp_path / "a", "10.1.0.1", config, port) as primary:
+                replica_config = f"replicaof 10.1.0.1 {port}\n"
+                replica = stack.enter_context(
+                    server_at(binary, tmp_path / "b", "10.1.0.2", replica_config, replica_port)
+                )
+                sentinel_config = f"sentinel monitor shop 10.1.0.1 {port} 1\n"
+                sentinel = stack.enter_context(
+                    running(binary, tmp_path / "s", sentinel_config, sentinel=True)
+                )
                 until(lambda: sentinel.client().sentinel_slaves("shop"), seconds=30)
                 primary.client().set("k", "v")
                 until(lambda: replica.client().get("k"))
-            stack.enter_context(server_at(binary, tmp_path / "a", "10.1.0.11", text, port))
+            stack.enter_context(server_at(binary, tmp_path / "a", "10.1.0.11", config, port))
             until(lambda: not linked(replica))
-            targets = (sentinel, f"10.1.0.2:{other}", f"10.1.0.11:{port}")
+            targets = (sentinel, f"10.1.0.2:{replica_port}", f"10.1.0.11:{port}")
             run_fix(first_finding(doctor(*targets), "address-changed"))
             until(lambda: linked(replica))
             until(lambda: sentinel.client().sentinel_master("shop")["ip"] == "10.1.0.11")
@@ -128,20 +132,20 @@ def test_a_primary_that_got_a_new_address(binary: Binary, tmp_path: Path) -> Non
 
 @needs_network
 @pytest.mark.report("https://github.com/redis/redis/issues/6858")
-def test_a_primary_that_listens_on_loopback_alone(binary: Binary, tmp_path: Path) -> None:
-    """This is the default of distribution packages."""
+def test_a_primary_that_listens_only_on_loopback(binary: Binary, tmp_path: Path) -> None:
+    """Distribution packages listen only on loopback by default."""
 
     def body() -> None:
         with running(binary, tmp_path / "a", f"requirepass {STRONG}\n") as primary:
-            text = f"replicaof 10.1.0.1 {primary.port}\n"
+            config = f"replicaof 10.1.0.1 {primary.port}\n"
             port = free_port()
-            with server_at(binary, tmp_path / "b", "10.1.0.2", text, port, STRONG) as replica:
-                look = partial(doctor, f"10.1.0.2:{port}", password=STRONG)
-                found = first_finding(look(), "host-down")
-                assert "listens only on 127.0.0.1" in found.evidence
-                run_fix(found, auth=STRONG)
+            with server_at(binary, tmp_path / "b", "10.1.0.2", config, port, STRONG) as replica:
+                diagnose = partial(doctor, f"10.1.0.2:{port}", password=STRONG)
+                finding = first_finding(diagnose(), "host-down")
+                assert "listens only on 127.0.0.1" in finding.evidence
+                run_fix(finding, auth=STRONG)
                 until(lambda: linked(replica, STRONG), seconds=30)
-                assert not look().of("host-down")
+                assert not diagnose().of("host-down")
 
     in_public_network(body, "10.1.0.1", "10.1.0.2")
 
@@ -149,12 +153,12 @@ def test_a_primary_that_listens_on_loopback_alone(binary: Binary, tmp_path: Path
 @needs_network
 @pytest.mark.report("https://github.com/redis/redis/issues/12455")
 def test_a_primary_in_protected_mode(binary: Binary, tmp_path: Path) -> None:
-    """It has no password, and its replica is on another host."""
+    """The primary has no password, and its replica is on another host."""
 
     def body() -> None:
         with running(binary, tmp_path / "a", "bind 127.0.0.1 10.1.0.1\n") as primary:
-            text, port = f"replicaof 10.1.0.1 {primary.port}\n", free_port()
-            with server_at(binary, tmp_path / "b", "10.1.0.2", text, port) as replica:
+            config, port = f"replicaof 10.1.0.1 {primary.port}\n", free_port()
+            with server_at(binary, tmp_path / "b", "10.1.0.2", config, port) as replica:
                 until(lambda: "DENIED" in replica.log or "protected" in replica.log)
                 run_fix(first_finding(doctor(f"10.1.0.2:{port}"), "server-refuses"))
                 until(lambda: linked(replica), seconds=30)
@@ -165,9 +169,9 @@ def test_a_primary_in_protected_mode(binary: Binary, tmp_path: Path) -> None:
 @pytest.mark.report("https://github.com/redis/redis/issues/4799")
 @pytest.mark.report("https://github.com/redis/redis/issues/5410")
 def test_sentinels_with_an_old_password(binary: Binary, tmp_path: Path) -> None:
-    text = f"requirepass {STRONG}\nmasterauth {STRONG}\n"
+    config = f"requirepass {STRONG}\nmasterauth {STRONG}\n"
     with (
-        replicated(binary, tmp_path, primary=text, replicas=(text,), password=STRONG) as (primary, _),
+        replicated(binary, tmp_path, primary=config, replicas=(config,), password=STRONG) as (primary, _),
         three_sentinels(
             binary, tmp_path, primary, down_after=2000, extra=f"sentinel auth-pass shop {STRONG}\n"
         ) as sentinels,
@@ -175,17 +179,17 @@ def test_sentinels_with_an_old_password(binary: Binary, tmp_path: Path) -> None:
         until(lambda: all(s.client().sentinel_slaves("shop") for s in sentinels), seconds=30)
         for sentinel in sentinels:
             sentinel.client().execute_command("SENTINEL", "SET", "shop", "auth-pass", "old")
-        look = partial(doctor, f"sentinel://127.0.0.1:{sentinels[0].port}/shop", password=STRONG)
-        until(lambda: look().findings[0].rule == "replication-auth")
+        diagnose = partial(doctor, f"sentinel://127.0.0.1:{sentinels[0].port}/shop", password=STRONG)
+        until(lambda: diagnose().findings[0].rule == "replication-auth")
         until(lambda: all(s.client().sentinel_master("shop")["is_sdown"] for s in sentinels))
-        run_fix(first_finding(look(), "replication-auth"), auth=STRONG)
-        until(lambda: not look().of("replication-auth"))
+        run_fix(first_finding(diagnose(), "replication-auth"), auth=STRONG)
+        until(lambda: not diagnose().of("replication-auth"))
         until(lambda: not any(s.client().sentinel_master("shop")["is_sdown"] for s in sentinels))
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/13185")
 def test_sentinels_in_tilt_mode(binary: Binary, tmp_path: Path) -> None:
-    """They were stopped for longer than two seconds, as when a virtual machine is moved."""
+    """The Sentinels were paused for more than two seconds, as when a virtual machine is migrated."""
     with (
         replicated(binary, tmp_path) as (primary, _),
         three_sentinels(binary, tmp_path, primary, down_after=1000) as sentinels,
@@ -196,9 +200,9 @@ def test_sentinels_in_tilt_mode(binary: Binary, tmp_path: Path) -> None:
         for sentinel in sentinels:
             sentinel.process.send_signal(signal.SIGCONT)
         until(lambda: all(s.client().info("sentinel")["sentinel_tilt"] for s in sentinels))
-        found = doctor(f"sentinel://127.0.0.1:{sentinels[0].port}/shop").findings[0]
-        assert found.rule == "failover-blocked"
-        assert "TILT mode" in found.evidence
+        finding = doctor(f"sentinel://127.0.0.1:{sentinels[0].port}/shop").findings[0]
+        assert finding.rule == "failover-blocked"
+        assert "TILT mode" in finding.evidence
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/8786")
@@ -209,42 +213,42 @@ def test_recreated_sentinels(binary: Binary, tmp_path: Path) -> None:
         three_sentinels(binary, tmp_path, primary) as (kept, *old),
         ExitStack() as stack,
     ):
-        text = (kept.folder / "sentinel.conf").read_text()
-        watch = next(line for line in text.splitlines() if line.startswith("sentinel monitor"))
+        config = (kept.folder / "sentinel.conf").read_text()
+        monitor_line = next(line for line in config.splitlines() if line.startswith("sentinel monitor"))
         for sentinel in old:
             sentinel.process.kill()
             sentinel.process.wait()
-            stack.enter_context(running(binary, sentinel.folder / "new", f"{watch}\n", sentinel=True))
-        others = kept.client().sentinel_sentinels
-        until(lambda: len(others("shop")) == 4, seconds=30)
-        look = partial(doctor, f"sentinel://127.0.0.1:{kept.port}/shop")
-        until(lambda: look().findings[0].rule == "host-down")
-        found = first_finding(look(), "host-down")
-        assert "Writes: going on." in found.evidence
-        run_fix(found)
-        until(lambda: len(others("shop")) == 2, seconds=30)
-        until(lambda: not look().of("host-down"), seconds=30)
+            stack.enter_context(running(binary, sentinel.folder / "new", f"{monitor_line}\n", sentinel=True))
+        list_other_sentinels = kept.client().sentinel_sentinels
+        until(lambda: len(list_other_sentinels("shop")) == 4, seconds=30)
+        diagnose = partial(doctor, f"sentinel://127.0.0.1:{kept.port}/shop")
+        until(lambda: diagnose().findings[0].rule == "host-down")
+        finding = first_finding(diagnose(), "host-down")
+        assert "Writes: going on." in finding.evidence
+        run_fix(finding)
+        until(lambda: len(list_other_sentinels("shop")) == 2, seconds=30)
+        until(lambda: not diagnose().of("host-down"), seconds=30)
 
 
 @pytest.mark.report("https://github.com/aprice-/redisclustercompose/issues/9")
 def test_a_cluster_that_was_never_created(binary: Binary, tmp_path: Path) -> None:
     """The same happens if containers without volumes are recreated."""
     with ExitStack() as stack:
-        nodes = [stack.enter_context(running(binary, tmp_path / name, NODE)) for name in "abc"]
+        nodes = [stack.enter_context(running(binary, tmp_path / name, CLUSTER_CONFIG)) for name in "abc"]
         assert "name all nodes" in first_finding(doctor(nodes[0]), "slots-uncovered").fix
         run_fix(with_yes(first_finding(doctor(*nodes), "slots-uncovered")))
         until(lambda: all(map(cluster_ok, nodes)), seconds=30)
         assert not doctor(*nodes).of("slots-uncovered")
 
 
-_GROUPS = Path("/sys/fs/cgroup/memory")
+_MEMORY_CGROUPS = Path("/sys/fs/cgroup/memory")
 
 
-@pytest.mark.skipif(not os.access(_GROUPS, os.W_OK), reason="limits memory by cgroup v1, as root")
+@pytest.mark.skipif(not os.access(_MEMORY_CGROUPS, os.W_OK), reason="limits memory by cgroup v1, as root")
 @pytest.mark.report("https://github.com/redis/redis/issues/4743")
 @pytest.mark.report("https://github.com/redis/redis/issues/2174")
 def test_a_server_that_the_kernel_killed(binary: Binary, tmp_path: Path) -> None:
-    group = _GROUPS / f"redkeep-test-{os.getpid()}"
+    group = _MEMORY_CGROUPS / f"redkeep-test-{os.getpid()}"
     group.mkdir()
     try:
         (group / "memory.limit_in_bytes").write_text("60M")
@@ -253,13 +257,13 @@ def test_a_server_that_the_kernel_killed(binary: Binary, tmp_path: Path) -> None
             for key in range(100):
                 server.client().set(key, os.urandom(1_000_000))
         assert server.process.wait(10) == -signal.SIGKILL
-        with running(binary, tmp_path, port=server.port) as again:
-            (group / "cgroup.procs").write_text(str(again.process.pid))  # simulates a restarted unit
-            found = first_finding(doctor(again), "oom-killed")
-            assert "the host had no memory left" in found.evidence
-            run_fix(found)
-            assert again.client().config_get("maxmemory")["maxmemory"] != "0"
-            assert doctor(again).only("oom-killed").severity == "info"
+        with running(binary, tmp_path, port=server.port) as restarted:
+            (group / "cgroup.procs").write_text(str(restarted.process.pid))  # simulates a restarted unit
+            finding = first_finding(doctor(restarted), "oom-killed")
+            assert "the host had no memory left" in finding.evidence
+            run_fix(finding)
+            assert restarted.client().config_get("maxmemory")["maxmemory"] != "0"
+            assert doctor(restarted).only("oom-killed").severity == "info"
     finally:
         until(lambda: not (group / "cgroup.procs").read_text())
         group.rmdir()
@@ -271,9 +275,9 @@ def test_a_server_that_the_kernel_killed(binary: Binary, tmp_path: Path) -> None
 def test_slow_disk(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path, "appendonly yes\n") as server:
         client = server.client(socket_timeout=60)
-        slow = ["strace", "-f", "-qq", "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]
-        slow += ["-e", "inject=fsync,fdatasync:delay_enter=4000000", "-p", str(server.process.pid)]
-        with subprocess.Popen(slow) as strace:
+        command = ["strace", "-f", "-qq", "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]
+        command += ["-e", "inject=fsync,fdatasync:delay_enter=4000000", "-p", str(server.process.pid)]
+        with subprocess.Popen(command) as strace:
             try:
                 until(
                     lambda: client.set("k", "v") and client.info("persistence")["aof_delayed_fsync"] > 2,
@@ -281,11 +285,11 @@ def test_slow_disk(binary: Binary, tmp_path: Path) -> None:
                 )
             finally:
                 strace.terminate()
-        told = doctor(server)
-        found = told.only("disk-slow")
-        assert not [f for f in told.findings if f.severity == "error"]
-        assert "more than 2 s for an fsync" in found.evidence
-        run_fix(found)
+        diagnosis = doctor(server)
+        finding = diagnosis.only("disk-slow")
+        assert not [f for f in diagnosis.findings if f.severity == "error"]
+        assert "more than 2 s for an fsync" in finding.evidence
+        run_fix(finding)
         assert not doctor(server).of("disk-slow")
 
 
@@ -293,22 +297,22 @@ def test_slow_disk(binary: Binary, tmp_path: Path) -> None:
 @pytest.mark.report("https://github.com/redis/redis/issues/5088")
 def test_all_keys_were_deleted(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path) as server:
-        culprit = server.client()
-        culprit.set("k", "v")
+        client = server.client()
+        client.set("k", "v")
         assert not doctor(server).of("data-flushed")
-        culprit.flushall()
-        found = first_finding(doctor(server), "data-flushed")
-        assert re.search(r"FLUSHALL [\d.]+ s ago from 127\.0\.0\.1", found.evidence)
-        run_fix(found)
+        client.flushall()
+        finding = first_finding(doctor(server), "data-flushed")
+        assert re.search(r"FLUSHALL [\d.]+ s ago from 127\.0\.0\.1", finding.evidence)
+        run_fix(finding)
         server.client().set("k", "v")
         with pytest.raises(redis.exceptions.NoPermissionError):
-            culprit.flushall()
+            client.flushall()
         assert doctor(server).only("data-flushed").severity == "info"
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/1886")
 def test_a_snapshot_whose_process_is_killed(binary: Binary, tmp_path: Path) -> None:
-    """The kernel does this when memory is full. The server then refuses writes."""
+    """The kernel kills the snapshot process when memory is full. The server then refuses writes."""
     with running(binary, tmp_path, "save 60 1000\nrdb-key-save-delay 10000000\n") as server:
         client = server.client()
         client.set("k", "v")
@@ -320,9 +324,9 @@ def test_a_snapshot_whose_process_is_killed(binary: Binary, tmp_path: Path) -> N
         with pytest.raises(redis.ResponseError, match="MISCONF"):
             client.set("k", "v")
         client.config_set("rdb-key-save-delay", 0)
-        found = first_finding(doctor(server), "persistence-failing")
-        assert "terminated by signal 9" in found.evidence
-        run_fix(found)
+        finding = first_finding(doctor(server), "persistence-failing")
+        assert "terminated by signal 9" in finding.evidence
+        run_fix(finding)
         until(lambda: not doctor(server).of("persistence-failing"))
         assert client.set("k", "v")
 
@@ -337,8 +341,8 @@ def test_writes_that_stayed_paused(newest: Binary, tmp_path: Path) -> None:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
-    with fleet(available()[0], tmp_path_factory.mktemp("cluster")) as found:
-        yield found
+    with fleet(available()[0], tmp_path_factory.mktemp("cluster")) as cluster:
+        yield cluster
 
 
 class TestApplications:
@@ -348,43 +352,43 @@ class TestApplications:
         return [f.evidence for f in doctor(*targets, **access).of("application-errors")]
 
     @pytest.mark.report("https://github.com/redis/ioredis/issues/101")
-    def test_keys_of_several_slots(self, cluster: Fleet) -> None:
+    def test_crossslot_errors_are_reported(self, cluster: Fleet) -> None:
         client = cluster.primaries[0].client()
         assert not self.errors(*cluster.primaries)
         for _ in range(20):
             with pytest.raises(redis.ResponseError, match="same slot"):
                 client.mset({"a": 1, "b": 2})
-        (said,) = self.errors(*cluster.primaries)
-        assert said.startswith("CROSSSLOT: 20 commands")
+        (evidence,) = self.errors(*cluster.primaries)
+        assert evidence.startswith("CROSSSLOT: 20 commands")
         client.config_resetstat()
 
     @pytest.mark.report("https://github.com/redis/ioredis/issues/1606")
-    def test_a_client_that_knows_no_clusters(self, cluster: Fleet) -> None:
+    def test_client_without_cluster_support_is_reported(self, cluster: Fleet) -> None:
         client = cluster.primaries[0].client()
         client.config_resetstat()
         for key in range(300):
             with suppress(redis.ResponseError):
                 client.set(key, 1)
-        (said,) = self.errors(*cluster.primaries)
-        assert said.startswith("MOVED: ")
+        (evidence,) = self.errors(*cluster.primaries)
+        assert evidence.startswith("MOVED: ")
         client.config_resetstat()
 
-    def test_redirects_that_are_followed(self, cluster: Fleet) -> None:
+    def test_followed_redirects_are_not_reported(self, cluster: Fleet) -> None:
         cluster.send_to_all("CONFIG", "RESETSTAT")
         run_lines([f"seq 100 | sed 's/.*/SET k& v/' | redis-cli -c -p {cluster.primaries[0].port}"])
         assert not self.errors(*cluster.primaries)
 
-    def test_an_old_password(self, binary: Binary, tmp_path: Path) -> None:
+    def test_logins_with_an_old_password_are_reported(self, binary: Binary, tmp_path: Path) -> None:
         with running(binary, tmp_path, f"requirepass {STRONG}\n") as server:
             assert not self.errors(server, password=STRONG)
             for _ in range(20):
                 with suppress(redis.RedisError):
                     server.client(password="old").ping()
-            (said,) = self.errors(server, password=STRONG)
-            assert "user default, from 127.0.0.1 (ACL LOG)" in said
+            (evidence,) = self.errors(server, password=STRONG)
+            assert "user default, from 127.0.0.1 (ACL LOG)" in evidence
 
     @pytest.mark.report("https://github.com/redis/redis/issues/3893")
-    def test_a_subscriber_that_reads_slowly(self, newest: Binary, tmp_path: Path) -> None:
+    def test_slow_subscriber_is_reported(self, newest: Binary, tmp_path: Path) -> None:
         with running(newest, tmp_path, "client-output-buffer-limit pubsub 1mb 1mb 1\n") as server:
             with socket.socket() as subscriber:
                 subscriber.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
@@ -393,25 +397,25 @@ class TestApplications:
                 publish = partial(server.client().publish, "news", "x" * 1_000_000)
                 until(publish)
                 until(lambda: not publish())
-            found = doctor(server).only("application-errors")
-            run_fix(found)
+            finding = doctor(server).only("application-errors")
+            run_fix(finding)
             limits = server.client().config_get("client-output-buffer-limit")["client-output-buffer-limit"]
             assert "pubsub 134217728" in limits
 
     @pytest.mark.report("https://github.com/joeferner/redis-commander/issues/97")
-    def test_keys_holds_up_all_others(self, binary: Binary, tmp_path: Path) -> None:
+    def test_keys_command_that_blocks_other_clients_is_reported(self, binary: Binary, tmp_path: Path) -> None:
         with running(binary, tmp_path) as server:
             server.client(socket_timeout=60).eval(
                 "for i = 1, 200000 do redis.call('SET', 'key:' .. i, i) end", 0
             )
             server.client().execute_command("SLOWLOG", "RESET")
             ended = threading.Event()
-            thread = threading.Thread(target=self.ask, args=(server, ended))
+            thread = threading.Thread(target=self.repeat_keys_command, args=(server, ended))
             thread.start()
             try:
                 until(lambda: doctor(server).of("slow-commands"), seconds=30)
                 run_fix(doctor(server).only("slow-commands"))
-                thread.join(60)  # its next KEYS was refused
+                thread.join(60)  # the thread ends when its next KEYS is refused
                 assert not thread.is_alive()
             finally:
                 ended.set()
@@ -419,7 +423,7 @@ class TestApplications:
             server.client().execute_command("SLOWLOG", "RESET")
             assert not doctor(server).of("slow-commands")
 
-    def ask(self, server: Server, ended: threading.Event) -> None:
+    def repeat_keys_command(self, server: Server, ended: threading.Event) -> None:
         client = server.client(socket_timeout=60)
         with suppress(redis.ResponseError):
             while not ended.is_set():

@@ -16,33 +16,27 @@ from tests.live.deployments import replicated
 from tests.live.doctor.diagnosis import doctor
 from tests.live.doctor.fixes import cure, run_fix, run_lines
 from tests.live.doctor.test_reported_lost_primaries import (
-    RETRY,
+    QUICK_RETRY,
     wait_for_primary,
     wait_for_replicas,
     write,
 )
 from tests.live.doctor.test_reported_outages import first_finding, server_at
-from tests.live.doctor.test_rules_copies import AT_ONCE, fill, writing
+from tests.live.doctor.test_rules_copies import NO_SYNC_DELAY, fill, writing
 from tests.live.doctor.test_rules_outage import kill
 from tests.live.fleets import three_sentinels, wait_for_discovery
 from tests.live.netns import in_public_network, needs_network
-from tests.live.servers import Binary, Server, available, free_port, running, until
+from tests.live.servers import Binary, Server, free_port, running, until
 
 pytestmark = pytest.mark.live
 
 
-@pytest.fixture(params=available(), ids=str)
-def binary(request: pytest.FixtureRequest) -> Binary:
-    assert isinstance(request.param, Binary)
-    return request.param
-
-
-def wait_for_refusal(server: Server, words: str) -> None:
+def wait_for_refusal(server: Server, message: str) -> None:
     def refuses() -> bool:
         try:
             server.client().set("probe", "v")
         except redis.RedisError as error:
-            return words in str(error)
+            return message in str(error)
         return False
 
     until(refuses)
@@ -64,7 +58,7 @@ def test_no_key_can_be_evicted(binary: Binary, tmp_path: Path) -> None:
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may close the connections of others")
 @pytest.mark.report("https://github.com/redis/redis/issues/905")
 @pytest.mark.report("https://github.com/getsentry/sentry/issues/3815")
-def test_idle_connections_take_all_places(binary: Binary, tmp_path: Path) -> None:
+def test_idle_connections_reach_maxclients(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path, "maxclients 20\n") as server, ExitStack() as stack:
         with server.client() as client:
             client.set("k", "v")
@@ -121,15 +115,15 @@ def test_more_replicas_are_required_than_exist(binary: Binary, tmp_path: Path) -
 def test_the_data_folder_was_deleted(binary: Binary, tmp_path: Path) -> None:
     folder = tmp_path / "data"
     folder.mkdir()
-    with running(binary, tmp_path, f"{AT_ONCE}save 60 1000\ndir {folder}\n") as server:
+    with running(binary, tmp_path, f"{NO_SYNC_DELAY}save 60 1000\ndir {folder}\n") as server:
         write(server)
         shutil.rmtree(folder)
         server.client().bgsave()
         wait_for_refusal(server, "MISCONF")
-        found = cure("persistence-failing", server)
+        finding = cure("persistence-failing", server)
         assert (folder / "dump.rdb").stat().st_size
         (folder / "dump.rdb").write_text("of another server")
-        run_lines([*found.commands, "true"])
+        run_lines([*finding.commands, "true"])
         assert (folder / "dump.rdb").read_text() == "of another server"
         write(server, key="new")
         assert server.client().get("k")
@@ -140,16 +134,16 @@ def test_the_data_folder_was_deleted(binary: Binary, tmp_path: Path) -> None:
 def test_the_primary_loads_for_minutes_after_a_restart(binary: Binary, tmp_path: Path) -> None:
     """Sentinels accept LOADING as an answer, and start no failover."""
     with (
-        replicated(binary, tmp_path, replicas=(AT_ONCE,)) as (old, replica),
-        three_sentinels(binary, tmp_path, old, extra=RETRY) as sentinels,
+        replicated(binary, tmp_path, replicas=(NO_SYNC_DELAY,)) as (old, replica),
+        three_sentinels(binary, tmp_path, old, extra=QUICK_RETRY) as sentinels,
     ):
         wait_for_replicas(sentinels)
         fill(old, 20_000)
         write(old, replica)
         old.client().save()
         kill(old)
-        slow = "key-load-delay 10000\nloading-process-events-interval-bytes 1024\n"
-        with running(binary, old.folder, slow, port=old.port) as primary:
+        slow_loading = "key-load-delay 10000\nloading-process-events-interval-bytes 1024\n"
+        with running(binary, old.folder, slow_loading, port=old.port) as primary:
             wait_for_refusal(primary, "loading")
             try:
                 cure("server-refuses", sentinels[0])
@@ -162,19 +156,20 @@ def test_the_primary_loads_for_minutes_after_a_restart(binary: Binary, tmp_path:
 @pytest.mark.long
 @pytest.mark.report("https://github.com/StackExchange/StackExchange.Redis/issues/2994")
 def test_a_replica_that_serves_no_stale_data(binary: Binary, tmp_path: Path) -> None:
-    """It answers MASTERDOWN, because its full sync never ends."""
-    text = f"{AT_ONCE}client-output-buffer-limit replica 1mb 1mb 1\nrepl-backlog-size 16kb\nrdb-key-save-delay 1000\n"
-    with running(binary, tmp_path / "a", text) as primary:
+    """The replica answers MASTERDOWN, because its full sync never ends."""
+    config = f"{NO_SYNC_DELAY}client-output-buffer-limit replica 1mb 1mb 1\nrepl-backlog-size 16kb\n"
+    config += "rdb-key-save-delay 1000\n"
+    with running(binary, tmp_path / "a", config) as primary:
         fill(primary, 1000)
-        follow = f"replicaof 127.0.0.1 {primary.port}\nreplica-serve-stale-data no\nrepl-timeout 5\n"
-        with writing(primary), running(binary, tmp_path / "b", follow) as replica:
+        replica_config = f"replicaof 127.0.0.1 {primary.port}\nreplica-serve-stale-data no\nrepl-timeout 5\n"
+        with writing(primary), running(binary, tmp_path / "b", replica_config) as replica:
             until(lambda: primary.client().info("stats")["sync_full"] > 3, seconds=30)
             cure("resync-loop", replica)
             until(lambda: replica.client().get("1"), seconds=30)
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/1144")
-def test_one_command_went_far_beyond_the_limit(binary: Binary, tmp_path: Path) -> None:
+def test_one_command_went_far_beyond_maxmemory(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path, "maxmemory 10mb\n") as server:
         server.client().setbit("bits", 8 * 50_000_000, 1)
         wait_for_refusal(server, "maxmemory")
@@ -183,7 +178,7 @@ def test_one_command_went_far_beyond_the_limit(binary: Binary, tmp_path: Path) -
         assert server.client().bitcount("bits") == 1
 
 
-def test_the_primary_cannot_write_the_copy_for_its_replica(binary: Binary, tmp_path: Path) -> None:
+def test_the_primary_cannot_write_the_snapshot_for_its_replica(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path / "a", "repl-diskless-sync no\n") as primary:
         write(primary)
         (primary.folder / "dump.rdb").mkdir()
@@ -199,22 +194,22 @@ def test_the_primary_cannot_write_the_copy_for_its_replica(binary: Binary, tmp_p
 @pytest.mark.report("https://github.com/redis/redis/issues/3416")
 @pytest.mark.report("https://github.com/redis/redis/issues/4405")
 @pytest.mark.parametrize(
-    ("door", "rule"),
+    ("bind", "rule"),
     [("bind 0.0.0.0\nprotected-mode yes\n", "server-refuses"), ("bind 127.0.0.1\n", "host-down")],
     ids=["protected", "loopback"],
 )
-def test_sentinels_accept_only_their_own_host(binary: Binary, tmp_path: Path, door: str, rule: str) -> None:
-    """They find each other through the primary, but cannot ask each other for votes."""
+def test_sentinels_accept_only_their_own_host(binary: Binary, tmp_path: Path, bind: str, rule: str) -> None:
+    """The Sentinels discover each other through the primary, but cannot ask each other for votes."""
 
     def body() -> None:
         with ExitStack() as stack:
             primary = stack.enter_context(server_at(binary, tmp_path / "a", "10.1.0.1", "", free_port()))
-            text = (
-                f"{door}sentinel announce-ip 10.1.0.1\nsentinel monitor shop 10.1.0.1 {primary.port} 2\n"
+            config = (
+                f"{bind}sentinel announce-ip 10.1.0.1\nsentinel monitor shop 10.1.0.1 {primary.port} 2\n"
                 "sentinel down-after-milliseconds shop 1000\n"
             )
             sentinels = [
-                stack.enter_context(running(binary, tmp_path / n, text, sentinel=True)) for n in "xyz"
+                stack.enter_context(running(binary, tmp_path / n, config, sentinel=True)) for n in "xyz"
             ]
             wait_for_discovery(sentinels)
             until(lambda: all(s["is_sdown"] for s in sentinels[0].client().sentinel_sentinels("shop")))

@@ -19,7 +19,8 @@ from tests.live.servers import Binary, Server, available, running, until
 
 pytestmark = pytest.mark.live
 
-AT_ONCE = "repl-diskless-sync-delay 0\n"
+#: Start a full sync without waiting for more replicas.
+NO_SYNC_DELAY = "repl-diskless-sync-delay 0\n"
 
 
 @pytest.fixture
@@ -56,15 +57,16 @@ def fill(server: Server, keys: int) -> None:
 
 @pytest.mark.report("https://github.com/redis/redis/issues/11534")
 def test_resync_loop_of_a_small_buffer(binary: Binary, tmp_path: Path) -> None:
-    text = f"{AT_ONCE}client-output-buffer-limit replica 1mb 1mb 1\nrepl-backlog-size 16kb\nrdb-key-save-delay 1000\n"
-    with running(binary, tmp_path / "a", text) as primary:
+    config = f"{NO_SYNC_DELAY}client-output-buffer-limit replica 1mb 1mb 1\nrepl-backlog-size 16kb\n"
+    config += "rdb-key-save-delay 1000\n"
+    with running(binary, tmp_path / "a", config) as primary:
         fill(primary, 1000)
-        follow = f"replicaof 127.0.0.1 {primary.port}\nrepl-timeout 5\n"
-        with writing(primary), running(binary, tmp_path / "b", follow) as replica:
+        replica_config = f"replicaof 127.0.0.1 {primary.port}\nrepl-timeout 5\n"
+        with writing(primary), running(binary, tmp_path / "b", replica_config) as replica:
             until(lambda: doctor(replica).findings[0].rule == "resync-loop")
-            told = doctor(replica)
-            assert told.only("replication-broken").cause.startswith("resync-loop")
-            run_fix(told.only("resync-loop"))
+            diagnosis = doctor(replica)
+            assert diagnosis.only("replication-broken").cause.startswith("resync-loop")
+            run_fix(diagnosis.only("resync-loop"))
             until(lambda: linked(replica), seconds=30)
             assert not doctor(replica).of("resync-loop")
 
@@ -72,11 +74,11 @@ def test_resync_loop_of_a_small_buffer(binary: Binary, tmp_path: Path) -> None:
 @pytest.mark.report("https://github.com/redis/redis/issues/957")
 def test_resync_loop_of_a_short_timeout(binary: Binary, tmp_path: Path) -> None:
     """The transfer has pauses longer than repl-timeout."""
-    text = f"{AT_ONCE}repl-diskless-sync yes\nrdb-key-save-delay 100000\nrepl-timeout 2\n"
-    with running(binary, tmp_path / "a", text) as primary:
+    config = f"{NO_SYNC_DELAY}repl-diskless-sync yes\nrdb-key-save-delay 100000\nrepl-timeout 2\n"
+    with running(binary, tmp_path / "a", config) as primary:
         fill(primary, 60)
-        follow = f"replicaof 127.0.0.1 {primary.port}\nrepl-timeout 2\n"
-        with running(binary, tmp_path / "b", follow) as replica:
+        replica_config = f"replicaof 127.0.0.1 {primary.port}\nrepl-timeout 2\n"
+        with running(binary, tmp_path / "b", replica_config) as replica:
             until(lambda: "full syncs are aborted" in str(doctor(replica).of("resync-loop")))
             run_fix(doctor(replica).only("resync-loop"))
             until(lambda: linked(replica), seconds=40)
@@ -90,10 +92,10 @@ def test_resync_loop_of_a_full_disk(binary: Binary, tmp_path: Path) -> None:
     folder.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=200k", "tmpfs", folder], check=True)
     try:
-        with running(binary, tmp_path / "a", AT_ONCE) as primary:
+        with running(binary, tmp_path / "a", NO_SYNC_DELAY) as primary:
             fill(primary, 30_000)
-            follow = f"replicaof 127.0.0.1 {primary.port}\ndir {folder}\n"
-            with running(binary, tmp_path / "b", follow) as replica:
+            replica_config = f"replicaof 127.0.0.1 {primary.port}\ndir {folder}\n"
+            with running(binary, tmp_path / "b", replica_config) as replica:
                 until(lambda: "cannot write the copy to its disk" in str(doctor(replica).of("resync-loop")))
                 run_fix(doctor(replica).only("resync-loop"))
                 until(lambda: linked(replica))

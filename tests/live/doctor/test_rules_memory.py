@@ -21,9 +21,9 @@ def binary(request: pytest.FixtureRequest) -> Binary:
 
 
 def fill(server: Server, count: int) -> None:
-    commands = server.client()
+    client = server.client()
     for i in range(count):
-        commands.set(f"cache:{i}", "x" * 100_000)
+        client.set(f"cache:{i}", "x" * 100_000)
 
 
 @pytest.mark.report("https://github.com/bee-queue/bee-queue/issues/101")
@@ -32,12 +32,12 @@ def test_memory_full(binary: Binary, tmp_path: Path) -> None:
         assert not doctor(server).of("memory-full")
         with pytest.raises(redis.ResponseError, match="maxmemory"):
             fill(server, 1000)
-        told = doctor(server)
-        found = told.only("memory-full")
-        assert told.findings[0] == found
-        assert found.severity == "error"
-        assert "of maxmemory 20.0 MiB" in found.evidence
-        run_fix(found)
+        diagnosis = doctor(server)
+        finding = diagnosis.only("memory-full")
+        assert diagnosis.findings[0] == finding
+        assert finding.severity == "error"
+        assert "of maxmemory 20.0 MiB" in finding.evidence
+        run_fix(finding)
         fill(server, 20)
         assert not doctor(server).of("memory-full")
         server.client().config_set("maxmemory", int(server.client().info("memory")["used_memory"] / 0.92))
@@ -51,8 +51,8 @@ def test_evicting_jobs(binary: Binary, tmp_path: Path, key: str) -> None:
         fill(server, 200)
         assert not doctor(server).of("evicting-jobs")
         server.client().sadd(key, "job")
-        found = doctor(server).only("evicting-jobs")
-        assert "maxmemory-policy allkeys-lru" in found.evidence
-        run_fix(found)
+        finding = doctor(server).only("evicting-jobs")
+        assert "maxmemory-policy allkeys-lru" in finding.evidence
+        run_fix(finding)
         assert server.client().config_get("maxmemory-policy") == {"maxmemory-policy": "noeviction"}
         assert not doctor(server).of("evicting-jobs")

@@ -42,18 +42,18 @@ def test_host_down_without_sentinels(binary: Binary, tmp_path: Path) -> None:
         until(lambda: first.client().get("key"))
         kill(primary)
         until(lambda: first.client().info("replication")["master_link_status"] == "down")
-        told = doctor(first, second)
-        found = told.only("host-down")
-        assert told.findings[0] == found
-        assert found.subject == f"127.0.0.1:{primary.port}"
-        assert "connection refused. Writes: stopped." in found.evidence
-        assert found.fix.index("only copy") < found.fix.index("start the server")
+        diagnosis = doctor(first, second)
+        finding = diagnosis.only("host-down")
+        assert diagnosis.findings[0] == finding
+        assert finding.subject == f"127.0.0.1:{primary.port}"
+        assert "connection refused. Writes: stopped." in finding.evidence
+        assert finding.fix.index("only copy") < finding.fix.index("start the server")
         for symptom in ("replication-broken", "not-checked"):
-            assert told.only(symptom).cause == f"host-down {found.subject}"
-        text = checked_text(told.checked)
-        assert "master_link_status" not in text
-        assert "1 error" in text, text
-        run_fix(found)
+            assert diagnosis.only(symptom).cause == f"host-down {finding.subject}"
+        output = checked_text(diagnosis.checked)
+        assert "master_link_status" not in output
+        assert "1 error" in output, output
+        run_fix(finding)
         assert {role(first), role(second)} == {"master", "slave"}
         until(lambda: not doctor(first, second).of("host-down"))
 
@@ -62,18 +62,18 @@ def test_host_down_without_sentinels(binary: Binary, tmp_path: Path) -> None:
 def test_host_down_without_quorum(binary: Binary, tmp_path: Path) -> None:
     """At first, the Sentinels have not noticed the failure. Then two of the three Sentinels fail too."""
     with replicated(binary, tmp_path) as (primary, replica), ExitStack() as stack:
-        text = (
+        config = (
             f"sentinel monitor shop 127.0.0.1 {primary.port} 2\nsentinel down-after-milliseconds shop 60000\n"
         )
         sentinels = [
-            stack.enter_context(running(binary, tmp_path / f"s{i}", text, sentinel=True)) for i in range(3)
+            stack.enter_context(running(binary, tmp_path / f"s{i}", config, sentinel=True)) for i in range(3)
         ]
         until(lambda: all(len(s.client().sentinel_sentinels("shop")) == 2 for s in sentinels))
         until(lambda: all(s.client().sentinel_slaves("shop") for s in sentinels))
         kill(primary)
-        found = doctor(replica).only("host-down")
-        assert "Writes: stopped." in found.evidence
-        assert "The Sentinels promote a replica" in found.why
+        finding = doctor(replica).only("host-down")
+        assert "Writes: stopped." in finding.evidence
+        assert "The Sentinels promote a replica" in finding.why
         for sentinel in sentinels[1:]:
             sentinel.client().execute_command("SENTINEL", "SET", "shop", "down-after-milliseconds", 2000)
             kill(sentinel)
@@ -90,9 +90,9 @@ def test_a_primary_that_hangs(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path) as (primary, replica):
         os.kill(primary.process.pid, signal.SIGSTOP)
         try:
-            found = doctor(replica).only("host-down")
-            assert "Writes: stopped." in found.evidence
-            assert "restart the server" in found.fix
+            finding = doctor(replica).only("host-down")
+            assert "Writes: stopped." in finding.evidence
+            assert "restart the server" in finding.fix
         finally:
             os.kill(primary.process.pid, signal.SIGCONT)
         assert not doctor(replica).of("host-down")
@@ -109,9 +109,9 @@ def test_server_refuses_during_a_script(binary: Binary, tmp_path: Path) -> None:
         thread.start()
         try:
             until(lambda: doctor(server).of("server-refuses"))
-            found = doctor(server).only("server-refuses")
-            assert found.evidence.startswith("BUSY ")
-            run_fix(found)
+            finding = doctor(server).only("server-refuses")
+            assert finding.evidence.startswith("BUSY ")
+            run_fix(finding)
         finally:
             with suppress(redis.RedisError):
                 server.client().execute_command("SCRIPT", "KILL")
@@ -121,8 +121,8 @@ def test_server_refuses_during_a_script(binary: Binary, tmp_path: Path) -> None:
 
 @pytest.mark.report("https://github.com/DandyDeveloper/charts/issues/52")
 def test_server_refuses_without_its_replicas(binary: Binary, tmp_path: Path) -> None:
-    text = "min-replicas-to-write 1\nmin-replicas-max-lag 2\n"
-    with replicated(binary, tmp_path, primary=text) as (primary, replica):
+    config = "min-replicas-to-write 1\nmin-replicas-max-lag 2\n"
+    with replicated(binary, tmp_path, primary=config) as (primary, replica):
         assert not doctor(primary).of("server-refuses")
         kill(replica)
         until(lambda: doctor(primary).of("server-refuses"))
@@ -139,7 +139,7 @@ def test_an_application_that_writes_to_a_replica(binary: Binary, tmp_path: Path)
         assert not doctor(replica).of("server-refuses")
         with pytest.raises(redis.ReadOnlyError):
             replica.client().set("k", "v")
-        found = doctor(replica).findings[0]
-        assert found.evidence.startswith("READONLY: 1 writes were refused")
-        assert f"the primary: 127.0.0.1:{primary.port}" in found.fix
+        finding = doctor(replica).findings[0]
+        assert finding.evidence.startswith("READONLY: 1 writes were refused")
+        assert f"the primary: 127.0.0.1:{primary.port}" in finding.fix
         assert not doctor(primary).of("server-refuses")

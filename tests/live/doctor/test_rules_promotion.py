@@ -1,6 +1,4 @@
-"""Replicas that are not promoted after the primary fails. The finding names the cause, and its fix promotes the
-replica.
-"""
+"""Replicas that are not promoted after the primary fails. The finding names the cause, and its fix works."""
 
 from __future__ import annotations
 
@@ -13,8 +11,9 @@ import pytest
 from tests.live.deployments import one_sentinel, replicated
 from tests.live.doctor.diagnosis import doctor
 from tests.live.doctor.fixes import run_fix
+from tests.live.doctor.test_rules_outage import kill, role
 from tests.live.fleets import fleet
-from tests.live.servers import Binary, Server, available, running, until
+from tests.live.servers import Binary, available, running, until
 
 pytestmark = pytest.mark.live
 
@@ -27,17 +26,8 @@ def binary() -> Binary:
     return available()[0]
 
 
-def role(server: Server) -> object:
-    return server.client().info("replication")["role"]
-
-
-def kill(server: Server) -> None:
-    server.process.kill()
-    server.process.wait()
-
-
 @pytest.mark.parametrize(
-    ("text", "cause"),
+    ("config", "cause"),
     [
         ("replica-priority 0\n", "has replica-priority 0"),
         pytest.param(
@@ -49,17 +39,17 @@ def kill(server: Server) -> None:
     ],
 )
 def test_a_replica_that_sentinels_cannot_promote(
-    binary: Binary, tmp_path: Path, text: str, cause: str
+    binary: Binary, tmp_path: Path, config: str, cause: str
 ) -> None:
     with (
-        replicated(binary, tmp_path, replicas=(text,)) as (primary, replica),
+        replicated(binary, tmp_path, replicas=(config,)) as (primary, replica),
         one_sentinel(binary, tmp_path / "s", primary) as sentinel,
     ):
         until(lambda: sentinel.client().sentinel_slaves("shop"))
         target = f"sentinel://127.0.0.1:{sentinel.port}/shop"
-        if "priority" not in text:
-            (found,) = until(lambda: doctor(target).of("failover-blocked"))
-            assert found.subject == f"127.0.0.1:{replica.port}"
+        if "priority" not in config:
+            (finding,) = until(lambda: doctor(target).of("failover-blocked"))
+            assert finding.subject == f"127.0.0.1:{replica.port}"
         kill(primary)
         until(lambda: doctor(target).findings[0].rule == "host-down")
         until(lambda: cause in doctor(target).only("host-down").why)
@@ -83,16 +73,16 @@ def test_sentinels_that_started_after_the_primary_was_lost(binary: Binary, tmp_p
 
 @pytest.mark.report("https://github.com/redis/redis/issues/10328")
 def test_renamed_command_that_is_configured_in_the_sentinels(binary: Binary, tmp_path: Path) -> None:
-    text = "rename-command CONFIG secret-config\n"
+    config = "rename-command CONFIG secret-config\n"
     with (
-        replicated(binary, tmp_path, primary=text, replicas=(text,)) as (primary, replica),
+        replicated(binary, tmp_path, primary=config, replicas=(config,)) as (primary, replica),
         one_sentinel(binary, tmp_path / "s", primary) as sentinel,
     ):
         until(lambda: sentinel.client().sentinel_slaves("shop"))
         target = f"sentinel://127.0.0.1:{sentinel.port}/shop"
-        found = doctor(target).only("failover-blocked")
-        assert found.commands, found.fix
-        run_fix(found)
+        finding = doctor(target).only("failover-blocked")
+        assert finding.commands, finding.fix
+        run_fix(finding)
         assert not doctor(target).of("failover-blocked")
         kill(primary)
         until(lambda: role(replica) == "master")
@@ -100,19 +90,19 @@ def test_renamed_command_that_is_configured_in_the_sentinels(binary: Binary, tmp
 
 @pytest.mark.report("https://github.com/redis/redis/issues/5742")
 def test_sentinels_with_a_copied_file(binary: Binary, tmp_path: Path) -> None:
-    """They have the same ID, so they never discover each other."""
+    """The Sentinels have the same ID, so they never discover each other."""
     with replicated(binary, tmp_path) as (primary, _), ExitStack() as stack:
-        text = f"sentinel monitor shop 127.0.0.1 {primary.port} 2\n"
-        copied = f"{text}sentinel myid {'a' * 40}\n"
+        config = f"sentinel monitor shop 127.0.0.1 {primary.port} 2\n"
+        copied = f"{config}sentinel myid {'a' * 40}\n"
         first, second = (
             stack.enter_context(running(binary, tmp_path / name, copied, sentinel=True)) for name in "ab"
         )
-        found = doctor(first, second).only("quorum-unreachable")
-        assert "have the same ID" in found.evidence
-        run_fix(found)
+        finding = doctor(first, second).only("quorum-unreachable")
+        assert "have the same ID" in finding.evidence
+        run_fix(finding)
         second.process.wait(20)
         assert "myid" not in (second.folder / "sentinel.conf").read_text()
-        stack.enter_context(running(binary, second.folder, text, sentinel=True, port=second.port))
+        stack.enter_context(running(binary, second.folder, config, sentinel=True, port=second.port))
         until(lambda: not doctor(first, second).of("quorum-unreachable"))
 
 

@@ -21,24 +21,13 @@ from tests.live.deployments import REMOTE_ACCESS, linked, replicated
 from tests.live.doctor.diagnosis import Diagnosis, doctor
 from tests.live.doctor.fixes import commands, run_fix, with_yes
 from tests.live.doctor.test_check_fix import Operator
+from tests.live.doctor.test_typed_fixes import kill
 from tests.live.fleets import Fleet, cluster_nodes, fleet, my_id, three_sentinels
-from tests.live.servers import Binary, Server, available, running, until
+from tests.live.servers import Binary, Server, running, until
 
 pytestmark = pytest.mark.live
 
 KEYS = 300
-
-
-@pytest.fixture(params=available(), ids=str)
-def binary(request: pytest.FixtureRequest) -> Binary:
-    assert isinstance(request.param, Binary)
-    return request.param
-
-
-@pytest.fixture
-def any_binary() -> Binary:
-    """One engine, for tests that need no other."""
-    return available()[0]
 
 
 @pytest.fixture(autouse=True)
@@ -58,34 +47,29 @@ def fill(cluster: Fleet) -> None:
             application.set(f"key-{i}", i)
 
 
-def lost(*nodes: Server) -> int:
-    """The number of keys that an application does not find any more."""
+def count_lost_keys(*nodes: Server) -> int:
+    """Returns the number of keys that an application can no longer read."""
     with client(*nodes) as application:
         return sum(application.get(f"key-{i}") != str(i) for i in range(KEYS))
 
 
-def run_fixes(found: Iterable[Finding]) -> None:
-    for finding in found:
+def run_fixes(findings: Iterable[Finding]) -> None:
+    for finding in findings:
         if commands(finding):
             run_fix(with_yes(finding))
 
 
-def cluster_findings(told: Diagnosis) -> list[Finding]:
+def cluster_findings(diagnosis: Diagnosis) -> list[Finding]:
     rules = ("slots-", "epoch-", "node-", "foreign-", "announce-", "bus-", "wrong-")
-    return [f for f in told.findings if f.rule.startswith(rules)]
-
-
-def kill(server: Server) -> None:
-    server.process.kill()
-    server.process.wait(5)
+    return [f for f in diagnosis.findings if f.rule.startswith(rules)]
 
 
 @contextmanager
 def restarted(cluster: Fleet, server: Server) -> Iterator[Server]:
     """Restarts the server with its existing files, and waits until it has loaded them."""
-    with running(server.binary, server.folder, cluster.config, port=server.port) as found:
-        until(lambda: not found.client().info("persistence")["loading"], seconds=30)
-        yield found
+    with running(server.binary, server.folder, cluster.config, port=server.port) as new_server:
+        until(lambda: not new_server.client().info("persistence")["loading"], seconds=30)
+        yield new_server
 
 
 def assert_failover(cluster: Fleet) -> None:
@@ -94,26 +78,26 @@ def assert_failover(cluster: Fleet) -> None:
     until(lambda: replica.client().dbsize() == first.client().dbsize() and linked(replica), seconds=30)
     kill(first)
     until(lambda: replica.client().role()[0] == "master", seconds=40, what="the failover")
-    until(lambda: lost(replica) == 0, seconds=30, what="all keys")
+    until(lambda: count_lost_keys(replica) == 0, seconds=30, what="all keys")
 
 
 def test_an_empty_server_with_a_copied_nodes_conf(binary: Binary, tmp_path: Path) -> None:
-    """It was started beside the original, which has the keys."""
+    """The empty server was started beside the original, which has the keys."""
     with fleet(binary, tmp_path) as cluster:
         fill(cluster)
         original = cluster.primaries[0]
         copy = tmp_path / "copy"
         copy.mkdir()
         shutil.copy(original.folder / "nodes.conf", copy)
-        with running(binary, copy, cluster.config) as twin:
-            for nodes in ((original, twin), (twin, original)):
-                found = doctor(*nodes).only("foreign-node")
-                assert f"{twin.port} is an empty copy of 127.0.0.1:{original.port}" in found.fix
-            run_fix(found)
-            until(lambda: all(len(cluster_nodes(s)) == 5 for s in (*cluster.all, twin)), seconds=30)
-            until(lambda: not doctor(original, twin).of("foreign-node"), seconds=30)
-            assert my_id(twin) != my_id(original)
-            until(lambda: lost(*cluster.all) == 0, seconds=30, what="all keys")
+        with running(binary, copy, cluster.config) as clone:
+            for nodes in ((original, clone), (clone, original)):
+                finding = doctor(*nodes).only("foreign-node")
+                assert f"{clone.port} is an empty copy of 127.0.0.1:{original.port}" in finding.fix
+            run_fix(finding)
+            until(lambda: all(len(cluster_nodes(s)) == 5 for s in (*cluster.all, clone)), seconds=30)
+            until(lambda: not doctor(original, clone).of("foreign-node"), seconds=30)
+            assert my_id(clone) != my_id(original)
+            until(lambda: count_lost_keys(*cluster.all) == 0, seconds=30, what="all keys")
             assert_failover(cluster)
 
 
@@ -127,28 +111,28 @@ def test_a_cloned_disk_with_its_data(any_binary: Binary, tmp_path: Path) -> None
         copy.mkdir()
         for name in ("nodes.conf", "dump.rdb"):
             shutil.copy(original.folder / name, copy)
-        with running(any_binary, copy, cluster.config) as twin:
-            count = twin.client().dbsize()
+        with running(any_binary, copy, cluster.config) as clone:
+            count = clone.client().dbsize()
             assert count
-            found = doctor(original, twin).only("foreign-node")
-            assert "delete nothing" in found.fix
-            run_fix(found)
-            assert twin.client().dbsize() == count
-        until(lambda: lost(*cluster.all) == 0, seconds=30, what="all keys")
+            finding = doctor(original, clone).only("foreign-node")
+            assert "delete nothing" in finding.fix
+            run_fix(finding)
+            assert clone.client().dbsize() == count
+        until(lambda: count_lost_keys(*cluster.all) == 0, seconds=30, what="all keys")
 
 
-def test_a_host_that_is_off(binary: Binary, tmp_path: Path) -> None:
-    """It owns a third of the slots and has no replica. At first the others have not noticed."""
+def test_fixes_lose_no_keys_while_a_host_is_down(binary: Binary, tmp_path: Path) -> None:
+    """The host owns a third of the slots and has no replica. At first, the other nodes have not noticed the failure."""
     with fleet(binary, tmp_path, extra="appendonly yes\n") as cluster:
         fill(cluster)
-        gone = cluster.primaries[1]
-        kill(gone)
+        stopped = cluster.primaries[1]
+        kill(stopped)
         run_fixes(cluster_findings(doctor(cluster.replica)))
-        told = until(lambda: (d := doctor(cluster.replica)).of("slots-uncovered") and d, seconds=30)
-        run_fixes(cluster_findings(told))
-        with restarted(cluster, gone):
+        diagnosis = until(lambda: (d := doctor(cluster.replica)).of("slots-uncovered") and d, seconds=30)
+        run_fixes(cluster_findings(diagnosis))
+        with restarted(cluster, stopped):
             cluster.settled()
-            assert lost(*cluster.all) == 0
+            assert count_lost_keys(*cluster.all) == 0
             assert_failover(cluster)
 
 
@@ -157,19 +141,19 @@ def test_the_last_copy_is_not_forgotten(any_binary: Binary, tmp_path: Path) -> N
     with fleet(any_binary, tmp_path) as cluster:
         fill(cluster)
         first, second, third = cluster.primaries
-        replica = my_id(cluster.replica)
+        replica_id = my_id(cluster.replica)
         kill(cluster.replica)
         kill(first)
-        until(lambda: all(_failing(s) == 2 for s in (second, third)), seconds=30)
-        second.client().execute_command("CLUSTER", "FORGET", replica)
-        found = doctor(third)
-        assert found.of("node-stale")
-        run_fixes(cluster_findings(found))
+        until(lambda: all(_count_failed_nodes(s) == 2 for s in (second, third)), seconds=30)
+        second.client().execute_command("CLUSTER", "FORGET", replica_id)
+        diagnosis = doctor(third)
+        assert diagnosis.of("node-stale")
+        run_fixes(cluster_findings(diagnosis))
         Operator().fix(third)
-        assert replica in str(cluster_nodes(third))
+        assert replica_id in str(cluster_nodes(third))
 
 
-def _failing(server: Server) -> int:
+def _count_failed_nodes(server: Server) -> int:
     return sum("fail" in line[2].split(",") for line in cluster_nodes(server))
 
 
@@ -183,24 +167,24 @@ def test_a_server_that_lost_its_nodes_conf_and_has_its_keys(any_binary: Binary, 
             until(lambda: all("noaddr" in str(cluster_nodes(s)) for s in cluster.all if s is not second))
             run_fixes(cluster_findings(doctor(other, fresh)))
             cluster.settled()
-            assert lost(*cluster.all) == 0
+            assert count_lost_keys(*cluster.all) == 0
 
 
 def test_cluster_on_loopback_with_remote_clients(binary: Binary, tmp_path: Path) -> None:
     """The doctor cannot know which address remote clients use."""
     with fleet(binary, tmp_path, extra=REMOTE_ACCESS) as cluster:
         fill(cluster)
-        found = doctor(cluster.replica).of("announce-loopback")
-        assert found
-        run_fixes(found)
+        findings = doctor(cluster.replica).of("announce-loopback")
+        assert findings
+        run_fixes(findings)
         addresses = {line[1].split("@")[0] for s in cluster.all for line in cluster_nodes(s)}
         assert addresses == {f"127.0.0.1:{s.port}" for s in cluster.all}
         cluster.settled()
         assert_failover(cluster)
 
 
-def test_a_former_primary_that_is_off(binary: Binary, tmp_path: Path) -> None:
-    """Sentinels list it as a replica that is down, and reconfigure it when it returns."""
+def test_former_primary_that_is_down_rejoins_after_the_fixes(binary: Binary, tmp_path: Path) -> None:
+    """Sentinels list the former primary as a replica that is down, and reconfigure it when it returns."""
     with ExitStack() as stack:
         first, *others = stack.enter_context(replicated(binary, tmp_path, replicas=("", "")))
         sentinels = stack.enter_context(three_sentinels(binary, tmp_path, first, down_after=1000))
@@ -215,27 +199,33 @@ def test_a_former_primary_that_is_off(binary: Binary, tmp_path: Path) -> None:
             what="the new roles",
         )
         target = f"sentinel://127.0.0.1:{sentinels[0].port}/shop"
-        found = until(lambda: doctor(target).of("sentinel-ghost"), seconds=30)
-        run_fixes(found)
+        findings = until(lambda: doctor(target).of("sentinel-ghost"), seconds=30)
+        run_fixes(findings)
         Operator().fix(target)
-        back = stack.enter_context(running(binary, first.folder, port=first.port))
-        until(lambda: back.client().role()[0] == "slave" and linked(back), seconds=60, what="a replica")
-        kill(primary)
-        left = [back, *(s for s in others if s is not primary)]
+        restarted = stack.enter_context(running(binary, first.folder, port=first.port))
         until(
-            lambda: any(s.client().role()[0] == "master" for s in left), seconds=60, what="the next failover"
+            lambda: restarted.client().role()[0] == "slave" and linked(restarted),
+            seconds=60,
+            what="a replica",
+        )
+        kill(primary)
+        remaining = [restarted, *(s for s in others if s is not primary)]
+        until(
+            lambda: any(s.client().role()[0] == "master" for s in remaining),
+            seconds=60,
+            what="the next failover",
         )
 
 
 def _lists_old_primary(sentinel: Server, primary: Server, former: Server) -> bool:
     """Returns whether the Sentinel monitors the new primary, and lists the old one as a replica that is down."""
-    asked = sentinel.client()
-    down = {r["port"] for r in asked.sentinel_slaves("shop") if r["is_sdown"]}
-    return bool(asked.sentinel_master("shop")["port"] == primary.port and down == {former.port})
+    client = sentinel.client()
+    down = {r["port"] for r in client.sentinel_slaves("shop") if r["is_sdown"]}
+    return bool(client.sentinel_master("shop")["port"] == primary.port and down == {former.port})
 
 
 def test_a_second_primary_with_keys_of_its_own(any_binary: Binary, tmp_path: Path) -> None:
-    """The command that demotes it is printed only if no data would be lost."""
+    """The fix includes the command that demotes the second primary only if no data would be lost."""
     with ExitStack() as stack:
         primary, replica = stack.enter_context(replicated(any_binary, tmp_path))
         sentinels = stack.enter_context(three_sentinels(any_binary, tmp_path, primary))
@@ -243,7 +233,7 @@ def test_a_second_primary_with_keys_of_its_own(any_binary: Binary, tmp_path: Pat
         primary.client().set("old", 1)
         until(lambda: replica.client().get("old"))
         target = f"sentinel://127.0.0.1:{sentinels[0].port}/shop"
-        for s in sentinels:  # otherwise they demote it within seconds
+        for s in sentinels:  # otherwise the Sentinels demote the second primary within seconds
             s.client().execute_command("SENTINEL", "SET", "shop", "down-after-milliseconds", 60000)
 
         replica.client().execute_command("REPLICAOF", "NO", "ONE")
@@ -252,9 +242,9 @@ def test_a_second_primary_with_keys_of_its_own(any_binary: Binary, tmp_path: Pat
 
         replica.client().execute_command("REPLICAOF", "NO", "ONE")
         replica.client().set("only here", 1)
-        found = doctor(target).only("wrong-primary")
-        assert f"127.0.0.1:{replica.port} has 2 keys and 127.0.0.1:{primary.port} has 1" in found.fix
-        run_fix(found)
+        finding = doctor(target).only("wrong-primary")
+        assert f"127.0.0.1:{replica.port} has 2 keys and 127.0.0.1:{primary.port} has 1" in finding.fix
+        run_fix(finding)
         assert replica.client().get("only here") == "1"
 
 
@@ -267,7 +257,7 @@ def test_replica_of_a_server_with_more_data_than_the_monitored_primary(
         sentinels = stack.enter_context(three_sentinels(any_binary, tmp_path, empty))
         full.client().set("key", 1)
         until(lambda: replica.client().dbsize() == 1)
-        found = doctor(f"sentinel://127.0.0.1:{sentinels[0].port}/shop", replica).only("wrong-primary")
-        run_fix(found)
+        finding = doctor(f"sentinel://127.0.0.1:{sentinels[0].port}/shop", replica).only("wrong-primary")
+        run_fix(finding)
         until(partial(linked, replica), what="the link to whichever primary it has now")
         assert replica.client().dbsize() == 1

@@ -20,7 +20,7 @@ from tests.live.doctor.fixes import commands, run_fix
 from tests.live.doctor.test_check_fix import Operator
 from tests.live.fleets import three_sentinels
 from tests.live.netns import PUBLIC, in_public_network, needs_network
-from tests.live.servers import Binary, Server, available, running, until
+from tests.live.servers import Binary, Server, running, until
 from tests.live.supervised import supervised
 
 pytestmark = pytest.mark.live
@@ -29,29 +29,17 @@ STRONG = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
 
 
 #: A Sentinel that got no majority tries again after twice this time, which is three minutes by default.
-_SOON = "sentinel failover-timeout shop 5000\n"
-
-
-@pytest.fixture(params=available(), ids=str)
-def binary(request: pytest.FixtureRequest) -> Binary:
-    assert isinstance(request.param, Binary)
-    return request.param
-
-
-@pytest.fixture
-def any_binary() -> Binary:
-    """One engine, for tests that need no other."""
-    return available()[0]
+_QUICK_RETRY = "sentinel failover-timeout shop 5000\n"
 
 
 @contextmanager
-def shop(
+def sentinel_deployment(
     binary: Binary, folder: Path, *, replicas: int = 1, config: str = ""
 ) -> Iterator[tuple[tuple[Server, ...], tuple[Server, ...]]]:
-    """A primary with its replicas, and three Sentinels that know all of them."""
+    """A primary with its replicas, and three Sentinels that have discovered all of them."""
     with (
         replicated(binary, folder, primary=config, replicas=(config,) * replicas) as servers,
-        three_sentinels(binary, folder, servers[0], down_after=1000, extra=_SOON) as sentinels,
+        three_sentinels(binary, folder, servers[0], down_after=1000, extra=_QUICK_RETRY) as sentinels,
     ):
         until(lambda: all(len(s.client().sentinel_slaves("shop")) == replicas for s in sentinels), seconds=30)
         yield servers, sentinels
@@ -65,22 +53,22 @@ def kill(*servers: Server) -> None:
 
 def assert_failover(servers: tuple[Server, ...], password: str | None = None) -> Server:
     """Kills the primary, asserts that a replica has all data and accepts writes, and returns that replica."""
-    first, *rest = servers
-    first.client(password=password).set("kept", "1")
-    assert first.client(password=password).wait(len(rest), 10_000) == len(rest)
-    kill(first)
+    primary, *replicas = servers
+    primary.client(password=password).set("kept", "1")
+    assert primary.client(password=password).wait(len(replicas), 10_000) == len(replicas)
+    kill(primary)
 
     def promoted() -> Server | None:
-        return next((s for s in rest if s.client(password=password).role()[0] == "master"), None)
+        return next((s for s in replicas if s.client(password=password).role()[0] == "master"), None)
 
-    new = until(promoted, seconds=60, what="the failover")
-    until(lambda: new.client(password=password).set("after", "1"), what="a write after the failover")
-    assert new.client(password=password).get("kept") == "1"
-    assert isinstance(new, Server)
-    return new
+    new_primary = until(promoted, seconds=60, what="the failover")
+    until(lambda: new_primary.client(password=password).set("after", "1"), what="a write after the failover")
+    assert new_primary.client(password=password).get("kept") == "1"
+    assert isinstance(new_primary, Server)
+    return new_primary
 
 
-def test_a_setting(any_binary: Binary, tmp_path: Path) -> None:
+def test_changed_setting_is_saved_in_the_config_file(any_binary: Binary, tmp_path: Path) -> None:
     with running(any_binary, tmp_path / "a", "tcp-keepalive 0\n") as server:
         run_fix(doctor(server).only("keepalive-off"))
         assert not doctor(server).of("keepalive-off")
@@ -88,40 +76,41 @@ def test_a_setting(any_binary: Binary, tmp_path: Path) -> None:
 
 
 def test_sentinels_complete_a_failover_without_the_dangerous_commands(binary: Binary, tmp_path: Path) -> None:
-    with shop(binary, tmp_path) as (servers, _):
-        for found in doctor(*servers).of("dangerous-commands"):
-            run_fix(found)
-        left = doctor(*servers)
-        assert {f.severity for f in left.of("dangerous-commands")} == {"info"}, left.summary
-        assert not left.of("failover-blocked"), left.summary
+    with sentinel_deployment(binary, tmp_path) as (servers, _):
+        for finding in doctor(*servers).of("dangerous-commands"):
+            run_fix(finding)
+        after_fix = doctor(*servers)
+        assert {f.severity for f in after_fix.of("dangerous-commands")} == {"info"}, after_fix.summary
+        assert not after_fix.of("failover-blocked"), after_fix.summary
         assert_failover(servers)
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/9772")
 def test_sentinel_permissions_are_restored(binary: Binary, tmp_path: Path) -> None:
     """Without these permissions, a failover starts but never finishes."""
-    with shop(binary, tmp_path) as (servers, _):
+    with sentinel_deployment(binary, tmp_path) as (servers, _):
         for server in servers:
             server.client().execute_command("ACL", "SETUSER", "default", "-config", "-slaveof", "-replicaof")
-        found = doctor(*servers).only("failover-blocked")
-        assert "SLAVEOF, CONFIG REWRITE" in found.evidence
-        run_fix(found)
+        finding = doctor(*servers).only("failover-blocked")
+        assert "SLAVEOF, CONFIG REWRITE" in finding.evidence
+        run_fix(finding)
         assert not doctor(*servers).of("failover-blocked")
         assert_failover(servers)
 
 
-_MANY = 2_400_000_000
+_DATA_BYTES = 2_400_000_000
 
 
 @pytest.mark.long
 @pytest.mark.skipif(
-    os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") < 3 * _MANY, reason="needs 7 GB of free memory"
+    os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") < 3 * _DATA_BYTES,
+    reason="needs 7 GB of free memory",
 )
 def test_suggested_maxmemory_is_above_current_usage(any_binary: Binary, tmp_path: Path) -> None:
     with running(any_binary, tmp_path) as server:
         client = server.client(socket_timeout=60)
         for key in range(5):
-            client.setrange(f"large:{key}", _MANY // 5 - 1, "x")
+            client.setrange(f"large:{key}", _DATA_BYTES // 5 - 1, "x")
         run_fix(doctor(server).only("maxmemory-unset"))
         client.set("one", "more")
         assert client.dbsize() == 6
@@ -132,19 +121,19 @@ def test_sentinels_keep_the_only_replica_while_the_primary_is_down(
     any_binary: Binary, tmp_path: Path
 ) -> None:
     """The primary and two of three Sentinels are down. When the Sentinels return, they promote the replica."""
-    with shop(any_binary, tmp_path) as ((primary, replica), (first, *others)):
-        asked = first.client()
+    with sentinel_deployment(any_binary, tmp_path) as ((primary, replica), (first, *others)):
+        client = first.client()
         kill(primary)
         for other in others:
             other.process.send_signal(signal.SIGSTOP)
         try:
-            until(lambda: asked.sentinel_master("shop")["is_sdown"], seconds=30)
-            until(lambda: all(s["is_sdown"] for s in asked.sentinel_sentinels("shop")), seconds=30)
-            found = doctor(f"sentinel://127.0.0.1:{first.port}/shop").only("quorum-unreachable")
-            run_fix(found, refused=True)
-            if "SENTINEL RESET" in found.fix:
-                asked.sentinel_reset("shop")
-            assert [s["port"] for s in asked.sentinel_slaves("shop")] == [replica.port]
+            until(lambda: client.sentinel_master("shop")["is_sdown"], seconds=30)
+            until(lambda: all(s["is_sdown"] for s in client.sentinel_sentinels("shop")), seconds=30)
+            finding = doctor(f"sentinel://127.0.0.1:{first.port}/shop").only("quorum-unreachable")
+            run_fix(finding, refused=True)
+            if "SENTINEL RESET" in finding.fix:
+                client.sentinel_reset("shop")
+            assert [s["port"] for s in client.sentinel_slaves("shop")] == [replica.port]
         finally:
             for other in others:
                 other.process.send_signal(signal.SIGCONT)
@@ -154,8 +143,8 @@ def test_sentinels_keep_the_only_replica_while_the_primary_is_down(
 def test_two_deployments_whose_sentinels_use_the_same_name(any_binary: Binary, tmp_path: Path) -> None:
     """Both groups also monitor a third server, through which the doctor discovers the other group."""
     with ExitStack() as stack:
-        (ours, _), (a, *_) = stack.enter_context(shop(any_binary, tmp_path / "ours"))
-        (theirs, _), (b, *_) = stack.enter_context(shop(any_binary, tmp_path / "theirs"))
+        (ours, _), (a, *_) = stack.enter_context(sentinel_deployment(any_binary, tmp_path / "ours"))
+        (theirs, _), (b, *_) = stack.enter_context(sentinel_deployment(any_binary, tmp_path / "theirs"))
         common = stack.enter_context(running(any_binary, tmp_path / "common"))
         for sentinel in (a, b):
             sentinel.client().execute_command("SENTINEL", "MONITOR", "common", "127.0.0.1", common.port, 2)
@@ -163,9 +152,9 @@ def test_two_deployments_whose_sentinels_use_the_same_name(any_binary: Binary, t
         ours.client().set("whose", "ours")
         theirs.client().set("whose", "theirs")
 
-        for found in doctor(a).of("sentinels-disagree"):
-            if commands(found):
-                run_fix(found, refused=True)
+        for finding in doctor(a).of("sentinels-disagree"):
+            if commands(finding):
+                run_fix(finding, refused=True)
         b.client().execute_command("SENTINEL", "SET", "shop", "quorum", 1)
         Operator().fix(a)
         assert b.client().sentinel_master("shop")["quorum"] == 1, "a Sentinel that was not named was changed"
@@ -177,17 +166,17 @@ def test_two_deployments_whose_sentinels_use_the_same_name(any_binary: Binary, t
 
 def test_writes_continue_while_the_only_replica_restarts(any_binary: Binary, tmp_path: Path) -> None:
     with replicated(any_binary, tmp_path) as (primary, replica):
-        found = doctor(primary).only("write-safety")
-        assert "stops all writes whenever the replica restarts" in found.fix
-        if commands(found):
-            run_fix(found)
+        finding = doctor(primary).only("write-safety")
+        assert "stops all writes whenever the replica restarts" in finding.fix
+        if commands(finding):
+            run_fix(finding)
         kill(replica)
         until(lambda: primary.client().info("replication")["connected_slaves"] == 0)
         primary.client().set("k", "v")
 
 
 def test_writes_continue_after_a_failover_with_min_replicas(binary: Binary, tmp_path: Path) -> None:
-    with shop(binary, tmp_path, replicas=2) as (servers, _):
+    with sentinel_deployment(binary, tmp_path, replicas=2) as (servers, _):
         run_fix(doctor(*servers).only("write-safety"))
         assert not doctor(*servers).of("write-safety")
         new = assert_failover(servers)
@@ -197,14 +186,14 @@ def test_writes_continue_after_a_failover_with_min_replicas(binary: Binary, tmp_
 @needs_network
 def test_protected_mode_does_not_lock_out_users_with_passwords(binary: Binary, tmp_path: Path) -> None:
     """The user ``default`` is off but has no password, so protected mode would refuse all other users."""
-    text = f"bind 0.0.0.0\nprotected-mode no\nuser default off nopass ~* +@all\nuser boss on >{STRONG} ~* +@all\n"
+    config = f"bind 0.0.0.0\nprotected-mode no\nuser default off nopass ~* +@all\nuser boss on >{STRONG} ~* +@all\n"
     login = {"user": "boss", "password": STRONG, "allow_clear_text": True}
 
     def body() -> None:
-        with running(binary, tmp_path, text) as server:
+        with running(binary, tmp_path, config) as server:
             target = f"{PUBLIC}:{server.port}"
-            for found in doctor(target, **login).of("protected-mode-off"):
-                run_fix(found, auth=STRONG, refused=True)
+            for finding in doctor(target, **login).of("protected-mode-off"):
+                run_fix(finding, auth=STRONG, refused=True)
             Operator().fix(target, **login)
             with redis.Redis(PUBLIC, server.port, username="boss", password=STRONG) as client:
                 assert client.ping()
@@ -214,9 +203,9 @@ def test_protected_mode_does_not_lock_out_users_with_passwords(binary: Binary, t
 
 def test_a_crash_right_after_switching_on_the_append_only_file(binary: Binary, tmp_path: Path) -> None:
     """Writing the first file takes some seconds. A server that restarts earlier with ``appendonly yes`` is empty."""
-    quick = supervised(binary, tmp_path)
+    supervised_binary = supervised(binary, tmp_path)
     with (
-        running(quick, tmp_path / "a", "save 3600 1\nrepl-diskless-sync-delay 0\n") as primary,
+        running(supervised_binary, tmp_path / "a", "save 3600 1\nrepl-diskless-sync-delay 0\n") as primary,
         running(binary, tmp_path / "b", f"replicaof 127.0.0.1 {primary.port}\n") as replica,
     ):
         until(partial(linked, replica), what="the link")
@@ -237,9 +226,11 @@ def test_a_first_password_interrupts_nothing(binary: Binary, tmp_path: Path) -> 
     """As the fix instructs, the application gets the password between the last two commands. Then the primary dies."""
 
     def body() -> None:
-        with shop(binary, tmp_path, config=f"bind 127.0.0.1 {PUBLIC}\nprotected-mode no\n") as (servers, _):
-            found = doctor(*servers).of("no-password")[0]
-            new = change_password(found, servers, "")
+        with sentinel_deployment(
+            binary, tmp_path, config=f"bind 127.0.0.1 {PUBLIC}\nprotected-mode no\n"
+        ) as (servers, _):
+            finding = doctor(*servers).of("no-password")[0]
+            new = change_password(finding, servers, "")
             assert not doctor(*servers, password=new).of("no-password")
             assert_failover(servers, new)
 
@@ -249,19 +240,21 @@ def test_a_first_password_interrupts_nothing(binary: Binary, tmp_path: Path) -> 
 def test_another_password_leaves_users_of_replicas_and_sentinels_alone(
     binary: Binary, tmp_path: Path
 ) -> None:
-    """They log in with a user and a password of their own."""
-    text = f"requirepass 123456\nuser copier on >{STRONG} &* +@all\nmasteruser copier\nmasterauth {STRONG}\n"
+    """Replicas and Sentinels log in with their own user and password."""
+    config = (
+        f"requirepass 123456\nuser copier on >{STRONG} &* +@all\nmasteruser copier\nmasterauth {STRONG}\n"
+    )
     with ExitStack() as stack:
         servers = stack.enter_context(
-            replicated(binary, tmp_path, primary=text, replicas=(text,), password="123456")
+            replicated(binary, tmp_path, primary=config, replicas=(config,), password="123456")
         )
-        watch = f"sentinel auth-user shop copier\nsentinel auth-pass shop {STRONG}\n"
+        sentinel_config = f"sentinel auth-user shop copier\nsentinel auth-pass shop {STRONG}\n"
         sentinels = stack.enter_context(
-            three_sentinels(binary, tmp_path, servers[0], down_after=1000, extra=watch)
+            three_sentinels(binary, tmp_path, servers[0], down_after=1000, extra=sentinel_config)
         )
         until(lambda: all(s.client().sentinel_slaves("shop") for s in sentinels), seconds=30)
-        found = doctor(*servers, password="123456").only("weak-password")
-        new = change_password(found, servers, "123456")
+        finding = doctor(*servers, password="123456").only("weak-password")
+        new = change_password(finding, servers, "123456")
         assert not doctor(*servers, password=new).of("weak-password")
         for server in servers[1:]:
             server.client(password=new).execute_command("CLIENT", "KILL", "TYPE", "master")
@@ -269,17 +262,17 @@ def test_another_password_leaves_users_of_replicas_and_sentinels_alone(
         assert_failover(servers, new)
 
 
-def change_password(found: Finding, servers: tuple[Server, ...], old: str) -> str:
+def change_password(finding: Finding, servers: tuple[Server, ...], old: str) -> str:
     """Runs the fix and returns the new password. Asserts that both passwords work everywhere before the last command."""
-    lines = commands(found)
+    lines = commands(finding)
     last = next(i for i, line in enumerate(lines) if "printf" in line)
-    said = run_fix(replace(found, fix="\n".join(f"  {line}" for line in lines[:last])), auth=old)
-    new = said.split()[0]
+    output = run_fix(replace(finding, fix="\n".join(f"  {line}" for line in lines[:last])), auth=old)
+    new = output.split()[0]
     for server in servers:
         assert server.client("default", new).ping()
         assert server.client(password=old or None).ping()
     rest = "\n".join(f"  {line}" for line in (f"NEW={new}", *lines[last:]))
-    run_fix(replace(found, fix=rest), auth=old)
+    run_fix(replace(finding, fix=rest), auth=old)
     for server in servers:
         assert server.client("default", new).ping()
         with pytest.raises(redis.RedisError):
