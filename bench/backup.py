@@ -20,11 +20,11 @@ from pathlib import Path
 
 from tests.live.backup.test_backup import (
     Store,
-    base,
+    configure_backups,
+    deployment_folder,
     flush,
     run_backup_script,
     scheduled_backup,
-    with_backups,
 )
 from tests.live.servers import available
 from tests.live.site import Site
@@ -56,7 +56,7 @@ def measure_script(site: Site, what: str, *words: str) -> None:
                 waits.append(1000 * (time.perf_counter() - sent))
                 time.sleep(0.002)
 
-    command = [str(base(site) / "bin/backup"), *words] if words else ["sleep", "10"]
+    command = [str(deployment_folder(site) / "bin/backup"), *words] if words else ["sleep", "10"]
     thread = threading.Thread(target=write)
     thread.start()
     begun = time.perf_counter()
@@ -78,7 +78,7 @@ def measure_download(site: Site, backup_id: str) -> None:
     """Prints how long the hosts need to read and decrypt all snapshots of a backup."""
     receipts = map(json.loads, run_backup_script(site, "list").stdout.splitlines())
     names = {receipt["name"] for receipt in receipts if receipt["id"] == backup_id}
-    fetch = [str(base(site) / "bin/backup"), "fetch", backup_id]
+    fetch = [str(deployment_folder(site) / "bin/backup"), "fetch", backup_id]
     begun = time.perf_counter()
     downloads = [subprocess.Popen([*fetch, name], stdout=subprocess.DEVNULL) for name in names]
     assert not any(download.wait() for download in downloads)
@@ -121,7 +121,7 @@ def main() -> None:
         for site in (cluster, alone):
             site.run.folder.mkdir()
             site.run.timeout = 3600
-            with_backups(site, store)
+            configure_backups(site, store)
         try:
             cluster.apply()
             fill(cluster, megabytes)

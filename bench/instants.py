@@ -16,8 +16,8 @@ import tempfile
 import time
 from pathlib import Path
 
-from tests.live.backup.test_backup import Store, flush, run_backup_script, with_backups
-from tests.live.backup.test_backup_writes import Writes, at, keys, resync_replicas, shards_of
+from tests.live.backup.test_backup import Store, configure_backups, flush, run_backup_script
+from tests.live.backup.test_backup_writes import Writes, keys, resync_replicas, shards_of, timestamp
 from tests.live.servers import available
 from tests.live.site import Site
 
@@ -52,7 +52,7 @@ def main() -> None:
         store = Store(Path(name) / "store")
         site = Site(Path(name) / "site", options.mode, 6 if options.mode == "cluster" else 3, engine=engine)
         site.run.folder.mkdir()
-        with_backups(site, store)
+        configure_backups(site, store)
         events = [(time.time(), "start")]
         try:
             site.apply()
@@ -82,7 +82,7 @@ def main() -> None:
             counts = {"equal": 0, "WRONG": 0, "not stored": 0}
             for second in [before_flush, *sorted(random.sample(seconds, options.count))]:
                 flush(site)  # else each restore would make a backup first
-                restored = site.run("restore", "--at", at(second), "--yes")
+                restored = site.run("restore", "--at", timestamp(second), "--yes")
                 result = "equal"
                 if restored.status:
                     result = "not stored"
@@ -94,7 +94,10 @@ def main() -> None:
                         result = f"WRONG: {str(error)[:300]}"
                 counts[result.partition(":")[0]] += 1
                 before = max(e for e in events if e[0] <= second + 1)
-                print(f"{at(second)}  {second - before[0]:+.0f} s after {before[1]}: {result}", flush=True)
+                print(
+                    f"{timestamp(second)}  {second - before[0]:+.0f} s after {before[1]}: {result}",
+                    flush=True,
+                )
             print(counts)
         finally:
             site.run("destroy", "--yes", "--delete-data")

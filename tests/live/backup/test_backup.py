@@ -29,17 +29,17 @@ class Store:
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.port = folder, free_port()
-        self.own_port = self.port
+        self.server_port = self.port
         self.bucket = folder / "shop-backups"
         self.bucket.mkdir(parents=True)
         self.start()
 
     def start(self, *prefix: str) -> None:
-        """``prefix``: a command that runs the server."""
-        keys, address = ",".join(CREDENTIALS.values()), f"127.0.0.1:{self.own_port}"
+        """Starts the server. ``prefix`` is a command that wraps it, such as ``unshare``."""
+        keys, address = ",".join(CREDENTIALS.values()), f"127.0.0.1:{self.server_port}"
         options = ["serve", "s3", "--auth-key", keys, "--addr", address, str(self.folder)]
         self.process = subprocess.Popen([*prefix, downloaded("rclone"), *options], stderr=subprocess.DEVNULL)
-        until(lambda: listens(self.own_port), what="the store")
+        until(lambda: listens(self.server_port), what="the store")
 
     def stop(self) -> None:
         self.process.kill()
@@ -73,34 +73,34 @@ def application(site: Site) -> Any:
     return site.client() if site.mode == "cluster" else site.app(site.password())
 
 
-def with_backups(site: Site, store: Store) -> None:
+def configure_backups(site: Site, store: Store) -> None:
     to = f"s3:http://127.0.0.1:{store.port}/shop-backups/redis"
     # a long interval, so that all tests run within the same one
     site.write(f"backup: {{to: '{to}', every: 7d, environment: [{', '.join(CREDENTIALS)}]}}\n")
     site.run.environment = {**site.run.environment, **CREDENTIALS}
 
 
-def base(site: Site) -> Path:
+def deployment_folder(site: Site) -> Path:
     return StoredRequests(site.admin(site.port)).file.parent
 
 
 def run_backup_script(site: Site, *arguments: str) -> subprocess.CompletedProcess[str]:
     """Runs the backup script, as the timer does."""
-    command = [str(base(site) / "bin/backup"), *arguments]
+    command = [str(deployment_folder(site) / "bin/backup"), *arguments]
     return subprocess.run(command, capture_output=True, text=True, timeout=600, check=False)
 
 
 def scheduled_backup(site: Site) -> dict[str, Any]:
-    """The backup of this interval."""
-    found = site.run("backup", "list", "--json").ok().json["backups"]
-    return dict(next(b for b in found if b["id"].endswith("-000000")))
+    """Returns the backup of the current interval."""
+    backups = site.run("backup", "list", "--json").ok().json["backups"]
+    return dict(next(b for b in backups if b["id"].endswith("-000000")))
 
 
 def complete_backup(site: Site) -> str:
-    """The ID of a backup of all keys."""
-    found = site.run("backup", "list", "--json").ok().json["backups"]
-    known = next((b["id"] for b in found if b["keys"] == KEYS), "")
-    return str(known or site.run("backup", "now", "--json").ok().json["id"])
+    """Returns the ID of a backup that has all keys. Takes a backup if there is none."""
+    backups = site.run("backup", "list", "--json").ok().json["backups"]
+    existing_id = next((b["id"] for b in backups if b["keys"] == KEYS), "")
+    return str(existing_id or site.run("backup", "now", "--json").ok().json["id"])
 
 
 def flush(site: Site) -> None:
@@ -116,7 +116,7 @@ def site(
     cluster = request.param == "cluster"
     engine = available()[0 if cluster else -1]
     site = Site(tmp_path_factory.mktemp(request.param), request.param, 6 if cluster else 3, engine=engine)
-    with_backups(site, store)
+    configure_backups(site, store)
     try:
         site.apply()
         with application(site) as client:
@@ -128,22 +128,22 @@ def site(
 
 
 def test_backup_is_complete_encrypted_and_verified(site: Site, store: Store) -> None:
-    taken = site.run("backup", "now", "--json").ok().json
-    assert (taken["keys"], taken["verified"]) == (KEYS, True)
-    assert len(taken["shards"]) == (3 if site.mode == "cluster" else 1)
+    backup = site.run("backup", "now", "--json").ok().json
+    assert (backup["keys"], backup["verified"]) == (KEYS, True)
+    assert len(backup["shards"]) == (3 if site.mode == "cluster" else 1)
     roles = site.roles()
-    assert {roles[int(shard["node"].rpartition("-")[2])] for shard in taken["shards"]} == {"slave"}
-    assert site.run("backup", "list", "--json").ok().json["backups"][0]["id"] == taken["id"]
+    assert {roles[int(shard["node"].rpartition("-")[2])] for shard in backup["shards"]} == {"slave"}
+    assert site.run("backup", "list", "--json").ok().json["backups"][0]["id"] == backup["id"]
     assert not any(b"plain text" in file.read_bytes() for file in store.bucket.rglob("*") if file.is_file())
     assert site.run("backup", "key").ok().stdout.strip() == site.password("backup")
 
 
 def test_restore_after_flushall(site: Site) -> None:
-    taken = site.run("backup", "now", "--json").ok().json
+    backup = site.run("backup", "now", "--json").ok().json
     with application(site) as client:
         client.flushall(**({"target_nodes": "primaries"} if site.mode == "cluster" else {}))
         client.set("later", "a write after the accident")
-        restored = site.run("restore", taken["id"], "--yes", "--json").ok().json
+        restored = site.run("restore", backup["id"], "--yes", "--json").ok().json
         assert (restored["compared"], restored["different"]) == (KEYS, 0)
         assert [client.get(f"key:{i}") for i in range(KEYS)] == [
             f"plain text {i}".encode() for i in range(KEYS)
@@ -151,31 +151,33 @@ def test_restore_after_flushall(site: Site) -> None:
         assert client.get("later") is None
         site.run("restore", restored["kept"], "--yes").ok()
         assert client.get("later") == b"a write after the accident"
-        site.run("restore", taken["id"], "--yes").ok()
+        site.run("restore", backup["id"], "--yes").ok()
         client.set("key:7", "changed")
         client.set("other", "stays")
-        some = site.run("restore", taken["id"], "--keys", "key:7*", "--yes", "--json").ok().json
-        assert (some["compared"], some["different"]) == (11, 0)  # 7, 70 to 79
+        by_pattern = site.run("restore", backup["id"], "--keys", "key:7*", "--yes", "--json").ok().json
+        assert (by_pattern["compared"], by_pattern["different"]) == (11, 0)  # 7, 70 to 79
         assert (client.get("key:7"), client.get("other")) == (b"plain text 7", b"stays")
-        site.run("rescue", "redis", some["kept"], "--into", "redkeep.yaml", "--replace").ok()
+        site.run("rescue", "redis", by_pattern["kept"], "--into", "redkeep.yaml", "--replace").ok()
         assert client.get("key:7") == b"changed"
-        one = site.run("restore", taken["id"], "--keys", "key:7", "--yes", "--json").ok().json
-        assert (one["compared"], client.get("key:7")) == (1, b"plain text 7")
+        single_key = site.run("restore", backup["id"], "--keys", "key:7", "--yes", "--json").ok().json
+        assert (single_key["compared"], client.get("key:7")) == (1, b"plain text 7")
         client.delete("other")
 
 
 @pytest.mark.long
 def test_keys_are_restored_beside_the_live_ones_or_into_a_file(site: Site) -> None:
-    id_ = complete_backup(site)
+    backup_id = complete_backup(site)
     with application(site) as client:
         client.set("key:7", "changed")
-        beside = (
-            site.run("restore", id_, "--keys", "key:7*", "--prefix", "[old]", "--yes", "--json").ok().json
+        with_prefix = (
+            site.run("restore", backup_id, "--keys", "key:7*", "--prefix", "[old]", "--yes", "--json")
+            .ok()
+            .json
         )
-        assert (beside["compared"], client.get("[old]key:7")) == (11, b"plain text 7")
+        assert (with_prefix["compared"], client.get("[old]key:7")) == (11, b"plain text 7")
         assert client.delete(*(f"[old]key:{i}" for i in range(KEYS))) == 11
-        site.run("restore", id_, "--keys", "key:7*", "--out", "some.rdb").ok()
-        site.run("restore", id_, "--out", "some.rdb").error(2, "the file exists")
+        site.run("restore", backup_id, "--keys", "key:7*", "--out", "some.rdb").ok()
+        site.run("restore", backup_id, "--out", "some.rdb").error(2, "the file exists")
         assert client.get("key:7") == b"changed"
         site.run("rescue", "redis", "some.rdb", "--into", "redkeep.yaml", "--replace").ok()
         assert client.get("key:7") == b"plain text 7"
@@ -194,37 +196,39 @@ def test_restore_into_a_deployment_of_another_name_and_mode(site: Site, store: S
             client.set("own", "before")
             admin = other.admin(other.port)
             admin.function_load("#!lua name=own\nredis.register_function('own', function() end)")
-            kept = site.run(*command).ok().json["kept"]
+            safety_backup = site.run(*command).ok().json["kept"]
             assert (client.dbsize(), client.get("key:7"), client.get("own")) == (KEYS, b"plain text 7", None)
             assert "own" not in str(admin.function_list())
-            site.run("rescue", "redis", kept, "--into", "other/redkeep.yaml", "--with-functions").ok()
+            site.run(
+                "rescue", "redis", safety_backup, "--into", "other/redkeep.yaml", "--with-functions"
+            ).ok()
             assert (client.get("own"), "own" in str(admin.function_list())) == (b"before", True)
-            with_backups(other, store)  # now its keys are saved in its own store
+            configure_backups(other, store)  # now its keys are saved in its own store
             other.apply()
-            kept = site.run(*command).ok().json["kept"]
+            safety_backup = site.run(*command).ok().json["kept"]
             (backup,) = other.run("backup", "list", "--json").ok().json["backups"]
-            assert (backup["id"], backup["keys"], client.dbsize()) == (kept, KEYS + 1, KEYS)
+            assert (backup["id"], backup["keys"], client.dbsize()) == (safety_backup, KEYS + 1, KEYS)
     finally:
         other.destroy()
 
 
 def test_backup_with_a_flipped_bit_is_not_verified(site: Site, store: Store) -> None:
-    taken = site.run("backup", "now", "--json").ok().json
-    flip_bit(next(file for file in store.snapshots if taken["id"] in str(file)))
-    site.run("backup", "verify").error(1, taken["id"], "damaged in the store")
+    backup = site.run("backup", "now", "--json").ok().json
+    flip_bit(next(file for file in store.snapshots if backup["id"] in str(file)))
+    site.run("backup", "verify").error(1, backup["id"], "damaged in the store")
     newest = site.run("backup", "list", "--json").ok().json["backups"][0]
-    assert (newest["id"], newest["verified"], newest["keys"]) == (taken["id"], False, None)
+    assert (newest["id"], newest["verified"], newest["keys"]) == (backup["id"], False, None)
     assert "NOT VERIFIED" in site.run("backup", "list").ok().stdout
 
 
 def test_backup_whose_snapshot_was_deleted_is_not_verified(site: Site, store: Store) -> None:
-    id_ = complete_backup(site)
+    backup_id = complete_backup(site)
     store.stop()  # the store caches directory listings
-    next(file for file in store.snapshots if f"{site.name}/{id_}" in str(file)).unlink()
+    next(file for file in store.snapshots if f"{site.name}/{backup_id}" in str(file)).unlink()
     store.start()
     listed = site.run("backup", "list", "--json").ok().json["backups"]
-    assert [b["verified"] for b in listed if b["id"] == id_] == [False]
-    site.run("restore", id_, "--yes").error(4, "not verified")
+    assert [b["verified"] for b in listed if b["id"] == backup_id] == [False]
+    site.run("restore", backup_id, "--yes").error(4, "not verified")
 
 
 @pytest.mark.long
@@ -240,14 +244,14 @@ def test_restore_replaces_functions_and_backs_them_up(site: Site) -> None:
         return re.findall(r"ours|intruder", str([server.function_list() for server in primaries]))
 
     load_only("ours")
-    id_ = site.run("backup", "now", "--json").ok().json["id"]
+    backup_id = site.run("backup", "now", "--json").ok().json["id"]
     flush(site)
     load_only("intruder")
-    kept = site.run("restore", id_, "--yes", "--json").ok().json["kept"]
+    safety_backup = site.run("restore", backup_id, "--yes", "--json").ok().json["kept"]
     assert set(libraries()) == {"ours"}
-    site.run("restore", kept, "--yes").ok()
+    site.run("restore", safety_backup, "--yes").ok()
     assert set(libraries()) == {"intruder"}
-    site.run("restore", id_, "--yes").ok()
+    site.run("restore", backup_id, "--yes").ok()
 
 
 def test_backup_fails_if_the_store_is_down(site: Site, store: Store) -> None:
@@ -261,14 +265,14 @@ def test_backup_fails_if_the_store_is_down(site: Site, store: Store) -> None:
 
 
 def test_wrong_key_and_damaged_receipt_are_reported(site: Site, store: Store) -> None:
-    other = {"REDKEEP_BACKUP_KEY": "another-key"}
-    site.run("backup", "list", env=other).error(2, "different backup key", "unset REDKEEP_BACKUP_KEY")
+    wrong_key = {"REDKEEP_BACKUP_KEY": "another-key"}
+    site.run("backup", "list", env=wrong_key).error(2, "different backup key", "unset REDKEEP_BACKUP_KEY")
     receipt = next(store.bucket.rglob(f"{site.name}/*/*[0-9].json.bin"))
     content = receipt.read_bytes()
     receipt.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
-    told = site.run("backup", "list").ok()
+    result = site.run("backup", "list").ok()
     receipt.write_bytes(content)
-    assert f"{receipt.parent.name}/{receipt.name.removesuffix('.bin')}" in told.stderr
+    assert f"{receipt.parent.name}/{receipt.name.removesuffix('.bin')}" in result.stderr
 
 
 @pytest.mark.long
@@ -277,39 +281,41 @@ def test_new_hosts_keep_the_last_backup_of_lost_hosts(site: Site) -> None:
     backup = scheduled_backup(site)
     assert (backup["keys"], backup["verified"]) == (KEYS, True)
     flush(site)
-    marks = list((base(site) / "backup").glob("done-*"))
+    markers = list((deployment_folder(site) / "backup").glob("done-*"))
     for earlier in ("", "20200101-000000"):  # hosts that are new, and a backup that was interrupted
-        for mark in marks:
-            mark.write_text(earlier) if earlier else mark.unlink()
-        assert not (again := run_backup_script(site, "due")).returncode, again.stderr
+        for marker in markers:
+            marker.write_text(earlier) if earlier else marker.unlink()
+        assert not (second := run_backup_script(site, "due")).returncode, second.stderr
         assert scheduled_backup(site) == backup
     assert site.run("backup", "now", "--json").ok().json["keys"] == 0
     assert site.run("restore", "--yes", "--json").ok().json["compared"] == KEYS
 
 
 def test_backup_stays_verified_if_the_test_server_does_not_start(site: Site) -> None:
-    files = list(base(site).glob("[0-9]*/conf/gate.env"))
+    files = list(deployment_folder(site).glob("[0-9]*/conf/gate.env"))
     texts = [file.read_text() for file in files]
     try:
         for file, text in zip(files, texts, strict=True):
             file.write_text(f"{text}\nSERVER=/bin/false\n")
-        site.run("backup", "verify", id_ := complete_backup(site)).error(1, "a clean server does not load")
+        site.run("backup", "verify", backup_id := complete_backup(site)).error(
+            1, "a clean server does not load"
+        )
     finally:
         for file, text in zip(files, texts, strict=True):
             file.write_text(text)
-    assert complete_backup(site) == id_
+    assert complete_backup(site) == backup_id
 
 
 def test_refused_restore_deletes_no_keys(site: Site) -> None:
-    id_ = complete_backup(site)
-    with (base(site) / "operator.lock").open("a") as lock:
+    backup_id = complete_backup(site)
+    with (deployment_folder(site) / "operator.lock").open("a") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        site.run("restore", id_, "--yes").error(1, "another operator")
+        site.run("restore", backup_id, "--yes").error(1, "another operator")
     for port in site.servers:
         server = site.admin(port)
         server.config_set("maxmemory", server.info()["used_memory_startup"] + 1000)
     try:
-        site.run("restore", id_, "--yes").error(4, "below maxmemory")
+        site.run("restore", backup_id, "--yes").error(4, "below maxmemory")
     finally:
         for port in site.servers:
             site.admin(port).config_set("maxmemory", 0)
@@ -319,48 +325,60 @@ def test_refused_restore_deletes_no_keys(site: Site) -> None:
 
 @pytest.mark.long
 def test_interrupted_restore_continues_with_the_same_safety_backup(site: Site) -> None:
-    id_ = complete_backup(site)
-    kept = site.run("backup", "now", "--json").ok().json["id"]
+    backup_id = complete_backup(site)
+    safety_backup = site.run("backup", "now", "--json").ok().json["id"]
     stored = StoredRequests(site.admin(site.port))
-    stored.put(restore={"id": id_, "kept": kept})
+    stored.put(restore={"id": backup_id, "kept": safety_backup})
     flush(site)
-    refused = run_backup_script(site, "take", "20200102-000000", str(base(site) / str(site.port)), "timer")
-    assert "a restore is unfinished" in refused.stderr
-    assert site.run("restore", id_, "--yes", "--json").ok().json["kept"] == kept
+    result = run_backup_script(
+        site, "take", "20200102-000000", str(deployment_folder(site) / str(site.port)), "timer"
+    )
+    assert "a restore is unfinished" in result.stderr
+    assert site.run("restore", backup_id, "--yes", "--json").ok().json["kept"] == safety_backup
     assert "restore" not in stored.requests
 
 
 @pytest.mark.long
 def test_backup_of_a_former_primary_is_not_verified(site: Site) -> None:
-    id_ = complete_backup(site)
-    settings = base(site) / "backup/settings"
+    backup_id = complete_backup(site)
+    settings = deployment_folder(site) / "backup/settings"
     settings.write_text(settings.read_text() + "HOST=cut-off\n")
-    taken = run_backup_script(site, "take", id_, str(base(site) / str(site.port)), "timer")
-    assert not taken.returncode, taken.stderr
-    assert id_ not in [b["id"] for b in site.run("backup", "list", "--json").json["backups"] if b["verified"]]
-    site.run("restore", id_, "--yes").error(4, "two nodes stored the same hash slots")
+    result = run_backup_script(
+        site, "take", backup_id, str(deployment_folder(site) / str(site.port)), "timer"
+    )
+    assert not result.returncode, result.stderr
+    assert backup_id not in [
+        b["id"] for b in site.run("backup", "list", "--json").json["backups"] if b["verified"]
+    ]
+    site.run("restore", backup_id, "--yes").error(4, "two nodes stored the same hash slots")
 
 
 def test_no_backup_while_slots_move_or_two_servers_are_primaries(site: Site) -> None:
     roles = site.roles()
-    first, second = (site.admin(next(p for p in site.servers if roles[p] == r)) for r in ("master", "slave"))
+    primary, replica = (
+        site.admin(next(p for p in site.servers if roles[p] == r)) for r in ("master", "slave")
+    )
     if site.mode == "cluster":
-        me = next(n for n in first.cluster("nodes").values() if "myself" in n["flags"])
-        other = next(n for n in first.cluster("nodes").values() if "myself" not in n["flags"] and n["slots"])
-        slot = me["slots"][0][0]
-        first.execute_command("CLUSTER", "SETSLOT", slot, "MIGRATING", other["node_id"])
+        source = next(n for n in primary.cluster("nodes").values() if "myself" in n["flags"])
+        target = next(
+            n for n in primary.cluster("nodes").values() if "myself" not in n["flags"] and n["slots"]
+        )
+        slot = source["slots"][0][0]
+        primary.execute_command("CLUSTER", "SETSLOT", slot, "MIGRATING", target["node_id"])
         try:
             site.run("backup", "now").error(1, "are moving")
         finally:
-            first.execute_command("CLUSTER", "SETSLOT", slot, "STABLE")
+            primary.execute_command("CLUSTER", "SETSLOT", slot, "STABLE")
         return
-    watching = [redis.Redis(port=p, password=site.password()).info()["process_id"] for p in site.sentinels]
+    sentinel_pids = [
+        redis.Redis(port=p, password=site.password()).info()["process_id"] for p in site.sentinels
+    ]
     try:
-        for process in watching:  # they would make it a replica again
-            os.kill(process, signal.SIGSTOP)
-        second.replicaof("NO", "ONE")
+        for pid in sentinel_pids:  # the Sentinels would demote the second primary
+            os.kill(pid, signal.SIGSTOP)
+        replica.replicaof("NO", "ONE")
         site.run("backup", "now").error(4, "two servers are primaries")
     finally:
-        second.replicaof("127.0.0.1", first.get_connection_kwargs()["port"])
-        for process in watching:
-            os.kill(process, signal.SIGCONT)
+        replica.replicaof("127.0.0.1", primary.get_connection_kwargs()["port"])
+        for pid in sentinel_pids:
+            os.kill(pid, signal.SIGCONT)

@@ -19,31 +19,31 @@ HOUR = timedelta(hours=1)
 NOW = datetime.now(UTC).replace(minute=0, second=0, microsecond=0)
 
 
-def pruned(
+def prune(
     folder: Path,
     backups: dict[datetime, bool],
-    halves: Sequence[datetime] = (),
+    incomplete: Sequence[datetime] = (),
     deleted: Sequence[datetime] = (),
 ) -> set[datetime]:
     """Returns the backups that remain when two hourly, two daily and one weekly backup are kept.
 
-    ``backups`` maps each time to whether the backup is verified. ``halves`` lack the snapshot of the second shard.
-    ``deleted`` have its receipt and proof, but not the snapshot.
+    ``backups`` maps each time to whether the backup is verified. ``incomplete`` backups lack all files of the second
+    shard. ``deleted`` backups have the receipt and proof of the second shard, but not its snapshot.
     """
     store, script = folder / "store", folder / "bin" / "backup"
     by_name = {f"{time:%Y%m%d-%H%M%S}": time for time in backups}
     for name, time in by_name.items():
         (store / name).mkdir(parents=True)
         for part, slots in {"a-6379": "0-99,200-16383", "b-6379": "100-199"}.items():
-            about = {"id": name, "name": part}
-            if part == "b-6379" and time in halves:
+            identity = {"id": name, "name": part}
+            if part == "b-6379" and time in incomplete:
                 continue
-            receipt = {**about, "slots": slots, "sha256": "0"}
+            receipt = {**identity, "slots": slots, "sha256": "0"}
             (store / name / f"{part}.json").write_text(json.dumps(receipt) + "\n")
             if time not in deleted or part == "a-6379":
                 (store / name / f"{part}.rdb.gz").touch()
             if backups[time] or part == "a-6379":
-                (store / name / f"{part}.proof.json").write_text(json.dumps({**about, "keys": 5}) + "\n")
+                (store / name / f"{part}.proof.json").write_text(json.dumps({**identity, "keys": 5}) + "\n")
     for path in (script.parent, folder / "backup"):
         path.mkdir()
     script.write_text(script_text())
@@ -56,52 +56,52 @@ def pruned(
     return {by_name[path.name] for path in store.iterdir() if path.name in by_name}
 
 
-def test_writes_of_the_kept_days_stay(tmp_path: Path) -> None:
+def test_writes_of_retained_days_are_kept(tmp_path: Path) -> None:
     """Two days are kept. The first chain ended yesterday."""
     chains = tmp_path / "store/chains/a-6379"
     for begun, ended in ((9, 1), (8, 7), (4, 3), (1, 0)):
         folder = chains / f"{NOW - timedelta(days=begun):%Y%m%d-%H%M%S}"
         folder.mkdir(parents=True)
         (folder / f"0-9-{(NOW - timedelta(days=ended)).timestamp():.0f}.aof.gz").touch()
-    pruned(tmp_path, {NOW: True})
+    prune(tmp_path, {NOW: True})
     assert sorted(
         int((NOW - datetime.strptime(f"{p.name}Z", "%Y%m%d-%H%M%S%z")).days) for p in chains.iterdir()
     ) == [1, 9]
 
 
-def test_the_newest_of_each_hour_day_and_week_stay(tmp_path: Path) -> None:
+def test_newest_backup_of_each_hour_day_and_week_is_kept(tmp_path: Path) -> None:
     days = [NOW - timedelta(days=n) for n in range(1, 20)]
-    by_hand = NOW - 5 * HOUR + timedelta(minutes=7)
-    found = pruned(tmp_path, dict.fromkeys([NOW, NOW - HOUR, NOW - 2 * HOUR, by_hand, *days], True))
-    yesterday = max(t for t in (NOW - HOUR, NOW - 2 * HOUR, by_hand, *days) if t.date() < NOW.date())
-    assert found == {NOW, NOW - HOUR, by_hand, yesterday}
+    manual = NOW - 5 * HOUR + timedelta(minutes=7)
+    remaining = prune(tmp_path, dict.fromkeys([NOW, NOW - HOUR, NOW - 2 * HOUR, manual, *days], True))
+    yesterday = max(t for t in (NOW - HOUR, NOW - 2 * HOUR, manual, *days) if t.date() < NOW.date())
+    assert remaining == {NOW, NOW - HOUR, manual, yesterday}
 
 
 def test_last_verified_backup_is_always_kept(tmp_path: Path) -> None:
-    old, unproved = NOW - timedelta(days=90), [NOW - n * 24 * HOUR for n in range(3)]
-    assert pruned(tmp_path, {old: True, **dict.fromkeys(unproved, False)}) == {old, *unproved}
+    old, unverified = NOW - timedelta(days=90), [NOW - n * 24 * HOUR for n in range(3)]
+    assert prune(tmp_path, {old: True, **dict.fromkeys(unverified, False)}) == {old, *unverified}
 
 
 def test_backup_whose_snapshot_was_deleted_does_not_replace_an_older_one(tmp_path: Path) -> None:
     old = NOW - timedelta(days=90)
-    assert pruned(tmp_path, {old: True, NOW: True}, deleted=[NOW]) == {old, NOW}
+    assert prune(tmp_path, {old: True, NOW: True}, deleted=[NOW]) == {old, NOW}
     assert int((tmp_path / "backup/proved").read_text()) == old.timestamp()
 
 
 def test_a_clock_that_was_ahead_hides_no_overdue_backup(tmp_path: Path) -> None:
     old, ahead = NOW - timedelta(days=9), NOW + timedelta(days=300)
-    assert pruned(tmp_path, {ahead: True, old: True}) == {old, ahead}
+    assert prune(tmp_path, {ahead: True, old: True}) == {old, ahead}
     assert int((tmp_path / "backup/proved").read_text()) == old.timestamp()
 
 
 def test_unverified_backups_are_deleted_after_a_newer_one_is_verified(tmp_path: Path) -> None:
-    cut_short = tmp_path / "store" / f"{NOW - timedelta(days=2):%Y%m%d-%H%M%S}"
-    cut_short.mkdir(parents=True)
-    (cut_short / "a-6379.rdb.gz").touch()
-    found = pruned(tmp_path, {NOW: True, NOW - HOUR: False, NOW - timedelta(days=3): False})
-    assert found == {NOW, NOW - HOUR}
+    interrupted = tmp_path / "store" / f"{NOW - timedelta(days=2):%Y%m%d-%H%M%S}"
+    interrupted.mkdir(parents=True)
+    (interrupted / "a-6379.rdb.gz").touch()
+    remaining = prune(tmp_path, {NOW: True, NOW - HOUR: False, NOW - timedelta(days=3): False})
+    assert remaining == {NOW, NOW - HOUR}
 
 
 def test_incomplete_backups_do_not_replace_older_ones(tmp_path: Path) -> None:
-    old, halves = NOW - timedelta(days=90), [NOW - n * 24 * HOUR for n in range(3)]
-    assert pruned(tmp_path, {old: True, **dict.fromkeys(halves, True)}, halves) == {old, *halves}
+    old, incomplete = NOW - timedelta(days=90), [NOW - n * 24 * HOUR for n in range(3)]
+    assert prune(tmp_path, {old: True, **dict.fromkeys(incomplete, True)}, incomplete) == {old, *incomplete}

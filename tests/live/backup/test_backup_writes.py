@@ -22,7 +22,7 @@ import pytest
 import redis
 
 from redkeep.model.engine import Engine, Version
-from tests.live.backup.test_backup import Store, flip_bit, flush, run_backup_script, store, with_backups
+from tests.live.backup.test_backup import Store, configure_backups, flip_bit, flush, run_backup_script, store
 from tests.live.servers import Binary, available, downloaded, until
 from tests.live.site import Site
 
@@ -30,7 +30,7 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 __all__ = ["store"]
 #: Seconds by which a replica may be behind on a busy machine.
-BEHIND = 1.0
+MAX_LAG_SECONDS = 1.0
 
 
 class Writes:
@@ -53,28 +53,30 @@ class Writes:
         with self.site.client() as client:
             while not self.ended.is_set():
                 key, value, sent = f"key:{random.randrange(500)}", len(self.log), time.time()
-                while not self._sent(client, key, value):
+                while not self._try_write(client, key, value):
                     assert time.time() < sent + 60
                     time.sleep(0.05)
                 self.log.append((sent, time.time(), key, value))
                 time.sleep(0.002)
 
-    def _sent(self, client: Any, key: str, value: int) -> bool:
+    def _try_write(self, client: Any, key: str, value: int) -> bool:
         try:
             return bool(client.set(key, value))
         except redis.RedisError:  # during a failover
             return False
 
-    def check(self, second: int, found: dict[str, int], shards: list[range]) -> None:
-        """Asserts that each shard's keys in ``found`` match the state after a write made at about ``second``."""
+    def check(self, second: int, restored: dict[str, int], shards: list[range]) -> None:
+        """Asserts that each shard's keys in ``restored`` match the state after a write made at about ``second``."""
         for slots in shards:
-            mine = [w for w in self.log if binascii.crc_hqx(w[2].encode(), 0) % 16384 in slots]
-            have = {k: v for k, v in found.items() if binascii.crc_hqx(k.encode(), 0) % 16384 in slots}
-            last = max(have.values())
-            assert have == {key: value for _, _, key, value in mine if value <= last}
-            sent = next(w[0] for w in mine if w[3] == last)
-            assert sent < second + 1 + BEHIND
-            assert all(w[1] > second + 1 - BEHIND for w in mine if w[3] > last)
+            shard_writes = [w for w in self.log if binascii.crc_hqx(w[2].encode(), 0) % 16384 in slots]
+            shard_keys = {
+                k: v for k, v in restored.items() if binascii.crc_hqx(k.encode(), 0) % 16384 in slots
+            }
+            last = max(shard_keys.values())
+            assert shard_keys == {key: value for _, _, key, value in shard_writes if value <= last}
+            sent = next(w[0] for w in shard_writes if w[3] == last)
+            assert sent < second + 1 + MAX_LAG_SECONDS
+            assert all(w[1] > second + 1 - MAX_LAG_SECONDS for w in shard_writes if w[3] > last)
 
 
 def keys(site: Site) -> dict[str, int]:
@@ -95,15 +97,15 @@ def resync_replicas(site: Site) -> None:
 
 
 def _resync(replica: Any, primary: Any) -> None:
-    before, count = replica.info(), primary.info()["sync_full"]
+    before, full_syncs = replica.info(), primary.info()["sync_full"]
     size = primary.config_get("repl-backlog-size")["repl-backlog-size"]
     os.kill(before["process_id"], signal.SIGSTOP)
     primary.config_set("repl-backlog-size", 16384)
     primary.client_kill_filter(_type="replica")
-    sent = before["slave_repl_offset"]
-    until(lambda: primary.info()["repl_backlog_first_byte_offset"] > sent + 1, seconds=60, what="writes")
+    offset = before["slave_repl_offset"]
+    until(lambda: primary.info()["repl_backlog_first_byte_offset"] > offset + 1, seconds=60, what="writes")
     os.kill(before["process_id"], signal.SIGCONT)
-    until(lambda: primary.info()["sync_full"] > count, what="the replica to ask for all keys")
+    until(lambda: primary.info()["sync_full"] > full_syncs, what="the replica to ask for all keys")
     until(lambda: replica.info()["master_link_status"] == "up", what="the replica")
     primary.config_set("repl-backlog-size", size)
 
@@ -113,7 +115,7 @@ def shards_of(site: Site) -> list[range]:
     return cluster if site.mode == "cluster" else [range(16384)]
 
 
-def at(second: int) -> str:
+def timestamp(second: int) -> str:
     return f"{datetime.fromtimestamp(second, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
@@ -127,7 +129,7 @@ def site(
     count = {"cluster": 6, "sentinel": 3, "standalone": 1}[request.param]
     engine = available()[0 if request.param == "cluster" else -1]
     site = Site(tmp_path_factory.mktemp(request.param), request.param, count, engine=engine)
-    with_backups(site, store)
+    configure_backups(site, store)
     try:
         site.apply()
         yield site
@@ -156,10 +158,10 @@ def test_any_second_can_be_restored_after_flushall(site: Site) -> None:
     flush(site)  # the store does not have the last writes yet
     first, last = int(writes.log[50][1]) + 1, int(writes.log[-1][1])
     for second in (last, *random.sample(range(first, last), 2)):
-        restored = site.run("restore", "--at", at(second), "--yes", "--json").ok().json
-        found = keys(site)
-        assert (restored["compared"], restored["different"]) == (len(found), 0)
-        writes.check(second, found, shards_of(site))
+        restored = site.run("restore", "--at", timestamp(second), "--yes", "--json").ok().json
+        restored_keys = keys(site)
+        assert (restored["compared"], restored["different"]) == (len(restored_keys), 0)
+        writes.check(second, restored_keys, shards_of(site))
 
 
 @pytest.mark.long
@@ -167,7 +169,7 @@ def test_redis_8_is_restored_with_the_printed_commands(tmp_path: Path, store: St
     """Valkey cannot load these snapshots."""
     engine = Binary(downloaded("redis-8.6"), Engine("redis", Version.parse("8.6.2")))
     site = Site(tmp_path, "standalone", 1, engine=engine)
-    with_backups(site, store)
+    configure_backups(site, store)
     try:
         site.apply()
         with site.client() as client:
@@ -178,7 +180,7 @@ def test_redis_8_is_restored_with_the_printed_commands(tmp_path: Path, store: St
             upload_writes(site)
             site.run("backup", "now").ok()
             client.execute_command("HSETEX", "cart", "EX", 9000, "FIELDS", 1, "item", "later")
-            time.sleep(5)  # the last seconds do not count as stored
+            time.sleep(5)  # a write counts as stored only after a few seconds
             upload_writes(site)
 
             first = site.run("restore", "--keys", "cart", "--yes").ok()
@@ -200,7 +202,7 @@ def test_redis_8_is_restored_with_the_printed_commands(tmp_path: Path, store: St
 def test_hash_field_stays_after_its_expiry_was_removed(tmp_path: Path, store: Store, release: str) -> None:
     redis_8 = Binary(downloaded("redis-8.6"), Engine("redis", Version.parse("8.6.2")))
     site = Site(tmp_path, "standalone", 1, engine=available()[-1] if release == "valkey" else redis_8)
-    with_backups(site, store)
+    configure_backups(site, store)
     try:
         site.apply()
         upload_writes(site)
@@ -212,7 +214,7 @@ def test_hash_field_stays_after_its_expiry_was_removed(tmp_path: Path, store: St
             second = int(time.time())
             until(lambda: not client.hexists("cart", "expires"), what="the old expiry to pass")
             client.flushall()
-            site.run("restore", "--at", at(second), "--yes").ok()
+            site.run("restore", "--at", timestamp(second), "--yes").ok()
             assert client.hgetall("cart") == {b"kept": b"1", b"also kept": b"2"}
             assert client.httl("cart", "kept", "also kept") == [-1, -1]
     finally:
@@ -223,7 +225,7 @@ def test_hash_field_stays_after_its_expiry_was_removed(tmp_path: Path, store: St
 def test_new_hosts_restore_all_stored_writes_by_default(tmp_path: Path, store: Store) -> None:
     """The only snapshot is empty, and the new server has stored its own, newer chain."""
     site = Site(tmp_path, "standalone", 1, engine=available()[-1])
-    with_backups(site, store)
+    configure_backups(site, store)
     try:
         site.apply()
         upload_writes(site)

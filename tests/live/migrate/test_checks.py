@@ -1,4 +1,4 @@
-"""What ``redkeep migrate`` finds before it copies a server into a Cluster."""
+"""Warnings and refusals of ``redkeep migrate`` before it copies a server into a Cluster."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.live.migrate.test_migrate import migrate
-from tests.live.migrate.test_migrate_versions import server
+from tests.live.migrate.test_migrate_versions import binary_of
 from tests.live.servers import available, running
 from tests.live.site import Site
 
@@ -63,13 +63,13 @@ def test_warnings_come_before_the_copy(site: Site, tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_vector_sets_are_refused_for_valkey(site: Site, tmp_path: Path) -> None:
-    with running(server("redis-8.6"), tmp_path) as old:
+    with running(binary_of("redis-8.6"), tmp_path) as old:
         old.client().execute_command("VADD", "points", "VALUES", 2, 1, 1, "first")
         site.run("migrate", f"127.0.0.1:{old.port}", "--yes").error(4, "points is a vector set")
 
 
 @pytest.mark.long
-def test_data_that_fits_on_no_single_server_is_copied(site: Site, tmp_path: Path) -> None:
+def test_data_larger_than_one_shard_is_copied(site: Site, tmp_path: Path) -> None:
     with running(available()[0], tmp_path) as old:
         client = old.client(socket_timeout=20)
         for i in range(700):

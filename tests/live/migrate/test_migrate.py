@@ -64,9 +64,9 @@ def old(site: Site, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server
         yield server
 
 
-def primary(site: Site, old: Server) -> Any:
+def primary_client(site: Site, old: Server) -> Any:
     """Returns a client of whichever side accepts writes, like an application that has both addresses."""
-    addresses = [(old.port, OLD_PASSWORD), *((port, site.password()) for port in followers(site))]
+    addresses = [(old.port, OLD_PASSWORD), *((port, site.password()) for port in follower_ports(site))]
     for port, password in addresses:
         client: Any = Redis(port=port, password=password, socket_timeout=20, decode_responses=True)
         if client.info("replication")["role"] == "master":
@@ -75,15 +75,13 @@ def primary(site: Site, old: Server) -> Any:
     raise ConnectionError("no primary")
 
 
-def followers(site: Site) -> list[int]:
-    """Returns the ports of the servers that can replicate from the old server. Other Cluster nodes stay isolated
-    meanwhile.
-    """
+def follower_ports(site: Site) -> list[int]:
+    """Returns the ports of the servers that can replicate from the old server. In a Cluster, only one node does."""
     return [site.port] if site.mode == "cluster" else list(site.servers)
 
 
-def is_primary(site: Site) -> bool:
-    return any(site.roles()[port] == "master" for port in followers(site))
+def deployment_has_primary(site: Site) -> bool:
+    return any(site.roles()[port] == "master" for port in follower_ports(site))
 
 
 def role(old: Server) -> str:
@@ -95,10 +93,10 @@ def migrate(site: Site, *arguments: str) -> Any:
 
 
 def test_cut_over_and_back_lose_no_write(site: Site, old: Server) -> None:
-    with Writer(lambda: primary(site, old), interval=0.002) as writer:
-        copied = migrate(site, f"redis://:{OLD_PASSWORD}@127.0.0.1:{old.port}")
-        assert copied["phase"] == "following"
-        assert copied["compared"] == copied["keys"] >= KEYS + 4
+    with Writer(lambda: primary_client(site, old), interval=0.002) as writer:
+        result = migrate(site, f"redis://:{OLD_PASSWORD}@127.0.0.1:{old.port}")
+        assert result["phase"] == "following"
+        assert result["compared"] == result["keys"] >= KEYS + 4
         site.run("apply", "--yes").error(4, "redkeep migrate --cut-over")
         writer.wait_for_writes(50)
         assert site.run("status", "--json").ok().json["state"] == "migrating"
@@ -108,7 +106,7 @@ def test_cut_over_and_back_lose_no_write(site: Site, old: Server) -> None:
         writer.wait_for_writes(50)
         assert site.run("status", "--json").ok().json["state"] == "migrating"
         assert role(old) == "slave"
-        assert is_primary(site)
+        assert deployment_has_primary(site)
 
         assert migrate(site, "--back")["phase"] == "back"
         writer.wait_for_writes(50)
@@ -125,7 +123,7 @@ def test_the_new_server_follows_again_after_a_crash(site: Site, old: Server) -> 
     assert site.mode == "cluster" or new.config_get("replica-priority") == {"replica-priority": "0"}
 
 
-def test_a_killed_way_back_and_a_crash_leave_one_primary(site: Site, old: Server) -> None:
+def test_killed_back_command_and_a_crash_leave_one_primary(site: Site, old: Server) -> None:
     migrate(site, "--cut-over")
     new = site.admin(site.port)
     before = new.info("server")
@@ -133,11 +131,11 @@ def test_a_killed_way_back_and_a_crash_leave_one_primary(site: Site, old: Server
     with subprocess.Popen(command, cwd=site.run.folder, env=site.run.variables()) as process:
         until(lambda: role(old) == "master", seconds=30)
         process.kill()
-    with suppress(ProcessLookupError):  # the command has restarted it already
+    with suppress(ProcessLookupError):  # the command may have restarted the server already
         os.kill(before["process_id"], signal.SIGKILL)
         until(lambda: new.info("server")["run_id"] != before["run_id"], seconds=30)
-        fence = int(new.config_get("min-replicas-to-write")["min-replicas-to-write"])
-        assert fence or not is_primary(site)
+        min_replicas = int(new.config_get("min-replicas-to-write")["min-replicas-to-write"])
+        assert min_replicas or not deployment_has_primary(site)
     assert migrate(site, "--back")["phase"] == "back"
 
 
@@ -146,19 +144,19 @@ def test_a_killed_way_back_and_a_crash_leave_one_primary(site: Site, old: Server
 def test_a_cut_over_that_was_killed_is_finished_or_undone(site: Site, old: Server, host_died: bool) -> None:
     """With ``host_died``, the script on the host is killed too."""
     stored = StoredRequests(site.admin(site.port))
-    with Writer(lambda: primary(site, old), interval=0.002) as writer:
-        for wanted in ("--cut-over", "--back"):
+    with Writer(lambda: primary_client(site, old), interval=0.002) as writer:
+        for option in ("--cut-over", "--back"):
             command = site.run.argv("migrate", "--cut-over", "--yes", "--applications-ready")
             with subprocess.Popen(command, cwd=site.run.folder, env=site.run.variables()) as process:
                 until(lambda: stored.requests["migrate"]["phase"] != "following", seconds=30)
                 process.kill()
             if host_died:
-                for found in Path("/proc").glob("[0-9]*/cmdline"):
+                for cmdline in Path("/proc").glob("[0-9]*/cmdline"):
                     with suppress(OSError):
-                        if f"{site.name}/bin/cutover" in found.read_text():
-                            os.kill(int(found.parent.name), signal.SIGKILL)
-            migrate(site, wanted)
-            assert role(old) == ("slave" if wanted == "--cut-over" else "master")
+                        if f"{site.name}/bin/cutover" in cmdline.read_text():
+                            os.kill(int(cmdline.parent.name), signal.SIGKILL)
+            migrate(site, option)
+            assert role(old) == ("slave" if option == "--cut-over" else "master")
             writer.wait_for_writes(50)
             migrate(site, "--back")
     assert writer.lost() == []
@@ -166,8 +164,9 @@ def test_a_cut_over_that_was_killed_is_finished_or_undone(site: Site, old: Serve
 
 @pytest.mark.long
 def test_the_old_server_is_gone_only_if_it_does_not_answer(tmp_path: Path) -> None:
-    """Then ``--finish`` keeps the copy, even after an interrupted cut-over. A changed password does not count as
-    gone.
+    """If the old server is gone, ``--finish`` keeps the copy, even after an interrupted cut-over.
+
+    A server with a changed password does not count as gone.
     """
     site = Site(tmp_path, "standalone", 1, engine=available()[-1])
     site.write()
@@ -180,13 +179,13 @@ def test_the_old_server_is_gone_only_if_it_does_not_answer(tmp_path: Path) -> No
             site.run("migrate", "--finish", "--yes").error(4, "redkeep migrate --cancel")
             migrate(site, "--cancel")
             new = site.admin(site.port)
-            assert (new.dbsize(), new.function_list()) == (0, []), "given up, it is empty again"
+            assert (new.dbsize(), new.function_list()) == (0, []), "--cancel must empty the deployment"
 
             migrate(site, f"127.0.0.1:{old.port}")
             old.client().config_set("requirepass", OLD_PASSWORD)
             site.run("migrate", "--finish", "--yes").error(1, "authentication failed")
             site.run("migrate", "--cancel", "--yes").error(1, "authentication failed")
-            assert not is_primary(site)
+            assert not deployment_has_primary(site)
             migrate(site, f"redis://:{OLD_PASSWORD}@127.0.0.1:{old.port}")
             stored = StoredRequests(site.admin(site.port))
             request = stored.requests["migrate"] | {"phase": "cut-over"}
@@ -195,7 +194,7 @@ def test_the_old_server_is_gone_only_if_it_does_not_answer(tmp_path: Path) -> No
         migrate(site, "--finish")
         assert site.app(site.password()).incr("k") == 2
 
-        stored.put(migrate=request | {"node": "lost:6379"})  # its host died, and was taken out of the file
+        stored.put(migrate=request | {"node": "lost:6379"})  # a dead host, removed from the file
         site.run("apply", "--yes").error(4, "redkeep migrate --cancel")
         site.run("migrate", "--cancel", "--yes").error(4, "lost:6379", "the migration has ended")
         assert site.apply() == []
@@ -205,7 +204,7 @@ def test_the_old_server_is_gone_only_if_it_does_not_answer(tmp_path: Path) -> No
 
 @pytest.mark.long
 def test_outdated_old_server_does_not_loop_on_full_syncs(tmp_path: Path) -> None:
-    """It cannot load the new primary's snapshot, and would request about ten full syncs a second."""
+    """The old server cannot load the new primary's snapshot, and would request about ten full syncs a second."""
     site = Site(tmp_path, "standalone", 1, engine=available()[-1])
     site.write()
     try:
@@ -217,7 +216,7 @@ def test_outdated_old_server_does_not_loop_on_full_syncs(tmp_path: Path) -> None
             new = site.admin(site.port)
             new.client_kill_filter(_type="replica")
             until(lambda: "Unable to AUTH to MASTER" in old.log)
-            assert migrate(site, "--cut-over")["way_back"], "it goes on where it was"
+            assert migrate(site, "--cut-over")["way_back"], "replication must resume"
             new.config_set("repl-backlog-size", 16384)
             new.client_kill_filter(_type="replica")
             for _ in range(100):
@@ -255,11 +254,11 @@ def test_cut_over_from_an_old_redis_under_load(mode: str, version: Version, tmp_
 
             migrate(site, f"127.0.0.1:{old.port}")
             with ThreadPoolExecutor() as threads:
-                writing = [threads.submit(load) for _ in range(4)]
-                found = migrate(site, "--cut-over")
-                assert (found["phase"], found["way_back"]) == ("cut-over", version.major > 5)
-                for one in writing:
-                    one.result()
+                futures = [threads.submit(load) for _ in range(4)]
+                result = migrate(site, "--cut-over")
+                assert (result["phase"], result["way_back"]) == ("cut-over", version.major > 5)
+                for future in futures:
+                    future.result()
             new = site.admin(site.port)
             assert all(new.get(f"k{i}") == old.client().get(f"k{i}") for i in range(20))
             migrate(site, "--finish")
@@ -269,14 +268,14 @@ def test_cut_over_from_an_old_redis_under_load(mode: str, version: Version, tmp_
 
 
 def test_finished_migration_leaves_an_ordinary_deployment(site: Site, old: Server) -> None:
-    """A crash before the end must not lose the keys: they have arrived without a snapshot."""
+    """A crash before ``--finish`` must not lose the keys, although the new server has saved no snapshot of them."""
     migrate(site, "--cut-over")
-    primary(site, old).set("after", 1)
+    primary_client(site, old).set("after", 1)
     until(lambda: old.client(password=OLD_PASSWORD).get("after"))
     before = site.admin(site.port).info("server")
     os.kill(before["process_id"], signal.SIGKILL)
     until(lambda: site.admin(site.port).info("server")["run_id"] != before["run_id"], seconds=30)
-    until(lambda: primary(site, old).get("text:7") and primary(site, old).get("after"))
+    until(lambda: primary_client(site, old).get("text:7") and primary_client(site, old).get("after"))
     assert migrate(site, "--finish")["phase"] == "finished"
     steps = site.apply()
     assert steps == [] or site.mode == "cluster"
@@ -294,7 +293,7 @@ def test_a_deployment_with_keys_is_refused(site: Site, old: Server) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("new", available(), ids=str)
 def test_one_server_becomes_a_cluster(new: Binary, tmp_path: Path) -> None:
-    """It is not documented that a Cluster node can replicate from a server outside the Cluster."""
+    """Relies on undocumented behaviour: a Cluster node can replicate from a server outside the Cluster."""
     site = Site(tmp_path, "cluster", 6, engine=new)
     site.write("replicas: 1\n")
     source = next(binary for binary in available() if new.engine.loads_from(binary.engine))
@@ -303,11 +302,11 @@ def test_one_server_becomes_a_cluster(new: Binary, tmp_path: Path) -> None:
         with running(source, tmp_path / "old") as old:
             old.client().mset({f"k{i}": i for i in range(KEYS)})
             old.client().function_load(FUNCTION)
-            long = f"127.0.0.{'0' * 40}1"  # a name as long as those of managed services
-            site.run("migrate", f"{long}:{old.port}", "--yes").error(4, "name its IP address")
+            long_name = f"127.0.0.{'0' * 40}1"  # a name as long as those of managed services
+            site.run("migrate", f"{long_name}:{old.port}", "--yes").error(4, "name its IP address")
             migrate(site, f"127.0.0.1:{old.port}")
-            patience = site.admin(site.port).config_get("cluster-node-timeout")["cluster-node-timeout"]
-            assert int(patience) > 365 * 86_400_000, "until then, the old server does not count as failed"
+            node_timeout = site.admin(site.port).config_get("cluster-node-timeout")["cluster-node-timeout"]
+            assert int(node_timeout) > 365 * 86_400_000, "the old server must never be marked as failed"
             migrate(site, "--cut-over")
             site.run("apply", "--yes").error(4, "redkeep migrate --finish")
             migrate(site, "--finish")
@@ -317,9 +316,9 @@ def test_one_server_becomes_a_cluster(new: Binary, tmp_path: Path) -> None:
             host="127.0.0.1", port=site.port, password=site.password(), decode_responses=True
         )
         assert all(cluster.fcall("read", 1, f"k{i}") == str(i) for i in range(KEYS))
-        owners = [site.admin(port) for port, role in site.roles().items() if role == "master"]
-        assert len(owners) == 3
-        assert min(owner.dbsize() for owner in owners) > KEYS / 4
+        primaries = [site.admin(port) for port, role in site.roles().items() if role == "master"]
+        assert len(primaries) == 3
+        assert min(owner.dbsize() for owner in primaries) > KEYS / 4
         assert site.apply() == []
     finally:
         site.destroy()
@@ -332,10 +331,10 @@ def test_sentinels_with_a_password_of_their_own(tmp_path: Path) -> None:
     try:
         site.apply()
         with running(binary, tmp_path / "old", f"requirepass {OLD_PASSWORD}\n") as old:
-            watches = (
+            monitor_config = (
                 f"sentinel monitor shop 127.0.0.1 {old.port} 1\nsentinel auth-pass shop {OLD_PASSWORD}\n"
             )
-            config = f"{watches}requirepass theirs\n"
+            config = f"{monitor_config}requirepass theirs\n"
             with running(binary, tmp_path / "sentinel", config, sentinel=True) as sentinel:
                 old.client(password=OLD_PASSWORD).set("greeting", "hello")
                 address = f"127.0.0.1:{sentinel.port}"
@@ -343,14 +342,14 @@ def test_sentinels_with_a_password_of_their_own(tmp_path: Path) -> None:
                     4, "is a Sentinel", f"sentinel://{address}/"
                 )
                 environment = {"REDKEEP_PASSWORD": OLD_PASSWORD}
-                wrong = site.run("migrate", f"sentinel://{address}/shop", "--yes", env=environment)
-                assert "Sentinels' password" in wrong.stderr
+                refused = site.run("migrate", f"sentinel://{address}/shop", "--yes", env=environment)
+                assert "Sentinels' password" in refused.stderr
                 url = f"sentinel://:theirs@{address}/shop"
                 site.run("migrate", url, "--yes", env=environment).ok()
                 migrate(site, "--cut-over")
                 migrate(site, "--back")
-                watched = sentinel.client(password="theirs").execute_command("SENTINEL", "MASTER", "shop")
-                assert int(watched["quorum"]) == 1, "the Sentinels watch the old server as before"
+                entry = sentinel.client(password="theirs").execute_command("SENTINEL", "MASTER", "shop")
+                assert int(entry["quorum"]) == 1, "the Sentinel's quorum must be restored"
                 migrate(site, "--cancel")
     finally:
         site.destroy()
@@ -366,11 +365,13 @@ def test_sentinels_with_the_same_name_redirect_their_clients(tmp_path: Path) -> 
         name, password = site.name, site.password()
         old = stack.enter_context(running(binary, tmp_path / "old", f"requirepass {password}\n"))
         config = f"sentinel monitor {name} 127.0.0.1 {old.port} 2\nsentinel auth-pass {name} {password}\n"
-        theirs = [stack.enter_context(running(binary, tmp_path / n, config, sentinel=True)) for n in "abc"]
-        until(lambda: len(theirs[0].client().sentinel_sentinels(name)) == 2, seconds=30)
-        url = f"sentinel://127.0.0.1:{theirs[0].port}/{name}"
+        old_sentinels = [
+            stack.enter_context(running(binary, tmp_path / n, config, sentinel=True)) for n in "abc"
+        ]
+        until(lambda: len(old_sentinels[0].client().sentinel_sentinels(name)) == 2, seconds=30)
+        url = f"sentinel://127.0.0.1:{old_sentinels[0].port}/{name}"
         site.run("migrate", url, "--yes", env={"REDKEEP_PASSWORD": password}).ok()
-        addresses = [("127.0.0.1", one.port) for one in theirs]
+        addresses = [("127.0.0.1", sentinel.port) for sentinel in old_sentinels]
         sentinels: Any = Sentinel(addresses, password=password, decode_responses=True)
         with Writer(lambda: sentinels.master_for(name), interval=0.002) as writer:
             for option in ("--cut-over", "--back", "--cut-over"):
@@ -379,5 +380,5 @@ def test_sentinels_with_the_same_name_redirect_their_clients(tmp_path: Path) -> 
                 assert (sentinels.discover_master(name)[1] == old.port) is (option == "--back")
         assert writer.lost() == []
         migrate(site, "--finish")
-        assert [one.client().sentinel_masters() for one in theirs] == [{}] * 3
+        assert [sentinel.client().sentinel_masters() for sentinel in old_sentinels] == [{}] * 3
         assert site.apply() == []

@@ -50,24 +50,24 @@ class Application:
         return connect(new) if self.moved else self.old()
 
 
-def test_cluster_to_cluster(tmp_path: Path) -> None:
-    """Neither can replicate from the other. The application writes continuously."""
+def test_cluster_is_copied_to_a_cluster_without_losing_writes(tmp_path: Path) -> None:
+    """Neither Cluster can replicate from the other. The application writes continuously."""
     for name in ("old", "new"):
         (tmp_path / name).mkdir()
-    theirs, site = [Site(tmp_path / name, "cluster", 3, engine=NEWEST) for name in ("old", "new")]
+    old_site, site = [Site(tmp_path / name, "cluster", 3, engine=NEWEST) for name in ("old", "new")]
     with ExitStack() as stack:
-        for one in (theirs, site):
-            one.write("replicas: 0\n")
-            stack.callback(one.destroy)
-            one.apply()
-        fill(theirs.client())
-        theirs.client().function_load(FUNCTION)
-        target = WriteTarget("cluster", tuple(theirs.servers), theirs.password(), tags=("a", "b", "c"))
+        for deployment in (old_site, site):
+            deployment.write("replicas: 0\n")
+            stack.callback(deployment.destroy)
+            deployment.apply()
+        fill(old_site.client())
+        old_site.client().function_load(FUNCTION)
+        target = WriteTarget("cluster", tuple(old_site.servers), old_site.password(), tags=("a", "b", "c"))
         application = Application(lambda: connect(target), site)
         with Writer(application, target.tags, interval=0.002) as writer:
-            url = f"redis://redkeep:{theirs.password('admin')}@127.0.0.1:{theirs.port}"
-            found = migrate(site, url)
-            assert (found["phase"], found["copied"]) == ("following", True)
+            url = f"redis://redkeep:{old_site.password('admin')}@127.0.0.1:{old_site.port}"
+            result = migrate(site, url)
+            assert (result["phase"], result["copied"]) == ("following", True)
             site.run("apply", "--yes").error(4, "redkeep migrate --cut-over")
             site.run("migrate", "--finish", "--yes").error(4, "redkeep migrate --cancel")
             writer.wait_for_writes(50)
@@ -96,8 +96,8 @@ def test_a_managed_service_needs_stopped_applications(tmp_path: Path) -> None:
                     4, "stop your applications"
                 )
                 writer.wait_for_writes(50)
-            found = migrate(site, "--cut-over")
-            assert (found["phase"], found["way_back"]) == ("cut-over", False)
+            result = migrate(site, "--cut-over")
+            assert (result["phase"], result["way_back"]) == ("cut-over", False)
             assert site.admin(site.port).dbsize() == old.client().dbsize()
         migrate(site, "--finish")
         assert site.apply() == []
@@ -136,9 +136,7 @@ def test_old_server_accepts_writes_again_after_a_killed_cut_over(tls: bool, tmp_
 
 @pytest.mark.long
 def test_a_newer_redis_becomes_valkey(tmp_path: Path) -> None:
-    """Valkey cannot read its snapshots. Abandoning the migration empties the deployment and leaves the old server
-    unchanged.
-    """
+    """Valkey cannot read the snapshots of Redis 8. ``--cancel`` empties the deployment and keeps the old server working."""
     engine = Engine("redis", Version(8, 6, 2))
     site = Site(tmp_path, "standalone", 1, engine=next(b for b in available() if b.engine.flavor == "valkey"))
     site.write()

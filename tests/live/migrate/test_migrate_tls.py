@@ -15,7 +15,7 @@ from tests.live.test_tls_live import settings, with_tls_clients
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 BINARIES = [binary for binary in available() if binary.engine.tls]
-READY = ("--yes", "--applications-ready", "--json")
+CONFIRMED = ("--yes", "--applications-ready", "--json")
 
 
 @pytest.mark.parametrize("mode", ["standalone", "cluster"])
@@ -24,18 +24,18 @@ READY = ("--yes", "--applications-ready", "--json")
 )
 def test_cut_over_and_back(mode: str, old_tls: bool, new_tls: bool, tmp_path: Path) -> None:
     """The old server asks clients for certificates, as servers with TLS do by default."""
-    kind = TlsSite if new_tls else Site
-    site = kind(tmp_path, mode, 1 if mode == "standalone" else 3, engine=BINARIES[-1])
+    site_class = TlsSite if new_tls else Site
+    site = site_class(tmp_path, mode, 1 if mode == "standalone" else 3, engine=BINARIES[-1])
     site.write(f"tls: {str(new_tls).lower()}\n" + ("replicas: 0\n" if mode == "cluster" else ""))
     folder = tmp_path / "old"
-    text = "requirepass old\nmasterauth old\n"
+    config = "requirepass old\nmasterauth old\n"
     if old_tls:
         (tmp_path / "theirs").mkdir()
         pki = Pki(Vault(tmp_path / "theirs" / "redkeep.yaml", "old"))
-        text += settings(pki, folder, "old", clients="yes")
+        config += settings(pki, folder, "old", clients="yes")
     try:
         site.apply()
-        with running(BINARIES[0], folder, text, tls=old_tls) as old:
+        with running(BINARIES[0], folder, config, tls=old_tls) as old:
             files = {name: str(folder / name) for name in ("ca.crt", "host.crt", "host.key")}
             options = ["--ca", files["ca.crt"], "--cert", files["host.crt"], "--key", files["host.key"]]
             if old_tls:
@@ -46,29 +46,29 @@ def test_cut_over_and_back(mode: str, old_tls: bool, new_tls: bool, tmp_path: Pa
             application = old.client(password="old")
             application.mset({f"k{i}": i for i in range(1000)})
             url = f"{'rediss' if old_tls else 'redis'}://:old@127.0.0.1:{old.port}"
-            found = site.run("migrate", url, *(options if old_tls else ()), *READY).ok().json
-            assert (found["phase"], found["keys"]) == ("following", 1000)
+            result = site.run("migrate", url, *(options if old_tls else ()), *CONFIRMED).ok().json
+            assert (result["phase"], result["keys"]) == ("following", 1000)
             application.set("late", 1)
 
-            if old_tls and new_tls:  # it does not trust the deployment's CA
+            if old_tls and new_tls:  # the old server does not trust the deployment's CA
                 refused = site.run("migrate", "--cut-over")
                 assert "cannot return to the old server" in refused.stderr, refused.transcript
                 with Path(files["ca.crt"]).open("ab") as trusted:
                     trusted.write((site.run.folder / ".redkeep" / site.name / "pki/ca.crt").read_bytes())
                 application.config_set("tls-ca-cert-file", files["ca.crt"])
-            found = site.run("migrate", "--cut-over", *READY).ok().json
-            assert found["way_back"] is (new_tls or not old_tls)
+            result = site.run("migrate", "--cut-over", *CONFIRMED).ok().json
+            assert result["way_back"] is (new_tls or not old_tls)
             assert application.info("replication")["role"] == "slave"
             assert site.admin(site.port).get("late") == "1"
-            if found["way_back"]:
+            if result["way_back"]:
                 site.admin(site.port).set("later", 1)
-                assert site.run("migrate", "--back", *READY).ok().json["phase"] == "back"
+                assert site.run("migrate", "--back", *CONFIRMED).ok().json["phase"] == "back"
                 assert application.incr("later") == 2
                 until(lambda: site.admin(site.port).info("replication")["master_link_status"] == "up")
-                site.run("migrate", "--cut-over", *READY).ok()
+                site.run("migrate", "--cut-over", *CONFIRMED).ok()
             else:
-                site.run("migrate", "--back", *READY).error(4, "no way back")
-            site.run("migrate", "--finish", *READY).ok()
+                site.run("migrate", "--back", *CONFIRMED).error(4, "no way back")
+            site.run("migrate", "--finish", *CONFIRMED).ok()
         site.apply()
         if mode == "cluster":
             site.run("reshard", "--rebalance", "--yes").ok()

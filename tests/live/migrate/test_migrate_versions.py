@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(600)]
 SOURCES = ("redis-5.0", "redis-6.2", "redis-7.0", "redis-7.2", "redis-7.4", "redis-8.6", "valkey-9.0")
 
 
-def server(name: str) -> Binary:
+def binary_of(name: str) -> Binary:
     flavor, _, version = name.partition("-")
     path = redis_5() if version == "5.0" else downloaded(name)
     return Binary(path, Engine("redis" if flavor == "redis" else "valkey", Version.parse(version)))
@@ -26,30 +26,32 @@ def server(name: str) -> Binary:
 
 @pytest.mark.parametrize("target", ["redis-8.8", "valkey-9.1"])
 @pytest.mark.parametrize("source", SOURCES)
-def test_everything_arrives(source: str, target: str, tmp_path: Path) -> None:
-    ours, theirs = server(target), server(source)
-    site = Site(tmp_path, "standalone", 1, engine=ours)
+def test_all_data_types_and_databases_are_migrated(source: str, target: str, tmp_path: Path) -> None:
+    new_binary, old_binary = binary_of(target), binary_of(source)
+    site = Site(tmp_path, "standalone", 1, engine=new_binary)
     site.write()
     try:
         site.apply()
-        with running(theirs, tmp_path / "old") as old:
+        with running(old_binary, tmp_path / "old") as old:
             client = old.client()
             fill(client)
             old.client(db=3).set("elsewhere", "yes")
-            functions = theirs.engine.version >= Version(7)
-            fields = all(one.engine.supports(Capability.FIELD_TTL) for one in (ours, theirs))
-            if functions:
+            has_functions = old_binary.engine.version >= Version(7)
+            has_field_ttl = all(
+                binary.engine.supports(Capability.FIELD_TTL) for binary in (new_binary, old_binary)
+            )
+            if has_functions:
                 client.function_load(FUNCTION)
-            if fields:
+            if has_field_ttl:
                 client.hpexpire("hash", 1_000_000, "field 7")
             copied = migrate(site, f"127.0.0.1:{old.port}")["copied"]
-            assert copied is not ours.engine.loads_from(theirs.engine)
+            assert copied is not new_binary.engine.loads_from(old_binary.engine)
             migrate(site, "--cut-over")
             migrate(site, "--finish")
         new = site.admin(site.port)
         assert new.xpending("events", "workers")["pending"] == 3
-        assert not functions or new.fcall("read", 1, "text:7") == "7"
-        assert not fields or new.httl("hash", "field 7")[0] > 0
+        assert not has_functions or new.fcall("read", 1, "text:7") == "7"
+        assert not has_field_ttl or new.httl("hash", "field 7")[0] > 0
         new.select(3)
         assert new.get("elsewhere") == "yes"
         assert site.apply() == []

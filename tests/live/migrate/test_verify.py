@@ -1,4 +1,4 @@
-"""The comparison of a primary with its replica lists every real difference, and none that writes cause."""
+"""The comparison of a primary with its replica lists every real difference, but none caused by ongoing writes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from redkeep.keys.primaries import primaries_at_url
 from redkeep.migrate.verify import compare_live
 from redkeep.model.events import ignore
 from redkeep.model.targets import Access
-from tests.live.migrate.test_migrate_versions import server
+from tests.live.migrate.test_migrate_versions import binary_of
 from tests.live.servers import Binary, available, running, until
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
@@ -32,7 +32,7 @@ def replicated(source: Binary, target: Binary, folder: Path) -> Iterator[tuple[A
         yield old.client(socket_timeout=20), new.client()
 
 
-def differing(*clients: Any) -> set[str]:
+def differing_keys(*clients: Any) -> set[str]:
     old, new = (f"127.0.0.1:{client.info('server')['tcp_port']}" for client in clients)
 
     async def compare() -> set[str]:
@@ -50,19 +50,19 @@ def test_only_real_differences_are_listed_under_load(tmp_path: Path) -> None:
         new.mset(dict.fromkeys(damaged, "wrong"))
         new.select(5)
         new.set("extra", 1)
-        done = threading.Event()
+        stop = threading.Event()
 
         def write() -> None:
-            while not done.wait(0.002):
+            while not stop.wait(0.002):
                 old.eval("for i = 1, 3000 do redis.call('INCR', 'hot:' .. i) end", 0)
 
         with ThreadPoolExecutor() as threads:
             writing = threads.submit(write)
             try:
                 until(lambda: old.exists("hot:1"))
-                assert differing(old, new) == {*damaged, "extra"}
+                assert differing_keys(old, new) == {*damaged, "extra"}
             finally:
-                done.set()
+                stop.set()
             writing.result()
 
 
@@ -72,16 +72,16 @@ def test_reading_a_stream_causes_no_difference(tmp_path: Path) -> None:
         old.xgroup_create("events", "workers", 0)
         for consumer, start in (("busy", ">"), ("busy", "0"), ("idle", ">")):
             old.xreadgroup("workers", consumer, {"events": start})
-        assert differing(old, new) == set()
+        assert differing_keys(old, new) == set()
         new.xack("events", "workers", entry)
-        assert differing(old, new) == {"events"}
+        assert differing_keys(old, new) == {"events"}
 
 
 @pytest.mark.long
 def test_vector_sets_are_compared_by_their_elements(tmp_path: Path) -> None:
-    with replicated(server("redis-8.6"), server("redis-8.8"), tmp_path) as (old, new):
+    with replicated(binary_of("redis-8.6"), binary_of("redis-8.8"), tmp_path) as (old, new):
         for i in range(600):
             old.execute_command("VADD", "points", "VALUES", 2, i, 7, f"point {i}")
-        assert differing(old, new) == set()
+        assert differing_keys(old, new) == set()
         new.execute_command("VADD", "points", "VALUES", 2, -1, -1, "point 3")
-        assert differing(old, new) == {"points"}
+        assert differing_keys(old, new) == {"points"}

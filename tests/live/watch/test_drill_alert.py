@@ -26,9 +26,9 @@ def test_each_message_arrives_once(tmp_path: Path) -> None:
             site.run.argv("watch"), cwd=tmp_path, env=site.run.variables(), stdout=output, stderr=output
         )
     try:
-        until(lambda: "take writes" in log.read_text(), seconds=60, what="the first look")
-        found = site.run("drill", "alert", "--yes", "--json").ok().json
-        assert found["messages"] == {"SHOP_ALERTS": 2}
+        until(lambda: "take writes" in log.read_text(), seconds=60, what="the first observation")
+        result = site.run("drill", "alert", "--yes", "--json").ok().json
+        assert result["messages"] == {"SHOP_ALERTS": 2}
         first, second = receiver.titles
         assert first == f"{site.name}: shard 1 takes no writes"
         assert second.startswith(f"{site.name}: recovered. Shard 1 took no writes for ")

@@ -32,8 +32,8 @@ from tests.ports import free_block
 
 pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(600)]
 
-#: Seconds by which two clients on a busy machine may differ.
-BUSY = 2.0
+#: The measurements of two clients on a busy machine may differ by this much.
+TOLERANCE_SECONDS = 2.0
 ALERTS = "alerts: {to: [{env: SHOP_ALERTS}], heartbeat: {env: SHOP_HEARTBEAT}}\ndrills: allowed\n"
 
 
@@ -53,8 +53,8 @@ class WatchedSite(Site):
         self.log, self.page = folder / "watch.log", free_block(1)
         self.start("Writes work.")
 
-    def start(self, first: str, *options: str) -> None:
-        """``first`` is the expected output after the first observation."""
+    def start(self, expected: str, *options: str) -> None:
+        """Starts ``redkeep watch``, and waits until its output contains ``expected``."""
         with self.log.open("w") as log:
             self.process = subprocess.Popen(
                 self.run.argv("watch", "--page", str(self.page), *options),
@@ -63,11 +63,11 @@ class WatchedSite(Site):
                 stdout=log,
                 stderr=log,
             )
-        until(lambda: first in self.log.read_text(), seconds=60, what="the first look")
+        until(lambda: expected in self.log.read_text(), seconds=60, what="the first observation")
 
-    def stop(self, by: signal.Signals = signal.SIGINT) -> None:
+    def stop(self, signal_number: signal.Signals = signal.SIGINT) -> None:
         self.process.send_signal(signal.SIGCONT)
-        self.process.send_signal(by)
+        self.process.send_signal(signal_number)
         assert self.process.wait(30) == 0, self.log.read_text()
 
     def close(self) -> None:
@@ -78,7 +78,7 @@ class WatchedSite(Site):
             self.receiver.close()
             self.destroy()
 
-    def shown(self, path: str = "state", host: str = "localhost") -> Any:
+    def get_json(self, path: str = "state", host: str = "localhost") -> Any:
         request = Request(f"http://127.0.0.1:{self.page}/{path}", headers={"Host": host})
         with urlopen(request, timeout=10) as answer:
             return json.load(answer)
@@ -93,7 +93,7 @@ class WatchedSite(Site):
         """Returns the unplanned incidents."""
         return [event for event in self.events() if event["kind"] == "incident"]
 
-    def ended(self, before: int) -> dict[str, Any]:
+    def wait_for_incident_end(self, before: int) -> dict[str, Any]:
         """Waits for the end of the incident that follows the first ``before`` incidents, and returns it."""
         until(
             lambda: len(self.incidents()) == before + 1 and self.incidents()[-1]["ended"],
@@ -103,7 +103,7 @@ class WatchedSite(Site):
         return self.incidents()[-1]
 
     @contextmanager
-    def measured(self) -> Iterator[list[float]]:
+    def measuring_writes(self) -> Iterator[list[float]]:
         """Writes to every server, and yields the times of the accepted writes."""
         times: list[float] = []
         stop = threading.Event()
@@ -133,32 +133,32 @@ class WatchedSite(Site):
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WatchedSite]:
-    found = WatchedSite(tmp_path_factory.mktemp("watched"))
+    site = WatchedSite(tmp_path_factory.mktemp("watched"))
     try:
-        yield found
+        yield site
     finally:
-        found.close()
+        site.close()
 
 
 @pytest.fixture(autouse=True)
 def no_messages(site: WatchedSite) -> None:
-    """A test that failed must not make the next one fail."""
+    """Clears the messages, so that a failed test does not make the next one fail."""
     site.receiver.messages.clear()
 
 
-def test_a_test_message(site: WatchedSite) -> None:
+def test_test_option_sends_a_message(site: WatchedSite) -> None:
     assert "SHOP_ALERTS" in site.run("watch", "--test").ok().stdout
     assert site.receiver.titles == [f"{site.name}: test message"]
 
 
-def test_the_page_and_the_heartbeat(site: WatchedSite) -> None:
-    page = site.shown()
+def test_page_shows_the_state_and_heartbeat_is_sent(site: WatchedSite) -> None:
+    page = site.get_json()
     assert (page["state"], page["sentence"]["en"]) == ("ok", "Writes work.")
     assert sorted(node["role"] for node in page["shards"][0]["nodes"]) == ["primary", "replica", "replica"]
     with pytest.raises(HTTPError, match="400"):  # a foreign host name, as in DNS rebinding
-        site.shown(host="example.com")
+        site.get_json(host="example.com")
     until(lambda: site.receiver.beats, seconds=90, what="the heartbeat")
-    assert site.shown("band?hours=1")["shards"]["0"], "a minute has been stored"
+    assert site.get_json("band?hours=1")["shards"]["0"], "the first minute must be in the history"
 
 
 def test_watch_does_not_load_pydantic(site: WatchedSite) -> None:
@@ -169,7 +169,7 @@ def test_warning_about_a_disk_that_fills(site: WatchedSite) -> None:
     site.stop()
     free, now = shutil.disk_usage("/var/lib").free, int(time.time())
     with closing(sqlite3.connect(history.path(site.run.file, site.name))) as database:
-        with database:  # for ten hours, the disk has lost half of what is free now in each hour
+        with database:  # in each of the last ten hours, the disk lost half of the space that is free now
             database.execute("delete from disk")
             rows = [(now - hours * 3600, free + hours * free // 2) for hours in range(1, 11)]
             database.executemany("insert into disk values ('local', ?, ?)", rows)
@@ -177,7 +177,7 @@ def test_warning_about_a_disk_that_fills(site: WatchedSite) -> None:
             site.start("Writes work.")
             until(lambda: site.receiver.titles, seconds=60, what="the message")
             assert site.receiver.titles == [f"{site.name}: the disk of local will be full in 2.0 h"]
-            assert site.shown()["notices"][0]["en"].startswith("The disk of local will be full in 2.0 h.")
+            assert site.get_json()["notices"][0]["en"].startswith("The disk of local will be full in 2.0 h.")
         finally:
             with database:
                 database.execute("delete from disk")
@@ -189,7 +189,11 @@ def test_drill_alert_causes_no_failover(site: WatchedSite) -> None:
 
 def test_switchover_and_pause_of_the_watch_send_no_message(site: WatchedSite) -> None:
     site.run("switchover", "--yes").ok()
-    until(lambda: site.log.read_text().count("Writes work.") > 1, seconds=60, what="a look after the change")
+    until(
+        lambda: site.log.read_text().count("Writes work.") > 1,
+        seconds=60,
+        what="an observation after the change",
+    )
     site.process.send_signal(signal.SIGSTOP)
     time.sleep(3)  # longer than an outage may last without a message
     site.process.send_signal(signal.SIGCONT)
@@ -201,9 +205,9 @@ def test_switchover_and_pause_of_the_watch_send_no_message(site: WatchedSite) ->
 
 def test_two_messages_about_a_primary_that_hangs(site: WatchedSite) -> None:
     before, primary = len(site.incidents()), site.primary()
-    process = int(site.admin(primary).info("server")["process_id"])
-    with site.measured() as times:
-        os.kill(process, signal.SIGSTOP)
+    pid = int(site.admin(primary).info("server")["process_id"])
+    with site.measuring_writes() as times:
+        os.kill(pid, signal.SIGSTOP)
         try:
             until(
                 lambda: time.monotonic() - times[-1] < 0.1 < max_gap(times) - 0.5,
@@ -211,9 +215,9 @@ def test_two_messages_about_a_primary_that_hangs(site: WatchedSite) -> None:
                 what="a failover",
             )
         finally:
-            os.kill(process, signal.SIGCONT)
-    incident = site.ended(before)
-    assert incident["without_writes"]["0"] == pytest.approx(max_gap(times), abs=BUSY)
+            os.kill(pid, signal.SIGCONT)
+    incident = site.wait_for_incident_end(before)
+    assert incident["without_writes"]["0"] == pytest.approx(max_gap(times), abs=TOLERANCE_SECONDS)
     assert f"took over from local:{primary}" in incident["text"]
     until(lambda: len(site.receiver.titles) > 0, what="the message")
     assert site.receiver.titles[-1].startswith(f"{site.name}: recovered. The primary took no writes for ")
@@ -234,15 +238,15 @@ def test_message_about_full_memory(site: WatchedSite) -> None:
         assert message["title"] == f"{site.name}: the primary takes no writes"
         assert "is full" in message["message"]
         assert "raise maxmemory" in message["message"]
-        page = site.shown()
+        page = site.get_json()
         assert (page["state"], page["sentence"]["zh"]) == ("error", "主节点无法写入。")
         assert "is full" in page["reason"]["en"]
-        found = site.run("watch", "--once", "--json")
-        assert (found.status, found.json["state"]) == (3, "error")
+        result = site.run("watch", "--once", "--json")
+        assert (result.status, result.json["state"]) == (3, "error")
     finally:
         admin.config_set("maxmemory", before)
-    site.ended(incidents)
-    until(lambda: len(site.receiver.titles) == 2, seconds=60, what="the message that it is over")
+    site.wait_for_incident_end(incidents)
+    until(lambda: len(site.receiver.titles) == 2, seconds=60, what="the recovery message")
 
 
 def test_restarted_watch_continues_the_open_incident(site: WatchedSite) -> None:
@@ -256,9 +260,9 @@ def test_restarted_watch_continues_the_open_incident(site: WatchedSite) -> None:
         site.start("The primary takes no writes.")
     finally:
         admin.config_set("maxmemory", before)
-    incident = site.ended(incidents)
+    incident = site.wait_for_incident_end(incidents)
     assert incident["time"] == began
-    until(lambda: len(site.receiver.titles) == 2, seconds=60, what="the message that it is over")
+    until(lambda: len(site.receiver.titles) == 2, seconds=60, what="the recovery message")
     assert site.receiver.titles[1].startswith(f"{site.name}: recovered. The primary took no writes for ")
 
 
@@ -267,16 +271,16 @@ def test_message_about_an_interrupted_command(site: WatchedSite) -> None:
     site.write(ALERTS + "settings: {tcp-backlog: 256}\n")  # needs a rolling restart, as an upgrade does
     assert killed_after(site.run, ("apply", "--yes"), 1) == 1
     until(lambda: site.receiver.titles, seconds=120, what="the message")
-    assert site.shown()["state"] == "warning"
+    assert site.get_json()["state"] == "warning"
     until(  # otherwise the next watch sends the message again
         lambda: any(i.interrupted and i.delivered for i in history.read(site.run.file, site.name, 0)[0]),
         seconds=60,
-        what="its record",
+        what="the incident in the history",
     )
     site.stop()
     site.start("Writes work.")
     site.apply()
-    assert site.ended(incidents)["text"] == "redkeep apply was interrupted"
+    assert site.wait_for_incident_end(incidents)["text"] == "redkeep apply was interrupted"
     until(lambda: len(site.receiver.titles) > 1, seconds=60, what="the second message")
     assert site.receiver.titles == [
         f"{site.name}: redkeep apply was interrupted",

@@ -17,9 +17,9 @@ from tests.live.servers import Binary, available, until
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(180)]
 
-#: From docs/watch.md.
-RIGHTS = "~redkeep:probe* +ping +info +setrange +cluster|nodes +cluster|info"
-SECRET = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
+#: The permissions that docs/watch.md recommends.
+PERMISSIONS = "~redkeep:probe* +ping +info +setrange +cluster|nodes +cluster|info"
+PASSWORD = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
 
 
 @pytest.fixture
@@ -29,14 +29,14 @@ def binary() -> Binary:
 
 @pytest.fixture
 def receiver() -> Iterator[Receiver]:
-    found = Receiver()
-    yield found
-    found.close()
+    receiver = Receiver()
+    yield receiver
+    receiver.close()
 
 
-def test_a_failover_of_sentinels(binary: Binary, receiver: Receiver, tmp_path: Path) -> None:
-    user = f"user watch on >{SECRET} {RIGHTS}\n"
-    environment = {"HOME": str(tmp_path), "REDKEEP_PASSWORD": SECRET, "REDKEEP_ALERTS": receiver.url}
+def test_sentinel_failover_is_reported(binary: Binary, receiver: Receiver, tmp_path: Path) -> None:
+    user = f"user watch on >{PASSWORD} {PERMISSIONS}\n"
+    environment = {"HOME": str(tmp_path), "REDKEEP_PASSWORD": PASSWORD, "REDKEEP_ALERTS": receiver.url}
     run = Redkeep(tmp_path, environment=environment)
     with (
         replicated(binary, tmp_path, primary=user, replicas=(user, user)) as (primary, *_),
@@ -55,13 +55,13 @@ def test_a_failover_of_sentinels(binary: Binary, receiver: Receiver, tmp_path: P
                 stderr=output,
             )
         try:
-            until(lambda: "Writes work." in log.read_text(), seconds=30, what="the first look")
+            until(lambda: "Writes work." in log.read_text(), seconds=30, what="the first observation")
             os.kill(primary.process.pid, signal.SIGKILL)
             until(lambda: receiver.titles, seconds=60, what="the message")
             assert receiver.titles[0].startswith("shop: ")
-            found = run("history", url, "--json").ok().json["events"]
+            events = run("history", url, "--json").ok().json["events"]
             # With a detection time of 500 ms, the Sentinel sometimes replaces the new primary as well.
-            assert f"took over from 127.0.0.1:{primary.port}" in found[0]["text"]
+            assert f"took over from 127.0.0.1:{primary.port}" in events[0]["text"]
         finally:
             process.send_signal(signal.SIGINT)
             assert process.wait(30) == 0, log.read_text()
@@ -71,7 +71,7 @@ def test_a_failover_of_sentinels(binary: Binary, receiver: Receiver, tmp_path: P
 def test_next_watch_sends_undelivered_messages(binary: Binary, receiver: Receiver, tmp_path: Path) -> None:
     run, log = Redkeep(tmp_path, environment={"HOME": str(tmp_path)}), tmp_path / "watch.log"
 
-    def watch_until(done: Callable[[], object], url: str) -> None:
+    def watch_until(condition: Callable[[], object], url: str) -> None:
         argv, variables = (
             run.argv("watch", f"127.0.0.1:{primary.port}"),
             run.variables({"REDKEEP_ALERTS": url}),
@@ -81,7 +81,7 @@ def test_next_watch_sends_undelivered_messages(binary: Binary, receiver: Receive
             subprocess.Popen(argv, cwd=tmp_path, env=variables, stdout=output) as watch,
         ):
             try:
-                until(done, seconds=80, what="the message")
+                until(condition, seconds=80, what="the message")
             finally:
                 watch.terminate()
 
@@ -109,14 +109,14 @@ def test_probe_key_of_another_type_neither_fakes_nor_hides_an_outage(binary: Bin
 
 
 @pytest.mark.parametrize("binary", available(), ids=str)
-def test_a_cluster_with_a_full_shard(binary: Binary, tmp_path: Path) -> None:
+def test_full_shard_of_a_cluster_is_reported(binary: Binary, tmp_path: Path) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
     with clustered(binary, tmp_path) as (first, second):
         assert run("watch", f"127.0.0.1:{first.port}", "--once").ok().stdout == "All 2 shards take writes.\n"
         assert first.client().dbsize() == first.client().info()["rdb_changes_since_last_save"] == 0
         second.client().config_set("maxmemory", "1")
-        found = run("watch", f"127.0.0.1:{first.port}", "--once", "--json")
-        (finding,) = found.json["findings"]
-        assert (found.status, finding["subject"]) == (3, "shard 2")
+        result = run("watch", f"127.0.0.1:{first.port}", "--once", "--json")
+        (finding,) = result.json["findings"]
+        assert (result.status, finding["subject"]) == (3, "shard 2")
         assert "is full" in finding["text"]
         assert finding["next"] == f"What to do: redkeep check redis://127.0.0.1:{first.port}"
