@@ -13,8 +13,8 @@ import redis
 from redkeep.doctor.explain import page, pages
 from tests.live.deployments import clustered, one_sentinel
 from tests.live.doctor.fixes import run_lines
+from tests.live.doctor.test_pasted_fixes import assert_failover, sentinel_deployment
 from tests.live.doctor.test_rules_access import tls_files
-from tests.live.doctor.test_typed_fixes import assert_failover, sentinel_deployment
 from tests.live.fleets import my_id
 from tests.live.servers import Binary, Server, running, until
 

@@ -25,9 +25,9 @@ from tests.live.doctor.test_reported_lost_primaries import (
     write,
 )
 from tests.live.doctor.test_reported_outages import STRONG, first_finding
-from tests.live.doctor.test_rules_copies import NO_SYNC_DELAY
 from tests.live.doctor.test_rules_memory import fill
 from tests.live.doctor.test_rules_outage import kill
+from tests.live.doctor.test_rules_resync import NO_SYNC_DELAY
 from tests.live.fleets import cluster_nodes, fleet, three_sentinels
 from tests.live.servers import Binary, Server, available, free_port, running, until
 from tests.live.site import Site

@@ -16,9 +16,9 @@ from redkeep.model.slots import even_shares
 from tests.live.deployments import cluster_ok, linked
 from tests.live.doctor.diagnosis import doctor
 from tests.live.doctor.fixes import cure, run_fix, run_lines, with_yes
+from tests.live.doctor.test_pasted_cluster_fixes import client, count_lost_keys, fill, restarted
+from tests.live.doctor.test_pasted_fixes import kill
 from tests.live.doctor.test_reported_outages import CLUSTER_CONFIG, first_finding
-from tests.live.doctor.test_typed_cluster_fixes import client, count_lost_keys, fill, restarted
-from tests.live.doctor.test_typed_fixes import kill
 from tests.live.fleets import Fleet, cluster_nodes, fleet, my_id
 from tests.live.servers import Binary, Server, available, free_port, running, until
 

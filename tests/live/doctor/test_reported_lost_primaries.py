@@ -11,8 +11,8 @@ from tests.live.deployments import linked, replicated
 from tests.live.doctor.diagnosis import doctor
 from tests.live.doctor.fixes import cure
 from tests.live.doctor.test_reported_outages import STRONG, first_finding
-from tests.live.doctor.test_rules_copies import NO_SYNC_DELAY
 from tests.live.doctor.test_rules_outage import kill, role
+from tests.live.doctor.test_rules_resync import NO_SYNC_DELAY
 from tests.live.fleets import three_sentinels, wait_for_discovery
 from tests.live.netns import in_public_network, needs_network
 from tests.live.servers import Binary, Server, running, until

@@ -22,8 +22,8 @@ from tests.live.doctor.test_reported_lost_primaries import (
     write,
 )
 from tests.live.doctor.test_reported_outages import first_finding, server_at
-from tests.live.doctor.test_rules_copies import NO_SYNC_DELAY, fill, writing
 from tests.live.doctor.test_rules_outage import kill
+from tests.live.doctor.test_rules_resync import NO_SYNC_DELAY, fill, writing
 from tests.live.fleets import three_sentinels, wait_for_discovery
 from tests.live.netns import in_public_network, needs_network
 from tests.live.servers import Binary, Server, free_port, running, until

@@ -17,7 +17,7 @@ from redkeep.planning.hostfiles.acl import HELLO
 from tests.live.deployments import one_sentinel, replicated
 from tests.live.doctor.diagnosis import doctor
 from tests.live.doctor.fixes import run_fix
-from tests.live.doctor.test_rules_copies import NO_SYNC_DELAY
+from tests.live.doctor.test_rules_resync import NO_SYNC_DELAY
 from tests.live.fleets import Fleet, findings_on_hosts, fleet, my_id, three_sentinels, wait_for_discovery
 from tests.live.servers import Binary, Server, available, running, until
 

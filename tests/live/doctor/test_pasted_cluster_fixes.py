@@ -21,7 +21,7 @@ from tests.live.deployments import REMOTE_ACCESS, linked, replicated
 from tests.live.doctor.diagnosis import Diagnosis, doctor
 from tests.live.doctor.fixes import commands, run_fix, with_yes
 from tests.live.doctor.test_check_fix import Operator
-from tests.live.doctor.test_typed_fixes import kill
+from tests.live.doctor.test_pasted_fixes import kill
 from tests.live.fleets import Fleet, cluster_nodes, fleet, my_id, three_sentinels
 from tests.live.servers import Binary, Server, running, until
 
