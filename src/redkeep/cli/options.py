@@ -37,7 +37,7 @@ ProbeOption = Annotated[
 
 def _access_from_options(
     user: str = typer.Option(
-        "", "--user", help="User name for the password. Without it, the user 'default' logs in."
+        "", "--user", help="Redis user to log in as. Default: the user named 'default'."
     ),
     password_file: Path | None = typer.Option(
         None,

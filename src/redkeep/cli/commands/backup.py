@@ -62,7 +62,7 @@ def list_(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
 
 @backup.command("verify")
 def verify(
-    backup_id: str = typer.Argument("", metavar="[ID]", help="Default: the newest backup."),
+    backup_id: str = typer.Argument("", metavar="[ID]", help="Backup to verify. Default: the newest."),
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> None:
@@ -83,7 +83,7 @@ def verify(
 def key(file: FileOption = DEFAULT_FILE) -> None:
     """Print the key that encrypts the backups. Keep it safe.
 
-    If all hosts are lost, set REDKEEP_BACKUP_KEY to it before redkeep apply.
+    If all hosts are lost, put this key into REDKEEP_BACKUP_KEY before you run redkeep apply for the new hosts.
 
     Example: redkeep backup key
     """

@@ -36,7 +36,7 @@ def bench(
     value: int = typer.Option(100, help="Value size in bytes.", min=1, max=10_000),
     writes: int = typer.Option(20, help="Percentage of operations that are writes.", min=0, max=100),
     with_data: bool = typer.Option(
-        False, "--with-data", help="Also test a server that has keys. Its applications slow down."
+        False, "--with-data", help="Allow testing a server that has keys. This slows down its applications."
     ),
     into: Path = typer.Option(Path("redkeep-bench"), metavar="FOLDER", help="Folder for the results."),
     access: Access = FROM_OPTIONS,
@@ -44,7 +44,7 @@ def bench(
 ) -> int:
     """Measure throughput and latency of a server, or compare two servers.
 
-    On a host, a Valkey server is started for the test and removed afterwards.
+    If TARGET is a host, a temporary Valkey server runs there during the test.
     Latency includes the time that a request waits while the server is busy.
 
     Example: redkeep bench compare root@203.0.113.11 root@198.51.100.7

@@ -63,7 +63,7 @@ def check(
     """Find what is wrong with a Redis or Valkey deployment.
 
     Works with any deployment, even one that Redkeep did not create. Changes
-    nothing without --fix. Exit status 3: there are errors.
+    nothing without --fix. Exit status 3: at least one finding is an error.
 
     Example: redkeep check redis://10.0.0.5:6379
     """

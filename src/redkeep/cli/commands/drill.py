@@ -58,7 +58,9 @@ def drill(
         False, "--keep", help="Keep the test keys for an hour, so that you can count them yourself."
     ),
     history: bool = typer.Option(False, "--history", help="List earlier drills."),
-    html: Path | None = typer.Option(None, "--html", help="File for the report. Default: in .redkeep."),
+    html: Path | None = typer.Option(
+        None, "--html", help="File for the report. Default: a file in the folder .redkeep."
+    ),
     yes: YesOption = False,
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,

@@ -37,7 +37,7 @@ def explain(
     about: str | None = typer.Argument(
         None,
         metavar="[FILE|ADDRESS]",
-        help="Deployment (file or URL) whose numbers the page shows. Only for the pages slots, gossip, election, "
+        help="Show the numbers of this deployment (file or URL). Only for the pages slots, gossip, election, "
         "quorum, consistency and consistent-hashing. Default: redkeep.yaml, if it exists.",
         show_default=False,
     ),
@@ -46,7 +46,7 @@ def explain(
     access: Access = FROM_OPTIONS,
     json: JsonOption = False,
 ) -> None:
-    """Explain a finding, or how the engine behaves.
+    """Explain a finding, or how Redis and Valkey behave.
 
     Some pages show numbers from your own deployment. Without RULE, the command
     lists the pages.

@@ -16,7 +16,7 @@ from redkeep.errors import RedkeepError
 
 def history(
     target: TargetArgument = "",
-    days: float = typer.Option(30, metavar="DAYS", help="How far back to look.", min=0),
+    days: float = typer.Option(30, metavar="DAYS", help="Number of past days to show.", min=0),
     compare: str = typer.Option(
         "",
         metavar="FILE|URL",
@@ -28,8 +28,8 @@ def history(
 ) -> None:
     """Show when writes failed, for how long, and why.
 
-    Needs redkeep watch to run on this machine, with the same deployment file or URL. For times in which it had
-    stopped, shows events from the logs of the servers and hosts.
+    Shows what redkeep watch has recorded on this machine for the same deployment file or URL. If the watch was not
+    running for a while, events from the logs of the servers and hosts fill the gap.
 
     Example: redkeep history --days 7
     """

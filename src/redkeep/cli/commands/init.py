@@ -62,7 +62,7 @@ def init(
 ) -> None:
     """Write a deployment file.
 
-    Prompts for missing options. With --from, it describes servers that already run.
+    Prompts for missing options. With --from, the file describes servers that are already running.
 
     Example: redkeep init --mode standalone --host root@10.0.0.5
     """

@@ -30,8 +30,7 @@ def log(
 ) -> None:
     """Show what happened: failovers, restarts, crashes, and changes.
 
-    Reads the logs of the servers and of systemd on all hosts, and this
-    computer's own records.
+    Reads the logs of the servers and of systemd on all hosts, and Redkeep's records on this computer.
 
     Example: redkeep log --hours 12
     """

@@ -43,7 +43,8 @@ def migrate(
         "--sample",
         min=0,
         metavar="SECONDS",
-        help="Watch the old server's commands for this time (MONITOR), and list those that a Cluster would refuse.",
+        help="Watch the old server's commands with MONITOR for this many seconds, and list those that a Cluster "
+        "would refuse.",
     ),
     access: Access = FROM_OPTIONS,
     yes: YesOption = False,

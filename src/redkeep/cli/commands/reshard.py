@@ -56,7 +56,7 @@ def reshard(
 ) -> int:
     """Move hash slots between shards while applications run.
 
-    Without options, it finishes an interrupted reshard.
+    Without options, the command finishes an interrupted reshard.
 
     Example: redkeep reshard --rebalance
     """

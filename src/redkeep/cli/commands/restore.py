@@ -19,21 +19,22 @@ def restore(
     backup_id: str = typer.Argument(
         "",
         metavar="[ID]",
-        help="Default: the newest verified backup with keys. After the loss of all hosts: all writes that they stored.",
+        help="Backup to restore (see redkeep backup list). Default: the newest verified backup that is not empty. "
+        "If all old hosts were lost, the default also includes the writes that were backed up after it.",
     ),
     at: str = typer.Option(
         "",
         "--at",
         metavar="TIME",
-        help="Restore to the end of this second: 'yesterday 14:03', 14:03:05, 2026-12-24T14:03:05. "
-        "Local time, unless you add an offset such as +08:00.",
+        help="Restore the keys as they were at the end of this second, such as 'yesterday 14:03', 14:03:05 or "
+        "2026-12-24T14:03:05. The time is local, unless you add an offset such as +08:00.",
         show_default=False,
     ),
     keys: str = typer.Option(
         "",
         "--keys",
         metavar="PATTERN",
-        help="Restore only keys that match this pattern: 'cart:*'. Other keys stay as they are.",
+        help="Restore only keys that match this pattern, such as 'cart:*'. Other keys stay as they are.",
         show_default=False,
     ),
     prefix: str = typer.Option(
@@ -43,7 +44,7 @@ def restore(
         show_default=False,
     ),
     into: Path | None = typer.Option(
-        None, "--into", metavar="FILE", help="Restore into the deployment of this other deployment file."
+        None, "--into", metavar="FILE", help="Restore into another deployment, described by this file."
     ),
     output: Path | None = typer.Option(
         None, "--out", metavar="FILE", help="Write the keys to this new RDB file, and change no deployment."
@@ -57,8 +58,9 @@ def restore(
 ) -> int:
     """Restore all keys, or selected keys, from a backup.
 
-    The mode and the number of shards may differ from the backup. The current keys are backed up first (with --keys:
-    saved to a file). The snapshots are downloaded and loaded on this computer, and every restored key is compared.
+    First backs up the current keys (with --keys, saves them to a file). Then loads the backup on this computer,
+    copies its keys into the deployment, and compares every key. The backup may come from a deployment with another
+    mode or number of shards.
 
     Example: redkeep restore 20261222-193624
     """

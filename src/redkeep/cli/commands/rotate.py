@@ -29,7 +29,7 @@ def rotate(
 ) -> int:
     """Replace passwords and the CA while applications run.
 
-    The old passwords and the old CA work until redkeep rotate --finish.
+    The old passwords and the old certificate authority (CA) stay valid until you run redkeep rotate --finish.
 
     Example: redkeep rotate app
     """

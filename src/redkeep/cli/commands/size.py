@@ -57,8 +57,8 @@ def size(
 ) -> int:
     """Find out which servers your data and load need.
 
-    Loads a sample into a server on this computer to measure its memory.
-    It does not change a running deployment. Exit status 3: no server type is enough.
+    Loads a sample into a server on this computer to measure how much memory the data needs. If SOURCE is a running
+    deployment, nothing is written to it. Exit status 3: no server type is large enough.
 
     Example: redkeep size --keys 10M --value 200B --keys 1M --value hash:10x50B
     """

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 def status(access: Access = FROM_OPTIONS, file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> int:
     """Show servers, roles, memory and replication lag.
 
-    Exit status 3: data cannot be written. The options for passwords and
+    Exit status 3: clients cannot write. The options for passwords and
     certificates are for deployments that Redkeep did not create (adopted: true).
 
     Example: redkeep status

@@ -17,7 +17,9 @@ if TYPE_CHECKING:
 
 def switchover(
     subject: str = typer.Argument(
-        "", metavar="[SHARD|NODE|HOST]", help="Shard number, node, or host (all its primaries)."
+        "",
+        metavar="[SHARD|NODE|HOST]",
+        help="Primary to replace: a shard number, a node, or a host (all primaries on it).",
     ),
     to: str | None = typer.Option(
         None, "--to", metavar="NODE|HOST", help="Replica that becomes the primary."
@@ -35,8 +37,9 @@ def switchover(
 ) -> int:
     """Make a replica the primary, without losing a write.
 
-    NODE is the primary to replace; --to NODE is the replica to promote. After an interruption, run the command again.
-    With a node or host, finished switchovers are not repeated. With a shard number, each run switches over again.
+    Name the primary to replace, or use --to to name the replica to promote. After an interruption, run the command
+    again. If you named a node or host, it skips finished switchovers. If you named a shard number, every run starts a
+    new switchover.
 
     Example: redkeep switchover --to sz-2
     """

@@ -29,7 +29,7 @@ def watch(
     once: bool = typer.Option(False, "--once", help="Check once, and exit."),
     test: bool = typer.Option(False, "--test", help="Send a test message, and exit."),
     install: bool = typer.Option(
-        False, "--install", help="Install and start it as a systemd service on this machine."
+        False, "--install", help="Install and start the watch as a systemd service on this machine."
     ),
     page: int = typer.Option(
         0, metavar="PORT", help="Also serve a status page at http://127.0.0.1:PORT.", min=0, max=65535
@@ -56,8 +56,9 @@ def watch(
 ) -> int:
     """Send a message when writes fail, and when they work again.
 
-    Tries a write on each shard ten times a second, without changing data. Set the recipients with alerts: in the
-    deployment file, or with REDKEEP_ALERTS if you watch a URL. Exit status 3 with --once: a shard accepts no writes.
+    Tries a write on each shard ten times a second, without changing data. Messages go to the recipients under
+    'alerts:' in the deployment file. If you watch a URL, put the recipients into REDKEEP_ALERTS.
+    Exit status 3 (with --once): a shard accepts no writes.
 
     Example: redkeep watch --install
     """

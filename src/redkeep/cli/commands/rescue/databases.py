@@ -37,7 +37,7 @@ def command(kind: str, name: str) -> Callable[..., int]:
             "--patience",
             min=1,
             metavar="SECONDS",
-            help="Stop the database server if it makes no progress for this time.",
+            help="Stop the database server if it makes no progress for this many seconds.",
         ),
         again: bool = typer.Option(False, "--again", help="Dump again, even if the dumps exist."),
         partition: PartitionOption = "",

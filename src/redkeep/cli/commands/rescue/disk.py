@@ -48,8 +48,12 @@ def inspect(
 def extract(
     source: SourceArgument,
     bundle: Annotated[Path, typer.Argument(metavar="BUNDLE", help="New folder, outside the source disk.")],
-    only: list[str] | None = typer.Option(None, "--only", help="Copy only this path. Repeatable."),
-    also: list[str] | None = typer.Option(None, "--also", help="Also copy this path. Repeatable."),
+    only: list[str] | None = typer.Option(
+        None, "--only", metavar="PATH", help="Copy only this path. Repeatable."
+    ),
+    also: list[str] | None = typer.Option(
+        None, "--also", metavar="PATH", help="Also copy this path. Repeatable."
+    ),
     partition: PartitionOption = "",
     mount: MountOption = False,
     json: JsonOption = False,
@@ -82,8 +86,8 @@ def tar(
 ) -> int:
     """Write files from a bundle to standard output as tar.
 
-    Use it to copy files to a new host. Links, permissions and owners are kept, except links that point outside
-    the given paths. Exit status 1: something was left out.
+    Use it to copy files to a new host. Permissions, owners and links are kept. Links that point outside the given
+    paths are left out. Exit status 1: something was left out.
 
     Example: redkeep rescue tar bundle /var/www/blog | ssh root@203.0.113.20 tar -x -C /
     """

@@ -27,6 +27,7 @@ def plan(
     ssh_from: str = typer.Option(
         "",
         "--ssh-from",
+        metavar="ADDRESS",
         help="IP address that may connect to the new hosts by SSH. Default: the security group scripts ask for it.",
     ),
     force: bool = typer.Option(False, "--force", help="Overwrite files of an earlier plan."),
@@ -73,7 +74,7 @@ def runbook(
     lang: str | None = typer.Option(None, help="en or zh. Default: the language of your terminal."),
     json: JsonOption = False,
 ) -> None:
-    """Print the cloud commands for before and after a rescue.
+    """Print the cloud commands to run before and after a rescue.
 
     Prints tccli or aliyun commands, with the expected output of each.
 

@@ -54,7 +54,7 @@ def redis(
     before_flush: bool = typer.Option(
         False,
         "--before-flush",
-        help="Recover the data as it was before the FLUSHALL or FLUSHDB that deleted the most keys. Needs an "
+        help="Recover the data as it was before a FLUSHALL or FLUSHDB (the one that deleted the most keys). Needs an "
         "append-only file.",
     ),
     flush: int | None = typer.Option(
