@@ -16,9 +16,9 @@ mode: cluster
 engine:
   flavor: redis                   # redis | valkey
   # bundled: a server that Redkeep downloads once, and copies to the hosts, which need no internet.
-  # package: the distribution's own.    tarball: built on the host from sources.    binary: a server that you have.
+  # package: from the distribution.     tarball: built on the host from sources.    binary: a server that you have.
   source: package
-  # version: "7.0.15"             # or "7.0"; of a package also its own spelling, such as 5:7.0.15-1~deb12u1
+  # version: "7.0.15"             # or "7.0", or the full version of a package, such as 5:7.0.15-1~deb12u1
   # path: redis-7.2.6.tar.gz      # tarball: a source archive, relative to this file; binary: the server's
   #                               # absolute path on the hosts (on local, relative to this file too)
 
@@ -30,7 +30,7 @@ replicas: 1                       # for each primary. Default: 1 in a cluster, 2
 maxmemory: 2GiB
 eviction: allkeys-lru             # which keys are deleted when memory is full (maxmemory-policy). Default: noeviction, writes fail
 
-persistence: rdb+aof              # none | rdb | aof | rdb+aof. Default: rdb; with backup.every rdb+aof
+persistence: rdb+aof              # none | rdb | aof | rdb+aof. Default: rdb, or rdb+aof if backup.every is set
 appendfsync: everysec             # always | everysec | no: when the append-only file is forced to disk
 
 # Where the applications are. private: in the same private networks as the hosts. public: elsewhere, so each host needs a
@@ -47,7 +47,7 @@ allow_from:                       # clients that may connect. Default: all that 
 
 # none is for applications that cannot send a password. It requires clients: private and allow_from.
 auth: password                    # password | none
-# none: Sentinels tell every client where the primary is, without a password. For applications that send them none.
+# none: Sentinels tell every client where the primary is, without a password. For applications that cannot send one.
 sentinel_auth: password           # password | none
 
 # The first apply generates all passwords and stores them on the hosts, readable by root only. To use a password of your
@@ -98,11 +98,11 @@ settings:
 drills: refused                   # allowed: drills may break this deployment on purpose
 accept_risk: false                # true: deploy even if the deployment would not survive the loss of a host
 
-# true: it runs already, and Redkeep did not make it (redkeep init --from). status and check look at it by its addresses.
-# apply takes it over, and removes this line (docs/takeover.md).
+# true: the deployment is already running, and Redkeep did not create it (redkeep init --from). status and check connect
+# directly to its addresses. apply takes the deployment over, and removes this line (docs/takeover.md).
 adopted: false
 
-# Findings of redkeep check that are accepted, each with its reason.
+# Findings of redkeep check that you accept, each with your reason.
 suppress:
   - rule: write-safety
     subject: "*"
