@@ -367,10 +367,10 @@ def scale(site: Site, options: argparse.Namespace) -> int:
     watcher.redkeep("watch --install --page 7777")
 
     def ready() -> None:
-        assert "take writes" in watcher.said
+        assert "take writes" in watcher.output
 
     eventually(ready)
-    process = watcher.process
+    process = watcher.pid
     # The hourly redkeep check first runs in the second minute. Its result must be in memory.
     eventually(lambda: len(json.loads(site.lab.call(partial(_read, "state"), "b21"))["findings"]), 240)
     memory = f"grep -E 'VmRSS|VmHWM|RssAnon' /proc/{process}/status"

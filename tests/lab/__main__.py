@@ -10,15 +10,17 @@ from .bases import prepare
 from .recipe import DISTRIBUTIONS
 
 
-def main(words: list[str]) -> None:
-    if words == ["prepare"]:
+def main(arguments: list[str]) -> None:
+    if arguments == ["prepare"]:
         prepare(DISTRIBUTIONS)
         return
-    first = next(iter(DISTRIBUTIONS))
-    with Lab({word.partition("=")[0]: word.partition("=")[2] or first for word in words}) as lab:
+    oldest = next(iter(DISTRIBUTIONS))
+    with Lab({word.partition("=")[0]: word.partition("=")[2] or oldest for word in arguments}) as lab:
         for host in lab.hosts.values():
             print(f"{host.name}  {host.distribution:9} private {host.private:12} public {host.public}")
-        print(f"This shell is on the lab's internet: ssh -F {lab.ssh.config} {words[0].partition('=')[0]}")
+        print(
+            f"This shell is on the lab's internet: ssh -F {lab.ssh.config} {arguments[0].partition('=')[0]}"
+        )
         lab.run([os.environ.get("SHELL", "bash")], timeout=None, capture_output=False)
 
 

@@ -114,7 +114,7 @@ mount -t overlay overlay -o {shlex.quote(options)} /mnt/root
 
 
 def _run_isolated(argv: list[str], timeout: float = 300) -> None:
-    """Run as the first process of new mount and process namespaces, which end with it."""
+    """Runs a command as PID 1 of new mount and PID namespaces, which end when the command ends."""
     unshare = [
         "unshare",
         "--mount",

@@ -22,7 +22,7 @@ SENTINEL_HOSTS = ("a11", "a12", "b21")
 CLUSTER_HOSTS = ("a11", "a12", "a13")
 CLUSTER_PORTS = (7000, 7001)
 NAME = "mymaster"
-WEAK = "redis123"
+WEAK_PASSWORD = "redis123"
 
 _SERVER = "bind 0.0.0.0\nprotected-mode no\nrequirepass {password}\n"
 _SENTINEL = """\
@@ -63,27 +63,27 @@ class BlogPost:
 
     lab: Lab
     flavor: str
-    password: str = WEAK
+    password: str = WEAK_PASSWORD
 
-    def follow(self, *, cluster: bool = True) -> None:
+    def set_up(self, *, cluster: bool = True) -> None:
         for name in SENTINEL_HOSTS:
-            self.server(name)
-        eventually(lambda: self._linked("a12") and self._linked("b21"))
+            self.set_up_server(name)
+        eventually(lambda: self._assert_linked("a12") and self._assert_linked("b21"))
         for name in SENTINEL_HOSTS:
             folder, file = f"/var/lib/{self.flavor}", f"/etc/{self.flavor}/sentinel.conf"
-            text = _SENTINEL.format(dir=folder, flavor=self.flavor, name=NAME, password=WEAK)
+            text = _SENTINEL.format(dir=folder, flavor=self.flavor, name=NAME, password=WEAK_PASSWORD)
             (self.lab.root_of(name) / file[1:]).write_text(text)
             self.lab.exec(name, f"systemctl restart {self.flavor}-sentinel")
         if cluster:
-            self._cluster()
+            self._set_up_cluster()
 
-    def server(self, name: str) -> None:
+    def set_up_server(self, name: str) -> None:
         lab, flavor = self.lab, self.flavor
         file = f"/etc/{flavor}/{flavor}.conf"
-        text = _SERVER.format(password=WEAK)
+        text = _SERVER.format(password=WEAK_PASSWORD)
         if name != "a11":  # private address in the primary's cloud, public address from the other cloud
             primary = lab["a11"].private if lab[name].cloud == lab["a11"].cloud else lab["a11"].public
-            text += f"replicaof {primary} 6379\nmasterauth {WEAK}\n"
+            text += f"replicaof {primary} 6379\nmasterauth {WEAK_PASSWORD}\n"
         with (lab.root_of(name) / file[1:]).open("a") as target:
             target.write(text)
         lab.exec(name, f"sed -i '0,/^bind .*/s///' {file}")
@@ -91,37 +91,37 @@ class BlogPost:
             name, f"systemctl enable {flavor}-server {flavor}-sentinel; systemctl restart {flavor}-server"
         )
 
-    def _cluster(self) -> None:
+    def _set_up_cluster(self) -> None:
         lab, addresses = self.lab, []
         for port in CLUSTER_PORTS:
             for name in CLUSTER_HOSTS:
                 root = lab.root_of(name)
                 (root / f"srv/{port}").mkdir(parents=True)
-                (root / f"srv/{port}/node.conf").write_text(_NODE.format(port=port, password=WEAK))
+                (root / f"srv/{port}/node.conf").write_text(_NODE.format(port=port, password=WEAK_PASSWORD))
                 unit = root / f"etc/systemd/system/node{port}.service"
                 unit.write_text(_UNIT.format(flavor=self.flavor, port=port))
                 lab.exec(name, f"systemctl daemon-reload; systemctl enable --now node{port}")
                 addresses.append(f"{lab[name].private}:{port}")
         create = f"--cluster create {' '.join(addresses)} --cluster-replicas 1 --cluster-yes"
         eventually(lambda: lab.exec("a11", f"{self.cli} {create}"))
-        eventually(lambda: self._has("a11", 7000, "CLUSTER INFO", "cluster_state:ok"))
+        eventually(lambda: self._assert_reply("a11", 7000, "CLUSTER INFO", "cluster_state:ok"))
 
     @property
     def cli(self) -> str:
         return f"{self.flavor}-cli -a {self.password} --no-auth-warning"
 
-    def _has(self, name: str, port: int, command: str, words: str) -> bool:
-        said = self.lab.exec(name, f"{self.cli} -p {port} {command}").stdout
-        assert words in said, said
+    def _assert_reply(self, name: str, port: int, command: str, expected: str) -> bool:
+        reply = self.lab.exec(name, f"{self.cli} -p {port} {command}").stdout
+        assert expected in reply, reply
         return True
 
-    def _linked(self, name: str, port: int = 6379) -> bool:
-        self._has(name, port, "INFO replication", "role:slave")
-        return self._has(name, port, "INFO replication", "master_link_status:up")
+    def _assert_linked(self, name: str, port: int = 6379) -> bool:
+        self._assert_reply(name, port, "INFO replication", "role:slave")
+        return self._assert_reply(name, port, "INFO replication", "master_link_status:up")
 
     def has_rejoined(self, name: str, port: int) -> bool:
         """Whether the server has become a replica again by itself."""
-        return bool(eventually(lambda: self._linked(name, port), 90))
+        return bool(eventually(lambda: self._assert_linked(name, port), 90))
 
     def servers(self) -> list[str]:
         return [f"redis://:{self.password}@{self.lab[n].public}:6379" for n in SENTINEL_HOSTS]
@@ -130,22 +130,22 @@ class BlogPost:
         return [f"sentinel://{self.lab[n].public}:26379/{NAME}" for n in SENTINEL_HOSTS]
 
     def cluster(self) -> list[str]:
-        where = [f"{self.lab[n].public}:{p}" for n in CLUSTER_HOSTS for p in CLUSTER_PORTS]
-        return [f"redis://:{self.password}@{w}" for w in where]
+        addresses = [f"{self.lab[n].public}:{p}" for n in CLUSTER_HOSTS for p in CLUSTER_PORTS]
+        return [f"redis://:{self.password}@{w}" for w in addresses]
 
     @property
-    def _common(self) -> dict[str, Any]:
+    def _client_options(self) -> dict[str, Any]:
         retry = Retry(NoBackoff(), 0)
         limits = {"socket_timeout": 2.0, "socket_connect_timeout": 2.0}
         return {"password": self.password, "decode_responses": True, "retry": retry, **limits}
 
     def client(self) -> Any:
         """Returns a client that uses the Sentinels' public addresses. Call it inside the client's network."""
-        where = [(self.lab[n].public, 26379) for n in SENTINEL_HOSTS]
+        addresses = [(self.lab[n].public, 26379) for n in SENTINEL_HOSTS]
         limits = {"socket_timeout": 2.0, "socket_connect_timeout": 2.0}
-        sentinel: Any = Sentinel(where, sentinel_kwargs=limits, **self._common)
+        sentinel: Any = Sentinel(addresses, sentinel_kwargs=limits, **self._client_options)
         return sentinel.master_for(NAME)
 
     def cluster_client(self) -> Any:
         nodes: Any = [ClusterNode(self.lab[n].public, p) for n in CLUSTER_HOSTS for p in CLUSTER_PORTS]
-        return RedisCluster(startup_nodes=nodes, **self._common)
+        return RedisCluster(startup_nodes=nodes, **self._client_options)

@@ -11,8 +11,8 @@ from pathlib import Path
 
 def cache_directory() -> Path:
     """Where bases and packages are kept between runs."""
-    named = os.environ.get("REDKEEP_LAB_CACHE")
-    return Path(named) if named else Path.home() / ".cache" / "redkeep-lab"
+    configured = os.environ.get("REDKEEP_LAB_CACHE")
+    return Path(configured) if configured else Path.home() / ".cache" / "redkeep-lab"
 
 
 def built_once(key: str, build: Callable[[Path], None]) -> Path:
@@ -22,15 +22,15 @@ def built_once(key: str, build: Callable[[Path], None]) -> Path:
     a killed build are deleted.
     """
     cache = cache_directory()
-    place, half = cache / key, cache / f"{key}.building"
-    if place.is_dir():
-        return place
+    entry, unfinished = cache / key, cache / f"{key}.building"
+    if entry.is_dir():
+        return entry
     cache.mkdir(parents=True, exist_ok=True)
     with (cache / f"{key}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not place.is_dir():
-            shutil.rmtree(half, ignore_errors=True)
-            half.mkdir()
-            build(half)
-            half.rename(place)
-    return place
+        if not entry.is_dir():
+            shutil.rmtree(unfinished, ignore_errors=True)
+            unfinished.mkdir()
+            build(unfinished)
+            unfinished.rename(entry)
+    return entry

@@ -19,10 +19,10 @@ _PREFIX = "redkeep-lab-"
 
 def lab_groups(instance: str) -> list[Path]:
     """Where the groups of this lab are, the unified hierarchy first."""
-    found = dict(_hierarchies())
-    if "" not in found:
+    parents = dict(_hierarchies())
+    if "" not in parents:
         raise LabUnavailable("no unified control group hierarchy (cgroup2) is mounted")
-    return [found[kind] / f"{_PREFIX}{instance}" for kind in sorted(found)]
+    return [parents[kind] / f"{_PREFIX}{instance}" for kind in sorted(parents)]
 
 
 def sweep() -> None:
@@ -36,16 +36,16 @@ def sweep() -> None:
 
 def _hierarchies() -> Iterator[tuple[str, Path]]:
     """Yields this process's group directories: ("", unified) and ("name=systemd", legacy)."""
-    ours = {}
+    own_groups = {}
     for line in Path("/proc/self/cgroup").read_text().splitlines():
         _, kind, path = line.split(":", 2)
-        ours[kind] = path
+        own_groups[kind] = path
     for line in Path("/proc/self/mountinfo").read_text().splitlines():
         before, _, after = line.partition(" - ")
-        root, where = before.split()[3:5]
-        system, _, options = after.split()[:3]
-        kind = "" if system == "cgroup2" else "name=systemd"
-        if kind not in ours or (kind and (system != "cgroup" or kind not in options.split(","))):
+        root, mount_point = before.split()[3:5]
+        file_system, _, options = after.split()[:3]
+        kind = "" if file_system == "cgroup2" else "name=systemd"
+        if kind not in own_groups or (kind and (file_system != "cgroup" or kind not in options.split(","))):
             continue
-        inside = ours[kind].removeprefix(root if root != "/" else "").lstrip("/")
-        yield kind, Path(where) / inside
+        inside = own_groups[kind].removeprefix(root if root != "/" else "").lstrip("/")
+        yield kind, Path(mount_point) / inside

@@ -32,8 +32,8 @@ def set_clock(root: Path, seconds: float) -> None:
 
 def _library() -> Path:
     """The library, built with the oldest distribution's compiler and C library, so that it loads in all."""
-    oldest = next(iter(DISTRIBUTIONS))
-    layer, base = layer_of(oldest, "builder"), base_of(oldest)
+    oldest_distribution = next(iter(DISTRIBUTIONS))
+    layer, base = layer_of(oldest_distribution, "builder"), base_of(oldest_distribution)
     digest = hashlib.sha256(_SOURCE.read_bytes() + layer.name.encode()).hexdigest()
 
     def build(into: Path) -> None:

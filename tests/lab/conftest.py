@@ -51,13 +51,13 @@ def lab_factory() -> Iterator[LabFactory]:
 
 @pytest.fixture
 def fresh_lab() -> Iterator[LabFactory]:
-    """Start labs that last for one test: `lab = fresh_lab(["a11", "a12"])`."""
+    """Starts labs that last for one test: `lab = fresh_lab(["a11", "a12"])`."""
     yield from _factory()
 
 
 @pytest.fixture(scope="module")
 def lab(lab_factory: LabFactory) -> Lab:
-    """The standard lab of seven hosts, shared by the tests of one file: leave it as you found it."""
+    """The standard lab of seven hosts, shared by the tests of one file. Each test must undo its changes."""
     return lab_factory()
 
 

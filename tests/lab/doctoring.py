@@ -29,8 +29,8 @@ def run_doctor(
     lab: Lab, names: Sequence[str], port: int, password: str, *, where: str, keys: Path
 ) -> list[Finding]:
     """Returns the findings for this port on these hosts, checked from the network of ``where``."""
-    done = lab.call(lambda: asyncio.run(_run_doctor(lab, names, port, password, keys)), where)
-    return list(done)
+    findings = lab.call(lambda: asyncio.run(_run_doctor(lab, names, port, password, keys)), where)
+    return list(findings)
 
 
 async def _run_doctor(lab: Lab, names: Sequence[str], port: int, password: str, keys: Path) -> list[Finding]:
@@ -38,13 +38,14 @@ async def _run_doctor(lab: Lab, names: Sequence[str], port: int, password: str, 
     policy = PasswordPolicy(frozenset(s.host for s in seeds))
     visitor = Visitor(policy, {None: Login("default", password)}, frozenset(seeds))
     checkup = await explore("the lab", seeds, Visitors(visitor))
-    known = HostKeys(keys, user=lab.ssh.known_hosts)
+    host_keys = HostKeys(keys, user=lab.ssh.known_hosts)
     hosts: dict[str, Host] = {
-        lab[n].private: SshHost(n, f"root@{lab[n].private}", known, config=[lab.ssh.config]) for n in names
+        lab[n].private: SshHost(n, f"root@{lab[n].private}", host_keys, config=[lab.ssh.config])
+        for n in names
     }
     try:
         views = {name: HostView(await gather_facts(host, FactsQuery("/"))) for name, host in hosts.items()}
-        seen = await with_processes(replace(checkup, hosts=views), hosts)
+        inspected = await with_processes(replace(checkup, hosts=views), hosts)
     finally:
         await asyncio.gather(*(h.close() for h in hosts.values()))
-    return list(run_rules(seen).report.findings)
+    return list(run_rules(inspected).report.findings)

@@ -23,12 +23,12 @@ def output_of(
 ) -> str:
     """Runs a command and returns its standard output. Raises LabError with the output if it fails."""
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             argv, input=stdin, capture_output=True, text=True, timeout=timeout, env=env, check=False
         )
-    except subprocess.TimeoutExpired as late:
-        raise LabError(f"no end after {timeout:g} s: {' '.join(argv)}") from late
-    if done.returncode != 0:
-        said = (done.stderr or done.stdout).strip()[-2000:]
-        raise LabError(f"exit status {done.returncode}: {' '.join(argv)}\n{said}")
-    return done.stdout
+    except subprocess.TimeoutExpired as error:
+        raise LabError(f"timed out after {timeout:g} s: {' '.join(argv)}") from error
+    if result.returncode != 0:
+        output = (result.stderr or result.stdout).strip()[-2000:]
+        raise LabError(f"exit status {result.returncode}: {' '.join(argv)}\n{output}")
+    return result.stdout

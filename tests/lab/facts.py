@@ -45,11 +45,11 @@ class Host:
         return f"root@{self.public}"
 
 
-def hosts_of(wanted: Mapping[str, str] | Iterable[str]) -> dict[str, Host]:
+def hosts_of(requested: Mapping[str, str] | Iterable[str]) -> dict[str, Host]:
     """Returns hosts for ``{name: distribution}``, or for names only (with the oldest distribution)."""
-    if not isinstance(wanted, Mapping):
-        wanted = dict.fromkeys(wanted, next(iter(DISTRIBUTIONS)))
-    hosts = {name: _host(name, distribution) for name, distribution in wanted.items()}
+    if not isinstance(requested, Mapping):
+        requested = dict.fromkeys(requested, next(iter(DISTRIBUTIONS)))
+    hosts = {name: _host(name, distribution) for name, distribution in requested.items()}
     if len({host.public for host in hosts.values()}) < len(hosts):
         raise LabError("two hosts have the same number, hence the same public address")
     return hosts

@@ -28,12 +28,12 @@ class NetworkFaults:
 
     def cut(self, name: str) -> None:
         """Silently drops all packets to and from a host. Connections stay open at both ends."""
-        self._at(name, f"add element inet lab cut {{ {self._hosts[name].private} }}")
+        self._nft_on_router_of(name, f"add element inet lab cut {{ {self._hosts[name].private} }}")
 
     def heal(self, name: str) -> None:
-        """End a cut, if there is one."""
+        """Ends a ``cut``, if there is one."""
         element = f"element inet lab cut {{ {self._hosts[name].private} }}"
-        self._at(name, _absent(element))
+        self._nft_on_router_of(name, _removal_of(element))
 
     def cut_pair(self, source: str, target: str, *, one_way: bool = False) -> None:
         """Silently drops packets between two hosts, or only from the first to the second."""
@@ -45,7 +45,7 @@ class NetworkFaults:
         """Ends a ``cut_pair``, in both directions or in one."""
         element = self._pairs(source, target, one_way)
         for router in ROUTERS.values():
-            self._network.nft(router, _absent(element))
+            self._network.nft(router, _removal_of(element))
 
     def forward(self, host: Host, public: str) -> None:
         """Routes a new public address to a host, and removes the old one."""
@@ -66,21 +66,21 @@ class NetworkFaults:
         self._losses[name] = percent
         cloud = self._hosts[name].cloud
         rules = "flush chain inet lab loss\n"
-        for lossy, part in self._losses.items():
+        for lossy, host_percent in self._losses.items():
             host = self._hosts[lossy]
-            if host.cloud == cloud and part:
+            if host.cloud == cloud and host_percent:
                 for side in ("saddr", "daddr"):
-                    match = f"ip {side} {host.private} numgen random mod 100 < {part}"
+                    match = f"ip {side} {host.private} numgen random mod 100 < {host_percent}"
                     rules += f"add rule inet lab loss {match} drop\n"
-        self._at(name, rules)
+        self._nft_on_router_of(name, rules)
 
     def close_port(self, port: int, host: str | None = None) -> None:
         """Closes a port in the security group of one host or of both clouds. Open connections are kept."""
-        self._port(port, host, opened=False)
+        self._set_port(port, host, opened=False)
 
     def open_port(self, port: int, host: str | None = None) -> None:
-        """Let the internet reach a port. For one host, this ends a close_port for that host."""
-        self._port(port, host, opened=True)
+        """Opens a port to the internet. With ``host``, ends a ``close_port`` for that host."""
+        self._set_port(port, host, opened=True)
 
     def delay(self, round_trip_ms: float, where: str = CLIENT, *, loss_percent: float = 0) -> None:
         """Adds latency between the internet and the client, or a whole cloud (`rta`, `rtb`). 0 ends the fault.
@@ -90,14 +90,14 @@ class NetworkFaults:
         wire = self._wires.pop(where, None)
         if wire is not None:
             self._network.ip(INTERNET, [f"link set to-{where} master br0", f"link delete line-{where}"])
-            _end(wire)
+            _kill(wire)
         if round_trip_ms or loss_percent:
             self._wires[where] = self._start_delay_line(where, round_trip_ms / 2, loss_percent)
 
-    def forget(self) -> None:
+    def reap(self) -> None:
         """Reaps the delay line processes after the lab has ended."""
         while self._wires:
-            _end(self._wires.popitem()[1])
+            _kill(self._wires.popitem()[1])
 
     def _start_delay_line(self, where: str, one_way_ms: float, loss_percent: float) -> subprocess.Popen[str]:
         near, far = f"near-{where}", f"far-{where}"
@@ -138,25 +138,25 @@ class NetworkFaults:
             return (CLIENT_ADDRESS,)
         return (self._hosts[name].private, self._hosts[name].public)
 
-    def _port(self, port: int, name: str | None, *, opened: bool) -> None:
+    def _set_port(self, port: int, name: str | None, *, opened: bool) -> None:
         if name is None:
             element = f"element inet lab open_ports {{ {port} }}"
             for router in ROUTERS.values():
-                self._network.nft(router, f"add {element}\n" if opened else _absent(element))
+                self._network.nft(router, f"add {element}\n" if opened else _removal_of(element))
             return
         element = f"element inet lab closed_ports {{ {self._hosts[name].private} . {port} }}"
-        self._at(name, _absent(element) if opened else f"add {element}")
+        self._nft_on_router_of(name, _removal_of(element) if opened else f"add {element}")
 
-    def _at(self, name: str, commands: str) -> None:
+    def _nft_on_router_of(self, name: str, commands: str) -> None:
         self._network.nft(ROUTERS[self._hosts[name].cloud], commands + "\n")
 
 
-def _absent(element: str) -> str:
+def _removal_of(element: str) -> str:
     """Returns nft commands that remove an element, without failing if it is missing."""
     return f"add {element}\ndelete {element}\n"
 
 
-def _end(wire: subprocess.Popen[str]) -> None:
+def _kill(wire: subprocess.Popen[str]) -> None:
     with wire:
         wire.kill()
 

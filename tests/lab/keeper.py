@@ -40,31 +40,31 @@ def main() -> None:
     # A private /run holds the names of network namespaces, systemd-nspawn's temporary files and the hosts' disks. It
     # is in memory, and is freed with the mount.
     _mount("-t", "tmpfs", "-o", "mode=0755,size=90%", "tmpfs", "/run")
-    for place in ("/run/netns", "/run/lock", "/run/hosts"):
-        Path(place).mkdir()
+    for path in ("/run/netns", "/run/lock", "/run/hosts"):
+        Path(path).mkdir()
     _unshare(_CLONE_NEWPID)
-    ready, told = os.pipe()
-    first = os.fork()
-    if first == 0:
-        os.close(ready)
-        _run_init(told)
-    os.close(told)
-    if os.read(ready, 1):
-        print(first, flush=True)
-        _wait_for_any(owner, os.pidfd_open(first), sys.stdin.fileno())
-    os.kill(first, signal.SIGKILL)
-    os.waitpid(first, 0)
+    ready_reader, ready_writer = os.pipe()
+    init_pid = os.fork()
+    if init_pid == 0:
+        os.close(ready_reader)
+        _run_init(ready_writer)
+    os.close(ready_writer)
+    if os.read(ready_reader, 1):
+        print(init_pid, flush=True)
+        _wait_for_any(owner, os.pidfd_open(init_pid), sys.stdin.fileno())
+    os.kill(init_pid, signal.SIGKILL)
+    os.waitpid(init_pid, 0)
     remove_leftovers(directory, groups)
 
 
-def _run_init(told: int) -> None:
+def _run_init(ready_writer: int) -> None:
     """Reaps orphaned processes forever."""
     _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     _mount("-t", "proc", "proc", "/proc")
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
-    os.write(told, b"!")
-    os.close(told)
+    os.write(ready_writer, b"!")
+    os.close(ready_writer)
     while True:
         signal.pause()
 
@@ -78,13 +78,13 @@ def _wait_for_any(*descriptors: int) -> None:
 
 
 def remove_leftovers(directory: Path, groups: list[Path]) -> None:
-    """Remove the lab's directory and its control groups, children first, once their processes are gone."""
+    """Removes the lab's directory and its control groups, children first, once their processes are gone."""
     shutil.rmtree(directory, ignore_errors=True)
     remove_groups(groups)
 
 
 def remove_groups(groups: Sequence[Path]) -> None:
-    """Remove control groups, children first, once their processes are gone."""
+    """Removes control groups, children first, once their processes are gone."""
     deadline = time.monotonic() + 5
     for group in groups:
         for path in (*sorted(group.rglob("*/"), reverse=True), group):

@@ -68,24 +68,24 @@ class Lab:
             raise
 
     def _build(self) -> None:
-        self._first = self._first_process()
+        self._init_pid = self._read_init_pid()
         self.ssh = Ssh(self.directory / "ssh")
-        self._network = Network(self._first, self.hosts)
-        self.network = NetworkFaults(self._network, self.hosts, self._first)
-        self._children.callback(self.network.forget)
+        self._network = Network(self._init_pid, self.hosts)
+        self.network = NetworkFaults(self._network, self.hosts, self._init_pid)
+        self._children.callback(self.network.reap)
         self.disk = DiskFaults(self._machine)
         self._network.build()
         self._serve_packages()
         logs = self.directory / "consoles"
         logs.mkdir()
         self._machines = {
-            name: Machine(host, self._first, self._groups, logs / f"{name}.log")
+            name: Machine(host, self._init_pid, self._groups, logs / f"{name}.log")
             for name, host in self.hosts.items()
         }
         for name, host in self.hosts.items():
             self.ssh.new_host_key(name)
             machine = self._machines[name]
-            self._children.callback(machine.forget)
+            self._children.callback(machine.reap)
             lower = [layer_of(host.distribution, layer) for layer in self._layers]
             machine.make_disk([*reversed(lower), base_of(host.distribution)], self.ssh)
             self._network.plug_in(host)
@@ -121,7 +121,7 @@ class Lab:
     def run(
         self, argv: Sequence[str], where: str = CLIENT, *, timeout: float | None = 120, **options: Any
     ) -> subprocess.CompletedProcess[str]:
-        """Run a program of this machine with the network of the client, or of a host; output is captured."""
+        """Runs a program of this machine in the network of the client or of a host, and captures its output."""
         options = {"capture_output": True, "text": True, **options}
         return subprocess.run(self._argv(argv, where), timeout=timeout, **options)
 
@@ -130,15 +130,15 @@ class Lab:
         return subprocess.Popen(self._argv(argv, where), **options)
 
     def inside(self, where: str = CLIENT) -> AbstractContextManager[None]:
-        """Moves the calling thread, and the threads it starts, into that network for a `with` block."""
+        """Moves the calling thread, and the threads it starts, into the network of ``where`` for a `with` block."""
         return network(self.network_of(where))
 
     def network_of(self, where: str = CLIENT) -> Path:
         """The network namespace of the client, or of a host."""
-        return network_path(self._first, where)
+        return network_path(self._init_pid, where)
 
     def call(self, function: Callable[[], T], where: str = CLIENT) -> T:
-        """Call a function on a thread that is in that network."""
+        """Calls a function on a thread in the network of the client or of a host."""
         return call_in_network(self.network_of(where), function)
 
     def exec(
@@ -146,10 +146,14 @@ class Lab:
     ) -> subprocess.CompletedProcess[str]:
         """Runs a shell command inside a host. Needs neither the host's network nor SSH."""
         argv = self._machine(name).command(*([] if user == "root" else ["runuser", "-u", user, "--"]))
-        done = subprocess.run([*argv, "bash", "-c", command], capture_output=True, text=True, timeout=timeout)
-        if check and done.returncode != 0:
-            raise LabError(f"{name}: exit status {done.returncode}: {command}\n{done.stdout}{done.stderr}")
-        return done
+        result = subprocess.run(
+            [*argv, "bash", "-c", command], capture_output=True, text=True, timeout=timeout
+        )
+        if check and result.returncode != 0:
+            raise LabError(
+                f"{name}: exit status {result.returncode}: {command}\n{result.stdout}{result.stderr}"
+            )
+        return result
 
     def root_of(self, name: str) -> Path:
         """A host's disk, readable and writable from here, whether the host is on or off."""
@@ -168,7 +172,7 @@ class Lab:
         self._machine(name).kill()
 
     def power_on(self, name: str) -> None:
-        """Switch a host on again, with its disk as it was, and wait until SSH answers."""
+        """Powers a host on again, with its disk as it was, and waits until SSH answers."""
         machine = self._machine(name)
         if machine.is_on:
             raise LabError(f"{name} is on already")
@@ -182,7 +186,7 @@ class Lab:
         self._machine(name).kill()
 
     def freeze(self, name: str) -> None:
-        """The host hangs: connections are accepted, and nothing ever answers."""
+        """Freezes a host. It accepts connections but never answers."""
         self._machine(name).freeze(True)
 
     def thaw(self, name: str) -> None:
@@ -213,7 +217,7 @@ class Lab:
         set_clock(self.root_of(name), seconds)
 
     def wait_ready(self, *names: str, timeout: float = 60) -> None:
-        """Return when SSH answers on these hosts, or on all."""
+        """Waits until SSH answers on these hosts (default: all)."""
         deadline = time.monotonic() + timeout
         for name in names or self.hosts:
             self._machine(name).wait_ready(deadline)
@@ -229,40 +233,40 @@ class Lab:
         return self._machines[name]
 
     def _argv(self, argv: Sequence[str], where: str) -> list[str]:
-        return within_network(self._first, where, *map(str, argv))
+        return within_network(self._init_pid, where, *map(str, argv))
 
     def _start_keeper(self) -> subprocess.Popen[str]:
-        ourselves = os.pidfd_open(os.getpid())
-        argv = [sys.executable, "-I", keeper.__file__, str(ourselves), str(self.directory)]
+        own_pidfd = os.pidfd_open(os.getpid())
+        argv = [sys.executable, "-I", keeper.__file__, str(own_pidfd), str(self.directory)]
         try:
             return subprocess.Popen(
                 [*argv, *map(str, self._groups)],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 text=True,
-                pass_fds=[ourselves, self._lock],
+                pass_fds=[own_pidfd, self._lock],
             )
         finally:
-            os.close(ourselves)
+            os.close(own_pidfd)
             os.close(self._lock)
 
-    def _first_process(self) -> int:
+    def _read_init_pid(self) -> int:
         assert self._keeper.stdout is not None
-        with self._keeper.stdout as said:
-            first = said.readline().strip()
-        if not first:
+        with self._keeper.stdout as output:
+            init_pid = output.readline().strip()
+        if not init_pid:
             raise LabError("the lab's keeper does not start")
-        return int(first)
+        return int(init_pid)
 
     def _serve_packages(self) -> None:
-        """Start the package server on the internet; it ends with the lab."""
+        """Starts the package server on the lab's internet. The server ends with the lab."""
         www = self.directory / "www"
         www.mkdir()
         for distribution in {host.distribution for host in self.hosts.values()}:
             (www / distribution).symlink_to(repository_of(distribution))
         serve = ["-m", "http.server", "--directory", str(www), "--bind", PACKAGE_SERVER, "80"]
         server = subprocess.Popen(
-            within_lab(self._first, "ip", "netns", "exec", INTERNET, sys.executable, *serve),
+            within_lab(self._init_pid, "ip", "netns", "exec", INTERNET, sys.executable, *serve),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
@@ -282,7 +286,7 @@ def _lock(directory: Path) -> int:
 
 
 def _sweep_directories() -> None:
-    """Remove the directories of labs whose keeper was killed together with its owner."""
+    """Removes the directories of labs whose keeper was killed together with its owner."""
     for directory in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*-*"):
         try:
             unused = _lock(directory)

@@ -19,11 +19,11 @@ KERNEL_FILES = {
     "/proc/sys/vm/swappiness": "60\n",
     "/sys/kernel/mm/transparent_hugepage/enabled": "always [madvise] never\n",
 }
-"""Settings that belong to the kernel of the outer machine. Each host has plain files of its own in their place, so
-that the product may write them; nothing but what reads them notices."""
+"""Settings that belong to the kernel of the outer machine. Each host has plain files in their place, so that
+Redkeep can write them. Writing them has no effect on the kernel."""
 
 _KERNEL_FILES_AT = "/usr/lib/lab-kernel"
-"""On the host's own disk, because systemd-nspawn looks up what goes below /proc after it changed root."""
+"""On the host's own disk, because systemd-nspawn resolves the sources of mounts below /proc after it changes root."""
 
 _BOOT = """
 for group in $LAB_GROUPS; do echo 0 > $group/cgroup.procs || exit 1; done
@@ -33,7 +33,7 @@ while :; do
     [ $? -eq 133 ] || exit
 done
 """
-"""systemd-nspawn leaves directories in /tmp when it is killed: it gets one of its own. 133 asks for a reboot."""
+"""systemd-nspawn leaves directories in /tmp when it is killed, so it gets its own /tmp. Status 133 means reboot."""
 
 _NSPAWN_SETTINGS = {
     "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1",  # required by newer systemd, supported by older
@@ -60,17 +60,17 @@ class Machine:
 
     @property
     def is_on(self) -> bool:
-        """Whether it has power; it may still be booting."""
+        """Whether the host has power. It may still be booting."""
         return self._process is not None and self._process.poll() is None
 
     @property
     def leader(self) -> int | None:
         """The outer PID of the host's PID 1, or None if the host is off or has only just started."""
         try:
-            found = (self._groups[0] / "payload/init.scope/cgroup.procs").read_text().split()
+            pids = (self._groups[0] / "payload/init.scope/cgroup.procs").read_text().split()
         except OSError:
             return None
-        return int(found[0]) if found else None
+        return int(pids[0]) if pids else None
 
     def make_disk(self, lower: Sequence[Path], ssh: Ssh) -> None:
         """Mounts an empty overlay over the image, and adds names and keys as a cloud would."""
@@ -84,7 +84,7 @@ class Machine:
         with (self.root / "etc/hosts").open("a") as names:
             names.write(f"127.0.1.1 {self.host.name}\n")
         for home in ("root", "home/ops", "home/nosudo"):
-            self._let_in(self.root / home, ssh.authorized_keys)
+            self._authorize_keys(self.root / home, ssh.authorized_keys)
         self.install_host_key(ssh)
         kernel = self.root / _KERNEL_FILES_AT.lstrip("/")
         kernel.mkdir()
@@ -108,8 +108,8 @@ class Machine:
         nspawn += ["--console=pipe", "--capability=CAP_NET_ADMIN", "--resolv-conf=off", "--timezone=off"]
         nspawn += ["--link-journal=no"]
         for path in KERNEL_FILES:
-            seen_from = "" if path.startswith("/proc/") else f"{self._disk}/root"
-            nspawn.append(f"--bind={seen_from}{_KERNEL_FILES_AT}/{Path(path).name}:{path}")
+            prefix = "" if path.startswith("/proc/") else f"{self._disk}/root"
+            nspawn.append(f"--bind={prefix}{_KERNEL_FILES_AT}/{Path(path).name}:{path}")
         nspawn += ["systemd.unit=multi-user.target"]
         with self.console.open("ab") as console:
             self._process = subprocess.Popen(
@@ -128,7 +128,7 @@ class Machine:
         while not self._is_ready():
             if not self.is_on or time.monotonic() > deadline:
                 tail = self.console.read_text(errors="replace")[-2000:]
-                raise LabError(f"{self.host.name} does not come up; its console says:\n{tail}")
+                raise LabError(f"{self.host.name} did not boot. Console output:\n{tail}")
             time.sleep(0.02)
 
     def _is_ready(self) -> bool:
@@ -137,14 +137,13 @@ class Machine:
             return False
         run = Path(f"/proc/{leader}/root/run")
         try:
-            return (run / "sshd.pid").exists() and not (
-                run / "nologin"
-            ).exists()  # sshd writes it once it listens
+            # sshd writes its PID file once it listens.
+            return (run / "sshd.pid").exists() and not (run / "nologin").exists()
         except OSError:
             return False
 
     def kill(self) -> None:
-        """End all processes of the host at once, and wait until they are gone."""
+        """Kills all processes of the host at once, and waits until they are gone."""
         if self._process is None:
             return
         self._write("cgroup.kill", "1")
@@ -158,7 +157,7 @@ class Machine:
         # A killed cgroup also kills processes that newer systemd starts directly in its children, so use new groups.
         keeper.remove_groups(self._groups)
 
-    def forget(self) -> None:
+    def reap(self) -> None:
         """Reaps the host's process after the lab has ended."""
         if self._process is not None:
             self._process.wait(10)
@@ -184,7 +183,7 @@ class Machine:
     def _write(self, control: str, value: str) -> None:
         (self._groups[0] / control).write_text(value)
 
-    def _let_in(self, home: Path, keys: str) -> None:
+    def _authorize_keys(self, home: Path, keys: str) -> None:
         owner = home.stat()
         directory, file = home / ".ssh", home / ".ssh/authorized_keys"
         directory.mkdir(mode=0o700, exist_ok=True)

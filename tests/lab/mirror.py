@@ -15,32 +15,32 @@ from .errors import LabError, LabUnavailable, output_of
 from .recipe import Distribution
 
 _KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
-_NAME_ONE = "name one in REDKEEP_LAB_MIRROR"
+_ADVICE = "set REDKEEP_LAB_MIRROR"
 
 
 def debian_mirror() -> str:
     """Returns the mirror set in the environment, or else the one that this machine's apt uses."""
-    named = os.environ.get("REDKEEP_LAB_MIRROR")
-    return named or _site_of("")
+    configured = os.environ.get("REDKEEP_LAB_MIRROR")
+    return configured or _apt_mirror("")
 
 
 def security_mirror() -> str:
     """Returns the security mirror. For a configured mirror, it is the sibling ``debian-security``."""
-    named = os.environ.get("REDKEEP_LAB_MIRROR")
-    return f"{named.rstrip('/')}-security" if named else _site_of("-security")
+    configured = os.environ.get("REDKEEP_LAB_MIRROR")
+    return f"{configured.rstrip('/')}-security" if configured else _apt_mirror("-security")
 
 
-def _site_of(kind: str) -> str:
+def _apt_mirror(kind: str) -> str:
     system = platform.freedesktop_os_release()
     if system["ID"] != "debian":
-        raise LabUnavailable(f"{system['ID']} is not Debian, so its apt knows no Debian mirror: {_NAME_ONE}")
+        raise LabUnavailable(f"{system['ID']} is not Debian, so its apt has no Debian mirror: {_ADVICE}")
     codename = system.get("VERSION_CODENAME", "") + kind
     form = "$(RELEASE) $(CODENAME) $(COMPONENT) $(SITE)"
     for line in output_of(["apt-get", "indextargets", "--format", form, "Created-By: Packages"]).splitlines():
         *names, component, site = line.split()
         if codename in names and component == "main":
             return site
-    raise LabUnavailable(f"apt names no mirror for {codename or 'this system'}: {_NAME_ONE}")
+    raise LabUnavailable(f"apt has no mirror for {codename or 'this system'}: {_ADVICE}")
 
 
 def proxy_environment() -> dict[str, str]:
@@ -101,7 +101,7 @@ def _private_apt(distribution: Distribution, base: Path, archives: Path, scratch
 
 
 def _index(suite: str, repository: Path) -> None:
-    """Write the index and a Release file, so that apt asks for nothing that is missing."""
+    """Writes the index and a Release file, so that every file that apt requests exists."""
     output_of(["chmod", "-R", "a+rX", str(repository)])
     if not any(repository.glob("*.deb")):
         raise LabError(f"nothing was downloaded for {suite}")

@@ -34,19 +34,19 @@ def within_network(keeper: int, name: str, *argv: str) -> list[str]:
 @contextmanager
 def network(path: Path) -> Iterator[None]:
     """Moves the calling thread into a network namespace. Sockets created there stay in it."""
-    home = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
+    original = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
     try:
-        there = os.open(path, os.O_RDONLY)
+        target = os.open(path, os.O_RDONLY)
         try:
-            _set_network(there)
+            _set_network(target)
         finally:
-            os.close(there)
+            os.close(target)
         try:
             yield
         finally:
-            _set_network(home)
+            _set_network(original)
     finally:
-        os.close(home)
+        os.close(original)
 
 
 def call_in_network(path: Path, function: Callable[[], T]) -> T:

@@ -1,8 +1,8 @@
 """Two clouds and an internet, as network namespaces.
 
 Ports are routed with proxy ARP, not bridged, so that every packet, within a cloud too, crosses the router's
-forward hook: that is where the security group is, and the faults. Each host has a private address and a 1:1
-public one that only the router knows, exactly as an instance of a cloud sees it.
+forward hook, which applies the security group and the faults. Each host has a private address. Its public
+address exists only on the router (1:1 NAT), as in a real cloud.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _SERVICES = (
     range(26379, 26385),
 )
 OPEN_PORTS = (22, *chain.from_iterable(_SERVICES))
-"""What the security group lets in from the internet unless a test says otherwise."""
+"""Ports that the security group opens to the internet by default."""
 
 
 class Network:
@@ -44,7 +44,7 @@ class Network:
 
     def build(self) -> None:
         """Creates the network, except for the hosts' namespaces, which are created at each boot."""
-        self._make(INTERNET, *ROUTERS.values(), CLIENT)
+        self._create_namespaces(INTERNET, *ROUTERS.values(), CLIENT)
         bridge = ["link add br0 type bridge", "link set br0 up", f"address add {PACKAGE_SERVER}/24 dev br0"]
         self.ip(INTERNET, bridge)
         members = {ROUTERS[cloud]: ROUTER_ADDRESSES[cloud] for cloud in ROUTERS}
@@ -80,21 +80,21 @@ ip -n {router} link add {port} type veth peer name eth0 netns {host.name}
         self.ip(router, [f"link set {port} up", f"route add {host.private}/32 dev {port} src {gateway}"])
 
     def ip(self, name: str, commands: Iterable[str]) -> None:
-        """Run iproute2 commands in a namespace, as one process."""
+        """Runs iproute2 commands in a namespace, as one process."""
         argv = within_lab(self._keeper, "ip", "-n", name, "-batch", "-")
         output_of(argv, stdin="\n".join(commands) + "\n")
 
     def nft(self, name: str, commands: str) -> None:
-        """Run nftables commands in a namespace, as one transaction."""
+        """Runs nftables commands in a namespace, as one transaction."""
         argv = within_lab(self._keeper, "ip", "netns", "exec", name, "nft", "-f", "-")
         output_of(argv, stdin=commands)
 
     def sysctl(self, name: str, values: Mapping[str, int]) -> None:
-        """Set kernel parameters of a namespace."""
+        """Sets kernel parameters of a namespace."""
         settings = [f"{key}={value}" for key, value in values.items()]
         output_of(within_lab(self._keeper, "ip", "netns", "exec", name, "sysctl", "-qw", *settings))
 
-    def _make(self, *names: str) -> None:
+    def _create_namespaces(self, *names: str) -> None:
         script = "set -e; for name; do ip netns add $name; ip -n $name link set lo up; done"
         output_of(within_lab(self._keeper, "sh", "-c", script, "sh", *names))
 

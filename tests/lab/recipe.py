@@ -1,6 +1,6 @@
-"""What a host is made of. Everything that decides the content of the cache is here, and only here.
+"""The content of the host images: distributions, packages and layers.
 
-The cache is keyed by a hash of these values, so a change of this file's data rebuilds what it touches.
+The cache is keyed by a hash of these values, so changing a value rebuilds the images that depend on it.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ def base_key(distribution: Distribution) -> str:
 
 
 def repository_key(distribution: Distribution) -> str:
-    """The name of the packages in the cache; they complete one base, so its key is part of theirs."""
+    """The name of the package repository in the cache. The packages depend on the base, so the name includes its key."""
     groups = [LAYERS[group] for group in distribution.groups]
     return _key("repository", distribution, base_key(distribution), groups, distribution.security)
 

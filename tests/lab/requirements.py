@@ -32,7 +32,7 @@ mount -t overlay overlay -o lowerdir=/mnt/low,upperdir=/mnt/up,workdir=/mnt/work
 ip link add one type veth peer name two
 nft 'add table inet trial; add chain inet trial nat { type nat hook prerouting priority dstnat; }'
 """
-"""A container is often root and may do none of this."""
+"""Tries the operations that a lab needs. Root in a container is often not allowed to do them."""
 
 
 @cache
@@ -47,7 +47,7 @@ def why_unavailable() -> str | None:
         groups = lab_groups("trial")
         output_of(["unshare", "--mount", "--net", "--pid", "--fork", "sh", "-c", _TRIAL])
     except (LabError, LabUnavailable) as reason:
-        return f"this machine cannot hold a lab: {reason}"
+        return f"this machine cannot run a lab: {reason}"
     if not all(os.access(group.parent, os.W_OK) for group in groups):
         return "the lab needs control groups that it may write to"
     _raise_inotify_limit()
@@ -55,7 +55,7 @@ def why_unavailable() -> str | None:
 
 
 #: Each host's systemd and its services hold several inotify instances; kernels allow root 128 in all by default.
-_INOTIFY, _ENOUGH = Path("/proc/sys/fs/inotify/max_user_instances"), 1024
+_INOTIFY, _MIN_INOTIFY_INSTANCES = Path("/proc/sys/fs/inotify/max_user_instances"), 1024
 
 
 def _raise_inotify_limit() -> None:
@@ -63,5 +63,5 @@ def _raise_inotify_limit() -> None:
     raised, because other labs may depend on it.
     """
     with suppress(OSError):
-        if int(_INOTIFY.read_text()) < _ENOUGH:
-            _INOTIFY.write_text(str(_ENOUGH))
+        if int(_INOTIFY.read_text()) < _MIN_INOTIFY_INSTANCES:
+            _INOTIFY.write_text(str(_MIN_INOTIFY_INSTANCES))

@@ -63,10 +63,10 @@ class Site:
     def wait_ok(self, seconds: float = 240.0) -> dict[str, Any]:
         """Waits until the deployment becomes healthy by itself."""
         deadline = time.monotonic() + seconds
-        while (found := self.status())["state"] != "ok":
-            assert time.monotonic() < deadline, found
+        while (status := self.status())["state"] != "ok":
+            assert time.monotonic() < deadline, status
             time.sleep(1.0)
-        return found
+        return status
 
     def primaries(self) -> list[dict[str, Any]]:
         return [n for n in self.status()["nodes"] if n["role"] == "primary"]

@@ -38,11 +38,11 @@ class Ssh:
         return _make_key(path, name)
 
     def fingerprint(self, name: str) -> str:
-        """The fingerprint of the host's present key, as ssh-keygen and the deployment file write it."""
+        """The fingerprint of the host's current key, as ssh-keygen and the deployment file write it."""
         return output_of(["ssh-keygen", "-lf", str(self.host_key(name).with_suffix(".pub"))]).split()[1]
 
     def known_hosts_lines(self, hosts: Iterable[Host]) -> str:
-        """Lines of a known_hosts file with the present keys, by public and by private address."""
+        """Lines of a known_hosts file with the current keys, by public and by private address."""
         lines = ""
         for host in hosts:
             kind, key = self.host_key(host.name).with_suffix(".pub").read_text().split()[:2]
@@ -50,7 +50,7 @@ class Ssh:
         return lines
 
     def write_client_files(self, hosts: Iterable[Host]) -> None:
-        """Write known_hosts, and a config file by which `ssh -F config a11` goes to a host as root."""
+        """Writes known_hosts, and a config file with which `ssh -F config a11` logs in as root."""
         hosts = list(hosts)
         self.known_hosts.write_text(self.known_hosts_lines(hosts))
         aliases = "".join(f"Host {host.name}\n  HostName {host.public}\n\n" for host in hosts)

@@ -26,12 +26,14 @@ def reaches(host: str, port: int) -> bool:
     return True
 
 
-def test_clear_text_over_the_internet_is_never_accepted_by_yes(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_yes_option_does_not_accept_clear_text_over_the_internet(
+    fresh_lab: LabFactory, tmp_path: Path
+) -> None:
     site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
     site.write(f"mode: cluster\n{BUNDLED}\ntls: false\nclients: public\n")
     assert "in clear text" in site.run("plan").ok().text.lower()
-    told = site.run("apply", "--yes")
-    what, _, hint = told.error(4)
+    result = site.run("apply", "--yes")
+    what, _, hint = result.error(4)
     assert "not an interactive terminal" in what
     assert "accept_risk" in hint
     assert site.lab.exec("a11", "ls /var/lib/redkeep 2>/dev/null | wc -l").stdout.strip() == "0"
@@ -84,9 +86,9 @@ def test_deleting_the_local_folder_changes_nothing(fresh_lab: LabFactory, tmp_pa
     assert site.apply()["steps"] == []
 
 
-@pytest.mark.long  # tests/live/engines/test_engines_tarball.py builds every time
+@pytest.mark.long  # tests/live/engines/test_engines_tarball.py also tests builds
 @pytest.mark.timeout(1200)
-def test_built_from_a_tarball_on_the_host(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_server_is_built_from_a_tarball_on_the_host(fresh_lab: LabFactory, tmp_path: Path) -> None:
     archive = redislite("6.2.912183")
     site = Site.at(fresh_lab(["a11"], layers=["builder"]), tmp_path)
     site.run.timeout = 1100.0

@@ -57,13 +57,13 @@ def store(lab: Lab, folder: Path) -> Iterator[None]:
 
 def write_and_store(site: Site, hosts: Sequence[str]) -> None:
     """Makes a write that is in no snapshot, and waits until it is stored."""
-    store = "systemctl start redkeep-shop-backup-writes.service && cat /var/lib/redkeep/shop/backup/chain-*/id 2>/dev/null"
-    eventually(lambda: max(site.lab.exec(host, store, check=False).stdout for host in hosts)[0])
+    command = "systemctl start redkeep-shop-backup-writes.service && cat /var/lib/redkeep/shop/backup/chain-*/id 2>/dev/null"
+    eventually(lambda: max(site.lab.exec(host, command, check=False).stdout for host in hosts)[0])
     with site.lab.inside("cli"):
         eventually(site.client).set("last", "after the snapshot")
     time.sleep(5)
     for host in (*hosts, *hosts):  # the timer may have started a run just before the write
-        site.lab.exec(host, store, check=False)
+        site.lab.exec(host, command, check=False)
 
 
 def test_restore_on_new_hosts_after_all_hosts_are_lost(fresh_lab: LabFactory, tmp_path: Path) -> None:
@@ -86,10 +86,10 @@ def test_restore_on_new_hosts_after_all_hosts_are_lost(fresh_lab: LabFactory, tm
         (backup,) = site.run("backup", "list", "--json").ok().json["backups"]
         assert (backup["keys"], backup["verified"]) == (len(KEYS), True)
         assert not evidence(site, "backup-overdue")
-        proved = f"/var/lib/redkeep/{NAME}/backup"
+        state_folder = f"/var/lib/redkeep/{NAME}/backup"
         for host in old:
-            lab.exec(host, "systemctl stop redkeep-shop-backup.timer")  # it would take a backup now
-            lab.exec(host, f"echo 1000000000 >{proved}/proved; rm {proved}/done-*")
+            lab.exec(host, "systemctl stop redkeep-shop-backup.timer")  # or the timer takes a backup now
+            lab.exec(host, f"echo 1000000000 >{state_folder}/proved; rm {state_folder}/done-*")
         assert "days old" in evidence(site, "backup-overdue")
         for host in old:
             lab.exec(host, "systemctl start redkeep-shop-backup.service")
@@ -98,10 +98,9 @@ def test_restore_on_new_hosts_after_all_hosts_are_lost(fresh_lab: LabFactory, tm
         assert "writes stored" in site.run("status").ok().stdout
         assert not evidence(site, "backup-unproven")
         for host in old:
-            lab.exec(
-                host, "systemctl stop redkeep-shop-backup-writes.timer"
-            )  # it writes this file each minute
-            lab.exec(host, f'cd {proved}; [ ! -e writes ] || echo "$(date +%s) 1000000000" >writes')
+            # The timer would rewrite the file `writes` each minute.
+            lab.exec(host, "systemctl stop redkeep-shop-backup-writes.timer")
+            lab.exec(host, f'cd {state_folder}; [ ! -e writes ] || echo "$(date +%s) 1000000000" >writes')
         assert "never verified" in evidence(site, "backup-unproven")
         key = site.run("backup", "key").ok().stdout.strip()
 
@@ -124,7 +123,7 @@ def test_restore_to_a_time_is_correct_after_the_clock_was_ahead(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
     lab = fresh_lab(["a11"])
-    lab.set_clock("a11", 0)  # counts for programs that start from now on
+    lab.set_clock("a11", 0)  # applies to programs that start from now on
     site = Site.at(lab, tmp_path)
     site.run.environment = {**site.run.environment, **CREDENTIALS}
 
@@ -132,14 +131,14 @@ def test_restore_to_a_time_is_correct_after_the_clock_was_ahead(
         """Sets the key, waits until the write is stored, and returns a time at which the key has this value."""
         with lab.inside("cli"):
             eventually(site.client).set("key", value)
-        second = datetime.now(UTC)
+        timestamp = datetime.now(UTC)
         time.sleep(5)
         for _ in range(2):
             lab.exec("a11", "systemctl start redkeep-shop-backup-writes.service", check=False)
-        return f"{second:%Y-%m-%dT%H:%M:%SZ}"
+        return f"{timestamp:%Y-%m-%dT%H:%M:%SZ}"
 
-    def restored(second: str) -> str:
-        site.run("restore", "--at", second, "--yes").ok()
+    def restored(timestamp: str) -> str:
+        site.run("restore", "--at", timestamp, "--yes").ok()
         with lab.inside("cli"):
             return str(site.client().get("key"))
 
@@ -148,18 +147,18 @@ def test_restore_to_a_time_is_correct_after_the_clock_was_ahead(
         site.apply()
         lab.exec("a11", "systemctl stop redkeep-shop-backup.timer redkeep-shop-backup-writes.timer")
         put(0)  # the chain begins
-        right = put(1)
+        time_before_skew = put(1)
         lab.set_clock("a11", 600)
         put(2)
         lab.set_clock("a11", 0)
-        unknown = put(3)
+        time_without_all_writes = put(3)
         assert "was ahead" in evidence(site, "backup-unproven")
         site.run("restart", "--yes").ok()
         put(4)  # a second chain begins
-        right_again = put(5)
+        time_after_restart = put(5)
         assert not evidence(site, "backup-unproven")
-        site.run("restore", "--at", unknown, "--yes").error(2, "do not have all writes")
-        assert (restored(right), restored(right_again)) == ("1", "5")
+        site.run("restore", "--at", time_without_all_writes, "--yes").error(2, "do not have all writes")
+        assert (restored(time_before_skew), restored(time_after_restart)) == ("1", "5")
 
 
 def test_backups_by_sftp_go_only_to_the_host_whose_key_is_known(
@@ -167,15 +166,15 @@ def test_backups_by_sftp_go_only_to_the_host_whose_key_is_known(
 ) -> None:
     lab = fresh_lab(["a11", "a12"])
     site = Site.at(lab, tmp_path)
-    place = f"root@{lab['a12'].private}"
+    login = f"root@{lab['a12'].private}"
     engine = "engine: {flavor: valkey, source: bundled}\naccept_risk: true\n"
-    site.write(f"mode: standalone\n{engine}backup: {{to: 'sftp:{place}:/srv/copies'}}\n", only=["a11"])
+    site.write(f"mode: standalone\n{engine}backup: {{to: 'sftp:{login}:/srv/copies'}}\n", only=["a11"])
     site.apply()
     key = lab.exec(
         "a11", "ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519; cat /root/.ssh/id_ed25519.pub"
     ).stdout
     lab.exec("a12", f"echo '{key.strip()}' >>/root/.ssh/authorized_keys")
     site.run("backup", "now").error(1, "the backup store")
-    lab.exec("a11", f"ssh -o StrictHostKeyChecking=accept-new {place} true")
+    lab.exec("a11", f"ssh -o StrictHostKeyChecking=accept-new {login} true")
     assert site.run("backup", "now", "--json").ok().json["verified"]
     assert "rdb.gz" in lab.exec("a12", "find /srv/copies -type f").stdout

@@ -27,7 +27,7 @@ PAIR = "mode: standalone\nreplicas: 1\naccept_risk: true"
 BUNDLED = "engine: {source: bundled}"
 BASE = f"/var/lib/redkeep/{NAME}"
 #: Characters that are special in configuration files, shells or URLs.
-AWKWARD = "a b\"c'd#e ü€ %@:/\\x$(id)`id`"
+SPECIAL_CHARACTERS = "a b\"c'd#e ü€ %@:/\\x$(id)`id`"
 
 _CLEAN = f"""
 systemctl list-units --all --plain --no-legend 'redkeep-*' | while read -r unit rest; do systemctl stop "$unit"; done
@@ -52,11 +52,11 @@ def site(lab: Lab, tmp_path: Path) -> Iterator[Site]:
 
 
 def write(
-    site: Site, text: str, hosts: Sequence[str] = ("a11",), *, user: str = "root", more: str = ""
+    site: Site, text: str, hosts: Sequence[str] = ("a11",), *, user: str = "root", host_options: str = ""
 ) -> None:
     """Writes the deployment file, with both addresses of each host and no zones."""
     lines = [
-        f"  - {{name: {h.name}, ssh: {user}@{h.public}, private: {h.private}, public: {h.public}{more}}}"
+        f"  - {{name: {h.name}, ssh: {user}@{h.public}, private: {h.private}, public: {h.public}{host_options}}}"
         for h in map(site.lab.__getitem__, hosts)
     ]
     site.run.write(f"name: {NAME}\n{text}\nhosts:\n" + "\n".join(lines) + "\n")
@@ -70,10 +70,10 @@ def assert_untouched(lab: Lab, *names: str) -> None:
     """Asserts that the hosts have no deployment files, except the lock and ``unfinished.json``."""
     for name in names or HOSTS:
         places = f"{BASE}/* /etc/systemd/system/redkeep-* /opt/redkeep"
-        found = lab.exec(
+        listing = lab.exec(
             name, f"ls -d {places} 2>/dev/null | grep -Ev '/(operator.lock|unfinished.json)$'", check=False
         )
-        assert found.stdout == "", name
+        assert listing.stdout == "", name
 
 
 def assert_apply_finishes(site: Site) -> None:
@@ -97,15 +97,15 @@ def assert_apply_finishes(site: Site) -> None:
         ),
         ("bob@198.51.100.11", ("does not accept this login", "bob@198.51.100.11", "ssh-copy-id")),
     ],
-    ids=["no network", "nobody there", "refused", "name", "user"],
+    ids=["no network", "no host", "refused", "unknown name", "unknown user"],
 )
-def test_a_host_that_cannot_be_reached(site: Site, ssh: str, words: tuple[str, ...]) -> None:
+def test_unreachable_host_is_reported_with_the_reason(site: Site, ssh: str, words: tuple[str, ...]) -> None:
     write_with_ssh(site, ssh)
     site.run("plan").error(1, *words)
     site.run("apply", "--yes", "--json").error(1, *words)
 
 
-def test_one_unreachable_host_among_others(site: Site) -> None:
+def test_one_unreachable_host_stops_apply_on_all_hosts(site: Site) -> None:
     site.lab.network.close_port(22, "a12")
     try:
         write(site, PAIR, ("a11", "a12"))
@@ -116,7 +116,7 @@ def test_one_unreachable_host_among_others(site: Site) -> None:
     assert_untouched(site.lab)
 
 
-def test_where_to_connect_while_a_host_is_lost(site: Site) -> None:
+def test_url_is_unchanged_while_a_host_is_down(site: Site) -> None:
     """The lost host's address was discovered, and is read from the other host's record."""
     lines = [f"  - {{name: {h}, ssh: root@{site.lab[h].public}, network: one}}\n" for h in ("a11", "a12")]
     site.run.write(f"name: {NAME}\n{PAIR}\n{BUNDLED}\nhosts:\n{''.join(lines)}")
@@ -132,7 +132,7 @@ def test_where_to_connect_while_a_host_is_lost(site: Site) -> None:
     site.wait_ok()
 
 
-def test_one_machine_under_two_names(site: Site) -> None:
+def test_one_machine_under_two_names_is_refused(site: Site) -> None:
     config = Path(site.run.environment["HOME"], ".ssh/config")
     config.write_text(f"Host other\n  HostName {site.lab['a11'].public}\n  User root\n\n{config.read_text()}")
     keys = config.parent / "known_hosts"
@@ -144,36 +144,38 @@ def test_one_machine_under_two_names(site: Site) -> None:
     assert_untouched(site.lab)
 
 
-def test_a_wrong_login_key(site: Site, tmp_path: Path) -> None:
+def test_wrong_login_key_is_reported(site: Site, tmp_path: Path) -> None:
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(tmp_path / "other")], check=True)
     config = tmp_path / "home/.ssh/config"
-    right = config.read_text()
-    config.write_text(right.replace(str(site.lab.ssh.key), str(tmp_path / "other")))
+    original_config = config.read_text()
+    config.write_text(original_config.replace(str(site.lab.ssh.key), str(tmp_path / "other")))
     write(site, STANDALONE)
     site.run("apply", "--yes").error(
         1, "does not accept this login: it rejected all SSH keys", "host a11", "ssh-add"
     )
-    config.write_text(right)
+    config.write_text(original_config)
     site.run("plan").ok()
 
 
-def test_an_unknown_host_key_and_its_fingerprint(site: Site, tmp_path: Path) -> None:
+def test_unknown_host_key_needs_the_right_fingerprint(site: Site, tmp_path: Path) -> None:
     (tmp_path / "home/.ssh/known_hosts").write_text("")
-    ours, other = site.lab.ssh.fingerprint("a11"), site.lab.ssh.fingerprint("a12")
+    a11_key, a12_key = site.lab.ssh.fingerprint("a11"), site.lab.ssh.fingerprint("a12")
     write(site, STANDALONE)
     for command in (("plan",), ("apply", "--yes"), ("apply", "--yes", "--json")):
-        site.run(*command).error(4, "not an interactive terminal", "a11", ours, "fingerprint:")
+        site.run(*command).error(4, "not an interactive terminal", "a11", a11_key, "fingerprint:")
     write(site, PAIR, ("a11", "a12"))
-    site.run("apply", "--yes").error(4, "2 hosts", ours, other, "fingerprint:")
-    write(site, STANDALONE, more=f', fingerprint: "{other}"')
-    site.run("apply", "--yes").error(1, "host key of a11", "changed", f"expected {other}", f"offered {ours}")
+    site.run("apply", "--yes").error(4, "2 hosts", a11_key, a12_key, "fingerprint:")
+    write(site, STANDALONE, host_options=f', fingerprint: "{a12_key}"')
+    site.run("apply", "--yes").error(
+        1, "host key of a11", "changed", f"expected {a12_key}", f"offered {a11_key}"
+    )
     assert not (tmp_path / ".redkeep/known_hosts").exists()
     assert_untouched(site.lab)
-    write(site, STANDALONE, more=f', fingerprint: "{ours}"')
+    write(site, STANDALONE, host_options=f', fingerprint: "{a11_key}"')
     site.run("plan").ok()
 
 
-def test_a_changed_host_key(site: Site, tmp_path: Path) -> None:
+def test_changed_host_key_is_refused(site: Site, tmp_path: Path) -> None:
     lab = site.lab
     write(site, STANDALONE, ("a13",))
     before = lab.ssh.fingerprint("a13")
@@ -188,7 +190,7 @@ def test_a_changed_host_key(site: Site, tmp_path: Path) -> None:
     site.run("plan").ok()
 
 
-def test_a_user_without_sudo_and_one_with(site: Site) -> None:
+def test_login_user_needs_sudo_without_a_password(site: Site) -> None:
     write(site, STANDALONE, user="nosudo")
     site.run("apply", "--yes").error(1, "sudo asks nosudo on a11 for a password", "host a11", "NOPASSWD")
     assert_untouched(site.lab)
@@ -197,7 +199,7 @@ def test_a_user_without_sudo_and_one_with(site: Site) -> None:
     site.run("destroy", "--yes").ok()
 
 
-def test_a_host_without_systemd(site: Site) -> None:
+def test_host_without_systemd_is_refused(site: Site) -> None:
     site.lab.exec("a11", "mv /run/systemd/system /run/systemd/away")
     try:
         write(site, STANDALONE)
@@ -210,27 +212,27 @@ def test_a_host_without_systemd(site: Site) -> None:
 # The server software ----------------------------------------------------------------------------------------
 
 
-def fake(lab: Lab, tool: str, answer: str) -> None:
+def fake_tool(lab: Lab, tool: str, answer: str) -> None:
     """Puts a fake tool first in root's PATH."""
     script = f"/usr/local/bin/{tool}"
     lab.exec("a11", f"cat >{script} <<'END'\n#!/bin/sh\n{answer}\nEND\nchmod 755 {script}")
 
 
-def test_another_architecture_and_an_old_c_library(site: Site) -> None:
+def test_bundled_server_is_refused_for_another_architecture_or_an_old_glibc(site: Site) -> None:
     write(site, f"{STANDALONE}\n{BUNDLED}")
-    fake(site.lab, "uname", '[ "$1" = -m ] && echo aarch64 || exec /usr/bin/uname "$@"')
+    fake_tool(site.lab, "uname", '[ "$1" = -m ] && echo aarch64 || exec /usr/bin/uname "$@"')
     site.run("apply", "--yes").error(
         1, "a11 is aarch64", "bundled server here is for x86_64", "source: package"
     )
     site.lab.exec("a11", "rm /usr/local/bin/uname")
-    fake(site.lab, "getconf", "echo glibc 2.12")
+    fake_tool(site.lab, "getconf", "echo glibc 2.12")
     site.run("apply", "--yes").error(1, "glibc 2.12", "needs glibc 2.17", "source: package")
     site.lab.exec("a11", "rm /usr/local/bin/getconf")
     assert_untouched(site.lab)
     assert_apply_finishes(site)
 
 
-def test_unavailable_packages(site: Site) -> None:
+def test_unavailable_packages_are_reported(site: Site) -> None:
     write(site, f"{STANDALONE}\nengine: {{flavor: valkey, source: package}}")
     words = "debian 12 has no package valkey-server", "host a11 (debian 12)", "source: bundled"
     site.run("apply", "--yes").error(1, *words)
@@ -243,7 +245,7 @@ def test_unavailable_packages(site: Site) -> None:
     assert_apply_finishes(site)
 
 
-def test_compilers_that_cannot_build(site: Site, tmp_path: Path) -> None:
+def test_old_or_broken_compiler_is_reported(site: Site, tmp_path: Path) -> None:
     tree = tmp_path / "redis-7.2.5"
     (tree / "src").mkdir(parents=True)
     (tree / "src/version.h").write_text('#define REDIS_VERSION "7.2.5"\n')
@@ -251,10 +253,10 @@ def test_compilers_that_cannot_build(site: Site, tmp_path: Path) -> None:
     with tarfile.open(tmp_path / "redis.tar.gz", "w:gz") as archive:
         archive.add(tree, "redis-7.2.5")
     write(site, f"{STANDALONE}\nengine: {{flavor: redis, source: tarball, path: redis.tar.gz}}", ("a11",))
-    fake(site.lab, "cc", "echo 'gcc (GCC) 4.8.5 20150623 (Red Hat 4.8.5-44)'")
+    fake_tool(site.lab, "cc", "echo 'gcc (GCC) 4.8.5 20150623 (Red Hat 4.8.5-44)'")
     site.run("apply", "--yes").error(1, "too old for redis 7.2.5", "4.8.5", "gcc 4.9", "source: package")
-    fake(site.lab, "cc", "echo 'cc: internal error: no headers here' >&2; exit 1")
-    fake(site.lab, "apt-get", "echo 'E: Unable to locate package gcc' >&2; exit 100")
+    fake_tool(site.lab, "cc", "echo 'cc: internal error: no headers here' >&2; exit 1")
+    fake_tool(site.lab, "apt-get", "echo 'E: Unable to locate package gcc' >&2; exit 100")
     site.run("apply", "--yes").error(1, "could not be installed", "Unable to locate package", "host a11")
     site.lab.exec("a11", "rm /usr/local/bin/*")
     write(site, f"{STANDALONE}\n{BUNDLED}")
@@ -264,7 +266,7 @@ def test_compilers_that_cannot_build(site: Site, tmp_path: Path) -> None:
 # Ports and folders in use -----------------------------------------------------------------------------------
 
 
-def test_ports_of_another_redis_and_of_another_program(site: Site) -> None:
+def test_ports_used_by_other_programs_are_refused(site: Site) -> None:
     lab = site.lab
     write(site, f"{CLUSTER}\n{BUNDLED}", THREE)
     lab.exec("a11", "apt-get update -qq && apt-get install -qq redis-server && systemctl stop redis-server")
@@ -304,7 +306,7 @@ def test_ports_of_another_redis_and_of_another_program(site: Site) -> None:
     assert_apply_finishes(site)
 
 
-def test_a_foreign_nodes_conf_on_one_host(site: Site) -> None:
+def test_foreign_nodes_conf_is_refused_and_kept(site: Site) -> None:
     data = f"{BASE}/6379/data"
     site.lab.exec("a12", f"mkdir -p {data} && echo theirs >{data}/nodes.conf")
     write(site, CLUSTER, THREE)
@@ -317,7 +319,7 @@ def test_a_foreign_nodes_conf_on_one_host(site: Site) -> None:
 
 
 @contextlib.contextmanager
-def closed(lab: Lab, port: int, host: str) -> Iterator[None]:
+def closed_port(lab: Lab, port: int, host: str) -> Iterator[None]:
     lab.network.close_port(port, host)
     try:
         yield
@@ -325,21 +327,21 @@ def closed(lab: Lab, port: int, host: str) -> Iterator[None]:
         lab.network.open_port(port, host)
 
 
-def test_a_security_group_without_the_ports(site: Site) -> None:
+def test_closed_port_is_reported_with_the_security_group_rule_to_add(site: Site) -> None:
     write(site, f"{CLUSTER}\nclients: public\ntls: false", THREE)
     rule = "add to the security group of a12: inbound, TCP, port"
-    with closed(site.lab, 6379, "a12"):
+    with closed_port(site.lab, 6379, "a12"):
         site.run("apply", "--yes").error(
             1, "cannot reach 198.51.100.12 port 6379", "a12:6379", f"{rule} 6379, source"
         )
-    with closed(site.lab, 16379, "a12"):
+    with closed_port(site.lab, 16379, "a12"):
         words = "cannot reach 198.51.100.12 port 16379 (bus)", "without the bus port", f"{rule} 16379, source"
         site.run("apply", "--yes").error(1, *words, "198.51.100.11/32", "198.51.100.13/32")
     assert_untouched(site.lab)
 
 
-def test_private_addresses_that_are_not_routed(site: Site) -> None:
-    write(site, PAIR, ("a11", "b21"), more=", network: one")
+def test_unroutable_missing_or_wrong_addresses_are_reported(site: Site) -> None:
+    write(site, PAIR, ("a11", "b21"), host_options=", network: one")
     site.run("apply", "--yes").error(1, "cannot reach 10.", "10.88.0.21", "network:", "public:")
     lines = "".join(f"  - {{name: {n}, ssh: root@{site.lab[n].public}}}\n" for n in ("a11", "b21"))
     site.run.write(f"name: {NAME}\n{PAIR}\nhosts:\n{lines}")
@@ -355,7 +357,7 @@ def test_private_addresses_that_are_not_routed(site: Site) -> None:
 # Disks ------------------------------------------------------------------------------------------------------
 
 
-def test_disks_that_are_full(site: Site) -> None:
+def test_full_disks_are_reported_and_apply_resumes(site: Site) -> None:
     lab = site.lab
     write(site, f"{CLUSTER}\n{BUNDLED}", THREE)
     lab.exec("a11", f"mkdir -p {BASE}")
@@ -398,13 +400,13 @@ def apply_paused_at(site: Site, word: str) -> Iterator[subprocess.Popen[str]]:
     )
     with process:
         try:
-            seen = []
+            lines = []
             for line in process.stdout or ():
-                seen.append(line)
+                lines.append(line)
                 if word in line:
                     process.send_signal(signal.SIGSTOP)
                     break
-            assert process.poll() is None, "".join(seen)
+            assert process.poll() is None, "".join(lines)
             yield process
         finally:
             process.kill()
@@ -437,7 +439,7 @@ def test_concurrent_killed_and_interrupted_applies(site: Site) -> None:
 # A running deployment ---------------------------------------------------------------------------------------
 
 
-def test_what_a_running_deployment_refuses(site: Site) -> None:
+def test_invalid_changes_leave_a_running_deployment_alone(site: Site) -> None:
     lab = site.lab
     write(site, CLUSTER, THREE)
     assert_apply_finishes(site)
@@ -446,7 +448,7 @@ def test_what_a_running_deployment_refuses(site: Site) -> None:
         (STANDALONE, "the mode changed from cluster to standalone"),
         (f"{CLUSTER}\nport: 7000", "port changed from 6379 to 7000"),
     ):
-        write(site, text, THREE, more=", network: one")
+        write(site, text, THREE, host_options=", network: one")
         site.run("apply", "--yes").error(4, word, "nothing was changed")
     write(site, CLUSTER, THREE)
     second = site.run.file.read_text().replace(f"name: {NAME}\n", "name: second\n")
@@ -466,8 +468,8 @@ def test_what_a_running_deployment_refuses(site: Site) -> None:
             1, "a13 did not answer", "host a13", "start the host", "redkeep apply --lost a13"
         )
         site.run.write(site.run.file.read_text().replace(", private: 10.77.0.13", ""))
-        shown = {n["name"]: n["role"] for n in site.status()["nodes"]}
-        assert shown == {"a11:6379": "primary", "a12:6379": "primary", "a13:6379": "unreachable"}
+        roles = {n["name"]: n["role"] for n in site.status()["nodes"]}
+        assert roles == {"a11:6379": "primary", "a12:6379": "primary", "a13:6379": "unreachable"}
     finally:
         lab.power_on("a13")
     write(site, CLUSTER, THREE)
@@ -483,9 +485,9 @@ def test_password_with_special_characters(site: Site, engine: str) -> None:
     users = "passwords: {app: {env: APP}, admin: {env: ADMIN}, replication: {env: REPLICATION}}"
     site.run.environment = {
         **site.run.environment,
-        "APP": AWKWARD,
-        "ADMIN": f"{AWKWARD}2",
-        "REPLICATION": f"{AWKWARD}3",
+        "APP": SPECIAL_CHARACTERS,
+        "ADMIN": f"{SPECIAL_CHARACTERS}2",
+        "REPLICATION": f"{SPECIAL_CHARACTERS}3",
     }
     write(site, f"{PAIR}\nclients: public\ntls: false\n{users}\n{engine}", ("a11", "a12"))
     site.run("apply", "--yes").ok()
@@ -496,6 +498,6 @@ def test_password_with_special_characters(site: Site, engine: str) -> None:
         assert client.get("k") == "v"
         assert client.wait(1, 5000) == 1
     # A changed password in the source is rotated in; servers accept both in between.
-    other = {"ADMIN": f"{AWKWARD}4"}
+    other = {"ADMIN": f"{SPECIAL_CHARACTERS}4"}
     site.run("apply", "--yes", env=other).ok()
     assert site.run("apply", "--yes", "--json", env=other).ok().json["steps"] == []

@@ -12,7 +12,7 @@ import pytest
 from redkeep.model.finding import Finding
 from tests.cli import Redkeep
 
-from .blogpost import SENTINEL_HOSTS, WEAK, BlogPost
+from .blogpost import SENTINEL_HOSTS, WEAK_PASSWORD, BlogPost
 from .conftest import LabFactory
 from .site import Site, eventually
 
@@ -23,7 +23,7 @@ ENGINES = [
     pytest.param(("bookworm", "redis"), id="redis-7.0"),
     pytest.param(("trixie", "valkey"), id="valkey-8.1"),
 ]
-CLEAR = "--allow-clear-text"
+ALLOW_CLEAR_TEXT = "--allow-clear-text"
 
 
 @dataclass
@@ -34,17 +34,19 @@ class Case:
     run: Redkeep
 
     def check(self, *arguments: str) -> list[Finding]:
-        return [Finding(**f) for f in self.run("check", *arguments, CLEAR, "--json").json["findings"]]
+        return [
+            Finding(**f) for f in self.run("check", *arguments, ALLOW_CLEAR_TEXT, "--json").json["findings"]
+        ]
 
     def fix(self, *targets: str) -> dict[str, Any]:
-        told = self.run("check", *targets, CLEAR, "--fix", "--yes", "--json", timeout=240)
-        document = dict(told.json)
-        assert "error" not in document, told.transcript
-        assert WEAK not in told.stdout + told.stderr
+        result = self.run("check", *targets, ALLOW_CLEAR_TEXT, "--fix", "--yes", "--json", timeout=240)
+        document = dict(result.json)
+        assert "error" not in document, result.transcript
+        assert WEAK_PASSWORD not in result.stdout + result.stderr
         return document
 
     @property
-    def shop(self) -> list[str]:
+    def sentinel_targets(self) -> list[str]:
         return [*self.post.servers(), *self.post.sentinels()]
 
 
@@ -55,127 +57,140 @@ def case(
     distribution, flavor = request.param
     lab = lab_factory(dict.fromkeys(HOSTS, distribution), layers=[flavor])
     post = BlogPost(lab, flavor)
-    post.follow()
+    post.set_up()
     yield Case(post, Site.at(lab, tmp_path_factory.mktemp("recipe")).run)
     lab.close()
 
 
-def finding_of(found: list[Finding], rule: str, *words: str) -> Finding:
+def finding_of(findings: list[Finding], rule: str, *words: str) -> Finding:
     """The one finding of this rule that has these words in its subject or evidence."""
-    matching = [f for f in found if f.rule == rule and all(w in f"{f.subject} {f.evidence}" for w in words)]
-    assert len(matching) == 1, "\n".join(f"{f.rule} {f.subject}: {f.evidence}" for f in found)
+    matching = [
+        f for f in findings if f.rule == rule and all(w in f"{f.subject} {f.evidence}" for w in words)
+    ]
+    assert len(matching) == 1, "\n".join(f"{f.rule} {f.subject}: {f.evidence}" for f in findings)
     return matching[0]
 
 
 def test_sentinels_that_announce_loopback_are_found(case: Case) -> None:
-    found = case.check(case.post.servers()[0])
+    findings = case.check(case.post.servers()[0])
     finding_of(
-        found,
+        findings,
         "announce-loopback",
         "198.51.100.11:26379",
         "127.0.0.1:26379 is advertised",
         "__sentinel__:hello",
     )
-    watched = finding_of(
-        found, "announce-loopback", "127.0.0.1:6379 is advertised", "GET-MASTER-ADDR-BY-NAME mymaster"
+    primary_finding = finding_of(
+        findings, "announce-loopback", "127.0.0.1:6379 is advertised", "GET-MASTER-ADDR-BY-NAME mymaster"
     )
-    assert watched.subject == "198.51.100.11:6379"
-    unknown = finding_of(found, "not-checked", "10.77.0.12:6379", "no route to this address")
-    assert "add that address" in unknown.fix
+    assert primary_finding.subject == "198.51.100.11:6379"
+    not_checked = finding_of(findings, "not-checked", "10.77.0.12:6379", "no route to this address")
+    assert "add that address" in not_checked.fix
 
 
 def test_all_sentinel_mistakes_are_reported(case: Case) -> None:
-    told = case.run("check", *case.shop, CLEAR)
-    assert told.status == 3
-    assert ": 3 servers, 3 Sentinels" in told.stdout
+    result = case.run("check", *case.sentinel_targets, ALLOW_CLEAR_TEXT)
+    assert result.status == 3
+    assert ": 3 servers, 3 Sentinels" in result.stdout
     prose = [
-        line for line in told.stdout.splitlines()[1:] if "redis-cli " not in line and "redkeep " not in line
+        line for line in result.stdout.splitlines()[1:] if "redis-cli " not in line and "redkeep " not in line
     ]
     assert max(map(len, prose)) <= 80, max(prose, key=len)  # commands to paste are one line each
-    found = case.check(*case.shop)
-    rejoin = finding_of(found, "primary-cannot-rejoin", "198.51.100.11:6379", "masterauth is not set")
+    findings = case.check(*case.sentinel_targets)
+    rejoin = finding_of(findings, "primary-cannot-rejoin", "198.51.100.11:6379", "masterauth is not set")
     assert "198.51.100.12:6379" in rejoin.evidence
-    finding_of(found, "announce-loopback", "127.0.0.1:6379 is advertised (SENTINEL GET-MASTER-ADDR-BY-NAME")
-    finding_of(found, "announce-unroutable", "198.51.100.12:6379", "10.77.0.12:6379", "SENTINEL REPLICAS")
-    assert "198.51.100.21:6379" in finding_of(found, "weak-password", "very common").subject
+    finding_of(
+        findings, "announce-loopback", "127.0.0.1:6379 is advertised (SENTINEL GET-MASTER-ADDR-BY-NAME"
+    )
+    finding_of(findings, "announce-unroutable", "198.51.100.12:6379", "10.77.0.12:6379", "SENTINEL REPLICAS")
+    assert "198.51.100.21:6379" in finding_of(findings, "weak-password", "very common").subject
     for rule in ("sentinel-ghost", "protected-mode-off", "public-exposure", "maxmemory-unset", "no-password"):
-        assert [f for f in found if f.rule == rule], rule
-    opened = next(f for f in found if f.rule == "no-password")
-    assert opened.subject.endswith(":26379")
-    assert f"/etc/{case.post.flavor}/sentinel.conf" in opened.fix
+        assert [f for f in findings if f.rule == rule], rule
+    no_password = next(f for f in findings if f.rule == "no-password")
+    assert no_password.subject.endswith(":26379")
+    assert f"/etc/{case.post.flavor}/sentinel.conf" in no_password.fix
 
 
 def test_all_cluster_mistakes_are_reported(case: Case) -> None:
     targets = case.post.cluster()
-    found = case.check(*targets)
-    unreachable = [f for f in found if f.rule == "announce-unroutable"]
+    findings = case.check(*targets)
+    unreachable = [f for f in findings if f.rule == "announce-unroutable"]
     assert {f.subject for f in unreachable} == {t.rpartition("@")[2] for t in targets}
     assert all("10.77.0." in f.evidence and "from here: " in f.evidence for f in unreachable)
-    assert len([f for f in found if f.rule == "bus-exposed"]) == len(targets)
-    finding_of(found, "weak-password", "very common")
+    assert len([f for f in findings if f.rule == "bus-exposed"]) == len(targets)
+    finding_of(findings, "weak-password", "very common")
 
 
 def test_fix_repairs_and_then_changes_nothing(case: Case) -> None:
     """Also repairs kernel settings on the host whose SSH login is given."""
     lab, overcommit = case.post.lab, "/proc/sys/vm/overcommit_memory"
     lab.exec("a11", f"echo 0 > {overcommit}")
-    fixed = case.fix(*case.shop, "--ssh", f"root@{lab['a11'].public}")
+    fixed = case.fix(*case.sentinel_targets, "--ssh", f"root@{lab['a11'].public}")
     assert fixed["fix"]["changed"]
     assert lab.exec("a11", f"cat {overcommit} /etc/sysctl.d/90-redkeep-check.conf").stdout.split()[0] == "1"
     rules = {f["rule"] for f in fixed["findings"]}
-    mended = {
+    address_rules = {
         "announce-loopback",
         "announce-unroutable",
         "announce-differs",
         "announce-shared",
         "sentinel-ghost",
     }
-    others = {"primary-cannot-rejoin", "protected-mode-off", "sentinels-disagree", "overcommit"}
-    assert not rules & (mended | others), fixed
+    other_rules = {"primary-cannot-rejoin", "protected-mode-off", "sentinels-disagree", "overcommit"}
+    assert not rules & (address_rules | other_rules), fixed
     fixed = case.fix(*case.post.cluster())
     assert fixed["fix"]["changed"]
     rules = {f["rule"] for f in fixed["findings"]}
     assert not rules & {"announce-unroutable", "announce-differs", "protected-mode-off"}, fixed
-    for targets in (case.shop, case.post.cluster()):
+    for targets in (case.sentinel_targets, case.post.cluster()):
         again = case.fix(*targets)
         assert not again["fix"]["changed"], again["fix"]
-        assert not {f["rule"] for f in again["findings"]} & mended
+        assert not {f["rule"] for f in again["findings"]} & address_rules
 
 
 def test_the_password_is_changed_by_the_printed_commands(case: Case) -> None:
     """The commands run unchanged from a shell on the internet, while clients keep working."""
     post = case.post
-    shop, cluster = case.check(*case.shop), case.check(*post.cluster())
-    lines = [line for found in (shop, cluster) for line in finding_of(found, "weak-password").commands]
+    sentinel_findings, cluster_findings = case.check(*case.sentinel_targets), case.check(*post.cluster())
+    lines = [
+        line
+        for findings in (sentinel_findings, cluster_findings)
+        for line in finding_of(findings, "weak-password").commands
+    ]
     # Both get the same new password, so that one client configuration works for both.
     script = "\n".join(line for line in lines if not line.startswith("NEW="))
     new = os.urandom(16).hex()
-    environment = {**os.environ, "REDISCLI_AUTH": WEAK, "NEW": new}
-    done = post.lab.run(["bash", "-c", f"set -o pipefail; {script}"], env=environment)
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "ERR" not in done.stdout
+    environment = {**os.environ, "REDISCLI_AUTH": WEAK_PASSWORD, "NEW": new}
+    result = post.lab.run(["bash", "-c", f"set -o pipefail; {script}"], env=environment)
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert "ERR" not in result.stdout
     post.password = new
-    assert not [f for t in (case.shop, post.cluster()) for f in case.check(*t) if f.rule == "weak-password"]
+    assert not [
+        f
+        for t in (case.sentinel_targets, post.cluster())
+        for f in case.check(*t)
+        if f.rule == "weak-password"
+    ]
 
 
-def test_deployment_file_of_running_servers(case: Case) -> None:
+def test_init_from_writes_a_working_file_for_running_servers(case: Case) -> None:
     """``status`` and ``check`` work with the file, and ``plan`` shows the takeover."""
     run, secret = case.run, {"REDKEEP_PASSWORD": case.post.password}
-    run("init", "--from", case.post.servers()[0], CLEAR, "--trust-discovered").ok()
+    run("init", "--from", case.post.servers()[0], ALLOW_CLEAR_TEXT, "--trust-discovered").ok()
     text = run.file.read_text()
     assert "mode: sentinel" in text
     assert all(f"public: {case.post.lab[n].public}" in text for n in SENTINEL_HOSTS)
     assert case.post.password not in text
-    status = run("status", CLEAR, "--json", env=secret).ok().json
+    status = run("status", ALLOW_CLEAR_TEXT, "--json", env=secret).ok().json
     assert (status["state"], len(status["nodes"])) == ("ok", 6)
     run("status", env=secret).error(4, "no TLS on a public address")
-    checked = run("check", CLEAR, "--json", env=secret)
+    checked = run("check", ALLOW_CLEAR_TEXT, "--json", env=secret)
     assert {f["rule"] for f in checked.json["findings"] if f["severity"] == "error"} == {"no-password"}
     assert "takes over the running servers" in run("plan", env=secret).ok().text
 
 
 def test_a_failover_works_from_outside_and_the_old_primaries_rejoin(case: Case) -> None:
-    """One power cut takes the primary that Sentinels watch, and a primary of the Cluster."""
+    """One power cut stops both the primary that the Sentinels monitor and a primary of the Cluster."""
     post, lab = case.post, case.post.lab
     with lab.inside("cli"):
         write(eventually(post.client), "before")
@@ -190,7 +205,7 @@ def test_a_failover_works_from_outside_and_the_old_primaries_rejoin(case: Case) 
         assert post.has_rejoined("a11", 7000)
         for client in (eventually(post.client), eventually(post.cluster_client)):
             assert all(client.get(f"during:{i}") == str(i) for i in range(100))
-    errors = {f.rule for f in case.check(*case.shop) if f.severity == "error"}
+    errors = {f.rule for f in case.check(*case.sentinel_targets) if f.severity == "error"}
     assert errors <= {"no-password"}
 
 

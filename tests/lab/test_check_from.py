@@ -26,31 +26,33 @@ def site(lab_factory: LabFactory, tmp_path_factory: pytest.TempPathFactory) -> S
     return Site.at(lab, tmp_path_factory.mktemp("from"))
 
 
-def _redis_cli(lab: Lab, *words: str) -> str:
-    told = lab.exec("a11", f"redis-cli -a {PASSWORD} --no-auth-warning {' '.join(words)}", check=False).stdout
-    assert "OK" in told, told
-    return told
+def _redis_cli(lab: Lab, *arguments: str) -> str:
+    result = lab.exec(
+        "a11", f"redis-cli -a {PASSWORD} --no-auth-warning {' '.join(arguments)}", check=False
+    ).stdout
+    assert "OK" in result, result
+    return result
 
 
-def findings(site: Site, rule: str, *words: str) -> list[Any]:
+def findings(site: Site, rule: str, *arguments: str) -> list[Any]:
     target = f"redis://{site.lab['a11'].public}:6379"
-    told = site.run(
-        "check", target, "--allow-clear-text", *words, "--json", env={"REDKEEP_PASSWORD": PASSWORD}
+    result = site.run(
+        "check", target, "--allow-clear-text", *arguments, "--json", env={"REDKEEP_PASSWORD": PASSWORD}
     )
-    assert told.status in (0, 3), told.transcript
-    return [f for f in told.json["findings"] if f["rule"] == rule]
+    assert result.status in (0, 3), result.transcript
+    return [f for f in result.json["findings"] if f["rule"] == rule]
 
 
 def test_private_address_works_only_inside_the_cloud(site: Site) -> None:
     private = f"{site.lab['a11'].private}:6379"
-    (here,) = findings(site, "announce-unroutable")
-    assert f"{private} (CLUSTER SLOTS" in here["evidence"]
-    assert ", from here: " in here["evidence"]
+    (from_here,) = findings(site, "announce-unroutable")
+    assert f"{private} (CLUSTER SLOTS" in from_here["evidence"]
+    assert ", from here: " in from_here["evidence"]
     assert not findings(site, "announce-unroutable", "--from", "a12")
-    (other,) = findings(
+    (from_other_cloud,) = findings(
         site, "announce-unroutable", "--from", "a12", "--from", f"ops@{site.lab['b13'].public}"
     )
-    assert f", from {site.lab['b13'].public}: " in other["evidence"]
+    assert f", from {site.lab['b13'].public}: " in from_other_cloud["evidence"]
     _redis_cli(site.lab, "CONFIG", "SET", "cluster-announce-ip", site.lab["a11"].public)
     assert not findings(site, "announce-unroutable", "--from", "a12", "--from", "b13", "--from", "here")
     _redis_cli(site.lab, "CONFIG", "SET", "cluster-announce-ip", site.lab["a11"].private)
@@ -59,16 +61,16 @@ def test_private_address_works_only_inside_the_cloud(site: Site) -> None:
 def test_host_is_inspected_over_ssh(site: Site, tmp_path: Path) -> None:
     """The host is behind NAT. Files that the user cannot read are read with sudo, or reported."""
     public = site.lab["a11"].public
-    (unseen,) = [f for f in findings(site, "not-checked") if f["evidence"].startswith("the host:")]
-    assert "--ssh USER@HOST" in unseen["fix"]
+    (not_inspected,) = [f for f in findings(site, "not-checked") if f["evidence"].startswith("the host:")]
+    assert "--ssh USER@HOST" in not_inspected["fix"]
     site.lab.exec("a11", "echo 0 > /proc/sys/vm/overcommit_memory")
     for login in (f"root@{public}", f"ops@{public}", "a11"):
-        (found,) = findings(site, "overcommit", "--ssh", login)
-        assert found["subject"] == public
+        (finding,) = findings(site, "overcommit", "--ssh", login)
+        assert finding["subject"] == public
         assert not findings(site, "not-checked", "--ssh", login)
-    (hidden,) = findings(site, "not-checked", "--ssh", f"nosudo@{public}")
-    assert f"{CONFIG} is not readable" in hidden["evidence"]
+    (unreadable,) = findings(site, "not-checked", "--ssh", f"nosudo@{public}")
+    assert f"{CONFIG} is not readable" in unreadable["evidence"]
     site.lab.exec("a11", "echo 1 > /proc/sys/vm/overcommit_memory")
     assert not findings(site, "overcommit", "--ssh", "a11")
-    (useless,) = [f for f in findings(site, "not-checked", "--ssh", "b13") if f["subject"] == "b13"]
-    assert "no node uses any of its addresses" in useless["evidence"]
+    (unused_host,) = [f for f in findings(site, "not-checked", "--ssh", "b13") if f["subject"] == "b13"]
+    assert "no node uses any of its addresses" in unused_host["evidence"]

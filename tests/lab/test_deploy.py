@@ -32,7 +32,7 @@ def deployed(fresh_lab: LabFactory, folder: Path, hosts: dict[str, str], text: s
     return site
 
 
-def on(distribution: str, names: tuple[str, ...]) -> dict[str, str]:
+def hosts_with(distribution: str, names: tuple[str, ...]) -> dict[str, str]:
     return dict.fromkeys(names, distribution)
 
 
@@ -65,13 +65,13 @@ def check_power_cycle(site: Site) -> None:
     client = eventually(site.client)
     write_many(client, "before")
     time.sleep(1.5)  # wait for asynchronous replication
-    victim = site.primaries()[0]["host"]
-    site.lab.power_cut(victim)
+    old_primary = site.primaries()[0]["host"]
+    site.lab.power_cut(old_primary)
     eventually(lambda: write_many(site.client(), "during"))
-    site.lab.power_on(victim)
-    site.lab.wait_ready(victim)
+    site.lab.power_on(old_primary)
+    site.lab.wait_ready(old_primary)
     after = site.wait_ok()
-    assert [n for n in after["nodes"] if n["host"] == victim and n["role"] == "primary"] == []
+    assert [n for n in after["nodes"] if n["host"] == old_primary and n["role"] == "primary"] == []
     client = site.client()
     assert_keys_exist(client, "before")
     assert_keys_exist(client, "during")
@@ -93,12 +93,12 @@ def check_rewrite_and_restart(site: Site) -> None:
 def check_connection_leak(site: Site) -> None:
     """An application leaks connections. Redkeep closes them, but not those of servers behind NAT."""
     (primary,) = site.primaries()
-    counted = "ss -Htn state established 'sport = :6379' | sort"
-    before = site.lab.exec(primary["host"], counted).stdout
+    list_connections = "ss -Htn state established 'sport = :6379' | sort"
+    before = site.lab.exec(primary["host"], list_connections).stdout
     with site.lab.inside("cli"), leaked(6379, site.lab[primary["host"]].public):
         (step,) = site.apply()["steps"]
         assert step["id"].startswith("close-connections"), step
-        assert site.lab.exec(primary["host"], counted).stdout == before
+        assert site.lab.exec(primary["host"], list_connections).stdout == before
         assert site.client().set("after", "the leak")
 
 
@@ -116,7 +116,7 @@ def test_cluster_on_six_hosts_for_clients_on_the_internet(
     site = deployed(
         fresh_lab,
         tmp_path,
-        on(distribution, SIX),
+        hosts_with(distribution, SIX),
         f"mode: cluster\n{engine}\nclients: public\nfailover: fast\n",
     )
     with site.lab.inside("cli"):
@@ -138,7 +138,7 @@ def test_sentinel_over_two_clouds_by_public_addresses(
     site = deployed(
         fresh_lab,
         tmp_path,
-        on(distribution, TWO_CLOUDS),
+        hosts_with(distribution, TWO_CLOUDS),
         f"mode: sentinel\n{engine}\nreplicas: 2\nclients: public\nfailover: fast\nsettings: {{maxclients: {LIMIT}}}\n",
     )
     check_connection_leak(site)
@@ -160,7 +160,7 @@ def test_standalone_with_password(
     site = deployed(
         fresh_lab,
         tmp_path,
-        on(distribution, ("a11",)),
+        hosts_with(distribution, ("a11",)),
         f"mode: standalone\n{engine}\nclients: public\npersistence: aof\n",
     )
     with site.lab.inside("cli"):
@@ -176,28 +176,28 @@ def test_rdb_only_primary_killed_and_restarted_at_once_loses_nothing_confirmed(
     site = deployed(
         fresh_lab,
         tmp_path,
-        on("bookworm", SIX),
+        hosts_with("bookworm", SIX),
         f"mode: cluster\n{REDIS}\nclients: public\npersistence: rdb\nfailover: patient\n",
     )
     with site.lab.inside("cli"):
         client = site.client()
         primary = site.primaries()[0]
-        here = [
+        key_numbers = [
             i
             for i in range(2000)
             if client.get_node_from_key(f"w:{i}").host == site.lab[primary["host"]].public
         ]
-        assert len(here) > 300
+        assert len(key_numbers) > 300
         with client.get_redis_connection(
             client.get_node(host=site.lab[primary["host"]].public, port=6379)
-        ) as one:
-            for i in here:
-                one.set(f"w:{i}", f"value {i}")
-            assert one.wait(1, 5000) == 1
+        ) as connection:
+            for i in key_numbers:
+                connection.set(f"w:{i}", f"value {i}")
+            assert connection.wait(1, 5000) == 1
         site.lab.exec(primary["host"], f"systemctl kill -s KILL {unit(6379)}")
         site.wait_ok()
         client = eventually(site.client)
-        lost = [i for i in here if eventually(partial(client.get, f"w:{i}")) != f"value {i}"]
+        lost = [i for i in key_numbers if eventually(partial(client.get, f"w:{i}")) != f"value {i}"]
         assert lost == []
         assert_unchanged(site)
 
@@ -206,7 +206,7 @@ def test_bundled_engine_on_private_addresses(fresh_lab: LabFactory, tmp_path: Pa
     site = deployed(
         fresh_lab,
         tmp_path,
-        on("bookworm", SIX[:3]),
+        hosts_with("bookworm", SIX[:3]),
         "mode: cluster\nengine: {flavor: valkey, source: bundled}\nfailover: fast\n",
     )
     with site.lab.inside("a11"):
@@ -214,9 +214,9 @@ def test_bundled_engine_on_private_addresses(fresh_lab: LabFactory, tmp_path: Pa
         assert_keys_exist(site.client(), "k")
     assert_unchanged(site)
     site.lab.power_cut("a13")
-    partly = site.run("destroy", "--yes", "--json")
-    assert (partly.status, partly.json["destroyed"]) == (1, ["a11", "a12"]), partly
-    assert list(partly.json["unreached"]) == ["a13"]
+    result = site.run("destroy", "--yes", "--json")
+    assert (result.status, result.json["destroyed"]) == (1, ["a11", "a12"]), result
+    assert list(result.json["unreached"]) == ["a13"]
     site.lab.power_on("a13")
     assert site.run("destroy", "--yes", "--json").ok().json["destroyed"] == ["a13"]
     for name in site.lab.hosts:
@@ -227,11 +227,11 @@ def test_bundled_engine_on_private_addresses(fresh_lab: LabFactory, tmp_path: Pa
 
 def test_pinned_version_of_a_repacked_package(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """Debian's valkey 8.1.1+dfsg1-3 matches that pin, 8.1.1 and 8.1. The server reports 8.1.1."""
-    site = Site.at(fresh_lab(on("trixie", ("a11",))), tmp_path)
+    site = Site.at(fresh_lab(hosts_with("trixie", ("a11",))), tmp_path)
     text = "mode: standalone\nengine: {{flavor: valkey, source: package, version: '{}'}}\n"
     site.write(text.format("8.1.0"))
-    told = "\n".join(site.run("apply", "--yes").error(1, "is not available", "only "))
-    offered = re.search(r"only (\S*\+dfsg\S*?)[,\s]", f"{told} ")
+    error = "\n".join(site.run("apply", "--yes").error(1, "is not available", "only "))
+    offered = re.search(r"only (\S*\+dfsg\S*?)[,\s]", f"{error} ")
     if offered is None:
         pytest.skip("the distribution's package is not a repacked one any more")
     upstream = offered[1].partition("+")[0]

@@ -13,15 +13,15 @@ import pytest
 
 from .conftest import LabFactory
 from .site import Site, eventually, unit
-from .test_deploy import REDIS, SIX, TWO_CLOUDS, deployed, on
+from .test_deploy import REDIS, SIX, TWO_CLOUDS, deployed, hosts_with
 
 pytestmark = pytest.mark.long
 
 
 @pytest.fixture(scope="module")
 def cluster(lab_factory: LabFactory, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    """Six hosts, the data of each on a disk of 400 MB, for clients on the internet."""
-    lab = lab_factory(on("bookworm", SIX))
+    """A Cluster on six hosts, for clients on the internet. Each host has a data disk of 400 MB."""
+    lab = lab_factory(hosts_with("bookworm", SIX))
     for name in SIX:
         lab.exec(name, "mkdir -p /var/lib/redkeep")
         lab.disk.shrink(name, "/var/lib/redkeep", "400M")
@@ -36,27 +36,27 @@ def count_lost_writes(client: Any, run: dict[str, Any]) -> int:
     """Counts the missing acknowledged writes with redis-py."""
     missing = 0
     for shard in run["shards"]:
-        gone = set(shard["unacknowledged"])
-        keys = [f"{shard['keys']}{n}" for n in range(shard["sent"]) if n not in gone]
+        unacknowledged = set(shard["unacknowledged"])
+        keys = [f"{shard['keys']}{n}" for n in range(shard["sent"]) if n not in unacknowledged]
         assert len(keys) == shard["acknowledged"]
         for start in range(0, len(keys), 500):
             missing += sum(v is None for v in client.mget(keys[start : start + 500]))
     return missing
 
 
-def run_drill(site: Site, *words: str) -> dict[str, Any]:
-    found = site.run("drill", *words, "--yes", "--json", "--keep", "--rate", "200").ok().json
-    assert len(found["runs"]) == 1
-    run = dict(found["runs"][0])
+def run_drill(site: Site, *arguments: str) -> dict[str, Any]:
+    result = site.run("drill", *arguments, "--yes", "--json", "--keep", "--rate", "200").ok().json
+    assert len(result["runs"]) == 1
+    run = dict(result["runs"][0])
     assert run["acknowledged"] > 0
     assert count_lost_writes(eventually(site.client), run) == run["lost"]
     assert site.wait_ok()
-    assert Path(found["report"]).read_text().startswith("<!doctype html>")
+    assert Path(result["report"]).read_text().startswith("<!doctype html>")
     return run
 
 
 @pytest.mark.parametrize("fault", ["primary-kill", "replica-kill", "host-loss"])
-def test_nothing_is_lost(cluster: Site, fault: str) -> None:
+def test_kills_and_host_loss_lose_no_writes(cluster: Site, fault: str) -> None:
     run = run_drill(cluster, fault, *(("--hold", "6") if fault == "host-loss" else ()))
     assert run["lost"] == 0
     assert (run["voted_ms"] is not None) == (fault != "replica-kill"), run["events"]
@@ -74,14 +74,16 @@ def test_partition_between_two_groups_of_hosts(cluster: Site) -> None:
     """Isolates a primary and another shard's replica. Then tries a partition that neither side would survive."""
     nodes = cluster.status()["nodes"]
     primaries = [n for n in nodes if n["role"] == "primary"]
-    stray = next(n for n in nodes if n["role"] == "replica" and n["primary"] != primaries[0]["name"])
-    near = [primaries[0]["host"], stray["host"]]
-    far = [h for h in SIX if h not in near]
-    run = run_drill(cluster, "partition", "--groups", f"{','.join(near)}/{','.join(far)}", "--hold", "8")
-    assert run["subject"] == "+".join(near)
+    other_replica = next(n for n in nodes if n["role"] == "replica" and n["primary"] != primaries[0]["name"])
+    isolated = [primaries[0]["host"], other_replica["host"]]
+    remaining = [h for h in SIX if h not in isolated]
+    run = run_drill(
+        cluster, "partition", "--groups", f"{','.join(isolated)}/{','.join(remaining)}", "--hold", "8"
+    )
+    assert run["subject"] == "+".join(isolated)
     assert run["lost"] > 0
     assert [s["shard"] for s in run["shards"] if s["lost"]] == ["shard 1"], run
-    for host in near:
+    for host in isolated:
         assert "redkeep" not in cluster.lab.exec(host, "nft list tables").stdout
     successor = next(n["host"] for n in nodes if n["primary"] == primaries[0]["name"])
     halves = [primaries[0]["host"], primaries[1]["host"], successor]
@@ -92,7 +94,7 @@ def test_partition_between_two_groups_of_hosts(cluster: Site) -> None:
 
 
 def test_disk_that_cannot_be_slowed_is_reported(cluster: Site) -> None:
-    """The lab's disks are memory."""
+    """The lab's disks are in memory."""
     cluster.run("drill", "slow-disk", "--yes").error(4, "the data lies on tmpfs", "drill this fault on hosts")
     assert "redkeep-drill" not in cluster.lab.exec(SIX[0], "systemctl list-timers --all --no-legend").stdout
 
@@ -102,11 +104,11 @@ def test_a_full_disk_stops_writes_until_there_is_room(cluster: Site) -> None:
     assert run["errors"] > 0, "a snapshot that fails stops writes"
     assert run["lost"] == 0
     assert run["window_ms"] > 1000
-    left = cluster.lab.exec(run["subject"], "ls /var/lib/redkeep/*/*/data").stdout
-    assert "fill" not in left
+    files = cluster.lab.exec(run["subject"], "ls /var/lib/redkeep/*/*/data").stdout
+    assert "fill" not in files
 
 
-def test_a_hang_is_undone_by_the_host_when_the_tool_was_killed(cluster: Site) -> None:
+def test_a_hang_is_undone_by_the_host_when_redkeep_was_killed(cluster: Site) -> None:
     process = cluster.lab.popen(
         cluster.run.argv("drill", "primary-hang", "--yes", "--hold", "5"),
         cwd=cluster.run.folder,
@@ -120,8 +122,8 @@ def test_a_hang_is_undone_by_the_host_when_the_tool_was_killed(cluster: Site) ->
         for line in process.stderr or ():
             if line.startswith("primary-hang: "):
                 break
-        victim = line.split()[1]
-        host, _, port = victim.partition(":")
+        node = line.split()[1]
+        host, _, port = node.partition(":")
         eventually(lambda: _assert_state(cluster, host, port, "T"))
         process.send_signal(signal.SIGKILL)
     eventually(lambda: _assert_state(cluster, host, port, "S"))
@@ -130,18 +132,18 @@ def test_a_hang_is_undone_by_the_host_when_the_tool_was_killed(cluster: Site) ->
 
 
 def _assert_state(site: Site, host: str, port: str, letter: str) -> None:
-    found = site.lab.exec(
+    state = site.lab.exec(
         host, f"ps -o stat= -p $(systemctl show -p MainPID --value {unit(int(port))})"
     ).stdout
-    assert found.startswith(letter), found
+    assert state.startswith(letter), state
 
 
 def test_sentinel_partition_is_reported_as_lossy(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """A primary that is cut off from its Sentinels acknowledges as long as clients reach it, and all of that is lost."""
+    """A primary that is cut off from its Sentinels still acknowledges writes, and all of these writes are lost."""
     site = deployed(
         fresh_lab,
         tmp_path,
-        on("bookworm", TWO_CLOUDS),
+        hosts_with("bookworm", TWO_CLOUDS),
         f"mode: sentinel\n{REDIS}\nreplicas: 2\nclients: public\nfailover: fast\ndrills: allowed\n",
     )
     with ExitStack() as stack:

@@ -10,7 +10,9 @@ from .conftest import LabFactory
 from .site import Site
 
 
-def test_from_init_to_the_first_key(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_init_and_apply_give_a_working_deployment_in_two_clouds(
+    fresh_lab: LabFactory, tmp_path: Path
+) -> None:
     lab = fresh_lab(dict.fromkeys(("a11", "a12", "a13", "b21", "b22"), "trixie"))
     site = Site.at(lab, tmp_path)
     hosts = [word for h in lab.hosts.values() for word in ("--host", f"{h.name}=root@{h.public}")]

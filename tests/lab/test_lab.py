@@ -35,7 +35,7 @@ def connects(lab: Lab, source: str, address: str, port: int = 22, timeout: float
     return lab.call(attempt, source)
 
 
-def source_seen(lab: Lab, source: str, target: str, address: str) -> str:
+def source_address(lab: Lab, source: str, target: str, address: str) -> str:
     """The source address under which a connection arrives at a host."""
 
     def server() -> socket.socket:
@@ -58,12 +58,12 @@ def test_ssh_login_as_root_and_as_users_with_and_without_sudo(lab: Lab) -> None:
     assert "password" in refused.stderr
 
 
-def test_fingerprint_is_what_the_host_shows(lab: Lab) -> None:
-    shown = lab.run(["ssh-keyscan", "-t", "ed25519", lab["a12"].public]).stdout
-    listed = subprocess.run(
-        ["ssh-keygen", "-lf", "-"], input=shown, capture_output=True, text=True, check=True
+def test_fingerprint_matches_the_host_key(lab: Lab) -> None:
+    output = lab.run(["ssh-keyscan", "-t", "ed25519", lab["a12"].public]).stdout
+    fingerprints = subprocess.run(
+        ["ssh-keygen", "-lf", "-"], input=output, capture_output=True, text=True, check=True
     )
-    assert listed.stdout.split()[1] == lab.ssh.fingerprint("a12")
+    assert fingerprints.stdout.split()[1] == lab.ssh.fingerprint("a12")
 
 
 def test_hosts_boot_completely(lab: Lab) -> None:
@@ -76,13 +76,13 @@ class TestAddresses:
         assert all(connects(lab, "cli", host.public) for host in lab.hosts.values())
         assert not connects(lab, "cli", lab["a11"].private)
 
-    def test_private_addresses_end_at_the_cloud(self, lab: Lab) -> None:
+    def test_private_addresses_work_only_inside_their_cloud(self, lab: Lab) -> None:
         assert connects(lab, "a11", lab["a12"].private)
         assert not connects(lab, "a11", lab["b21"].private)
         assert not connects(lab, "b21", lab["a11"].private)
 
     @pytest.mark.parametrize(
-        ("source", "target", "by", "seen"),
+        ("source", "target", "by", "expected"),
         [
             ("cli", "a11", "public", CLIENT_ADDRESS),
             ("a11", "b21", "public", "198.51.100.11"),
@@ -92,14 +92,16 @@ class TestAddresses:
             ("a11", "a11", "public", "198.51.100.11"),
         ],
     )
-    def test_nat_rewrites_the_source(self, lab: Lab, source: str, target: str, by: str, seen: str) -> None:
+    def test_nat_rewrites_the_source(
+        self, lab: Lab, source: str, target: str, by: str, expected: str
+    ) -> None:
         address = lab[target].public if by == "public" else lab[target].private
-        assert source_seen(lab, source, target, address) == seen
+        assert source_address(lab, source, target, address) == expected
 
-    def test_a_host_does_not_know_its_public_address(self, lab: Lab) -> None:
-        shown = lab.exec("a11", "ip -4 -o address show dev eth0").stdout
-        assert lab["a11"].private in shown
-        assert lab["a11"].public not in shown
+    def test_public_address_is_not_on_the_hosts_interface(self, lab: Lab) -> None:
+        output = lab.exec("a11", "ip -4 -o address show dev eth0").stdout
+        assert lab["a11"].private in output
+        assert lab["a11"].public not in output
 
 
 class TestNetworkFaults:
@@ -119,17 +121,17 @@ class TestNetworkFaults:
             connection.settimeout(5)
             assert connection.recv(64)
 
-    @pytest.mark.parametrize(("one", "other"), [("a11", "a12"), ("a11", "b21"), ("cli", "b21")])
-    def test_cut_pair_leaves_others_alone(self, lab: Lab, one: str, other: str) -> None:
-        lab.network.cut_pair(one, other)
+    @pytest.mark.parametrize(("source", "target"), [("a11", "a12"), ("a11", "b21"), ("cli", "b21")])
+    def test_cut_pair_leaves_others_alone(self, lab: Lab, source: str, target: str) -> None:
+        lab.network.cut_pair(source, target)
         try:
-            assert not connects(lab, one, lab[other].public, timeout=0.3)
-            assert connects(lab, "a13", lab[other].public)
+            assert not connects(lab, source, lab[target].public, timeout=0.3)
+            assert connects(lab, "a13", lab[target].public)
         finally:
-            lab.network.heal_pair(one, other)
-        assert connects(lab, one, lab[other].public)
+            lab.network.heal_pair(source, target)
+        assert connects(lab, source, lab[target].public)
 
-    def test_security_group(self, lab: Lab) -> None:
+    def test_security_group_blocks_closed_ports_from_outside(self, lab: Lab) -> None:
         assert not connects(lab, "cli", lab["a12"].public, 9999, timeout=0.3)
         lab.network.close_port(22, "a12")
         try:
@@ -146,7 +148,7 @@ class TestNetworkFaults:
             lab.network.open_port(22)
         assert connects(lab, "cli", lab["b21"].public)
 
-    def test_loss(self, lab: Lab) -> None:
+    def test_packet_loss_drops_the_given_share(self, lab: Lab) -> None:
         ping = f"ping -q -i 0.005 -W 1 -c 200 {lab['a14'].private} | grep -o '[0-9.]*% packet loss'"
         lab.network.loss("a14", 50)
         try:
@@ -160,17 +162,17 @@ class TestNetworkFaults:
         with lab.call(lambda: socket.create_connection((lab["a15"].public, 22), 2)) as connection:
             lab.network.delay(40)
             try:
-                slow = connect_ms(lab, lab["a15"].public)
+                delayed_ms = connect_ms(lab, lab["a15"].public)
                 connection.sendall(b"SSH-2.0-test\r\n")
                 assert connection.recv(64)
             finally:
                 lab.network.delay(0)
-        assert 40 <= slow < 50
+        assert 40 <= delayed_ms < 50
         assert connect_ms(lab, lab["a15"].public) < 10
 
 
 def connect_ms(lab: Lab, address: str) -> float:
-    """The shortest of some round trips from the client."""
+    """Returns the shortest of five connection times from the client."""
 
     def attempt() -> float:
         begin = time.perf_counter()
@@ -225,10 +227,10 @@ class TestHosts:
         before = lab.exec("a16", "cat /proc/sys/kernel/random/boot_id").stdout
         ssh(lab, "a16", "systemctl reboot")
         deadline = time.monotonic() + 20
-        while (again := ssh(lab, "a16", "cat /proc/sys/kernel/random/boot_id").stdout) in ("", before):
+        while (boot_id := ssh(lab, "a16", "cat /proc/sys/kernel/random/boot_id").stdout) in ("", before):
             assert time.monotonic() < deadline
             time.sleep(0.1)
-        assert again
+        assert boot_id
 
     def test_changed_host_key_is_refused(self, lab: Lab) -> None:
         old = lab.ssh.fingerprint("a16")
@@ -242,8 +244,8 @@ class TestHosts:
     def test_small_disk_fills_and_frees(self, lab: Lab) -> None:
         lab.exec("a16", "install -d -o ops -m 0750 /srv/data; echo content > /srv/data/file")
         lab.disk.shrink("a16", "/srv/data", "1M")
-        shown = lab.exec("a16", "stat -c '%U %a' /srv/data; cat /srv/data/file").stdout
-        assert shown.split() == ["ops", "750", "content"]
+        output = lab.exec("a16", "stat -c '%U %a' /srv/data; cat /srv/data/file").stdout
+        assert output.split() == ["ops", "750", "content"]
         lab.disk.fill("a16", "/srv/data")
         assert "No space left" in lab.exec("a16", "echo more > /srv/data/other", check=False).stderr
         lab.disk.free("a16", "/srv/data")
@@ -261,12 +263,12 @@ class TestHosts:
             lab.set_clock("a16", 0)
         assert ahead("a16") == pytest.approx(0, abs=2)
 
-    def test_kernel_settings_are_the_hosts_own(self, lab: Lab) -> None:
-        ours = Path("/proc/sys/vm/overcommit_memory").read_text()
+    def test_each_host_has_its_own_kernel_settings(self, lab: Lab) -> None:
+        outer_value = Path("/proc/sys/vm/overcommit_memory").read_text()
         lab.exec("a15", "sysctl -w vm.overcommit_memory=1")
         assert lab.exec("a15", "cat /proc/sys/vm/overcommit_memory").stdout.strip() == "1"
         assert lab.exec("a14", "cat /proc/sys/vm/overcommit_memory").stdout.strip() == "0"
-        assert Path("/proc/sys/vm/overcommit_memory").read_text() == ours
+        assert Path("/proc/sys/vm/overcommit_memory").read_text() == outer_value
 
 
 INSTALL = "export DEBIAN_FRONTEND=noninteractive; apt-get -q update && apt-get -q -y install"
@@ -278,9 +280,8 @@ INSTALL = "export DEBIAN_FRONTEND=noninteractive; apt-get -q update && apt-get -
         ("bookworm", "redis", "v=7.0."),
         ("trixie", "redis", "v=8.0."),
         ("trixie", "valkey", "v=8.1."),
-        pytest.param(
-            "forky", "redis", "v=8.0.", marks=pytest.mark.long
-        ),  # needs a third image, minutes to build
+        # forky needs a third image, which takes minutes to build.
+        pytest.param("forky", "redis", "v=8.0.", marks=pytest.mark.long),
         pytest.param("forky", "valkey", "v=9.1.", marks=pytest.mark.long),
     ],
 )
@@ -305,13 +306,13 @@ def test_layers_and_published_files(fresh_lab: LabFactory, tmp_path: Path) -> No
 
 
 def test_two_labs_do_not_see_each_other(fresh_lab: LabFactory) -> None:
-    one, other = fresh_lab(["a11"]), fresh_lab(["a11"])
-    one.exec("a11", "touch /root/one")
-    assert ssh(one, "a11", "ls /root").stdout.split() == ["one"]
-    assert ssh(other, "a11", "ls /root").stdout == ""
-    one.power_cut("a11")
-    assert not connects(one, "cli", one["a11"].public, timeout=0.3)
-    assert connects(other, "cli", other["a11"].public)
+    first, second = fresh_lab(["a11"]), fresh_lab(["a11"])
+    first.exec("a11", "touch /root/one")
+    assert ssh(first, "a11", "ls /root").stdout.split() == ["one"]
+    assert ssh(second, "a11", "ls /root").stdout == ""
+    first.power_cut("a11")
+    assert not connects(first, "cli", first["a11"].public, timeout=0.3)
+    assert connects(second, "cli", second["a11"].public)
 
 
 class TestCleanup:
@@ -319,17 +320,17 @@ class TestCleanup:
 
     def test_close(self) -> None:
         with Lab(["a11", "b21"]) as lab:
-            assert traces(lab.directory.name)
-        assert traces(lab.directory.name) == []
+            assert leftovers(lab.directory.name)
+        assert leftovers(lab.directory.name) == []
 
     def test_keeper_killed(self) -> None:
         with Lab(["a11", "b21"]) as lab:
             os.kill(lab.keeper_pid, signal.SIGKILL)
             deadline = time.monotonic() + 5
-            while connectable(lab) and time.monotonic() < deadline:
+            while is_running(lab) and time.monotonic() < deadline:
                 time.sleep(0.05)
-            assert not connectable(lab)
-        assert traces(lab.directory.name) == []
+            assert not is_running(lab)
+        assert leftovers(lab.directory.name) == []
 
     def test_owner_killed(self) -> None:
         program = "from tests.lab import Lab; lab = Lab(['a11', 'b21']); print(lab.directory.name, flush=True); input()"
@@ -337,31 +338,31 @@ class TestCleanup:
         with subprocess.Popen([sys.executable, "-c", program], cwd=_ROOT, **pipes) as owner:
             assert owner.stdout is not None
             name = owner.stdout.readline().strip()
-            assert traces(name)
+            assert leftovers(name)
             owner.kill()
         deadline = time.monotonic() + 10
-        while traces(name) and time.monotonic() < deadline:
+        while leftovers(name) and time.monotonic() < deadline:
             time.sleep(0.1)
-        assert traces(name) == []
+        assert leftovers(name) == []
 
 
-def connectable(lab: Lab) -> bool:
+def is_running(lab: Lab) -> bool:
     try:
         return lab.run(["true"]).returncode == 0
     except OSError:
         return False
 
 
-def traces(name: str) -> list[str]:
+def leftovers(name: str) -> list[str]:
     """Returns the leftovers of a lab on this machine."""
-    found = [str(path) for path in Path(tempfile.gettempdir()).glob(name)]
+    paths = [str(path) for path in Path(tempfile.gettempdir()).glob(name)]
     for base in Path("/sys/fs/cgroup").rglob(name):
-        found.append(str(base))
+        paths.append(str(base))
     for process in Path("/proc").glob("[0-9]*"):
         try:
             text = "".join((process / file).read_text() for file in ("cmdline", "cgroup", "mountinfo"))
         except OSError:
             continue
         if name in text:
-            found.append(str(process))
-    return found
+            paths.append(str(process))
+    return paths

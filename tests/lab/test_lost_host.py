@@ -17,7 +17,9 @@ BUNDLED = "engine: {flavor: valkey, source: bundled}\naccept_risk: true"
 UNFINISHED = "/var/lib/redkeep/shop/unfinished.json"
 
 
-def test_one_of_two_hosts_is_lost(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_replica_is_promoted_after_one_of_two_hosts_is_declared_lost(
+    fresh_lab: LabFactory, tmp_path: Path
+) -> None:
     """Regression: the lost host had the primary, and apply waited for a failover that plain replication lacks."""
     site = Site.at(fresh_lab(["a11", "a12"]), tmp_path)
     text = f"mode: standalone\nreplicas: 1\n{BUNDLED}"
@@ -28,7 +30,7 @@ def test_one_of_two_hosts_is_lost(fresh_lab: LabFactory, tmp_path: Path) -> None
         assert client.set("k", "v")
         assert client.wait(1, 5000) == 1
 
-    # each host was changed while the other could not be reached
+    # Pretend that each host was changed while the other was unreachable.
     applied = json.loads(site.lab.exec("a12", f"cat {UNFINISHED}").stdout)
     assert applied["requests"] == {}
     other = json.dumps(applied | {"file": "another"})
@@ -54,7 +56,7 @@ def test_one_of_two_hosts_is_lost(fresh_lab: LabFactory, tmp_path: Path) -> None
     with site.lab.inside("a12"):
         assert eventually(lambda: site.client().get("k")) == "v"
         assert site.client().set("k", "new")
-    assert site.apply()["steps"] == [], "the lost host is no member any more"
+    assert site.apply()["steps"] == [], "the lost host must no longer be a member"
 
 
 @pytest.mark.long

@@ -36,23 +36,25 @@ def test_a_server_in_a_private_network_moves_to_another_host(
     lab.exec("a11", f"cd /tmp && redis-server --port 7000 --bind {private} --requirepass old --daemonize yes")
     client = f"redis-cli -h {private} -p 7000 -a old --no-auth-warning"
     lab.exec("a11", f"for i in $(seq 300); do echo SET key:$i $i; done | {client} >/dev/null")
-    ready = ("--yes", "--applications-ready", "--json")
-    copied = site.run("migrate", f"redis://:old@{private}:7000", *ready).ok().json
+    options = ("--yes", "--applications-ready", "--json")
+    copied = site.run("migrate", f"redis://:old@{private}:7000", *options).ok().json
     assert (copied["keys"], copied["different"]) == (300, 0)
     assert "no configuration file" in copied["warnings"][0]
-    assert len(site.run("url", "--json").ok().json["urls"]) == 1, "the others have no keys and no hash slots"
-    assert site.run("migrate", "--cut-over", *ready).ok().json["phase"] == "cut-over"
+    assert len(site.run("url", "--json").ok().json["urls"]) == 1, (
+        "the other servers have no keys and no hash slots"
+    )
+    assert site.run("migrate", "--cut-over", *options).ok().json["phase"] == "cut-over"
     assert "READONLY" in lab.exec("a11", f"{client} SET key:1 other").stdout
-    assert site.run("migrate", "--back", *ready).ok().json["phase"] == "back"
+    assert site.run("migrate", "--back", *options).ok().json["phase"] == "back"
     assert "OK" in lab.exec("a11", f"{client} SET key:1 other").stdout
-    site.run("migrate", "--cut-over", *ready).ok()
-    site.run("migrate", "--finish", *ready).ok()
+    site.run("migrate", "--cut-over", *options).ok()
+    site.run("migrate", "--finish", *options).ok()
     assert site.apply()["changed"] is (text == CLUSTER)  # the other servers join
     assert site.apply()["changed"] is False
 
 
 @pytest.mark.long
-def test_valkey_8_becomes_a_cluster(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_valkey_8_server_is_migrated_into_a_cluster(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """Debian 13 has Valkey 8, which ``tests/live/migrate/test_migrate_versions.py`` cannot download."""
     lab = fresh_lab({"a11": "trixie", "a12": "bookworm"})
     site = Site.at(lab, tmp_path)
@@ -73,9 +75,9 @@ def test_valkey_8_becomes_a_cluster(fresh_lab: LabFactory, tmp_path: Path) -> No
         "SET greeting hello EX 10000",
     ):
         lab.exec("a11", f"{client} {command}")
-    ready = ("--yes", "--applications-ready", "--json")
+    options = ("--yes", "--applications-ready", "--json")
     for argument in (f"redis://:old@{private}:7000", "--cut-over", "--back", "--cut-over", "--finish"):
-        assert not site.run("migrate", argument, *ready).ok().json["copied"]
+        assert not site.run("migrate", argument, *options).ok().json["copied"]
     site.apply()
     site.run("reshard", "--rebalance", "--yes").ok()
     assert "hello" in site.run("cli", "FCALL", "read", "1", "greeting").ok().stdout
@@ -84,10 +86,10 @@ def test_valkey_8_becomes_a_cluster(fresh_lab: LabFactory, tmp_path: Path) -> No
 
 @pytest.mark.long
 @pytest.mark.parametrize("mode", ["sentinel", "standalone"])
-def test_the_new_primary_loses_power_during_the_cut_over(
+def test_cut_over_resumes_after_the_new_primary_loses_power(
     fresh_lab: LabFactory, tmp_path: Path, mode: str
 ) -> None:
-    """Its start gate then finds replicas that are ahead, and no Sentinel that would promote one."""
+    """After the reboot, the primary's start gate finds replicas that are ahead, and no Sentinel would promote one."""
     lab = fresh_lab(["a11", "a12", "a13", "a14"])
     site = Site.at(lab, tmp_path)
     site.write(STANDALONE.replace("standalone", mode) + "replicas: 2\n", only=["a11", "a12", "a13"])
@@ -95,10 +97,10 @@ def test_the_new_primary_loses_power_during_the_cut_over(
     private = lab["a14"].private
     lab.exec("a14", "apt-get -qq update && apt-get -qq install -y redis-server", timeout=120)
     lab.exec("a14", f"cd /tmp && redis-server --port 7000 --bind {private} --requirepass old --daemonize yes")
-    ready = ("--yes", "--applications-ready")
-    site.run("migrate", f"redis://:old@{private}:7000", *ready).ok()
+    options = ("--yes", "--applications-ready")
+    site.run("migrate", f"redis://:old@{private}:7000", *options).ok()
     written = 0
-    command = site.run.argv("migrate", "--cut-over", *ready)
+    command = site.run.argv("migrate", "--cut-over", *options)
     with (
         lab.popen(command, cwd=site.run.folder, env=site.run.variables()) as process,
         lab.inside("a14"),
@@ -107,12 +109,12 @@ def test_the_new_primary_loses_power_during_the_cut_over(
         with suppress(ReadOnlyError):
             while process.poll() is None:
                 written = old.incr("written")
-        while old.info("replication")["master_port"] == 1:  # until the new one is promoted
+        while old.info("replication")["master_port"] == 1:  # until the new server is promoted
             pass
         lab.power_cut("a11")
         process.kill()
     lab.power_on("a11")
-    site.run("migrate", "--cut-over", *ready).ok()
-    site.run("migrate", "--finish", *ready).ok()
+    site.run("migrate", "--cut-over", *options).ok()
+    site.run("migrate", "--finish", *options).ok()
     site.wait_ok()
     assert str(written) in site.run("cli", "GET", "written").ok().stdout

@@ -18,7 +18,7 @@ DATA = f"{BASE}/6379/data"
 USER = f"redkeep-{NAME}"
 SECRET = "/root/secret"
 #: Listens on each port as soon as it is free, answers every request, and prints what it receives.
-LISTENS = r"""
+LISTENER = r"""
 use IO::Socket::INET; $| = 1; $SIG{CHLD} = "IGNORE";
 for my $port (@ARGV) {
     next if fork;
@@ -37,7 +37,7 @@ print "ready\n"; sleep 600;
 """
 
 
-def runs_as(site: Site, user: str, *command: str, host: str = "a11") -> None:
+def start_as(site: Site, user: str, *command: str, host: str = "a11") -> None:
     """Starts a process as that user on the host, and waits until it is ready."""
     site.lab.exec(host, f"systemd-run -q --unit=of-{user} --uid={user} -- {shlex.join(command)}")
     site.lab.exec(host, f"until journalctl -u of-{user} -o cat | grep -q ready; do sleep 0.1; done")
@@ -52,29 +52,29 @@ def test_other_users_of_a_host_get_no_files_of_root(fresh_lab: LabFactory, tmp_p
         "a11", f"mkdir -m 700 {SECRET}; cd {SECRET}; echo 'maxmemory 7mb' >node.conf; chmod 600 node.conf"
     )
 
-    def kept() -> bool:
-        shown = lab.exec("a11", f"cd {SECRET}; stat -c '%U %a %n' *; cat node.conf", check=False).stdout
-        return shown == "root 600 node.conf\nmaxmemory 7mb\n"
+    def secret_is_intact() -> bool:
+        listing = lab.exec("a11", f"cd {SECRET}; stat -c '%U %a %n' *; cat node.conf", check=False).stdout
+        return listing == "root 600 node.conf\nmaxmemory 7mb\n"
 
     # The server's user empties its folder so that apply writes there, and plants symlinks.
-    runs_as(site, USER, "perl", "-e", SYMLINK_ATTACK, DATA, SECRET)
+    start_as(site, USER, "perl", "-e", SYMLINK_ATTACK, DATA, SECRET)
     lab.exec("a11", f"find {DATA} -mindepth 1 -delete", user=USER)
     site.run("apply", "--yes")
-    assert kept()
+    assert secret_is_intact()
     lab.exec("a11", f"systemctl stop of-{USER} {unit(6379)}; find {DATA} -mindepth 1 -delete")
 
     # an ordinary account locks all that it can open
-    runs_as(site, "nosudo", "bash", "-c", LOCK_ATTACK, "locks", BASE)
+    start_as(site, "nosudo", "bash", "-c", LOCK_ATTACK, "locks", BASE)
     assert site.apply()["verified"]["ok"]
     assert lab.exec("a11", f"find {BASE} -name '*lock' -printf '%f %m\n'").stdout == "operator.lock 600\n"
 
     # Symlinks replace the server's files. Redkeep reads and writes them as their owner.
     lab.exec("a11", f"ln -sf {SECRET}/node.conf {DATA}/node.conf", user=USER)
-    told = site.run("check", "--json").stdout
-    assert "7mb" not in told
-    assert "7340032" not in told
+    report = site.run("check", "--json").stdout
+    assert "7mb" not in report
+    assert "7340032" not in report
     site.run("destroy", "--yes").ok()
-    assert kept()
+    assert secret_is_intact()
 
 
 def test_the_bus_is_closed_to_other_users_of_a_host(fresh_lab: LabFactory, tmp_path: Path) -> None:
@@ -122,7 +122,7 @@ def test_no_password_is_sent_to_another_user_who_listens_on_a_servers_port(
     assert site.apply()["verified"]["ok"]
     replica = next(n["name"].partition(":")[0] for n in site.status()["nodes"] if n["role"] == "replica")
     units = f"{unit(6379)} {unit(26379, sentinel=True)}"
-    runs_as(site, "nosudo", "perl", "-e", LISTENS, "6379", "26379", host=replica)
+    start_as(site, "nosudo", "perl", "-e", LISTENER, "6379", "26379", host=replica)
     site.lab.exec(replica, f"systemctl stop {units}")
     log = "journalctl -u of-nosudo -o cat"
     site.lab.exec(replica, f"until [ $({log} | grep -c took) = 2 ]; do sleep 0.1; done")
@@ -130,8 +130,8 @@ def test_no_password_is_sent_to_another_user_who_listens_on_a_servers_port(
     assert site.status()["state"] != "ok"
     site.run("check")
     site.run("apply", "--yes")
-    heard = f"{log} | grep -aoE 'heard|^(redkeep|gate|replication|sentinel)' | sort -u"
-    assert site.lab.exec(replica, heard).stdout == ""
+    list_received = f"{log} | grep -aoE 'heard|^(redkeep|gate|replication|sentinel)' | sort -u"
+    assert site.lab.exec(replica, list_received).stdout == ""
     site.lab.exec(replica, f"systemctl stop of-nosudo; systemctl start {units}")
     site.wait_ok()
     assert site.apply()["steps"] == []

@@ -8,30 +8,32 @@ from .conftest import LabFactory
 from .site import Site, unit
 
 
-def test_a_masked_unit_and_a_server_started_by_hand(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_apply_recovers_from_a_masked_unit_and_a_server_started_by_hand(
+    fresh_lab: LabFactory, tmp_path: Path
+) -> None:
     site = Site.at(fresh_lab({"a11": "bookworm"}, layers=["redis"]), tmp_path)
     site.lab.exec("a11", "systemctl disable -q --now redis-server")
     site.write("mode: standalone\nclients: private")
     site.apply()
-    own = unit(6379)
-    mask = f"ln -sf /dev/null /etc/systemd/system/{own}; systemctl daemon-reload"
-    pid = f"systemctl show -p MainPID --value {own}"
+    service = unit(6379)
+    mask = f"ln -sf /dev/null /etc/systemd/system/{service}; systemctl daemon-reload"
+    pid = f"systemctl show -p MainPID --value {service}"
     before = site.lab.exec("a11", f"{mask}; {pid}").stdout
 
-    assert site.apply()["verified"]["ok"], "its own process has the port"
-    assert site.lab.exec("a11", pid).stdout == before, "nothing was restarted"
+    assert site.apply()["verified"]["ok"], "the port belongs to the deployment's own server"
+    assert site.lab.exec("a11", pid).stdout == before, "the server must not be restarted"
 
-    site.lab.exec("a11", f"{mask}; systemctl kill -s KILL {own}; sleep 1")
-    (found,) = (f for f in site.run("check", "--json").json["findings"] if f["rule"] == "start-failed")
-    assert own in found["evidence"], found
-    assert "masked" in found["evidence"], found
-    assert found["fix"].split("\n")[-1].strip() == "redkeep apply"
+    site.lab.exec("a11", f"{mask}; systemctl kill -s KILL {service}; sleep 1")
+    (finding,) = (f for f in site.run("check", "--json").json["findings"] if f["rule"] == "start-failed")
+    assert service in finding["evidence"], finding
+    assert "masked" in finding["evidence"], finding
+    assert finding["fix"].split("\n")[-1].strip() == "redkeep apply"
     assert site.apply()["verified"]["ok"]
     assert site.run("status", "--json").ok().json["state"] == "ok"
 
     by_hand = (
-        f"u=$(systemctl show -p User --value {own}); c=$(systemctl cat {own} | sed -n 's/^ExecStart=//p'); "
-        f"systemctl stop {own}; setsid runuser -u $u -- $c >/dev/null 2>&1 & sleep 3"
+        f"u=$(systemctl show -p User --value {service}); c=$(systemctl cat {service} | sed -n 's/^ExecStart=//p'); "
+        f"systemctl stop {service}; setsid runuser -u $u -- $c >/dev/null 2>&1 & sleep 3"
     )
     site.lab.exec("a11", by_hand)
     advice = site.run("apply", "--yes", "--json").error(1, "a11:6379 was started by hand")[2]

@@ -87,7 +87,9 @@ def hash_of(file: Path) -> str:
         pytest.param(xfs, "crashed", id="lvm-xfs-qcow2", marks=pytest.mark.long),
     ],
 )
-def test_from_the_image_to_the_service(fresh_lab: LabFactory, tmp_path: Path, make: Any, state: str) -> None:
+def test_services_are_rebuilt_from_a_disk_image(
+    fresh_lab: LabFactory, tmp_path: Path, make: Any, state: str
+) -> None:
     disks.need("redis-server", "mariadbd", "mariadb")
     make_compromised(tmp_path / "root", state)
     image = make(tmp_path / "root", tmp_path)
@@ -96,8 +98,8 @@ def test_from_the_image_to_the_service(fresh_lab: LabFactory, tmp_path: Path, ma
     site = Site.at(lab, tmp_path / "desk")
     run = site.run
 
-    found = run("rescue", "inspect", image, "--mount", "--json").json
-    assert found["intrusion"], "a server full of them"
+    inspection = run("rescue", "inspect", image, "--mount", "--json").json
+    assert inspection["intrusion"], "the disk has many signs of intrusion"
     run("rescue", "extract", image, "bundle", "--mount").ok()
     run("rescue", "plan", "bundle", "--ssh-from", "198.51.100.7", *hosts(lab)).ok()
     assert "every connection now needs a password" in (run.folder / "rebuild/REBUILD.md").read_text()
@@ -106,8 +108,8 @@ def test_from_the_image_to_the_service(fresh_lab: LabFactory, tmp_path: Path, ma
     planned = run.folder / "rebuild/redkeep.yaml"
     shutil.copy(planned, run.folder / "redkeep.yaml")
     assert site.apply()["verified"]["ok"]
-    words = ("--before-flush", "--without-intruders", "--into", "redkeep.yaml")
-    imported = run("rescue", "redis", "bundle", *words, "--json").ok().json
+    options = ("--before-flush", "--without-intruders", "--into", "redkeep.yaml")
+    imported = run("rescue", "redis", "bundle", *options, "--json").ok().json
     assert imported, imported
     lab.call(lambda: assert_data_restored(site), "a12")
     assert_healthy(site)
@@ -119,12 +121,12 @@ def test_from_the_image_to_the_service(fresh_lab: LabFactory, tmp_path: Path, ma
 
     # nginx: with the planned configuration, and the rescued picture
     serve(lab, run.folder)
-    for port in (80, 443):  # as the planned security group
+    for port in (80, 443):  # as in the planned security group
         lab.network.open_port(port)
-    url, there = "https://shop.example/upload/2024/photo.jpg", f"shop.example:443:{lab['a12'].public}"
-    asked = ["curl", "-sk", "-o", str(tmp_path / "got"), "-w", "%{http_code}", "--resolve", there, url]
+    url, resolve = "https://shop.example/upload/2024/photo.jpg", f"shop.example:443:{lab['a12'].public}"
+    curl = ["curl", "-sk", "-o", str(tmp_path / "got"), "-w", "%{http_code}", "--resolve", resolve, url]
     deadline = time.monotonic() + 60
-    while (status := lab.run(asked).stdout) != "200":  # the reload is asynchronous
+    while (status := lab.run(curl).stdout) != "200":  # the reload is asynchronous
         assert time.monotonic() < deadline, status
         time.sleep(0.2)
     assert (tmp_path / "got").read_bytes() == PICTURE
@@ -158,34 +160,34 @@ def load_dump(lab: Lab, dump: Path, tables: str) -> None:
     their redo log are ``uncertain`` and cannot be verified.
     """
     install(lab, "a12", "mariadb-server")
-    there = lab.root_of("a12") / "root/dump"
-    shutil.copytree(dump, there)
+    copy = lab.root_of("a12") / "root/dump"
+    shutil.copytree(dump, copy)
     lab.exec("a12", f"cd /root/dump && for f in {tables}/*.sql; do mariadb <$f || exit; done", timeout=240)
     lab.exec(
         "a12", "cd /root/dump && mariadb --batch --skip-column-names <verify.sql | diff verify.expected -"
     )
 
 
-def serve(lab: Lab, desk: Path) -> None:
+def serve(lab: Lab, folder: Path) -> None:
     """Runs the commands of REBUILD.md for site files and nginx unchanged, except certbot."""
     install(lab, "a12", "nginx")
-    text = (desk / "rebuild/REBUILD.md").read_text()
-    words = commands(text, "The sites' files") + commands(text, "nginx").partition("ssh -t ")[0]
-    assert "redkeep rescue tar" in words
-    assert "nginx -t" in words
-    here = f"""set -e
+    text = (folder / "rebuild/REBUILD.md").read_text()
+    script = commands(text, "The sites' files") + commands(text, "nginx").partition("ssh -t ")[0]
+    assert "redkeep rescue tar" in script
+    assert "nginx -t" in script
+    preamble = f"""set -e
         PATH={Path(sys.executable).parent}:$PATH NEW=root@{lab["a12"].public}
         ssh() {{ command ssh -F {lab.ssh.config} "$@"; }}
         """
-    done = lab.run(["sh", "-c", here + words], cwd=desk / "rebuild")
-    assert done.returncode == 0, done.stderr
+    result = lab.run(["sh", "-c", preamble + script], cwd=folder / "rebuild")
+    assert result.returncode == 0, result.stderr
 
 
 def commands(text: str, title: str) -> str:
     """The indented lines of a section."""
-    section = re.split(r"^## ", text, flags=re.M)
-    (found,) = [s for s in section if re.match(rf"\d+\. {title}\b", s)]
-    lines = [line.strip() for line in found.splitlines() if line.startswith("    ")]
+    sections = re.split(r"^## ", text, flags=re.M)
+    (section,) = [s for s in sections if re.match(rf"\d+\. {title}\b", s)]
+    lines = [line.strip() for line in section.splitlines() if line.startswith("    ")]
     return "\n".join(lines) + "\n"
 
 

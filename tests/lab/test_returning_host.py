@@ -15,45 +15,48 @@ from .site import Site, eventually
 pytestmark = [pytest.mark.lab, pytest.mark.live]
 
 
-def remove_host(site: Site, text: str, left: Sequence[str]) -> None:
+def remove_host(site: Site, text: str, remaining: Sequence[str]) -> None:
     """Removes an unreachable host from the deployment."""
-    site.write(text, only=left)
+    site.write(text, only=remaining)
     deadline = time.monotonic() + 180
-    while (told := site.run("apply", "--yes")).status:  # until the failover
-        assert time.monotonic() < deadline, told.transcript
+    while (result := site.run("apply", "--yes")).status:  # until the failover
+        assert time.monotonic() < deadline, result.transcript
         time.sleep(2)
 
 
-def check_cut_off(site: Site, text: str, left: Sequence[str], host: str) -> None:
+def check_cut_off(site: Site, text: str, remaining: Sequence[str], host: str) -> None:
     """The host keeps running while it is removed. The next apply stops its old servers."""
     site.lab.network.cut(host)
-    remove_host(site, text, left)
+    remove_host(site, text, remaining)
     assert site.wait_ok()["problems"] == []
     site.lab.network.heal(host)
-    if "sentinel" in text:  # it learns that there is another primary
+    if "sentinel" in text:  # the returning server learns of the new primary
         log = "grep 'REPLICAOF .* enabled' /var/lib/redkeep/shop/6379/data/server.log"
         eventually(lambda: site.lab.exec(host, log), 60)
-    read = "cat /var/lib/redkeep/shop/secrets.json"
+    read_secrets = "cat /var/lib/redkeep/shop/secrets.json"
     old, new = (
-        json.loads(site.lab.exec(h, read).stdout)["passwords"]["replication"] for h in (host, left[0])
+        json.loads(site.lab.exec(h, read_secrets).stdout)["passwords"]["replication"]
+        for h in (host, remaining[0])
     )
-    assert old != new, "it can copy data"
-    said = f"{host} is not in the deployment file any more"
+    assert old != new, "the removed host still has the replication password"
+    problem = f"{host} is not in the deployment file any more"
     deadline = time.monotonic() + 60  # a busy host may answer too late for the first try
-    while said not in str(site.status()["problems"]):
+    while problem not in str(site.status()["problems"]):
         assert time.monotonic() < deadline
     while site.lab.exec(host, "systemctl list-units --no-legend 'redkeep-*'").stdout:
-        told = site.run("apply", "--yes", "--json").ok()
-        assert told.json["verified"]["ok"]
-        assert "nothing to do" not in told.transcript
-        assert not told.json["steps"] or "Steps (" in told.transcript, (
-            "it asked about steps that it did not show"
+        result = site.run("apply", "--yes", "--json").ok()
+        assert result.json["verified"]["ok"]
+        assert "nothing to do" not in result.transcript
+        assert not result.json["steps"] or "Steps (" in result.transcript, (
+            "apply ran steps that it did not show"
         )
         assert time.monotonic() < deadline + 60
     assert site.wait_ok()["problems"] == []
 
 
-def test_a_host_that_was_off_when_it_was_removed(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_host_that_was_off_when_it_was_removed_can_be_added_again(
+    fresh_lab: LabFactory, tmp_path: Path
+) -> None:
     """Regression: the host's own old firewall blocked it, but the error blamed the cloud's security group."""
     site = Site.at(fresh_lab(["a11", "a12", "a13", "a14", "a15"]), tmp_path)
     client = "198.51.100.200"
@@ -80,7 +83,7 @@ def test_a_host_that_was_off_when_it_was_removed(fresh_lab: LabFactory, tmp_path
         assert site.client().get("k") == "before"
 
 
-def test_a_host_that_was_restored_from_an_older_copy(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_host_restored_from_an_older_copy_rejoins(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """Regression: with old passwords and an old CA, the host came back as a second primary, and apply refused to run."""
     site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
     text = "mode: sentinel\nreplicas: 2\nfailover: fast\ntls: true\naccept_risk: true\nallow_from: [198.51.100.200]"
@@ -93,7 +96,7 @@ def test_a_host_that_was_restored_from_an_older_copy(fresh_lab: LabFactory, tmp_
     site.lab.power_cut("a13")
     before = site.lab.exec("a12", f"cat {folder}/secrets.json").stdout
     site.run(*finish).error(1, "a13")
-    assert site.lab.exec("a12", f"cat {folder}/secrets.json").stdout == before, "nothing was changed"
+    assert site.lab.exec("a12", f"cat {folder}/secrets.json").stdout == before, "the secrets must not change"
     site.lab.power_on("a13")
     site.lab.wait_ready("a13")
     site.wait_ok()
@@ -111,12 +114,14 @@ def test_a_host_that_was_restored_from_an_older_copy(fresh_lab: LabFactory, tmp_
     assert site.wait_ok()["problems"] == []
 
     primary = site.primaries()[0]["host"]
-    left = [host for host in ("a11", "a12", "a13") if host != primary]
-    check_cut_off(site, text.replace("replicas: 2", "replicas: 1\nsentinels: 2"), left, primary)
+    remaining = [host for host in ("a11", "a12", "a13") if host != primary]
+    check_cut_off(site, text.replace("replicas: 2", "replicas: 1\nsentinels: 2"), remaining, primary)
 
 
-def test_a_former_primary_that_comes_back_alone(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """Regression: it accepted writes after a few seconds, and lost them when another host returned."""
+def test_former_primary_that_comes_back_alone_accepts_no_writes(
+    fresh_lab: LabFactory, tmp_path: Path
+) -> None:
+    """Regression: the former primary accepted writes after a few seconds, and lost them when another host returned."""
     hosts = ("a11", "a12", "a13")
     site = Site.at(fresh_lab(list(hosts)), tmp_path)
     site.write(
@@ -148,8 +153,10 @@ def test_a_former_primary_that_comes_back_alone(fresh_lab: LabFactory, tmp_path:
         assert site.client().get("k") == "new"
 
 
-def test_a_former_primary_whose_successor_is_lost(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """Regression: it waited for its successor, and apply waited until a new, empty server was elected."""
+def test_former_primary_starts_if_its_successor_is_declared_lost(
+    fresh_lab: LabFactory, tmp_path: Path
+) -> None:
+    """Regression: the former primary waited for its successor, and apply waited until an empty server was elected."""
     site = Site.at(fresh_lab(["a11", "a12", "a13", "a14"]), tmp_path)
     text = (
         "mode: sentinel\nreplicas: 1\nfailover: fast\npersistence: aof\nclients: public\naccept_risk: true\n"

@@ -19,7 +19,7 @@ FIVE = ("a11", "a12", "a13", "a14", "a15")
 CLUSTER = "mode: cluster\nclients: public\ntls: false\naccept_risk: true\nfailover: fast\n"
 
 
-def addresses_known(site: Site, host: str) -> str:
+def cluster_views(site: Site, host: str) -> str:
     """Returns the Cluster views of all nodes on a host."""
     names = [n["name"] for n in site.status()["nodes"] if n["host"] == host]
     with site.lab.inside("cli"):
@@ -27,11 +27,11 @@ def addresses_known(site: Site, host: str) -> str:
 
 
 def assert_nothing_left(site: Site, host: str) -> None:
-    found = site.lab.exec(host, f"ls -d /var/lib/redkeep/{NAME} /etc/systemd/system/redkeep-*", check=False)
-    assert found.stdout == ""
+    listing = site.lab.exec(host, f"ls -d /var/lib/redkeep/{NAME} /etc/systemd/system/redkeep-*", check=False)
+    assert listing.stdout == ""
 
 
-def assert_kept(load: Writing) -> None:
+def assert_no_write_lost(load: Writing) -> None:
     assert load.acknowledged > 500
     assert load.lost() == 0
 
@@ -47,23 +47,23 @@ def test_hosts_of_a_cluster_are_replaced_and_one_moves(fresh_lab: LabFactory, tm
         applied = site.apply()
         assert applied["verified"]["ok"], applied["verified"]
     assert not [s for s in applied["steps"] if s["action"] == "move-slots"]
-    assert_kept(load)
+    assert_no_write_lost(load)
     assert_nothing_left(site, "a13")
-    assert site.lab["a13"].public not in addresses_known(site, "a11")
+    assert site.lab["a13"].public not in cluster_views(site, "a11")
     assert_unchanged(site)
 
     site.lab.power_cut("a12")
     site.write(CLUSTER, only=("a11", "a14", "a15"))
     deadline = time.monotonic() + 60
-    while "cannot be asked" in (told := site.run("plan")).stderr:  # until the failover
-        assert time.monotonic() < deadline, told.transcript
+    while "cannot be asked" in (result := site.run("plan")).stderr:  # until the failover
+        assert time.monotonic() < deadline, result.transcript
         time.sleep(1)
-    assert "stays there" in told.ok().text
+    assert "stays there" in result.ok().text
     with writing(access_of(site.run), call=lambda f: site.lab.call(f)) as load:
         applied = site.apply()
         assert applied["verified"]["ok"], applied["verified"]
-    assert_kept(load)
-    assert site.lab["a12"].public not in addresses_known(site, "a14")
+    assert_no_write_lost(load)
+    assert site.lab["a12"].public not in cluster_views(site, "a14")
     assert_unchanged(site)
 
     site.lab.change_public("a11", "198.51.100.91")
@@ -72,10 +72,10 @@ def test_hosts_of_a_cluster_are_replaced_and_one_moves(fresh_lab: LabFactory, tm
     applied = site.apply("--applications-ready")
     assert applied["verified"]["ok"], applied["verified"]
     assert not any(s["destructive"] for s in applied["steps"])
-    known = addresses_known(site, "a15")
-    assert "198.51.100.91" in known
-    assert "198.51.100.11:" not in known
-    assert_kept(load)
+    views = cluster_views(site, "a15")
+    assert "198.51.100.91" in views
+    assert "198.51.100.11:" not in views
+    assert_no_write_lost(load)
     assert_unchanged(site)
 
 

@@ -17,8 +17,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.live]
 
 def write(site: Site, text: str, *names: str, public: bool = True) -> None:
     hosts = [site.lab[name] for name in names]
-    shown = [f", public: {h.public}" if public else "" for h in hosts]
-    lines = [f"  - {{name: {h.name}, ssh: {h.ssh}{p}}}\n" for h, p in zip(hosts, shown, strict=True)]
+    public_fields = [f", public: {h.public}" if public else "" for h in hosts]
+    lines = [f"  - {{name: {h.name}, ssh: {h.ssh}{p}}}\n" for h, p in zip(hosts, public_fields, strict=True)]
     site.run.write(f"name: {NAME}\nmode: sentinel\n{text}hosts:\n{''.join(lines)}")
 
 
@@ -42,18 +42,18 @@ def test_addresses_and_tls_stay_when_the_other_cloud_is_removed(
     with site.lab.inside("cli"):
         eventually(lambda: application.set("k", "after"))
     write(site, "tls: true\n", "a11", "a12", "b13")  # TLS is already on
-    found = site.status()
-    assert found["state"] == "degraded", found
-    assert "unknown Sentinel" not in str(found["problems"])
-    answering = {n["host"] for n in found["nodes"] if n["role"] != "unreachable"}
-    assert answering == {"a11", "a12"}, found
-    assert {n["announced"].partition(":")[0] for n in found["nodes"]} == {
+    status = site.status()
+    assert status["state"] == "degraded", status
+    assert "unknown Sentinel" not in str(status["problems"])
+    answering = {n["host"] for n in status["nodes"] if n["role"] != "unreachable"}
+    assert answering == {"a11", "a12"}, status
+    assert {n["announced"].partition(":")[0] for n in status["nodes"]} == {
         site.lab[name].public for name in ("a11", "a12", "b13")
     }
     assert site.run("cli", "a11", "PING").ok().stdout.strip() == "PONG"
 
-    less = "replicas: 1\nsentinels: 2\naccept_risk: true\n"
-    write(site, less, "a11", "a12")
+    smaller = "replicas: 1\nsentinels: 2\naccept_risk: true\n"
+    write(site, smaller, "a11", "a12")
     assert "remove public:" in site.run("plan").ok().text
     applied = site.apply()  # without a question about applications
     assert applied["verified"]["ok"], applied["verified"]
@@ -61,7 +61,7 @@ def test_addresses_and_tls_stay_when_the_other_cloud_is_removed(
         assert application.get("k") == "after"
     assert site.apply()["steps"] == []
 
-    write(site, less, "a11", "a12", public=False)
+    write(site, smaller, "a11", "a12", public=False)
     site.run("apply", "--yes").error(4, site.lab["a11"].private)
     applied = site.apply("--applications-ready")
     assert applied["verified"]["ok"], applied["verified"]
@@ -70,8 +70,10 @@ def test_addresses_and_tls_stay_when_the_other_cloud_is_removed(
     before = monitored_primary(site, "a11")
     site.lab.power_on("b13")
     site.lab.wait_ready("b13")
-    known = f"SENTINEL SENTINELS {NAME}".split()
-    eventually(lambda: site.run("cli", "a11:26379", *known).ok().stdout.index(site.lab["b13"].public))
+    list_sentinels = f"SENTINEL SENTINELS {NAME}".split()
+    eventually(
+        lambda: site.run("cli", "a11:26379", *list_sentinels).ok().stdout.index(site.lab["b13"].public)
+    )
     end = time.monotonic() + 10  # several Sentinel hello messages, sent every 2 s
     while time.monotonic() < end:
         assert {monitored_primary(site, "a11"), monitored_primary(site, "a12")} == {before}

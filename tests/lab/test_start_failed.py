@@ -20,7 +20,7 @@ REPORTS = {
     "an address that the host lost": "https://github.com/redis/redis/issues/5055",
     "a damaged append-only file": "https://github.com/redis/redis/issues/4931",
     "data that belong to root": "https://github.com/redis/docker-library-redis/issues/233",
-    "a data folder that systemd lets it only read": "https://github.com/geerlingguy/ansible-role-redis/pull/36",
+    "a data folder that systemd makes read-only": "https://github.com/geerlingguy/ansible-role-redis/pull/36",
     "a damaged nodes.conf": "https://github.com/bitnami/containers/issues/44253",
 }
 
@@ -45,7 +45,7 @@ BROKEN = {
         f"systemctl stop redis-server; chown -R root: {AOF}; chmod 700 {AOF}",
         "Permission denied",
     ),
-    "a data folder that systemd lets it only read": (
+    "a data folder that systemd makes read-only": (
         f"install -d -o redis -g redis /srv/redis; sed -i 's|^dir .*|dir /srv/redis|' {CONFIG}",
         "Read-only file system",
     ),
@@ -54,7 +54,7 @@ BROKEN = {
         "echo broken > nodes.conf; chown redis: nodes.conf",
         "corrupted cluster config file",
     ),
-    "a unit that somebody stopped": ("systemctl stop redis-server; sleep 1", "it was stopped"),
+    "a unit that was stopped": ("systemctl stop redis-server; sleep 1", "it was stopped"),
 }
 
 
@@ -70,12 +70,14 @@ def site(lab_factory: LabFactory, tmp_path_factory: pytest.TempPathFactory) -> S
 
 
 def assert_answers(lab: Lab) -> None:
-    told = lab.exec("a11", f"redis-cli -a {PASSWORD} --no-auth-warning PING", check=False).stdout
-    assert "PONG" in told, lab.exec("a11", "journalctl -u redis-server -n 15 --no-pager", check=False).stdout
+    result = lab.exec("a11", f"redis-cli -a {PASSWORD} --no-auth-warning PING", check=False).stdout
+    assert "PONG" in result, lab.exec(
+        "a11", "journalctl -u redis-server -n 15 --no-pager", check=False
+    ).stdout
 
 
-def run_fix(site: Site, found: dict[str, Any]) -> None:
-    for line in found["fix"].split("\n"):
+def run_fix(site: Site, finding: dict[str, Any]) -> None:
+    for line in finding["fix"].split("\n"):
         if line.startswith("  "):
             command = line.strip().replace("ssh ", f"ssh -F {site.lab.ssh.config} ", 1)
             command = f"export REDISCLI_AUTH={PASSWORD}; {command}"
@@ -83,25 +85,25 @@ def run_fix(site: Site, found: dict[str, Any]) -> None:
 
 
 def findings(site: Site) -> list[dict[str, Any]]:
-    told = site.run(
+    result = site.run(
         *("check", f"redis://{site.lab['a11'].public}:6379", "--ssh", "a11", "--allow-clear-text", "--json"),
         env={"REDKEEP_PASSWORD": PASSWORD},
     )
-    assert told.status in (0, 3), told.transcript
-    return list(told.json["findings"])
+    assert result.status in (0, 3), result.transcript
+    return list(result.json["findings"])
 
 
 def first_finding(site: Site, rule: str) -> dict[str, Any]:
     """Waits until the first finding is of this rule, and returns it. A busy host takes a while to fail."""
-    found: dict[str, Any] = {}
+    finding: dict[str, Any] = {}
 
-    def look() -> None:
-        found.clear()
-        found.update(findings(site)[0])
-        assert found["rule"] == rule, found
+    def check() -> None:
+        finding.clear()
+        finding.update(findings(site)[0])
+        assert finding["rule"] == rule, finding
 
-    eventually(look, 30)
-    return found
+    eventually(check, 30)
+    return finding
 
 
 @pytest.mark.parametrize(
@@ -113,30 +115,30 @@ def first_finding(site: Site, rule: str) -> dict[str, Any]:
 )
 def test_start_failed(site: Site, what: str) -> None:
     eventually(lambda: assert_answers(site.lab), 30)
-    command, words = BROKEN[what]
+    command, expected = BROKEN[what]
     site.lab.exec("a11", command, check=False)
     if "stopped" not in what:
         site.lab.exec("a11", "systemctl restart --no-block redis-server; sleep 2")
-    found = first_finding(site, "start-failed")
-    assert words in found["evidence"], found
-    run_fix(site, found)
+    finding = first_finding(site, "start-failed")
+    assert expected in finding["evidence"], finding
+    run_fix(site, finding)
     eventually(lambda: assert_answers(site.lab), 20)
     assert not [f for f in findings(site) if f["rule"] == "start-failed"]
 
 
 #: Damage to a running server's data folder, and the reason that the server logs.
 UNWRITABLE = {
-    "only read by systemd": ("/opt/redis", "", "Read-only file system"),
-    "of another user": ("/var/lib/redis/a", "chown root: /var/lib/redis/a", "Permission denied"),
+    "made read-only by systemd": ("/opt/redis", "", "Read-only file system"),
+    "owned by another user": ("/var/lib/redis/a", "chown root: /var/lib/redis/a", "Permission denied"),
     "removed": ("/var/lib/redis/b", "rm -r /var/lib/redis/b", "No such file or directory"),
 }
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/6421")
 @pytest.mark.parametrize("what", UNWRITABLE)
-def test_a_folder_that_the_server_cannot_write(site: Site, what: str) -> None:
-    """It runs, and refuses writes."""
-    folder, change, words = UNWRITABLE[what]
+def test_unwritable_data_folder_is_found_and_fixed(site: Site, what: str) -> None:
+    """The server keeps running, but refuses writes."""
+    folder, change, expected = UNWRITABLE[what]
     cli = f"redis-cli -a {PASSWORD} --no-auth-warning"
     site.lab.exec(
         "a11",
@@ -145,9 +147,9 @@ def test_a_folder_that_the_server_cannot_write(site: Site, what: str) -> None:
         f"systemctl reset-failed redis-server; systemctl restart redis-server; sleep 1; {cli} SET kept 1; "
         f"{change or 'true'}; {cli} BGSAVE; sleep 1",
     )
-    found = first_finding(site, "persistence-failing")
-    assert words in found["evidence"], found
-    run_fix(site, found)
+    finding = first_finding(site, "persistence-failing")
+    assert expected in finding["evidence"], finding
+    run_fix(site, finding)
     eventually(lambda: assert_answers(site.lab), 20)
     assert site.lab.exec("a11", f"{cli} GET kept").stdout.strip() == "1"
     site.lab.exec("a11", f"{cli} SET more 1; {cli} BGSAVE; sleep 1")

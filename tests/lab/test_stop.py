@@ -12,8 +12,8 @@ from tests.live.writer import Writer
 from .conftest import LabFactory
 from .site import Site, eventually, unit
 
-#: Seconds. Failure detection takes 15 or 30; a switchover is much faster.
-SOON = 12.0
+#: Failure detection takes 15 or 30 seconds. A switchover is much faster.
+MAX_OUTAGE_SECONDS = 12.0
 
 
 @pytest.mark.long
@@ -33,13 +33,13 @@ def test_stop_and_reboot_of_a_primary_lose_nothing(
     cluster = site.access()["mode"] == "cluster"
     tags = [hash_tag(slot) for slot in (0, 8000, 16000)] if cluster else ["a"]
     with site.lab.inside("cli"), Writer(lambda: eventually(site.client), tags) as writer:
-        victim = site.primaries()[0]
+        primary = site.primaries()[0]
         writer.wait_for_writes()
-        port = int(victim["name"].rpartition(":")[2])
-        site.lab.exec(victim["host"], f"systemctl stop {unit(port)}")
+        port = int(primary["name"].rpartition(":")[2])
+        site.lab.exec(primary["host"], f"systemctl stop {unit(port)}")
         writer.wait_for_writes()
-        assert victim["name"] not in {n["name"] for n in site.primaries()}
-        site.lab.exec(victim["host"], f"systemctl start {unit(port)}")
+        assert primary["name"] not in {n["name"] for n in site.primaries()}
+        site.lab.exec(primary["host"], f"systemctl start {unit(port)}")
         site.wait_ok()
 
         host = site.primaries()[0]["host"]
@@ -51,7 +51,7 @@ def test_stop_and_reboot_of_a_primary_lose_nothing(
         assert site.apply()["steps"] == []
     with site.lab.inside("cli"):
         assert writer.lost() == []
-    assert writer.longest_gap() < SOON
+    assert writer.longest_gap() < MAX_OUTAGE_SECONDS
     if cluster:
         assert any("--restore" in line for line in site.status()["suggestions"])
         site.run("switchover", "--restore", "--yes").ok()
@@ -70,9 +70,9 @@ def test_apply_promotes_the_old_primary_if_the_other_host_died(fresh_lab: LabFac
     old = site.primaries()[0]["host"]
     new = next(n["host"] for n in site.status()["nodes"] if n["role"] == "replica")
     base = "/var/lib/redkeep/shop"
-    for words in (f"REPLICAOF {site.lab[new].public} 6379", "CONFIG REWRITE"):
-        ask = f"set -a; . {base}/6379/conf/gate.env; bash {base}/bin/gate --query 127.0.0.1 6379 {words}"
-        site.lab.exec(old, f"bash -c '{ask}'")
+    for command in (f"REPLICAOF {site.lab[new].public} 6379", "CONFIG REWRITE"):
+        script = f"set -a; . {base}/6379/conf/gate.env; bash {base}/bin/gate --query 127.0.0.1 6379 {command}"
+        site.lab.exec(old, f"bash -c '{script}'")
     site.lab.power_cut(new)
     assert site.primaries() == []
     site.run("apply", "--yes").error(1, f"{new} did not answer")

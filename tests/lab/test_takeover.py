@@ -21,13 +21,13 @@ from redkeep.cli.session import ADOPTED
 from redkeep.drill.clientprograms import PROGRAMS, class_path
 from tests.live.writer import Writer
 
-from .blogpost import NAME, SENTINEL_HOSTS, WEAK, BlogPost
+from .blogpost import NAME, SENTINEL_HOSTS, WEAK_PASSWORD, BlogPost
 from .conftest import LabFactory
 from .site import Site, eventually
 
 pytestmark = pytest.mark.timeout(900)
 
-PASSWORD = {"REDKEEP_PASSWORD": WEAK}
+PASSWORD = {"REDKEEP_PASSWORD": WEAK_PASSWORD}
 ENGINES = [
     pytest.param("bookworm", "redis", id="redis-7.0"),
     pytest.param("trixie", "valkey", id="valkey-8.1"),
@@ -47,10 +47,10 @@ class OldServers:
     ) -> OldServers:
         lab = factory(dict.fromkeys(SENTINEL_HOSTS, distribution), layers=[flavor])
         post = BlogPost(lab, flavor)
-        post.follow(cluster=False)
-        return cls(post, Site.at(lab, folder)).described(*post.servers())
+        post.set_up(cluster=False)
+        return cls(post, Site.at(lab, folder)).write_file(*post.servers())
 
-    def described(self, *addresses: str) -> OldServers:
+    def write_file(self, *addresses: str) -> OldServers:
         """Creates the deployment file for the servers."""
         run = self.site.run
         run("init", *(f"--from={address}" for address in addresses), "--allow-clear-text").ok()
@@ -59,9 +59,9 @@ class OldServers:
 
     def client(self) -> Any:
         lab = self.post.lab
-        return Redis(host=lab["a11"].public, password=WEAK, socket_timeout=2, decode_responses=True)
+        return Redis(host=lab["a11"].public, password=WEAK_PASSWORD, socket_timeout=2, decode_responses=True)
 
-    def keys(self, count: int) -> None:
+    def write_keys(self, count: int) -> None:
         """Writes keys before the takeover."""
         with self.post.lab.inside("cli"), self.client() as client:
             client.mset({f"old:{i}": str(i) for i in range(count)})
@@ -94,7 +94,7 @@ def lettuce(post: BlogPost, folder: Path) -> Iterator[Path]:
             classes,
             "LettuceWriter",
             NAME,
-            WEAK,
+            WEAK_PASSWORD,
             *addresses,
         ]
         process = post.lab.popen(argv, "a11", stdout=written, stderr=errors)
@@ -113,7 +113,7 @@ def test_the_blog_post_is_taken_over_while_applications_write(
 ) -> None:
     old = OldServers.start(fresh_lab, tmp_path, distribution, flavor)
     run, lab = old.site.run, old.post.lab
-    old.keys(1000)
+    old.write_keys(1000)
     planned = run("plan", "--json", env=PASSWORD).ok().json
     assert [s["action"] for s in planned["steps"]].count("take-over") == 6
     assert any("cannot write while that server is replaced" in line for line in planned["applications"])
@@ -127,8 +127,8 @@ def test_the_blog_post_is_taken_over_while_applications_write(
         assert writer.lost() == []
         numbers = acknowledged.read_text().splitlines()[:-1]  # the last line may be incomplete
     with lab.inside("cli"), old.client() as client:
-        found = client.mget([f"lettuce:{n}" for n in numbers])
-    assert found == numbers
+        values = client.mget([f"lettuce:{n}" for n in numbers])
+    assert values == numbers
     assert old.has_keys(1000)
     assert "adopted" not in run.file.read_text()
     assert old.site.apply()["changed"] is False
@@ -140,7 +140,7 @@ def interrupt_apply(
     old: OldServers, interrupt: Callable[[subprocess.Popen[str]], None], *, step: int, after: float = 0.0
 ) -> bool:
     """Interrupts ``apply`` some seconds after a step begins. Returns False if it had already finished."""
-    run, number = old.site.run, step
+    run, steps_left = old.site.run, step
     process = old.post.lab.popen(
         run.argv("apply", "--yes", "--applications-ready", "--verbose"),
         cwd=run.folder,
@@ -151,16 +151,16 @@ def interrupt_apply(
         text=True,
     )
     assert process.stderr is not None
-    told = []
+    lines = []
     with process:
         for line in process.stderr:
-            told.append(line)
-            number -= line.startswith(("change settings", "restart servers", "switch over a primary"))
-            if number == 0:
+            lines.append(line)
+            steps_left -= line.startswith(("change settings", "restart servers", "switch over a primary"))
+            if steps_left == 0:
                 time.sleep(after)
                 interrupt(process)
                 return True
-        assert process.wait() == 0, "".join(told)
+        assert process.wait() == 0, "".join(lines)
     return False
 
 
@@ -169,7 +169,7 @@ def test_takeover_resumes_after_random_kills_without_losing_writes(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
     old = OldServers.start(fresh_lab, tmp_path)
-    old.keys(1000)
+    old.write_keys(1000)
     seed = random.randrange(10**6)
     moments, kills = random.Random(seed), 0
     with old.post.lab.inside("cli"):
@@ -192,12 +192,12 @@ def test_failover_from_an_old_to_a_new_server_during_a_takeover(
 ) -> None:
     old = OldServers.start(fresh_lab, tmp_path)
     lab = old.post.lab
-    old.keys(1000)
-    # after three minutes, the Sentinel of a11, which watches 127.0.0.1, does this to all replicas
+    old.write_keys(1000)
+    # The Sentinel of a11 monitors 127.0.0.1, and would send this command to all replicas after three minutes.
     lab.exec("a12", f"{old.post.cli} REPLICAOF 127.0.0.1 6379")
     assert interrupt_apply(old, subprocess.Popen.kill, step=6)  # users, three Sentinels, one replica
-    found = old.site.run("status", "--allow-clear-text", "--json").json
-    assert "redkeep apply was interrupted" in found["suggestions"][0]
+    status = old.site.run("status", "--allow-clear-text", "--json").json
+    assert "redkeep apply was interrupted" in status["suggestions"][0]
     old.site.run("release", "--yes").error(4, "continues the takeover")
     with lab.inside("cli"):
         eventually(lambda: old.post.client().set("before", "1"), 60)
@@ -220,8 +220,8 @@ def test_an_old_server_whose_host_was_given_up_is_stopped_when_it_comes_back(
     lab.power_cut("a11")
     with lab.inside("cli"):
         eventually(lambda: old.post.client().set("during", "1"), 90)
-    whole = run.file.read_text()
-    lines = [line for line in whole.splitlines() if "name: h1" not in line]
+    original_text = run.file.read_text()
+    lines = [line for line in original_text.splitlines() if "name: h1" not in line]
     smaller = "\n".join(lines).replace("replicas: 2", "replicas: 1").replace("sentinels: 3", "sentinels: 2")
     run.write(smaller + "\n")
     apply = ("apply", "--yes", "--applications-ready")
@@ -229,11 +229,11 @@ def test_an_old_server_whose_host_was_given_up_is_stopped_when_it_comes_back(
     lab.power_on("a11")
     ping = f"{old.post.cli} PING"
     eventually(lambda: lab.exec("a11", ping))
-    said = run(*apply, env=PASSWORD).ok().transcript
-    assert "/var/lib/redis" in said, said
+    transcript = run(*apply, env=PASSWORD).ok().transcript
+    assert "/var/lib/redis" in transcript, transcript
     assert not lab.exec("a11", "ss -Hltn 'sport = :6379'").stdout
     assert lab.exec("a11", "systemctl is-enabled redis-server", check=False).stdout == "disabled\n"
-    run.write(ADOPTED.sub("", whole))
+    run.write(ADOPTED.sub("", original_text))
     run(*apply, env=PASSWORD).ok()
     assert len(old.site.status()["nodes"]) == 6
 
@@ -245,10 +245,10 @@ def test_power_cuts_while_a_single_server_is_replaced_lose_no_write(
     lab = fresh_lab({"a11": "bookworm"}, layers=["redis"])
     post = BlogPost(lab, "redis")
     lab.exec("a11", "sed -i 's/^appendonly no/appendonly yes/' /etc/redis/redis.conf")
-    post.server("a11")
+    post.set_up_server("a11")
     old = OldServers(post, Site.at(lab, tmp_path))
-    eventually(lambda: old.keys(1000))
-    old.described(f"redis://:{WEAK}@{lab['a11'].public}:6379")
+    eventually(lambda: old.write_keys(1000))
+    old.write_file(f"redis://:{WEAK_PASSWORD}@{lab['a11'].public}:6379")
     seed = random.randrange(10**6)
     moments, cuts = random.Random(seed), 0
 
@@ -277,23 +277,25 @@ def test_hidden_commands_stay_hidden_and_backup_jobs_are_warned(
     lab.exec(
         "a11", """printf 'rename-command FLUSHALL ""\\nrename-command KEYS "K"\\n' >>/etc/redis/redis.conf"""
     )
-    post.server("a11")
+    post.set_up_server("a11")
     old = OldServers(post, Site.at(lab, tmp_path))
     eventually(lambda: lab.exec("a11", f"{post.cli} BGSAVE"))
-    old.described(f"redis://:{WEAK}@{lab['a11'].public}:6379")
+    old.write_file(f"redis://:{WEAK_PASSWORD}@{lab['a11'].public}:6379")
     run = old.site.run
     run("plan", env=PASSWORD).error(4, "rename-command hides FLUSHALL, KEYS", "{deny: [flushall, keys]}")
     run.write(run.file.read_text() + "application: {deny: [flushall, keys]}\n")
-    noted = " ".join(run("plan", "--json", env=PASSWORD).ok().json["applications"])
-    assert "will be refused: bgsave" in noted
-    assert "/var/lib/redis keeps an old copy" in noted
+    notes = " ".join(run("plan", "--json", env=PASSWORD).ok().json["applications"])
+    assert "will be refused: bgsave" in notes
+    assert "/var/lib/redis keeps an old copy" in notes
     run("apply", "--yes", "--applications-ready", env=PASSWORD).ok()
     with lab.inside("cli"), old.client() as client, pytest.raises(NoPermissionError):
         client.flushall()
 
 
 @pytest.mark.long
-def test_wrong_files_passwords_and_silent_hosts_change_nothing(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_wrong_files_passwords_and_unreachable_hosts_change_nothing(
+    fresh_lab: LabFactory, tmp_path: Path
+) -> None:
     old = OldServers.start(fresh_lab, tmp_path)
     run, lab = old.site.run, old.post.lab
     text = run.file.read_text()
@@ -319,7 +321,7 @@ def test_release_leaves_ordinary_services(fresh_lab: LabFactory, tmp_path: Path)
     """Released servers restart and fail over without Redkeep."""
     old = OldServers.start(fresh_lab, tmp_path)
     run, lab, unit = old.site.run, old.post.lab, f"redkeep-{NAME}-6379"
-    old.keys(1000)
+    old.write_keys(1000)
     run("apply", "--yes", "--applications-ready", env=PASSWORD).ok()
     with lab.inside("cli"), Writer(old.client) as writer:
         run("release", "--yes").ok()
@@ -332,25 +334,25 @@ def test_release_leaves_ordinary_services(fresh_lab: LabFactory, tmp_path: Path)
     for name in ("a12", "b21"):
         lab.exec(name, f"systemctl restart {unit} redkeep-{NAME}-sentinel-26379")
     status = ("status", "--allow-clear-text", "--json")
-    eventually(lambda: _ok(run(*status, env=PASSWORD).json), 60)
+    eventually(lambda: _assert_ok(run(*status, env=PASSWORD).json), 60)
     lab.power_cut("a11")
     with lab.inside("cli"):
         eventually(lambda: old.post.client().set("after", "1"), 90)
     lab.power_on("a11")
-    eventually(lambda: _ok(run(*status, env=PASSWORD).json), 90)
+    eventually(lambda: _assert_ok(run(*status, env=PASSWORD).json), 90)
 
 
 @pytest.mark.long
 def test_servers_that_redkeep_made_are_recognised(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """Before and after ``release``; by their private addresses, which only their hosts reach."""
+    """The servers are recognised before and after ``release``, although only their hosts reach their addresses."""
     lab = fresh_lab({"a11": "bookworm"}, layers=["redis"])
     post = BlogPost(lab, "redis")
     lab.exec("a11", "echo 'maxmemory 64mb' >> /etc/redis/redis.conf")
-    post.server("a11")
+    post.set_up_server("a11")
     old = OldServers(post, Site.at(lab, tmp_path))
-    eventually(lambda: old.keys(10))
-    target, host = f"redis://:{WEAK}@{lab['a11'].public}:6379", lab["a11"]
-    run = old.described(target).site.run
+    eventually(lambda: old.write_keys(10))
+    target, host = f"redis://:{WEAK_PASSWORD}@{lab['a11'].public}:6379", lab["a11"]
+    run = old.write_file(target).site.run
     text = re.sub(r"public: [0-9.]+", f"private: {host.private}", run.file.read_text())
     run.write(text.replace("clients: public", "clients: private"))
     first = run.file.read_text()
@@ -359,11 +361,11 @@ def test_servers_that_redkeep_made_are_recognised(fresh_lab: LabFactory, tmp_pat
 
     again = ("init", "--from", target, "--allow-clear-text", "-f", "again.yaml")
     run(*again).error(4, "Redkeep created these servers", "second-computer")
-    operated = run.file.read_text()
+    operated_text = run.file.read_text()
     run.write(first.replace("maxmemory: 67108864", "# maxmemory: no limit is set"))
     for command in (("plan",), ("apply", "--yes", "--applications-ready")):
         run(*command, env=PASSWORD).error(4, "Redkeep already operates these servers")
-    run.write(operated)
+    run.write(operated_text)
 
     run("release", "--yes").ok()
     assert run("status", "--json").ok().json["state"] == "ok"
@@ -379,5 +381,5 @@ def test_servers_that_redkeep_made_are_recognised(fresh_lab: LabFactory, tmp_pat
     assert old.has_keys(10)
 
 
-def _ok(status: Any) -> None:
+def _assert_ok(status: Any) -> None:
     assert status["state"] == "ok", status

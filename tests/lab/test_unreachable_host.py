@@ -25,7 +25,7 @@ def findings(site: Site) -> list[dict[str, Any]]:
     return [f for f in site.run("check", "--json").json["findings"] if not f.get("cause")]
 
 
-def test_replaced_host_comes_back(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_replaced_host_that_comes_back_is_recognised(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """Regression: the host's Sentinel was reported as unknown ("stop it if it runs"), and its replica as an
     intrusion. The address may now belong to another team's deployment with the same name.
     """
@@ -42,8 +42,8 @@ def test_replaced_host_comes_back(fresh_lab: LabFactory, tmp_path: Path) -> None
     rules = {f["rule"]: f for f in findings(site)}
     assert "10.77.0.12" in rules["host-down"]["fix"]
     assert "signs-of-intrusion" not in rules
-    ways = ("applications can write", "run the command again", "redkeep apply --lost a12")
-    site.run("apply", "--yes").error(1, "a12 did not answer in time", *ways)
+    advice = ("applications can write", "run the command again", "redkeep apply --lost a12")
+    site.run("apply", "--yes").error(1, "a12 did not answer in time", *advice)
 
     write(site, "a11", "a13", "a14")
     planned = site.run("plan").ok()
@@ -85,7 +85,7 @@ time.sleep(600)
 """
 
 
-def test_an_application_on_a_host_of_the_deployment_leaks_connections(
+def test_apply_closes_connections_leaked_from_a_host_of_the_deployment(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
     """Regression: connections of that host's Sentinel were mistaken for connections through NAT, and apply refused."""

@@ -34,8 +34,8 @@ def test_rotation_and_upgrade_of_a_cluster(fresh_lab: LabFactory, tmp_path: Path
         applied = site.apply()
         assert applied["verified"]["ok"], applied["verified"]
         writer.wait_for_writes()
-    turn = [s["action"] for s in applied["steps"] if s["stage"] == "restart"]
-    assert turn == ["restart", "switchover", "restart"] * 3
+    actions = [s["action"] for s in applied["steps"] if s["stage"] == "restart"]
+    assert actions == ["restart", "switchover", "restart"] * 3
     with site.lab.inside("cli"):
         assert writer.lost() == []
     assert {n["version"].split()[0] for n in site.status()["nodes"]} == {"valkey"}

@@ -50,35 +50,37 @@ def test_watch_service_recovers_from_its_own_faults(fresh_lab: LabFactory, tmp_p
     lab.disk.shrink("b21", "/root/.redkeep")
     watcher.redkeep("watch --install")
 
-    def says(text: str, times: int = 1) -> None:
+    def wait_for_output(text: str, times: int = 1) -> None:
         def check() -> None:
-            assert watcher.said.count(text) >= times, watcher.said
+            assert watcher.output.count(text) >= times, watcher.output
 
         eventually(check, 90)
 
-    says("Writes work.")
-    watcher.exec(f"kill -9 {watcher.process}")
-    says("Writes work.", times=2)
+    wait_for_output("Writes work.")
+    watcher.exec(f"kill -9 {watcher.pid}")
+    wait_for_output("Writes work.", times=2)
 
     lab.disk.fill("b21", "/root/.redkeep")
-    says("the history cannot be written")
+    wait_for_output("the history cannot be written")
     lab.disk.free("b21", "/root/.redkeep")
 
     lab.network.cut("b21")
-    says("none of the hosts")
+    wait_for_output("none of the hosts")
     lab.network.heal("b21")
 
-    def delivered() -> None:
+    def assert_delivered() -> None:
         disk, first, second = watcher.messages
         assert "the history cannot be written" in disk["title"]
         assert "none of its hosts can be reached" in first["title"]
         assert "recovered" in second["title"]
 
-    eventually(delivered)
+    eventually(assert_delivered)
     assert "None of its hosts could be reached" in watcher.redkeep("history")
 
 
-def test_watch_restarted_while_two_of_three_hosts_are_cut_off(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_restart_of_the_watch_service_during_an_outage_keeps_one_incident(
+    fresh_lab: LabFactory, tmp_path: Path
+) -> None:
     lab = fresh_lab([*HOSTS, "b21"])
     site = deployed(lab, tmp_path)
     watcher = Watcher(lab, site, "b21")
@@ -92,16 +94,16 @@ def test_watch_restarted_while_two_of_three_hosts_are_cut_off(fresh_lab: LabFact
     for host in cut:
         lab.network.heal(host)
 
-    def delivered() -> None:
+    def assert_delivered() -> None:
         first, second = watcher.messages
         assert "redkeep check" in first["message"]
         assert "should take over by itself" not in first["message"]
         assert "recovered. The primary took no writes" in second["title"]
 
-    eventually(delivered)
-    found = watcher.redkeep("history")
-    assert "1 incident " in found
-    assert "not over" not in found
+    eventually(assert_delivered)
+    report = watcher.redkeep("history")
+    assert "1 incident " in report
+    assert "not over" not in report
 
 
 def test_outage_ends_when_the_network_is_back(fresh_lab: LabFactory, tmp_path: Path) -> None:

@@ -27,7 +27,7 @@ http.server.HTTPServer(("127.0.0.1", 8000), Handler).serve_forever()
 
 
 class Watcher:
-    """``site`` must be deployed with ``alerts: {to: [{env: SHOP_ALERTS}]}``."""
+    """Runs the watch service on one host. ``site`` must be deployed with ``alerts: {to: [{env: SHOP_ALERTS}]}``."""
 
     def __init__(self, lab: Lab, site: Site, host: str) -> None:
         self._lab, self.host = lab, host
@@ -62,10 +62,10 @@ class Watcher:
         return [json.loads(line) for line in file.read_text().splitlines()] if file.exists() else []
 
     @property
-    def said(self) -> str:
+    def output(self) -> str:
         """What the service printed."""
         return self.exec(f"journalctl -q -o cat -u {UNIT}")
 
     @property
-    def process(self) -> str:
+    def pid(self) -> str:
         return self.exec(f"systemctl show -P MainPID {UNIT}").strip()

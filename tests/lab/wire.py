@@ -23,19 +23,19 @@ def main() -> None:
     near, far = _tap(sys.argv[1]), _tap(sys.argv[2])
     delay, loss = float(sys.argv[3]) / 1e3, float(sys.argv[4]) / 100
     other = {near: far, far: near}
-    under_way: deque[tuple[float, int, bytes]] = deque()
+    in_flight: deque[tuple[float, int, bytes]] = deque()
     poll = select.epoll()
     for tap in other:
         poll.register(tap, select.EPOLLIN)
     print("up", flush=True)
     while True:
-        pause = max(0.0, under_way[0][0] - time.monotonic()) if under_way else None
+        pause = max(0.0, in_flight[0][0] - time.monotonic()) if in_flight else None
         for tap, _ in poll.poll(pause):
             arrival = time.monotonic() + delay
-            under_way.extend((arrival, other[tap], f) for f in _frames(tap) if random.random() >= loss)
+            in_flight.extend((arrival, other[tap], f) for f in _frames(tap) if random.random() >= loss)
         now = time.monotonic()
-        while under_way and under_way[0][0] <= now:
-            _, tap, frame = under_way.popleft()
+        while in_flight and in_flight[0][0] <= now:
+            _, tap, frame = in_flight.popleft()
             _send(tap, frame)
 
 
@@ -58,7 +58,7 @@ def _frames(tap: int) -> list[bytes]:
 def _send(tap: int, frame: bytes) -> None:
     try:
         os.write(tap, frame)
-    except OSError:  # full or down: a wire may lose a frame
+    except OSError:  # the device is full or down: drop the frame, as a real link would
         pass
 
 
