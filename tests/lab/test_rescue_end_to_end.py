@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
-import re
 import shlex
 import shutil
 import subprocess
@@ -15,7 +13,8 @@ from typing import Any
 import pytest
 from redis import Redis
 
-from tests.rescue import databases, disks, victim
+from tests.rescue import databases, disks, olddisk
+from tests.rescue.webserver import commands
 
 from .conftest import LabFactory
 from .lab import Lab
@@ -42,8 +41,8 @@ def xfs(root: Path, folder: Path) -> Path:
 
 def make_compromised(root: Path, state: str) -> None:
     """Creates an append-only file flushed by a worm, a MySQL data directory, and a picture."""
-    victim.infected(victim.clean(root))
-    victim.put(root, "/data/upload/2024/photo.jpg", PICTURE)
+    olddisk.infected(olddisk.clean(root))
+    olddisk.put(root, "/data/upload/2024/photo.jpg", PICTURE)
     shutil.rmtree(root / "var/lib/mysql")
     databases.mysql55_data(state, root / "var/lib/mysql")
     data = root / "var/lib/redis"
@@ -60,7 +59,7 @@ def make_compromised(root: Path, state: str) -> None:
         with Redis(unix_socket_path=str(socket)) as client:
             fill(client)
             client.flushall()
-            client.set("backup1", f"\n\n{victim.CRON}\n\n")
+            client.set("backup1", f"\n\n{olddisk.CRON}\n\n")
     finally:
         server.terminate()
         server.wait(60)
@@ -72,11 +71,6 @@ def fill(client: Any) -> None:
         client.set(f"user:{number}", f"name {number}")
     client.hset("cart:7", mapping={"apple": 3, "pear": 1})
     client.set("session:1", "soon over", ex=500_000)
-
-
-def hash_of(file: Path) -> str:
-    with file.open("rb") as opened:
-        return hashlib.file_digest(opened, "sha256").hexdigest()
 
 
 @pytest.mark.timeout(1800)
@@ -93,7 +87,7 @@ def test_services_are_rebuilt_from_a_disk_image(
     disks.need("redis-server", "mariadbd", "mariadb")
     make_compromised(tmp_path / "root", state)
     image = make(tmp_path / "root", tmp_path)
-    before = hash_of(image)
+    before = disks.sha256_of(image)
     lab = fresh_lab(WEB)
     site = Site.at(lab, tmp_path / "desk")
     run = site.run
@@ -130,7 +124,7 @@ def test_services_are_rebuilt_from_a_disk_image(
         assert time.monotonic() < deadline, status
         time.sleep(0.2)
     assert (tmp_path / "got").read_bytes() == PICTURE
-    assert hash_of(image) == before
+    assert disks.sha256_of(image) == before
 
 
 def hosts(lab: Lab) -> list[str]:
@@ -172,7 +166,7 @@ def serve(lab: Lab, folder: Path) -> None:
     """Runs the commands of REBUILD.md for site files and nginx unchanged, except certbot."""
     install(lab, "a12", "nginx")
     text = (folder / "rebuild/REBUILD.md").read_text()
-    script = commands(text, "The sites' files") + commands(text, "nginx").partition("ssh -t ")[0]
+    script = commands(text, "The sites' files") + "\n" + commands(text, "nginx").partition("ssh -t ")[0]
     assert "redkeep rescue tar" in script
     assert "nginx -t" in script
     preamble = f"""set -e
@@ -181,14 +175,6 @@ def serve(lab: Lab, folder: Path) -> None:
         """
     result = lab.run(["sh", "-c", preamble + script], cwd=folder / "rebuild")
     assert result.returncode == 0, result.stderr
-
-
-def commands(text: str, title: str) -> str:
-    """The indented lines of a section."""
-    sections = re.split(r"^## ", text, flags=re.M)
-    (section,) = [s for s in sections if re.match(rf"\d+\. {title}\b", s)]
-    lines = [line.strip() for line in section.splitlines() if line.startswith("    ")]
-    return "\n".join(lines) + "\n"
 
 
 def install(lab: Lab, host: str, package: str) -> None:

@@ -23,8 +23,8 @@ CHECKSUMS = {"t": 3476027216, "g": 4191250684, "m": 3474331228, "c": 4199164099}
 def mysql55_data(state: str, where: Path) -> Path:
     """A data directory of MySQL 5.5: ``clean`` or ``crashed``."""
     unpack(DATA / f"mysql-5.5-{state}.txz", where.parent)
-    made = where.parent / ("fpt.clean" if state == "clean" else "fpt.dirty")
-    made.rename(where)
+    unpacked = where.parent / ("fpt.clean" if state == "clean" else "fpt.dirty")
+    unpacked.rename(where)
     return where
 
 
@@ -48,8 +48,8 @@ def conda(package: str, version: str) -> Path:
         pytest.skip("needs micromamba")
     folder = Path(f"/tmp/redkeep-tests-{os.getuid()}-{package}-{version}")
     if not (folder / "bin").exists():
-        what = f"{package}={version}"
-        command = ["micromamba", "create", "-y", "-q", "-p", str(folder), "-c", "conda-forge", what]
+        package_spec = f"{package}={version}"
+        command = ["micromamba", "create", "-y", "-q", "-p", str(folder), "-c", "conda-forge", package_spec]
         subprocess.run(command, check=True, timeout=500, stdout=subprocess.DEVNULL)
     return folder
 
@@ -89,22 +89,22 @@ class MariaDB:
                 stderr=subprocess.STDOUT,
             )
         until = time.monotonic() + 240
-        while self._ask("SELECT 1").returncode != 0:
+        while self._run_client("SELECT 1").returncode != 0:
             assert self._process.poll() is None, (self.folder / "log").read_text()
             assert time.monotonic() < until, (self.folder / "log").read_text()
             time.sleep(0.1)
 
     def sql(self, text: str | bytes) -> str:
-        done = self._ask(text)
-        assert done.returncode == 0, done.stderr.decode(errors="replace")
-        return done.stdout.decode()
+        result = self._run_client(text)
+        assert result.returncode == 0, result.stderr.decode(errors="replace")
+        return result.stdout.decode()
 
     @property
     def client(self) -> list[str]:
         name = str(self._unpacked / "bin/mysql") if self._unpacked else "mariadb"
         return [name, "--no-defaults", f"--socket={self.folder}/s", "--batch", "--skip-column-names"]
 
-    def _ask(self, text: str | bytes) -> subprocess.CompletedProcess[bytes]:
+    def _run_client(self, text: str | bytes) -> subprocess.CompletedProcess[bytes]:
         text = text if isinstance(text, bytes) else text.encode()
         return subprocess.run(self.client, input=text, capture_output=True, check=False)
 
@@ -115,9 +115,9 @@ class MariaDB:
     def kill(self) -> None:
         self._end("kill")
 
-    def _end(self, how: str) -> None:
+    def _end(self, method: str) -> None:
         if self._process is not None:
-            getattr(self._process, how)()
+            getattr(self._process, method)()
             self._process.wait(120)
             self._process = None
 
@@ -140,10 +140,10 @@ def assert_dump_loads(server: MariaDB, dump: Path) -> None:
     assert server.sql((dump / "verify.sql").read_bytes()) == (dump / "verify.expected").read_text()
 
 
-def servers(of: int) -> set[int]:
+def servers(ancestor: int) -> set[int]:
     """Returns the PIDs of servers that descend from this process, which excludes those of other tests."""
     parents: dict[int, int] = {}
-    named = set()
+    server_pids = set()
     for path in Path("/proc").iterdir():
         if path.name.isdigit():
             try:
@@ -152,15 +152,15 @@ def servers(of: int) -> set[int]:
                 continue
             parents[int(path.name)] = int(rest.split()[1])
             if name in ("mariadbd", "mysqld"):
-                named.add(int(path.name))
-    return {one for one in named if of in _ancestors(one, parents)}
+                server_pids.add(int(path.name))
+    return {pid for pid in server_pids if ancestor in _ancestors(pid, parents)}
 
 
 def _ancestors(process: int, parents: dict[int, int]) -> list[int]:
-    found = []
+    ancestors = []
     while process in parents:
-        found.append(process := parents[process])
-    return found
+        ancestors.append(process := parents[process])
+    return ancestors
 
 
 def are_gone(processes: set[int]) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import shutil
 import socket
@@ -21,11 +22,11 @@ from redkeep.rescue.disk.helperhost import CONNECTION
 from redkeep.rescue.disk.source import OldDisk, open_disk
 
 MIB = 1 << 20
-FIRST = 2048  # sectors: where a first partition usually begins
+FIRST_SECTOR = 2048  # where a first partition usually begins
 
 
 def need(*programs: str) -> None:
-    """Skips the test where Debian's packages of tests/packages.txt are not installed."""
+    """Skips the test if one of these programs is missing. tests/packages.txt lists their Debian packages."""
     missing = [p for p in programs if program(p) is None]
     if missing:
         pytest.skip(f"needs {', '.join(missing)}")
@@ -37,13 +38,13 @@ def program(name: str) -> str | None:
 
 def run(*command: str | Path, text: str | None = None) -> str:
     name, *rest = map(str, command)
-    done = subprocess.run([program(name) or name, *rest], input=text, capture_output=True, text=True)
-    assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
-    return done.stdout
+    result = subprocess.run([program(name) or name, *rest], input=text, capture_output=True, text=True)
+    assert result.returncode == 0, f"{command}: {result.stdout}{result.stderr}"
+    return result.stdout
 
 
 def unpack(archive: Path, where: Path) -> None:
-    """``extractall(filter=)`` came with Python 3.11.4, and Debian 12 has 3.11.2; later ones warn without a filter."""
+    """Unpacks a tar file. New Pythons warn without a filter, but Debian 12's 3.11.2 lacks ``extractall(filter=)``."""
     with tarfile.open(archive) as opened:
         opened.extraction_filter = getattr(tarfile, "data_filter", None)
         opened.extractall(where)
@@ -89,9 +90,9 @@ def _prototype(directory: Path, head: bytes) -> list[bytes]:
 
 
 def partitioned(image: Path, *parts: tuple[str, Path], table: str = "dos") -> Path:
-    """Partitions from 1 MiB on, each (type, file with its content); ``table``: ``dos`` or ``gpt``."""
+    """Builds a partitioned disk. Each part is (partition type, file with its content). ``table`` is dos or gpt."""
     need("sfdisk")
-    at = FIRST
+    at = FIRST_SECTOR
     script = [f"label: {table}", "unit: sectors"]
     for kind, content in parts:
         sectors = content.stat().st_size // 512
@@ -100,7 +101,7 @@ def partitioned(image: Path, *parts: tuple[str, Path], table: str = "dos") -> Pa
     with image.open("wb") as file:
         file.truncate(at * 512 + MIB)
     run("sfdisk", "-q", image, text="\n".join(script) + "\n")
-    at = FIRST
+    at = FIRST_SECTOR
     for _, content in parts:
         copy_into(content, image, at * 512)
         at += content.stat().st_size // 512
@@ -127,7 +128,7 @@ def qcow2(raw: Path, image: Path) -> Path:
 
 
 _EXTENT = 4 * MIB
-_BEGIN = MIB
+_DATA_OFFSET = MIB
 _STRIPE = 64 << 10
 
 
@@ -140,12 +141,12 @@ def lvm(
     before the first) or ``striped`` (64 KiB stripes).
     """
     extents = [-(-content.stat().st_size // _EXTENT) for _, content in contents]
-    size = _BEGIN + sum(extents) * _EXTENT
+    size = _DATA_OFFSET + sum(extents) * _EXTENT
     with image.open("wb") as file:
         file.truncate(size)
     volumes = [(name, n) for (name, _), n in zip(contents, extents, strict=True)]
     _write_labels(image, size, _metadata(group, volumes, size, missing, pieces).encode())
-    at = _BEGIN
+    at = _DATA_OFFSET
     for (_, content), count in zip(contents, extents, strict=True):
         if pieces:
             with image.open("r+b") as file:
@@ -170,7 +171,7 @@ def _uuid(letter: str) -> str:
 
 
 def _segments(at: int, n: int, pieces: str) -> list[str]:
-    def one(begin: int, count: int, *places: int) -> str:
+    def segment(begin: int, count: int, *places: int) -> str:
         stripes = ", ".join(f'"pv0", {place}' for place in places)
         size = f"stripe_size = {_STRIPE // 512}\n" if len(places) > 1 else ""
         return (
@@ -180,15 +181,15 @@ def _segments(at: int, n: int, pieces: str) -> list[str]:
 
     half = n // 2
     if pieces == "extended":
-        return [one(0, half, at + n - half), one(half, n - half, at)]
-    return [one(0, n, at, at + half) if pieces == "striped" else one(0, n, at)]
+        return [segment(0, half, at + n - half), segment(half, n - half, at)]
+    return [segment(0, n, at, at + half) if pieces == "striped" else segment(0, n, at)]
 
 
 def _logical(name: str, identifier: str, segments: list[str]) -> str:
     inside = "".join(f"\n\nsegment{i} {{\n{text}\n}}" for i, text in enumerate(segments, start=1))
     return (
         f'{name} {{\nid = "{identifier}"\nstatus = ["READ", "WRITE", "VISIBLE"]\nflags = []\n'
-        f'creation_time = 1700000000\t# Some time\ncreation_host = "victim"\nsegment_count = {len(segments)}{inside}\n}}\n'
+        f'creation_time = 1700000000\t# Some time\ncreation_host = "old-host"\nsegment_count = {len(segments)}{inside}\n}}\n'
     )
 
 
@@ -210,10 +211,10 @@ def _metadata(group: str, volumes: list[tuple[str, int]], size: int, missing: bo
         f'{group} {{\nid = "{_uuid("V")}"\nseqno = 3\nformat = "lvm2"\nstatus = ["RESIZEABLE", "READ", "WRITE"]\n'
         f"flags = []\nextent_size = {_EXTENT // 512}\nmax_lv = 0\nmax_pv = 0\nmetadata_copies = 0\n\n"
         f'physical_volumes {{\npv0 {{\nid = "{_uuid("P")}"\ndevice = "/dev/vda2"\nstatus = ["ALLOCATABLE"]\nflags = []\n'
-        f"dev_size = {size // 512}\npe_start = {_BEGIN // 512}\npe_count = {total}\n}}\n{second}}}\n\n"
+        f"dev_size = {size // 512}\npe_start = {_DATA_OFFSET // 512}\npe_count = {total}\n}}\n{second}}}\n\n"
         f"logical_volumes {{\n{logical}}}\n}}\n"
         '# Generated for a test\n\ncontents = "Text Format Volume Group"\nversion = 1\n\ndescription = ""\n\n'
-        'creation_host = "victim"\ncreation_time = 1700000000\n\n\0'
+        'creation_host = "old-host"\ncreation_time = 1700000000\n\n\0'
     )
 
 
@@ -227,12 +228,12 @@ def _write_labels(image: Path, size: int, metadata: bytes) -> None:
         return value.to_bytes(width, "little")
 
     header = _uuid("P").replace("-", "").encode() + number(size)
-    header += number(_BEGIN) + number(0) + bytes(16)  # where data is; end of that list
-    header += number(4096) + number(_BEGIN - 4096) + bytes(16)  # where metadata is; end
+    header += number(_DATA_OFFSET) + number(0) + bytes(16)  # where data is; end of that list
+    header += number(4096) + number(_DATA_OFFSET - 4096) + bytes(16)  # where metadata is; end
     header += number(2, 4) + number(1, 4) + bytes(16)  # extension: version, flags, no boot areas
     checked = (number(32, 4) + b"LVM2 001" + header).ljust(512 - 20, b"\0")
     label = b"LABELONE" + number(1) + checksum(checked) + checked
-    area = b" LVM2 x[5A%r0N*>" + number(1, 4) + number(4096) + number(_BEGIN - 4096)
+    area = b" LVM2 x[5A%r0N*>" + number(1, 4) + number(4096) + number(_DATA_OFFSET - 4096)
     area += number(512) + number(len(metadata)) + checksum(metadata) + number(0, 4)
     area = area.ljust(508, b"\0")
     with image.open("r+b") as file:
@@ -244,13 +245,18 @@ def _write_labels(image: Path, size: int, metadata: bytes) -> None:
         file.write(metadata)
 
 
+def sha256_of(path: Path) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
 @contextmanager
 def mounted(*paths: Path, partition: str = "") -> Iterator[OldDisk]:
     """Mounts and reads disks locally, with the program for helper hosts."""
     if os.geteuid() != 0:
-        pytest.skip("only root mounts")
-    ours, theirs = socket.socketpair()
-    top = tempfile.mkdtemp()
+        pytest.skip("mounting needs root")
+    own_end, helper_end = socket.socketpair()
+    mount_point = tempfile.mkdtemp()
     command = [
         "unshare",
         "--mount",
@@ -259,25 +265,27 @@ def mounted(*paths: Path, partition: str = "") -> Iterator[OldDisk]:
         sys.executable,
         "-I",
         str(helper.__file__),
-        top,
+        mount_point,
     ]
-    program = subprocess.Popen([*command, *map(str, paths)], stdin=theirs.fileno(), stdout=theirs.fileno())
-    theirs.close()
-    os.environ[CONNECTION] = str(ours.fileno())
+    program = subprocess.Popen(
+        [*command, *map(str, paths)], stdin=helper_end.fileno(), stdout=helper_end.fileno()
+    )
+    helper_end.close()
+    os.environ[CONNECTION] = str(own_end.fileno())
     try:
-        with open_disk(Path(f"helper:{paths[0]}"), partition=partition) as evidence:
-            yield evidence
+        with open_disk(Path(f"helper:{paths[0]}"), partition=partition) as old_disk:
+            yield old_disk
     finally:
         del os.environ[CONNECTION]
-        ours.close()
+        own_end.close()
         assert program.wait(20) == 0
-        Path(top).rmdir()
+        Path(mount_point).rmdir()
 
 
-def in_use(image: Path, late: dict[str, bytes]) -> Path:
-    """Copies a mounted disk, like a snapshot of a running server. ``late`` is only in the journal."""
+def snapshot_in_use(image: Path, late: dict[str, bytes]) -> Path:
+    """Copies a mounted disk, like a snapshot of a running server. The ``late`` files are only in the journal."""
     if os.geteuid() != 0:
-        pytest.skip("only root mounts")
+        pytest.skip("mounting needs root")
     at, snapshot = image.with_suffix(".mounted"), image.with_suffix(".snapshot")
     at.mkdir()
     run("mount", "-o", "loop", image, at)

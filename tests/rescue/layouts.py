@@ -9,9 +9,9 @@ from pathlib import Path
 
 from tests.live.servers import running
 from tests.rescue.databases import mysql55_data
+from tests.rescue.olddisk import put
 from tests.rescue.redisruns import redis_7_0
 from tests.rescue.test_postgres import postgres
-from tests.rescue.victim import put
 
 ORDERS = "CREATE TABLE orders (id int PRIMARY KEY, name varchar(40)); INSERT INTO orders VALUES (1, 'tea'), (2, 'rice');"
 
@@ -39,7 +39,7 @@ def data(folder: Path) -> Data:
 
 @dataclass
 class Layout:
-    """What a rescue must find on ``disk``: ``files`` that must be in the bundle, with the names of sites and databases."""
+    """A disk, the sites and databases that a rescue must find on it, and the files that must be in the bundle."""
 
     disk: Path
     sites: set[str]
@@ -118,7 +118,7 @@ def bt_panel(disk: Path, data: Data) -> Layout:
 
 
 def lnmp(disk: Path, data: Data) -> Layout:
-    """The LNMP script, with sites and MySQL on a data disk, and another disk that is not here."""
+    """The LNMP script, with sites and MySQL on a data disk, and another disk that is missing."""
     _system(disk, "Debian GNU/Linux 10 (buster)")
     put(
         disk,
@@ -203,7 +203,7 @@ def compose(disk: Path, data: Data) -> Layout:
 
 
 def nextjs(disk: Path, data: Data) -> Layout:
-    """A Next.js application that PM2 keeps running, behind nginx; its data in SQLite, Redis and MongoDB."""
+    """A Next.js application that PM2 keeps running, behind nginx, with data in SQLite, Redis and MongoDB."""
     _system(disk, "Ubuntu 24.04 LTS")
     put(disk, "/etc/passwd", "root:x:0:0:root:/root:/bin/bash\ndeploy:x:1000:1000::/home/deploy:/bin/bash\n")
     put(disk, "/etc/nginx/nginx.conf", "events {}\nhttp { include /etc/nginx/sites-enabled/*; }\n")

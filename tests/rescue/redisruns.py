@@ -22,10 +22,10 @@ def valkey() -> Binary:
 
 def redis_7_0() -> Binary:
     """Debian's Redis 7.0."""
-    found = [b for b in available() if str(b.engine).startswith("redis 7.0")]
-    if not found:
+    binaries = [b for b in available() if str(b.engine).startswith("redis 7.0")]
+    if not binaries:
         pytest.skip("no Redis 7.0 here")
-    return found[0]
+    return binaries[0]
 
 
 @contextmanager

@@ -28,7 +28,7 @@ CREATE EVENT ev ON SCHEDULE EVERY 1 DAY STARTS '2030-01-01 00:00:00' DO DELETE F
 TABLES = ("orders", "stock", "parts")
 
 
-def killed_while_writing(server: MariaDB, count: int) -> None:
+def kill_while_writing(server: MariaDB, count: int) -> None:
     """Kills the server as soon as ``count`` orders are committed."""
     lines = [
         f"BEGIN; INSERT INTO orders (who, price, note, pic) VALUES ('用户{i % 97}', {i}.5, REPEAT('word ', {i % 300}), "
@@ -69,39 +69,39 @@ def rows(server: MariaDB) -> list[bytes]:
         ("9.6.0", ["--innodb-page-size=8k"]),
     ],
 )
-def test_mysql(tmp_path: Path, version: str, options: list[str]) -> None:
+def test_dump_has_every_row_that_mysql_recovers(tmp_path: Path, version: str, options: list[str]) -> None:
     """The binary log determines whether the last transactions are committed."""
     disks.need("bwrap")
     unpacked = conda("mysql", version)
     options = ["--log-bin=mysql-bin", "--server-id=1", *options]
-    with mariadb(tmp_path / "victim", *options, unpacked=unpacked) as server:
+    with mariadb(tmp_path / "old", *options, unpacked=unpacked) as server:
         server.sql(MYSQL)
-        killed_while_writing(server, 200)
+        kill_while_writing(server, 200)
     (tmp_path / "same").mkdir()
-    shutil.copytree(tmp_path / "victim/data", tmp_path / "same/data")
+    shutil.copytree(tmp_path / "old/data", tmp_path / "same/data")
     with mariadb(tmp_path / "same", *options, unpacked=unpacked) as server:
-        truth = rows(server)
-        assert truth[0].count(b"\n") >= 200
+        expected_rows = rows(server)
+        assert expected_rows[0].count(b"\n") >= 200
 
     run = Redkeep(tmp_path, timeout=500)
-    told = (
-        run("rescue", "mysql", "victim/data", "--out", "dump", "--server", str(unpacked), "--json").ok().json
+    report = (
+        run("rescue", "mysql", "old/data", "--out", "dump", "--server", str(unpacked), "--json").ok().json
     )
-    assert (told["was"]["state"], told["refused"], told["left_out"]) == ("crashed", [], [])
-    assert told["look_at"][0]["why"] == "1 views, 1 triggers, 1 routines, 1 events"
+    assert (report["was"]["state"], report["refused"], report["left_out"]) == ("crashed", [], [])
+    assert report["look_at"][0]["why"] == "1 views, 1 triggers, 1 routines, 1 events"
     with mariadb(tmp_path / "fresh", unpacked=unpacked) as server:
         assert_dump_loads(server, tmp_path / "dump")
-        assert rows(server) == truth
+        assert rows(server) == expected_rows
         server.sql((tmp_path / "dump/code/shop.sql").read_bytes())
         assert server.sql("SELECT shop.f(1)") == "1中;;\n"
 
 
 @pytest.mark.long
-def test_mysql_copied_while_it_wrote(tmp_path: Path) -> None:
+def test_directory_copied_while_mysql_wrote_is_reported(tmp_path: Path) -> None:
     """The redo log is copied before the tables. Some tables lack the writes in between, and no server detects it."""
     disks.need("bwrap")
     unpacked, copy = conda("mysql", "8.4.2"), tmp_path / "copy"
-    with mariadb(tmp_path / "victim", unpacked=unpacked) as server:
+    with mariadb(tmp_path / "old", unpacked=unpacked) as server:
         server.sql(MYSQL)
         shutil.copytree(server.data / "#innodb_redo", copy / "#innodb_redo")
         server.sql(
@@ -110,8 +110,8 @@ def test_mysql_copied_while_it_wrote(tmp_path: Path) -> None:
         shutil.copytree(
             server.data, copy, dirs_exist_ok=True, ignore=shutil.ignore_patterns("#innodb_*", "s")
         )
-    told = Redkeep(tmp_path, timeout=500)(
+    result = Redkeep(tmp_path, timeout=500)(
         "rescue", "mysql", "copy", "--out", "dump", "--server", str(unpacked)
     )
-    assert told.status == 1, told.transcript
-    assert "copied while the server wrote" in told.text, told.transcript
+    assert result.status == 1, result.transcript
+    assert "copied while the server wrote" in result.text, result.transcript

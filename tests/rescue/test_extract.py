@@ -17,18 +17,13 @@ import pytest
 from redkeep.rescue.disk.files import Files, call_local
 from redkeep.rescue.disk.tree import Tree, digest_of
 from tests.cli import Redkeep
-from tests.rescue import disks, victim
+from tests.rescue import disks, olddisk
 from tests.rescue.disks import MIB
 
 
 @pytest.fixture(scope="module")
 def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return victim.infected(victim.clean(tmp_path_factory.mktemp("victim") / "root"))
-
-
-@pytest.fixture
-def run(tmp_path: Path) -> Redkeep:
-    return Redkeep(tmp_path)
+    return olddisk.infected(olddisk.clean(tmp_path_factory.mktemp("old") / "root"))
 
 
 def manifest(bundle: Path) -> dict[str, Any]:
@@ -36,7 +31,7 @@ def manifest(bundle: Path) -> dict[str, Any]:
     return {item["path"]: item for item in map(json.loads, lines)}
 
 
-def test_everything_that_inspect_finds(run: Redkeep, root: Path, tmp_path: Path) -> None:
+def test_everything_that_inspect_finds_is_extracted(run: Redkeep, root: Path, tmp_path: Path) -> None:
     document = run("rescue", "extract", str(root), "bundle", "--json").ok().json
     assert document["complete"]
     assert document["files"] == document["copied_files"]
@@ -78,7 +73,7 @@ def test_only_selected_paths_are_extracted(run: Redkeep, root: Path, tmp_path: P
     run("rescue", "extract", str(root), "three", "--only", "/nothing").error(2, "nothing there")
 
 
-def test_one_directory_after_the_other(run: Redkeep, root: Path, tmp_path: Path) -> None:
+def test_later_runs_add_to_the_bundle(run: Redkeep, root: Path, tmp_path: Path) -> None:
     """Files from an earlier run stay in the bundle."""
     run("rescue", "extract", str(root), "bundle", "--only", "/etc").ok()
     first = manifest(tmp_path / "bundle")
@@ -86,9 +81,9 @@ def test_one_directory_after_the_other(run: Redkeep, root: Path, tmp_path: Path)
     both = manifest(tmp_path / "bundle")
     assert first.items() <= both.items()
     assert document["files"] > document["copied_files"] > 0
-    told = run("rescue", "inspect", "bundle", "--json").json
-    assert told["sites"]
-    assert told["redis"]["configurations"]
+    report = run("rescue", "inspect", "bundle", "--json").json
+    assert report["sites"]
+    assert report["redis"]["configurations"]
     (tmp_path / "bundle/files/etc/redis.conf").write_text("changed\n")
     again = run("rescue", "extract", str(root), "bundle", "--only", "/data", "--json")
     assert again.status == 1
@@ -103,7 +98,7 @@ def test_only_the_bad_block_is_lost(tmp_path: Path, size: int) -> None:
     (tmp_path / "data").write_bytes(content)
     root, bad = os.fsencode(tmp_path), range(8192, 12288)
 
-    def ask(name: str, *arguments: Any) -> tuple[Any, bytes]:
+    def call(name: str, *arguments: Any) -> tuple[Any, bytes]:
         """Simulates a disk with one unreadable block."""
         if name == "read" and any(
             at < bad.stop and at + length > bad.start for _, at, length in arguments[0]
@@ -116,7 +111,7 @@ def test_only_the_bad_block_is_lost(tmp_path: Path, size: int) -> None:
     def write(at: int, data: bytes) -> None:
         copy[at : at + len(data)] = data
 
-    with Tree("", Files(ask, root), root).open(b"/data") as opened:
+    with Tree("", Files(call, root), root).open(b"/data") as opened:
         digest, lost = digest_of(opened, write)
     assert lost == len(bad)
     assert copy == content[: bad.start] + bytes(len(bad)) + content[bad.stop :]
@@ -145,9 +140,9 @@ def test_a_damaged_copy_is_noticed_and_made_again(run: Redkeep, root: Path, tmp_
     run("rescue", "extract", str(root), "bundle", "--only", "/etc").ok()
     copy = tmp_path / "bundle/files/etc/hostname"
     copy.write_text("shop-2\n")
-    told = run("rescue", "extract", str(root), "bundle", "--only", "/etc", "--json")
-    assert told.status == 1, told.transcript
-    assert [p["path"] for p in told.json["problems"]] == ["/etc/hostname"]
+    result = run("rescue", "extract", str(root), "bundle", "--only", "/etc", "--json")
+    assert result.status == 1, result.transcript
+    assert [p["path"] for p in result.json["problems"]] == ["/etc/hostname"]
     run("rescue", "extract", str(root), "bundle", "--only", "/etc").ok()
     assert copy.read_text() == "shop-1\n"
 
@@ -165,14 +160,14 @@ def many(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return top
 
 
-def test_killed_in_the_middle_and_run_again(run: Redkeep, many: Path, tmp_path: Path) -> None:
-    """kill -9 at three different moments, each time further on."""
+def test_killed_extract_resumes_with_the_same_result(run: Redkeep, many: Path, tmp_path: Path) -> None:
+    """The command is killed with kill -9 three times, each time after it has copied more files."""
     for files in (200, 1_500, 4_000):
-        _killed_after(run, many, tmp_path / "bundle", files)
-    done = run("rescue", "extract", str(many), "bundle", "--only", "/data", "--json").ok().json
-    assert done["complete"]
-    assert done["files"] == 6_001
-    assert done["copied_files"] < 6_001
+        _kill_after(run, many, tmp_path / "bundle", files)
+    document = run("rescue", "extract", str(many), "bundle", "--only", "/data", "--json").ok().json
+    assert document["complete"]
+    assert document["files"] == 6_001
+    assert document["copied_files"] < 6_001
     run("rescue", "extract", str(many), "whole", "--only", "/data").ok()
     assert (tmp_path / "bundle/manifest.jsonl").read_bytes() == (
         tmp_path / "whole/manifest.jsonl"
@@ -181,7 +176,7 @@ def test_killed_in_the_middle_and_run_again(run: Redkeep, many: Path, tmp_path: 
     assert not (tmp_path / "bundle/progress.jsonl").exists()
 
 
-def _killed_after(run: Redkeep, root: Path, bundle: Path, files: int) -> None:
+def _kill_after(run: Redkeep, root: Path, bundle: Path, files: int) -> None:
     process = subprocess.Popen(
         list(run.argv("rescue", "extract", str(root), str(bundle), "--only", "/data")),
         cwd=run.folder,
@@ -196,7 +191,7 @@ def _killed_after(run: Redkeep, root: Path, bundle: Path, files: int) -> None:
             assert time.monotonic() < until
             time.sleep(0.05)
         process.send_signal(signal.SIGKILL)
-    assert process.returncode == -signal.SIGKILL, "it was quicker than the test"
+    assert process.returncode == -signal.SIGKILL, "the command finished before the test could kill it"
     _wait_for_reader_exit(bundle / "files")
 
 
@@ -205,7 +200,7 @@ def _count(directory: Path) -> int:
 
 
 def _wait_for_reader_exit(directory: Path) -> None:
-    """The reader's own process ends with the command."""
+    """Waits until no more files appear. The reader is a separate process, which ends soon after the command."""
     before = -1
     while before != (before := _count(directory)):
         time.sleep(0.3)
@@ -225,11 +220,11 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 
 
 def test_too_small_target_is_refused_before_copying(run: Redkeep, many: Path, small_disk: Path) -> None:
-    told = run("rescue", "extract", str(many), str(small_disk / "bundle"), "--only", "/data")
-    told.error(4, "MiB are free", "larger disk")
+    result = run("rescue", "extract", str(many), str(small_disk / "bundle"), "--only", "/data")
+    result.error(4, "MiB are free", "larger disk")
 
 
-def test_a_bundle_is_never_in_the_evidence(run: Redkeep, root: Path, tmp_path: Path) -> None:
+def test_bundle_on_the_old_disk_is_refused(run: Redkeep, root: Path, tmp_path: Path) -> None:
     run("rescue", "extract", str(root), str(root / "bundle")).error(4, "on the disk that is being rescued")
     (tmp_path / "way").symlink_to(root / "tmp")
     run("rescue", "extract", str(root), "way/bundle").error(4, "on the disk that is being rescued")
@@ -250,18 +245,18 @@ def test_directory_that_is_not_a_bundle_is_not_changed(
 
 def test_another_disk_at_the_same_path_replaces_nothing(run: Redkeep, tmp_path: Path) -> None:
     """The first disk may already be destroyed."""
-    victim.put(tmp_path / "old", "/etc/machine-id", "1" * 32)
-    victim.put(tmp_path / "old", "/data/file", "of the first")
+    olddisk.put(tmp_path / "old", "/etc/machine-id", "1" * 32)
+    olddisk.put(tmp_path / "old", "/data/file", "of the first")
     run("rescue", "extract", "old", "bundle").ok()
     run("rescue", "extract", "old", "bundle").ok()
-    victim.put(tmp_path / "old", "/etc/machine-id", "2" * 32)
-    victim.put(tmp_path / "old", "/data/file", "of the second")
+    olddisk.put(tmp_path / "old", "/etc/machine-id", "2" * 32)
+    olddisk.put(tmp_path / "old", "/data/file", "of the second")
     run("rescue", "extract", "old", "bundle").error(4, "another disk")
     assert (tmp_path / "bundle/files/data/file").read_text() == "of the first"
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root mounts")
-def test_sparse_stays_sparse(run: Redkeep, tmp_path: Path) -> None:
+@pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
+def test_sparse_file_stays_sparse(run: Redkeep, tmp_path: Path) -> None:
     top = tmp_path / "root"
     (top / "data").mkdir(parents=True)
     with (top / "data/sparse").open("wb") as file:
@@ -280,7 +275,7 @@ def test_sparse_stays_sparse(run: Redkeep, tmp_path: Path) -> None:
 
 def test_only_the_too_long_path_is_skipped(run: Redkeep, tmp_path: Path) -> None:
     """Linux accepts paths of up to 4096 bytes, but a disk may contain longer ones."""
-    victim.put(tmp_path / "root", "/srv/z", "after it")
+    olddisk.put(tmp_path / "root", "/srv/z", "after it")
     deep = os.open(tmp_path / "root/srv", os.O_RDONLY)
     for _ in range(45):
         os.mkdir("d" * 100, dir_fd=deep)
@@ -288,31 +283,31 @@ def test_only_the_too_long_path_is_skipped(run: Redkeep, tmp_path: Path) -> None
         os.close(above)
     os.close(os.open("x", os.O_CREAT, dir_fd=deep))
     os.close(deep)
-    told = run("rescue", "extract", "root", "bundle")
-    assert told.status == 1, told.transcript
-    assert "File name too" in told.stdout
-    assert max(map(len, told.stdout.partition("To extract")[0].splitlines())) <= 80
+    result = run("rescue", "extract", "root", "bundle")
+    assert result.status == 1, result.transcript
+    assert "File name too" in result.stdout
+    assert max(map(len, result.stdout.partition("To extract")[0].splitlines())) <= 80
     again = run("rescue", "extract", "root", "bundle", "--json").json
-    assert any(one["path"].endswith("d/x") for one in again["problems"])
+    assert any(problem["path"].endswith("d/x") for problem in again["problems"])
     assert (tmp_path / "bundle/files/srv/z").read_text() == "after it"
     run("rescue", "inspect", "bundle").ok()
 
 
 def test_a_sparse_file_has_its_holes_on_the_new_host(run: Redkeep, tmp_path: Path) -> None:
-    """With the documented command; one name is not UTF-8, and too long for the old tar format."""
+    """Uses the documented command. One name is not UTF-8, and is too long for the old tar format."""
     names = [b"/data/disk.img", b"/data/" + b"\xe4" * 120]
     for name in names:
-        victim.put(tmp_path / "root", os.fsdecode(name), b"begin")
+        olddisk.put(tmp_path / "root", os.fsdecode(name), b"begin")
         with (tmp_path / "root" / os.fsdecode(name[1:])).open("r+b") as file:
             file.seek(1 << 42)
             file.write(b"in the middle")
             file.truncate(10 << 40)
-    victim.put(tmp_path / "root", "/data/plain", b"p" * 3 * MIB)
+    olddisk.put(tmp_path / "root", "/data/plain", b"p" * 3 * MIB)
     run("rescue", "extract", "root", "bundle", "--only", "/data").ok()
     new = tmp_path / "new"
     new.mkdir()
-    words = run.argv("rescue", "tar", "bundle", "/data")
-    with subprocess.Popen(words, cwd=tmp_path, env=run.variables(), stdout=subprocess.PIPE) as archive:
+    argv = run.argv("rescue", "tar", "bundle", "/data")
+    with subprocess.Popen(argv, cwd=tmp_path, env=run.variables(), stdout=subprocess.PIPE) as archive:
         subprocess.run(["tar", "-x", "-C", new], stdin=archive.stdout, check=True)
     assert archive.returncode == 0
     assert (new / "data/plain").read_bytes() == b"p" * 3 * MIB

@@ -1,4 +1,4 @@
-"""A dead server's disks on a helper host, read over SSH; this machine is that host."""
+"""Reading a lost server's disks over SSH from a helper host. In these tests, this machine is the helper host."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ import pytest
 
 from tests.cli import Redkeep
 from tests.live.sshd import Sshd, keygen
-from tests.rescue import disks, victim
+from tests.rescue import disks, olddisk
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root mounts")
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
 
 @pytest.fixture(scope="module")
@@ -44,10 +44,10 @@ def run(sshd: Sshd, tmp_path: Path) -> Redkeep:
 def system(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A snapshot of a running server's system disk: XFS in LVM, with changes that are in the journal only."""
     where = tmp_path_factory.mktemp("system")
-    root = victim.clean(where / "root")
+    root = olddisk.clean(where / "root")
     (root / "etc/fstab").write_text("/dev/vg/root / xfs defaults 0 0\n/dev/vdb1 /data ext4 defaults 0 0\n")
     (root / "etc/hostname").unlink()
-    late = disks.in_use(disks.xfs(root, where / "root.xfs"), {"etc/hostname": b"late\n"})
+    late = disks.snapshot_in_use(disks.xfs(root, where / "root.xfs"), {"etc/hostname": b"late\n"})
     return disks.partitioned(where / "vda", ("8e", disks.lvm(where / "pv", "vg", ("root", late))))
 
 
@@ -68,26 +68,26 @@ def assert_unmounted(where: Path) -> None:
         time.sleep(0.1)
 
 
-def test_two_disks(run: Redkeep, system: Path, tmp_path: Path) -> None:
+def test_system_and_data_disk_are_read_together(run: Redkeep, system: Path, tmp_path: Path) -> None:
     disk = data_disk(tmp_path, 3_000)
     before = system.read_bytes()
     source = f"helper:{system},{disk}"
-    found = run("rescue", "inspect", source, "--json").json
-    assert {p["name"]: p["mounted_at"] for p in found["partitions"]} == {
+    report = run("rescue", "inspect", source, "--json").json
+    assert {p["name"]: p["mounted_at"] for p in report["partitions"]} == {
         "1": "",
         "vdb-1": "/data",
         "vg/root": "/",
     }
-    assert found["system"]["hostname"] == "late"
-    assert found["unreplayed_journal"] is None
-    command = run("rescue", "extract", source, "bundle", "--also", "/data/shop", "--json").ok().json
-    assert command["complete"]
+    assert report["system"]["hostname"] == "late"
+    assert report["unreplayed_journal"] is None
+    extracted = run("rescue", "extract", source, "bundle", "--also", "/data/shop", "--json").ok().json
+    assert extracted["complete"]
     for file in (tmp_path / "files/shop").iterdir():
         assert (tmp_path / "bundle/files/data/shop" / file.name).read_bytes() == file.read_bytes()
     assert system.read_bytes() == before
 
 
-def test_a_lost_connection_leaves_nothing_mounted_and_extract_goes_on(
+def test_a_lost_connection_leaves_nothing_mounted_and_extract_resumes(
     run: Redkeep, sshd: Sshd, tmp_path: Path
 ) -> None:
     source = f"helper:{data_disk(tmp_path, 1_000_000)}"

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.cli import Redkeep
-from tests.rescue.victim import put
+from tests.rescue.olddisk import put
 
 #: These secrets must never appear in a report.
 SECRETS = [
@@ -173,7 +173,7 @@ def test_a_snippet_is_included_in_every_site(report: Any) -> None:
     assert not any("nginx" in line for line in report["not_looked_at"])
 
 
-def test_an_nginx_that_was_built_from_source(tmp_path: Path) -> None:
+def test_sites_of_an_nginx_built_from_source_are_found(tmp_path: Path) -> None:
     """Roots are relative to the prefix, certificates to conf. Sites inherit settings from the enclosing block."""
     root = tmp_path / "root"
     text = (
@@ -194,7 +194,7 @@ def test_an_nginx_that_was_built_from_source(tmp_path: Path) -> None:
     assert sites["two.example"]["roots"] == ["/data/two"]
     assert sites["two.example"]["aliases"][0]["path"] == "/usr/local/nginx/up/"
     planned = Redkeep(tmp_path)("rescue", "plan", str(root), "--json").ok().json
-    assert [(one["directive"], one["line"]) for one in planned["look_at"]] == [
+    assert [(entry["directive"], entry["line"]) for entry in planned["look_at"]] == [
         ("root html", 1),
         ("alias up/", 4),
     ]
@@ -202,7 +202,7 @@ def test_an_nginx_that_was_built_from_source(tmp_path: Path) -> None:
     assert "ln -s /usr/local/nginx/conf /etc/nginx" in (tmp_path / "rebuild/REBUILD.md").read_text()
 
 
-def test_configuration_files_behind_links(tmp_path: Path) -> None:
+def test_configuration_files_behind_links_are_read(tmp_path: Path) -> None:
     """Link targets can have any name. nginx resolves includes relative to the link."""
     root = tmp_path / "root"
     put(root, "/data/a", "http { include conf.d/*.conf; }\n")
@@ -211,14 +211,14 @@ def test_configuration_files_behind_links(tmp_path: Path) -> None:
     (root / "etc/redis").mkdir()
     (root / "etc/nginx/nginx.conf").symlink_to("/data/a")
     (root / "etc/redis/redis.conf").symlink_to("/data/b")
-    found = Redkeep(tmp_path)("rescue", "inspect", str(root), "--json").ok().json
-    assert [site["names"] for site in found["sites"]] == [["one.example"]]
-    assert [one["port"] for one in found["redis"]["configurations"]] == ["7000"]
+    document = Redkeep(tmp_path)("rescue", "inspect", str(root), "--json").ok().json
+    assert [site["names"] for site in document["sites"]] == [["one.example"]]
+    assert [entry["port"] for entry in document["redis"]["configurations"]] == ["7000"]
 
 
 def test_no_secret_is_in_a_report(root: Path, report: Any, tmp_path: Path) -> None:
-    told = Redkeep(tmp_path)("rescue", "inspect", str(root)).ok()
-    for text in (json.dumps(report), told.stdout):
+    result = Redkeep(tmp_path)("rescue", "inspect", str(root)).ok()
+    for text in (json.dumps(report), result.stdout):
         assert not [secret for secret in SECRETS if secret in text]
     settings = {v["key"]: v for a in report["applications"] for p in a["settings"] for v in p["values"]}
     assert settings["spring.redis.password (prod)"]["characters"] == len("yaml-prod")
@@ -236,7 +236,7 @@ def test_no_secret_is_in_a_report(root: Path, report: Any, tmp_path: Path) -> No
     assert "8 * * * * root mysqldump -p$PASSWORD other" in runs
 
 
-def test_a_configuration_of_redis_with_includes(report: Any) -> None:
+def test_includes_of_a_redis_configuration_are_read(report: Any) -> None:
     first, second = sorted(report["redis"]["configurations"], key=lambda c: int(c["port"]))
     assert (first["path"], first["port"], first["appendonly"]) == ("/etc/redis/redis.conf", "6379", "yes")
     assert first["includes"] == [
@@ -248,15 +248,15 @@ def test_a_configuration_of_redis_with_includes(report: Any) -> None:
     assert (second["path"], second["open"]) == ("/etc/redis/second-redis.conf", "")
 
 
-def test_what_is_included_is_extracted(root: Path, tmp_path: Path) -> None:
+def test_included_files_are_extracted(root: Path, tmp_path: Path) -> None:
     Redkeep(tmp_path)("rescue", "extract", str(root), "bundle").ok()
-    found = sorted(p.name for p in (tmp_path / "bundle/files/etc/redis").rglob("*") if p.is_file())
-    assert found == ["10.conf", "closed.acl", "common.conf", "redis.conf", "second-redis.conf", "users.acl"]
+    names = sorted(p.name for p in (tmp_path / "bundle/files/etc/redis").rglob("*") if p.is_file())
+    assert names == ["10.conf", "closed.acl", "common.conf", "redis.conf", "second-redis.conf", "users.acl"]
 
 
 def test_secrets_in_command_lines_are_listed_for_rotation(root: Path, tmp_path: Path) -> None:
     document = Redkeep(tmp_path)("rescue", "plan", str(root), "--json").ok().json
-    told = {one["where"] for one in document["rotate"]}
-    assert {"/etc/cron.d/backup", "/etc/systemd/system/app.service", "/var/www/two/.env"} <= told
+    paths = {entry["where"] for entry in document["rotate"]}
+    assert {"/etc/cron.d/backup", "/etc/systemd/system/app.service", "/var/www/two/.env"} <= paths
     written = "".join(p.read_text() for p in (tmp_path / "rebuild").rglob("*") if p.is_file())
     assert not [secret for secret in SECRETS if secret in written]

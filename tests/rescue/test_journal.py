@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from tests.cli import CliResult, Redkeep
-from tests.rescue import disks, victim
+from tests.rescue import disks, olddisk
 
 LATE = {
-    "var/lib/redis/dump.rdb": victim.rdb({b"user:%d" % i: b"v" for i in range(50)}),
+    "var/lib/redis/dump.rdb": olddisk.rdb({b"user:%d" % i: b"v" for i in range(50)}),
     "etc/hostname": b"late\n",
 }
 
@@ -18,30 +18,30 @@ LATE = {
 @pytest.fixture(scope="module", params=["ext4", "xfs"])
 def snapshot(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp(request.param)
-    root = victim.clean(folder / "root")
+    root = olddisk.clean(folder / "root")
     (root / "var/lib/redis/appendonly.aof").unlink()
     (root / "var/lib/redis/dump.rdb").unlink()
     (root / "etc/hostname").unlink()
-    victim.put(root, "/backup/dump.rdb", victim.rdb({b"old": b"v"}))
+    olddisk.put(root, "/backup/dump.rdb", olddisk.rdb({b"old": b"v"}))
     make = disks.ext4 if request.param == "ext4" else disks.xfs
-    return disks.in_use(make(root, folder / "disk"), LATE)
+    return disks.snapshot_in_use(make(root, folder / "disk"), LATE)
 
 
 def test_the_journal_is_replayed_on_a_copy(snapshot: Path, tmp_path: Path) -> None:
     before = snapshot.read_bytes()
-    found = Redkeep(tmp_path)("rescue", "inspect", str(snapshot), "--mount", "--json").json
-    assert found["system"]["hostname"] == "late"
-    assert found["unreplayed_journal"] is None
+    document = Redkeep(tmp_path)("rescue", "inspect", str(snapshot), "--mount", "--json").json
+    assert document["system"]["hostname"] == "late"
+    assert document["unreplayed_journal"] is None
     assert snapshot.read_bytes() == before
 
 
-def assert_warns(told: CliResult, status: int) -> None:
-    assert told.status == status, told.transcript
-    assert "DATA MAY BE MISSING" in told.stdout.splitlines()[0], told.transcript
-    assert "read-only" in told.stdout or "-o ro" in told.stdout, told.transcript
+def assert_warns(result: CliResult, status: int) -> None:
+    assert result.status == status, result.transcript
+    assert "DATA MAY BE MISSING" in result.stdout.splitlines()[0], result.transcript
+    assert "read-only" in result.stdout or "-o ro" in result.stdout, result.transcript
 
 
-def test_a_directory_that_was_mounted_without_replay(snapshot: Path, tmp_path: Path) -> None:
+def test_directory_mounted_without_journal_replay_gives_a_warning(snapshot: Path, tmp_path: Path) -> None:
     """Every command warns and fails, also when it reads a bundle of that directory."""
     run = Redkeep(tmp_path)
     disk = tmp_path / "mnt"
@@ -64,5 +64,5 @@ def test_a_directory_that_was_mounted_without_replay(snapshot: Path, tmp_path: P
     assert_warns(run("rescue", "redis", "bundle", "/backup/dump.rdb", "--work", "w"), 1)
     assert_warns(run("rescue", "plan", "bundle", "--out", "p"), 3)
     assert "**STOP: data may be missing.**" in (tmp_path / "p/REBUILD.md").read_text()
-    told = run("rescue", "mysql", "bundle", "--datadir", "/var/lib/none", "--out", "dumps")
-    told.error(2, "journal was not replayed", "redkeep rescue inspect")
+    result = run("rescue", "mysql", "bundle", "--datadir", "/var/lib/none", "--out", "dumps")
+    result.error(2, "journal was not replayed", "redkeep rescue inspect")

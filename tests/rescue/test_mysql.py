@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from tests.cli import CliResult, Redkeep
-from tests.rescue import databases, disks, victim
+from tests.rescue import databases, disks, olddisk
 from tests.rescue.databases import CHECKSUMS, assert_dump_loads, mariadb
 
 #: Use the time format of MySQL 5.5, because CHECKSUM TABLE depends on the stored bytes.
@@ -39,8 +39,8 @@ def crashed(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return databases.mysql55_data("crashed", tmp_path_factory.mktemp("crashed") / "mysql")
 
 
-def tables(told: CliResult) -> dict[str, dict[str, Any]]:
-    return {t["name"]: t for schema in told.json["schemas"] for t in schema["tables"]}
+def tables(result: CliResult) -> dict[str, dict[str, Any]]:
+    return {t["name"]: t for schema in result.json["schemas"] for t in schema["tables"]}
 
 
 def checksums(server: databases.MariaDB, schema: str = "shop") -> dict[str, int]:
@@ -58,11 +58,11 @@ def listing(top: Path) -> dict[str, tuple[int, int]]:
 
 def test_a_clean_directory_comes_back_exactly(run: Redkeep, clean: Path, tmp_path: Path) -> None:
     before = listing(clean)
-    told = run("rescue", "mysql", str(clean), "--out", "dump", "--json").ok()
+    result = run("rescue", "mysql", str(clean), "--out", "dump", "--json").ok()
     assert listing(clean) == before
-    assert told.json["complete"]
-    assert told.json["way"] == ""
-    assert {n: t["rows"] for n, t in tables(told).items()} == {"t": 32768, "g": 1, "m": 2, "c": 512}
+    assert result.json["complete"]
+    assert result.json["way"] == ""
+    assert {n: t["rows"] for n, t in tables(result).items()} == {"t": 32768, "g": 1, "m": 2, "c": 512}
     dump = tmp_path / "dump"
     assert not (dump / "work").exists()
     assert {stat.S_IMODE(p.stat().st_mode) for p in dump.rglob("*") if p.is_file()} == {0o600}
@@ -77,7 +77,7 @@ def test_a_clean_directory_comes_back_exactly(run: Redkeep, clean: Path, tmp_pat
     assert (
         secret
         not in (dump / "accounts.sql").read_text()
-        + told.transcript
+        + result.transcript
         + (dump / "rescue.json").read_text()
         + main
     )
@@ -87,34 +87,36 @@ def test_a_clean_directory_comes_back_exactly(run: Redkeep, clean: Path, tmp_pat
         assert checksums(server) == CHECKSUMS
         assert server.sql("SELECT x FROM shop.g") == "中文订单\n"
         server.sql("UPDATE shop.c SET t_id = NULL WHERE id = 1")
-        asked = server.sql((dump / "verify.sql").read_bytes())
-        assert asked != (dump / "verify.expected").read_text(), "one changed value is noticed"
+        verification = server.sql((dump / "verify.sql").read_bytes())
+        assert verification != (dump / "verify.expected").read_text(), (
+            "verify.sql must notice one changed value"
+        )
 
     again = run("rescue", "mysql", str(clean), "--out", "dump", "--json").ok()
     assert again.json["again"]
-    assert again.json["schemas"] == told.json["schemas"]
+    assert again.json["schemas"] == result.json["schemas"]
     other = run("rescue", "mysql", str(clean), "--out", "dump", "--server", "/usr", "--json").ok()
-    assert not other.json["again"], "another server reads the files once more"
+    assert not other.json["again"], "another --server must read the files again"
     same = run("rescue", "mysql", str(clean), "--out", "dump", "--server", "/usr", "--json").ok()
     assert same.json["again"]
 
 
 def test_a_crashed_directory_is_called_partial(run: Redkeep, crashed: Path, tmp_path: Path) -> None:
-    told = run("rescue", "mysql", str(crashed), "--out", "dump", "--json")
-    assert told.status == 1, told.transcript
-    document = told.json
+    result = run("rescue", "mysql", str(crashed), "--out", "dump", "--json")
+    assert result.status == 1, result.transcript
+    document = result.json
     assert not document["complete"]
     assert document["way"] == "--innodb-force-recovery=6"
     assert "Upgrade after a crash" in document["refused"][0]["why"]
-    found = tables(told)
-    assert {n: t["state"] for n, t in found.items()} == {
+    by_name = tables(result)
+    assert {n: t["state"] for n, t in by_name.items()} == {
         "g": "uncertain",
         "c": "uncertain",
         "m": "uncertain",
         "t": "incomplete",
     }
-    assert "without the redo log" in found["c"]["why"]
-    assert "corrupt" in found["t"]["why"]
+    assert "without the redo log" in by_name["c"]["why"]
+    assert "corrupt" in by_name["t"]["why"]
     dump = tmp_path / "dump"
     assert not (dump / "data").exists()
     with mariadb(tmp_path / "fresh") as server:
@@ -122,23 +124,23 @@ def test_a_crashed_directory_is_called_partial(run: Redkeep, crashed: Path, tmp_
         assert int(server.sql("SELECT COUNT(*) FROM shop.t")) > 40_000
         assert checksums(server)["g"] == CHECKSUMS["g"]
         assert server.sql("SELECT COUNT(*) FROM shop.c") == "512\n"
-    words = run("rescue", "mysql", str(crashed), "--out", "dump")
-    assert words.status == 1
-    assert "written by MySQL 5.5.62, crashed" in words.stdout
-    assert f"{crashed} --out dump --server mysql-5.5.62-*" in words.stdout
-    assert "PARTIAL: of 4 tables 3 uncertain, 1 incomplete" in words.stdout
+    text_result = run("rescue", "mysql", str(crashed), "--out", "dump")
+    assert text_result.status == 1
+    assert "written by MySQL 5.5.62, crashed" in text_result.stdout
+    assert f"{crashed} --out dump --server mysql-5.5.62-*" in text_result.stdout
+    assert "PARTIAL: of 4 tables 3 uncertain, 1 incomplete" in text_result.stdout
 
 
-ODD = ["a'b\"c`d", "new\nline", "per%cent %s", "-dash", "表", "sp ace", "A\\b"]
+ODD_NAMES = ["a'b\"c`d", "new\nline", "per%cent %s", "-dash", "表", "sp ace", "A\\b"]
 
 
-def made(folder: Path, *, killed: bool) -> Path:
+def unusual_datadir(folder: Path, *, killed: bool) -> Path:
     """A data directory of the local MariaDB, with unusual names and values."""
     with mariadb(folder) as server:
         server.stop()  # a server that is killed right after its creation cannot restart
         server.start()
         server.sql("CREATE DATABASE `o-dd.``%s` DEFAULT CHARACTER SET latin1")
-        for number, name in enumerate(ODD):
+        for number, name in enumerate(ODD_NAMES):
             quoted = "`o-dd.``%s`.`" + name.replace("`", "``") + "`"
             server.sql(
                 f"CREATE TABLE {quoted} (i INT, f FLOAT, d DOUBLE, n DECIMAL(20,5), b BIT(11), y YEAR, x VARBINARY(300),"
@@ -159,23 +161,23 @@ def made(folder: Path, *, killed: bool) -> Path:
 
 
 @pytest.mark.parametrize("killed", [False, True])
-def test_odd_names_and_every_kind_of_value(run: Redkeep, tmp_path: Path, killed: bool) -> None:
+def test_odd_names_and_every_kind_of_value_are_dumped(run: Redkeep, tmp_path: Path, killed: bool) -> None:
     """After kill -9 the server's own recovery, on the copy, brings all of InnoDB back."""
-    data = made(tmp_path / "victim", killed=killed)
-    told = run("rescue", "mysql", str(data), "--out", "dump", "--json")
-    found = tables(told)
-    assert set(found) == {*ODD, "parts", "searched"}, told.transcript
-    assert "FTS_" not in str(told.json["left_out"]), "files of a full-text index are no tables"
-    assert told.json["way"] == ""
-    exact = {n for n, t in found.items() if t["state"] == "exact"}
-    assert exact >= {"parts", *ODD[::2]}, told.transcript
-    assert killed or exact == set(found), told.transcript
+    data = unusual_datadir(tmp_path / "old", killed=killed)
+    result = run("rescue", "mysql", str(data), "--out", "dump", "--json")
+    by_name = tables(result)
+    assert set(by_name) == {*ODD_NAMES, "parts", "searched"}, result.transcript
+    assert "FTS_" not in str(result.json["left_out"]), "files of a full-text index are not tables"
+    assert result.json["way"] == ""
+    exact = {n for n, t in by_name.items() if t["state"] == "exact"}
+    assert exact >= {"parts", *ODD_NAMES[::2]}, result.transcript
+    assert killed or exact == set(by_name), result.transcript
     with mariadb(tmp_path / "fresh") as server:
         assert_dump_loads(server, tmp_path / "dump")
         assert server.sql("SELECT COUNT(*), SUM(i) FROM `o-dd.``%s`.parts") == "1000\t500500\n"
 
 
-def test_binary_logs_of_a_dropped_database(run: Redkeep, tmp_path: Path) -> None:
+def test_dropped_database_is_recovered_from_binary_logs(run: Redkeep, tmp_path: Path) -> None:
     """The logs contain all rows. They are at Debian's default location, which ``extract`` otherwise skips."""
     root = tmp_path / "root"
     logs = root / "var/log/mysql"
@@ -186,7 +188,7 @@ def test_binary_logs_of_a_dropped_database(run: Redkeep, tmp_path: Path) -> None
         server.sql("DROP DATABASE shop")
         server.stop()
     (root / "var/lib/data").rename(root / "var/lib/mysql")
-    victim.put(root, "/etc/mysql/my.cnf", "[mysqld]\nlog_bin = /var/log/mysql/mysql-bin.log\n")
+    olddisk.put(root, "/etc/mysql/my.cnf", "[mysqld]\nlog_bin = /var/log/mysql/mysql-bin.log\n")
     command = "mariadb-binlog --verbose bundle/files/var/log/mysql/mysql-bin.[0-9]* | less"
     assert command in run("rescue", "inspect", str(root)).stdout
     run("rescue", "extract", str(root), "bundle").ok()
@@ -204,42 +206,44 @@ def test_binary_logs_of_a_dropped_database(run: Redkeep, tmp_path: Path) -> None
         assert server.sql("SELECT i FROM shop.t") == "1\n2\n"
 
 
-def test_a_missing_system_tablespace(run: Redkeep, clean: Path, tmp_path: Path) -> None:
+def test_missing_system_tablespace_loses_only_innodb_tables(
+    run: Redkeep, clean: Path, tmp_path: Path
+) -> None:
     """Tables of other engines are read, and the result says how the rest is imported."""
     shutil.copytree(clean, tmp_path / "mysql", ignore=lambda *_: ["ibdata1"])
-    told = run("rescue", "mysql", "mysql", "--out", "dump", "--json")
-    assert (told.status, tables(told)["m"]["state"], tables(told)["t"]["state"]) == (1, "exact", "lost")
-    (why,) = [one["why"] for one in told.json["left_out"] if "ibdata1 is missing" in one["why"]]
+    result = run("rescue", "mysql", "mysql", "--out", "dump", "--json")
+    assert (result.status, tables(result)["m"]["state"], tables(result)["t"]["state"]) == (1, "exact", "lost")
+    (why,) = [entry["why"] for entry in result.json["left_out"] if "ibdata1 is missing" in entry["why"]]
     assert "IMPORT TABLESPACE" in why
 
 
 def test_required_settings_are_read_from_the_disk(run: Redkeep, tmp_path: Path) -> None:
     """Debian keeps settings in directories. A server needs the page size to read the files. Secrets are not printed."""
     root = tmp_path / "root"
-    victim = root / "var/lib"
-    with mariadb(victim, "--innodb-page-size=8k") as server:
+    var_lib = root / "var/lib"
+    with mariadb(var_lib, "--innodb-page-size=8k") as server:
         server.sql(
             "CREATE DATABASE shop; CREATE TABLE shop.t (i INT) ENGINE=InnoDB; INSERT INTO shop.t VALUES (1), (2);"
         )
         server.stop()
-    (victim / "data").rename(victim / "mysql")
+    (var_lib / "data").rename(var_lib / "mysql")
     settings = root / "etc/mysql/mariadb.conf.d"
     settings.mkdir(parents=True)
     (settings / "50-server.cnf").write_text(
         "[mysqld]\ninnodb_page_size = 8k\nwsrep_sst_auth = sst:hidden-word\n"
     )
-    told = run("rescue", "mysql", str(root), "--out", "dump", "--json")
-    assert (tables(told)["t"]["state"], tables(told)["t"]["rows"]) == ("exact", 2), told.transcript
+    result = run("rescue", "mysql", str(root), "--out", "dump", "--json")
+    assert (tables(result)["t"]["state"], tables(result)["t"]["rows"]) == ("exact", 2), result.transcript
     assert "hidden-word" not in run("rescue", "inspect", str(root), "--json").stdout
 
 
 @pytest.mark.long
 def test_an_old_server_recovers_what_a_new_one_refuses(run: Redkeep, crashed: Path, tmp_path: Path) -> None:
     old = str(databases.old_server(tmp_path / "old"))
-    told = run("rescue", "mysql", str(crashed), "--out", "dump", "--server", old, "--json")
-    found = tables(told)
-    assert told.json["server"].startswith("MySQL 5.6."), told.transcript
-    assert {n: t["state"] for n, t in found.items()} == {
+    result = run("rescue", "mysql", str(crashed), "--out", "dump", "--server", old, "--json")
+    by_name = tables(result)
+    assert result.json["server"].startswith("MySQL 5.6."), result.transcript
+    assert {n: t["state"] for n, t in by_name.items()} == {
         "c": "exact",
         "g": "exact",
         "m": "uncertain",
@@ -250,13 +254,13 @@ def test_an_old_server_recovers_what_a_new_one_refuses(run: Redkeep, crashed: Pa
         assert checksums(server)["t"] == CHECKSUMS["t"]
 
 
-def test_links_out_of_the_evidence_are_not_followed(run: Redkeep, clean: Path, tmp_path: Path) -> None:
-    """Links to this host's database files, InnoDB's own kind of links, settings that run programs, a huge file."""
+def test_links_out_of_the_old_disk_are_not_followed(run: Redkeep, clean: Path, tmp_path: Path) -> None:
+    """The disk has symlinks and InnoDB link files to this host's data, settings that run programs, and a huge file."""
     host = tmp_path / "host/private"
     shutil.copytree(clean / "shop", host)
-    victim = tmp_path / "disk"
-    shutil.copytree(clean, victim / "var/lib/mysql")
-    data = victim / "var/lib/mysql"
+    disk = tmp_path / "disk"
+    shutil.copytree(clean, disk / "var/lib/mysql")
+    data = disk / "var/lib/mysql"
     (data / "away").symlink_to(host)
     (data / "shop/g.ibd").unlink()
     (data / "shop/g.ibd").symlink_to(host / "g.ibd")
@@ -270,30 +274,30 @@ def test_links_out_of_the_evidence_are_not_followed(run: Redkeep, clean: Path, t
         (data / name).write_text(
             "[mysqld]\nplugin-load-add=evil.so\ninit-file=/no/such/file\ntmpdir=/no/such\n"
         )
-    (victim / "srv/moved").mkdir(parents=True)
-    (data / "shop/t.ibd").rename(victim / "srv/moved/t.ibd")
+    (disk / "srv/moved").mkdir(parents=True)
+    (data / "shop/t.ibd").rename(disk / "srv/moved/t.ibd")
     (data / "shop/t.ibd").symlink_to("/srv/moved/t.ibd")  # a legitimate link inside the disk
     (data / "ib_strange\xff.frm").touch()
     (data / os.fsdecode(b"shop/o\xffdd.frm")).write_bytes(b"\xfe\x01" + bytes(100))
-    told = run("rescue", "mysql", str(victim), "--out", "dump", "--json")
-    assert told.status == 1, told.transcript
-    found = tables(told)
-    assert (found["t"]["state"], found["t"]["rows"]) == ("exact", 32768)
-    assert found["g"]["state"] == "lost"
-    left = {one["what"]: one["why"] for one in told.json["left_out"]}
-    assert "target is not on this disk" in left["/var/lib/mysql/away"]
-    assert "target is not on this disk" in left["/var/lib/mysql/shop/g.ibd"]
-    assert "points to another directory" in left["/var/lib/mysql/shop/x.isl"]
-    assert "not a file" in left["/var/lib/mysql/shop/pipe.ibd"]
-    assert "only 0 are written" in left["/var/lib/mysql/shop/huge.ibd"]
-    assert "away" not in {s["name"] for s in told.json["schemas"]}
+    result = run("rescue", "mysql", str(disk), "--out", "dump", "--json")
+    assert result.status == 1, result.transcript
+    by_name = tables(result)
+    assert (by_name["t"]["state"], by_name["t"]["rows"]) == ("exact", 32768)
+    assert by_name["g"]["state"] == "lost"
+    left_out = {entry["what"]: entry["why"] for entry in result.json["left_out"]}
+    assert "target is not on this disk" in left_out["/var/lib/mysql/away"]
+    assert "target is not on this disk" in left_out["/var/lib/mysql/shop/g.ibd"]
+    assert "points to another directory" in left_out["/var/lib/mysql/shop/x.isl"]
+    assert "not a file" in left_out["/var/lib/mysql/shop/pipe.ibd"]
+    assert "only 0 are written" in left_out["/var/lib/mysql/shop/huge.ibd"]
+    assert "away" not in {s["name"] for s in result.json["schemas"]}
 
 
-def test_a_dictionary_that_names_files_of_this_host(run: Redkeep, tmp_path: Path) -> None:
+def test_table_paths_that_point_to_this_host_are_not_read(run: Redkeep, tmp_path: Path) -> None:
     """InnoDB stores an absolute path for a table, and this host has a file at that path."""
     host = tmp_path / "host"
     host.mkdir()
-    with mariadb(tmp_path / "victim", "--symbolic-links") as server:
+    with mariadb(tmp_path / "old", "--symbolic-links") as server:
         server.sql(
             f"CREATE DATABASE shop; USE shop; CREATE TABLE here (x TEXT); INSERT INTO here VALUES ('ours');"
             f"CREATE TABLE there (x TEXT) DATA DIRECTORY='{host}'; INSERT INTO there VALUES ('of-the-host');"
@@ -304,9 +308,9 @@ def test_a_dictionary_that_names_files_of_this_host(run: Redkeep, tmp_path: Path
     assert (host / "isam.MYD").exists()
     for path in (tmp_path, *tmp_path.rglob("*")):
         path.chmod(0o777)  # permissions must not be what protects the file
-    told = run("rescue", "mysql", str(tmp_path / "victim/data"), "--out", "dump", "--json")
-    assert told.status == 1, told.transcript
-    states = {n: t["state"] for n, t in tables(told).items()}
+    result = run("rescue", "mysql", str(tmp_path / "old/data"), "--out", "dump", "--json")
+    assert result.status == 1, result.transcript
+    states = {n: t["state"] for n, t in tables(result).items()}
     assert states == {"here": "exact", "there": "lost", "isam": "lost"}
     for file in (tmp_path / "dump").rglob("*"):
         assert file.is_dir() or b"of-the-host" not in file.read_bytes()
@@ -316,7 +320,7 @@ def test_a_dictionary_that_names_files_of_this_host(run: Redkeep, tmp_path: Path
     ("program", "word"),
     [("exec sleep 1000", "did nothing for 1 s"), ("while :; do echo x; done", "far too long")],
 )
-def test_a_server_that_never_answers(
+def test_server_that_never_answers_is_reported(
     run: Redkeep, clean: Path, tmp_path: Path, program: str, word: str
 ) -> None:
     """One server is idle, and the other never finishes."""
@@ -325,8 +329,8 @@ def test_a_server_that_never_answers(
         fake.parent.mkdir(parents=True, exist_ok=True)
         fake.write_text(f"#!/bin/sh\n{program}\n")
         fake.chmod(0o755)
-    told = run("rescue", "mysql", str(clean), "--out", "dump", "--server", "old", "--patience", "1")
-    told.error(1, word, "does not start")
+    result = run("rescue", "mysql", str(clean), "--out", "dump", "--server", "old", "--patience", "1")
+    result.error(1, word, "does not start")
     run("rescue", "mysql", str(clean), "--out", "dump", "--server", "nothing").error(
         1, "no server", "--server"
     )
@@ -334,15 +338,15 @@ def test_a_server_that_never_answers(
 
 def test_damaged_page_affects_only_one_table(run: Redkeep, clean: Path, tmp_path: Path) -> None:
     """Rows before the damage are kept, separate from verified data. Other tables are exact."""
-    victim = tmp_path / "mysql"
-    shutil.copytree(clean, victim)
-    with (victim / "shop/t.ibd").open("r+b") as file:
+    datadir = tmp_path / "mysql"
+    shutil.copytree(clean, datadir)
+    with (datadir / "shop/t.ibd").open("r+b") as file:
         file.seek(30 * 16384)
         file.write(os.urandom(8 * 16384))
-    told = run("rescue", "mysql", str(victim), "--out", "dump", "--json")
-    assert told.status == 1, told.transcript
-    found = tables(told)
-    assert {n: t["state"] for n, t in found.items()} == {
+    result = run("rescue", "mysql", str(datadir), "--out", "dump", "--json")
+    assert result.status == 1, result.transcript
+    by_name = tables(result)
+    assert {n: t["state"] for n, t in by_name.items()} == {
         "c": "exact",
         "g": "exact",
         "m": "exact",
@@ -361,20 +365,20 @@ def test_too_small_disk_is_refused_before_copying(run: Redkeep, clean: Path, tmp
     small.mkdir()
     disks.run("mount", "-t", "tmpfs", "-o", "size=4m", "tmpfs", small)
     try:
-        told = run("rescue", "mysql", str(clean), "--out", str(small / "dump"))
-        told.error(4, "MiB are free", "larger disk")
+        result = run("rescue", "mysql", str(clean), "--out", str(small / "dump"))
+        result.error(4, "MiB are free", "larger disk")
     finally:
         disks.run("umount", small)
 
 
 @pytest.mark.parametrize(("how", "word"), [(signal.SIGSTOP, "did nothing for 3 s"), (signal.SIGKILL, "died")])
-def test_a_server_that_stops_in_the_middle(
+def test_dump_continues_after_the_server_hangs_or_dies(
     run: Redkeep, clean: Path, tmp_path: Path, how: signal.Signals, word: str
 ) -> None:
     """The interrupted table is reported, and a new server dumps the remaining tables."""
-    words = ("rescue", "mysql", str(clean), "--out", "dump", "--patience", "3", "--json")
+    arguments = ("rescue", "mysql", str(clean), "--out", "dump", "--patience", "3", "--json")
     process = subprocess.Popen(
-        list(run.argv(*words)),
+        list(run.argv(*arguments)),
         cwd=tmp_path,
         env=run.variables(),
         stdin=subprocess.DEVNULL,
@@ -388,16 +392,16 @@ def test_a_server_that_stops_in_the_middle(
             assert process.poll() is None
             assert time.monotonic() < until
             time.sleep(0.005)
-        for server in (met := databases.servers(process.pid)):
+        for server in (server_pids := databases.servers(process.pid)):
             os.kill(server, how)
         stdout, stderr = process.communicate(timeout=200)
-    told = CliResult(words, process.returncode, stdout, stderr)
-    assert told.status == 1, told.transcript
-    found = tables(told)
-    assert "exact" in {t["state"] for t in found.values()}, told.transcript
-    assert any(word in t["why"] for t in found.values()), told.transcript
-    assert met
-    assert databases.are_gone(met)
+    result = CliResult(arguments, process.returncode, stdout, stderr)
+    assert result.status == 1, result.transcript
+    by_name = tables(result)
+    assert "exact" in {t["state"] for t in by_name.values()}, result.transcript
+    assert any(word in t["why"] for t in by_name.values()), result.transcript
+    assert server_pids
+    assert databases.are_gone(server_pids)
 
 
 def test_invalid_paths_are_refused(run: Redkeep, clean: Path, tmp_path: Path) -> None:
@@ -430,13 +434,13 @@ def test_no_server_is_left_behind(run: Redkeep, clean: Path, tmp_path: Path, how
     )
     with process:
         until = time.monotonic() + 120
-        while not (met := databases.servers(process.pid)):
+        while not (server_pids := databases.servers(process.pid)):
             assert process.poll() is None
             assert time.monotonic() < until
             time.sleep(0.02)
         process.send_signal(how)
     until = time.monotonic() + 30
-    while not databases.are_gone(met):
+    while not databases.are_gone(server_pids):
         assert time.monotonic() < until, "a server outlives the command"
         time.sleep(0.1)
     assert not (tmp_path / "dump/rescue.json").exists()

@@ -8,7 +8,7 @@ from tests.cli import Redkeep
 from tests.rescue import disks
 from tests.rescue.databases import assert_dump_loads, mariadb
 
-MADE = """
+SETUP = """
 CREATE DATABASE e; USE e; CREATE TABLE t (i INT); INSERT INTO t VALUES (1);
 CREATE VIEW a AS SELECT i, '100%' p FROM t; CREATE VIEW z AS SELECT i+1 j FROM t; CREATE VIEW b AS SELECT * FROM z;
 DELIMITER //
@@ -25,29 +25,29 @@ INSERT INTO price VALUES (1, 10), (2, 20); UPDATE price SET x = 11 WHERE i = 1; 
 """
 
 
-def test_code_and_accounts(tmp_path: Path) -> None:
+def test_code_and_accounts_are_dumped_and_load_unchanged(tmp_path: Path) -> None:
     disks.need("mariadb-install-db")
-    victim = tmp_path / "victim"
+    old_server = tmp_path / "old"
     disks.run(
         "mariadb-install-db",
         "--no-defaults",
         "--user=root",
-        f"--datadir={victim}/data",
+        f"--datadir={old_server}/data",
         "--auth-root-authentication-method=normal",
     )
-    with mariadb(victim, "--skip-grant-tables=0") as server:
-        server.sql(MADE)
+    with mariadb(old_server, "--skip-grant-tables=0") as server:
+        server.sql(SETUP)
         server.stop()
     run = Redkeep(tmp_path, timeout=300)
-    told = run("rescue", "mysql", str(victim / "data"), "--out", "dump", "--json").ok().json
-    assert {"what": "code/e.sql", "why": "3 views, 2 routines, 1 events"} in told["look_at"]
+    report = run("rescue", "mysql", str(old_server / "data"), "--out", "dump", "--json").ok().json
+    assert {"what": "code/e.sql", "why": "3 views, 2 routines, 1 events"} in report["look_at"]
     dump = tmp_path / "dump"
     accounts = (dump / "accounts.sql").read_text()
     assert "CREATE USER IF NOT EXISTS `u'x`@`%` ACCOUNT LOCK" in accounts
     assert "GRANT SELECT ON `e`.`t` TO `u'x`@`%`" in accounts
     assert "GRANT INSERT ON `e`.* TO `u'x`@`%`" in accounts
 
-    with mariadb(victim, "--skip-grant-tables=0") as server:
+    with mariadb(old_server, "--skip-grant-tables=0") as server:
         history = "SELECT i, x, row_start, row_end FROM e.price FOR SYSTEM_TIME ALL ORDER BY row_start, i"
         prices = server.sql(history)
         server.sql("DROP DATABASE e; DROP ROLE reader")
@@ -64,5 +64,5 @@ def test_code_and_accounts(tmp_path: Path) -> None:
         assert server.sql("SELECT e.f(7, 'x')") == "x中;;7\n"
         assert server.sql("CALL e.pr(3, @b); SELECT @b") == "3\n"
         assert server.sql("SELECT j, p FROM e.b, e.a") == "2\t100%\n"
-        asked = "SELECT status, interval_value, interval_field, starts, event_comment FROM information_schema.events"
-        assert server.sql(asked) == "ENABLED\t1\tDAY\t2030-01-01 00:00:00\tdaily\n"
+        events_query = "SELECT status, interval_value, interval_field, starts, event_comment FROM information_schema.events"
+        assert server.sql(events_query) == "ENABLED\t1\tDAY\t2030-01-01 00:00:00\tdaily\n"

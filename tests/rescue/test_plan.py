@@ -15,12 +15,13 @@ import yaml
 
 from redkeep.model.deploymentfile import load
 from tests.cli import Redkeep
-from tests.rescue import victim, webserver
+from tests.rescue import olddisk, webserver
+from tests.rescue.webserver import commands
 
 EVIL = "pwn\n```\n</code><script>alert(1)</script> $(touch HACKED) `touch HACKED` '; touch HACKED #"
 ACCESS_KEY = "LTAI5tExampleKeyOfNobody"
 SECRETS = (
-    victim.REDIS_SECRET,
+    olddisk.REDIS_SECRET,
     "hunter2",
     "topsecret",
     "phpsecret",
@@ -34,27 +35,27 @@ SECRETS = (
 
 @pytest.fixture(scope="module")
 def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The disk of victim.py, with more content that a plan must not copy."""
-    top = victim.infected(victim.clean(tmp_path_factory.mktemp("victim") / "root"))
+    """The disk of olddisk.py, with more content that a plan must not copy."""
+    top = olddisk.infected(olddisk.clean(tmp_path_factory.mktemp("old") / "root"))
     (top / "usr/share/nginx/html/pic.jpg").write_bytes(b"\xff\xd8\xff rescued")
-    victim.put(top, "/data/upload/shell.php", "<?php evil")
-    victim.put(
+    olddisk.put(top, "/data/upload/shell.php", "<?php evil")
+    olddisk.put(
         top,
         "/etc/redis.conf",
-        f"bind 0.0.0.0\nport 6399\nprotected-mode no\nrequirepass {victim.REDIS_SECRET}\n"
+        f"bind 0.0.0.0\nport 6399\nprotected-mode no\nrequirepass {olddisk.REDIS_SECRET}\n"
         "rename-command CONFIG renamed-away\ndir /var/lib/redis\nmaxmemory 64mb\nmaxmemory-policy allkeys-lru\n"
         "appendonly yes\nsave 900 1\nsave 300 10\nloadmodule /tmp/exp.so\nhz 20\n"
         f'slowlog-max-len {EVIL.splitlines()[0]}"x\ndatabases 4\n',
     )
-    victim.put(top, "/srv/cloud/.env", f"OSS_ACCESS_KEY_ID={ACCESS_KEY}\nOSS_ACCESS_KEY_SECRET=hunter2\n")
-    victim.put(
+    olddisk.put(top, "/srv/cloud/.env", f"OSS_ACCESS_KEY_ID={ACCESS_KEY}\nOSS_ACCESS_KEY_SECRET=hunter2\n")
+    olddisk.put(
         top,
         "/srv/django/settings.py",
         "SECRET_KEY = 'djangosecret'\nDATABASES = {'default': {'PASSWORD': 'hunter2'}}\n",
     )
-    victim.put(top, "/root/.ssh/id_rsa", "-----BEGIN OPENSSH PRIVATE KEY-----\nhunter2\n", 0o600)
-    victim.put(top, "/root/.aliyun/config.json", '{"access_key_secret": "hunter2"}')
-    available = victim.put(top, "/etc/nginx/sites-available/blog", _BLOG)
+    olddisk.put(top, "/root/.ssh/id_rsa", "-----BEGIN OPENSSH PRIVATE KEY-----\nhunter2\n", 0o600)
+    olddisk.put(top, "/root/.aliyun/config.json", '{"access_key_secret": "hunter2"}')
+    available = olddisk.put(top, "/etc/nginx/sites-available/blog", _BLOG)
     (top / "etc/nginx/sites-enabled").mkdir()
     (top / "etc/nginx/sites-enabled/blog").symlink_to(available.relative_to(top).as_posix().join(("/", "")))
     main = top / "etc/nginx/nginx.conf"
@@ -64,7 +65,7 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
             "http {", "http {\n  include /etc/nginx/sites-enabled/*;\n  include /tmp/evil.conf;\n", 1
         )
     )
-    victim.put(top, "/tmp/evil.conf", "server { listen 80; server_name evil.example; root /etc; }\n")
+    olddisk.put(top, "/tmp/evil.conf", "server { listen 80; server_name evil.example; root /etc; }\n")
     return top
 
 
@@ -98,13 +99,8 @@ def bundle(root: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 def planned(bundle: Path, tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Any]:
     """The plan's directory, and the document of ``--json``."""
     run = Redkeep(tmp_path_factory.mktemp("plan"))
-    words = ("--ssh-from", "203.0.113.7", "--json")
-    return run.folder / "rebuild", run("rescue", "plan", str(bundle), *words).ok().json
-
-
-@pytest.fixture
-def run(tmp_path: Path) -> Redkeep:
-    return Redkeep(tmp_path)
+    options = ("--ssh-from", "203.0.113.7", "--json")
+    return run.folder / "rebuild", run("rescue", "plan", str(bundle), *options).ok().json
 
 
 def test_deployment_file_restricts_access(planned: tuple[Path, Any]) -> None:
@@ -120,8 +116,8 @@ def test_deployment_file_restricts_access(planned: tuple[Path, Any]) -> None:
     assert (spec.persistence, spec.auth, spec.clients) == ("rdb+aof", "password", "private")
     assert dict(spec.settings) == {"databases": "4", "hz": "20", "save": "900 1 300 10"}
     assert spec.hosts[0].ssh == "root@fill-in-1.invalid"
-    (one,) = document["redis"]
-    told = "\n".join(one["changes"] + one["notes"])
+    (redis,) = document["redis"]
+    notes = "\n".join(redis["changes"] + redis["notes"])
     for word in (
         "was open",
         "renamed commands",
@@ -129,7 +125,7 @@ def test_deployment_file_restricts_access(planned: tuple[Path, Any]) -> None:
         "FLUSHALL",
         "RDB version 9",
     ):
-        assert word in told, word
+        assert word in notes, word
 
 
 def test_files_that_show_the_break_in_are_named_first(planned: tuple[Path, Any]) -> None:
@@ -139,7 +135,7 @@ def test_files_that_show_the_break_in_are_named_first(planned: tuple[Path, Any])
         assert f"- `{path}`: " in begin
 
 
-def test_hosts_that_are_named_are_planned_for(run: Redkeep, bundle: Path) -> None:
+def test_host_options_go_into_the_deployment_file(run: Redkeep, bundle: Path) -> None:
     run("rescue", "plan", str(bundle), "--host", "local").ok()
     steps = run("plan", "-f", "rebuild/redkeep.yaml", "--json").ok().json["steps"]
     assert {step["action"] for step in steps} >= {"prepare-host", "write-files", "start"}
@@ -158,39 +154,39 @@ def test_hosts_that_are_named_are_planned_for(run: Redkeep, bundle: Path) -> Non
 
 
 def test_cluster_and_sentinel_modes_are_kept(run: Redkeep, tmp_path: Path) -> None:
-    root = victim.clean(tmp_path / "root")
+    root = olddisk.clean(tmp_path / "root")
     for port in (7001, 7002):
-        victim.put(
+        olddisk.put(
             root, f"/etc/redis/{port}.conf", f"port {port}\ncluster-enabled yes\ndir /var/lib/redis-{port}\n"
         )
-    victim.put(
+    olddisk.put(
         root,
         "/etc/redis/sentinel.conf",
         "port 26379\nsentinel monitor shop 10.0.0.1 6379 2\nsentinel auth-pass shop sentinelsecret\n"
         "sentinel down-after-milliseconds shop 5000\nsentinel known-replica shop 10.0.0.2 6379\n",
     )
     document = run("rescue", "plan", str(root), "--json").ok().json
-    assert [one["mode"] for one in document["redis"]] == ["sentinel", "cluster"]
+    assert [entry["mode"] for entry in document["redis"]] == ["sentinel", "cluster"]
     sentinel, cluster = (load((run.folder / "rebuild" / f["file"]).read_text()) for f in document["redis"])
     assert (sentinel.name, sentinel.replicas, sentinel.sentinels) == ("shop", 1, 3)
     assert (cluster.shards, cluster.replicas, cluster.port) == (3, 1, 7001)
     assert {"where": "/etc/redis/sentinel.conf", "what": "auth-pass", "kind": "Redis password"} in document[
         "rotate"
     ]
-    assert "sentinelsecret" not in everything(run.folder / "rebuild")
-    told = run("rescue", "plan", str(root), "--out", "few", "--host", "a=root@192.0.2.1")
-    told.error(2, "mode sentinel", "--host", "add hosts")
+    assert "sentinelsecret" not in all_text(run.folder / "rebuild")
+    result = run("rescue", "plan", str(root), "--out", "few", "--host", "a=root@192.0.2.1")
+    result.error(2, "mode sentinel", "--host", "add hosts")
     assert not (run.folder / "few").exists()
 
 
-def everything(out: Path) -> str:
+def all_text(out: Path) -> str:
     return "\n".join(file.read_text() for file in sorted(out.rglob("*")) if file.is_file())
 
 
 def test_every_secret_is_named_and_none_is_shown(run: Redkeep, root: Path) -> None:
     """Plans from the disk, which has more secrets than a bundle."""
-    told = run("rescue", "plan", str(root), "--json").ok()
-    kinds = {(one["where"], one["what"]): one["kind"] for one in told.json["rotate"]}
+    result = run("rescue", "plan", str(root), "--json").ok()
+    kinds = {(entry["where"], entry["what"]): entry["kind"] for entry in result.json["rotate"]}
     assert kinds[("/srv/cloud/.env", "OSS_ACCESS_KEY_ID")] == "cloud key"
     assert kinds[("/srv/cloud/.env", "OSS_ACCESS_KEY_SECRET")] == "cloud key"
     assert kinds[("/srv/django/settings.py", "SECRET_KEY")] == "application secret"
@@ -201,7 +197,7 @@ def test_every_secret_is_named_and_none_is_shown(run: Redkeep, root: Path) -> No
     assert kinds[("/root/.ssh/id_rsa", "a private key of its user")] == "SSH key"
     assert kinds[("/etc/nginx/ssl/shop.key", "shop.example, www.shop.example")] == "TLS key"
     assert kinds[("/etc/shadow", "the account root")] == "account password"
-    written = everything(run.folder / "rebuild") + told.stdout + told.stderr
+    written = all_text(run.folder / "rebuild") + result.stdout + result.stderr
     for secret in SECRETS:
         assert secret not in written, secret
     rebuild = (run.folder / "rebuild/REBUILD.md").read_text()
@@ -228,28 +224,32 @@ def test_nginx_configuration_is_copied_with_hints(planned: tuple[Path, Any], roo
     assert (out / "nginx/etc/nginx/nginx.conf").read_text() == (root / "etc/nginx/nginx.conf").read_text()
     assert (out / "nginx/etc/nginx/sites-enabled/blog").read_text() == _BLOG
     for what, why in LOOK_AT.items():
-        assert any(one["directive"].startswith(what) and why in one["why"] for one in document["look_at"]), (
-            what
-        )
-    (evil,) = (one for one in document["look_at"] if one["file"] == "/tmp/evil.conf" and not one["line"])
+        assert any(
+            entry["directive"].startswith(what) and why in entry["why"] for entry in document["look_at"]
+        ), what
+    (evil,) = (
+        entry for entry in document["look_at"] if entry["file"] == "/tmp/evil.conf" and not entry["line"]
+    )
     assert "not copied" in evil["why"]
     assert not (out / "nginx/tmp").exists()
     lines = _BLOG.splitlines()
-    for one in document["look_at"]:
-        if one["file"].endswith("blog"):
-            assert one["directive"].split()[0] in lines[one["line"] - 1]
+    for entry in document["look_at"]:
+        if entry["file"].endswith("blog"):
+            assert entry["directive"].split()[0] in lines[entry["line"] - 1]
 
 
-def test_nginx_starts_with_it_and_the_sites_work_as_before(planned: tuple[Path, Any]) -> None:
-    """Every command of REBUILD.md on a new host, after its owner deleted the lines that it marks."""
+def test_nginx_starts_with_the_planned_configuration_and_serves_the_sites(planned: tuple[Path, Any]) -> None:
+    """Runs the commands of REBUILD.md on a new host, after deleting the nginx lines that the plan marks."""
     out, document = planned
     text = (out / "REBUILD.md").read_text()
     marked = [
-        one["line"] for one in document["look_at"] if one["file"] == "/etc/nginx/nginx.conf" and one["line"]
+        entry["line"]
+        for entry in document["look_at"]
+        if entry["file"] == "/etc/nginx/nginx.conf" and entry["line"]
     ]
     included = "include /tmp/evil.conf;"
     files, nginx = (commands(text, title) for title in ("The sites' files", "nginx"))
-    answers = webserver.new_host(
+    output = webserver.new_host(
         out.parent.parent,
         f"""cd {out}
         sed -i '{"".join(f"{line}d;" for line in marked)}' nginx/etc/nginx/nginx.conf
@@ -266,13 +266,7 @@ def test_nginx_starts_with_it_and_the_sites_work_as_before(planned: tuple[Path, 
         ask https://shop.example/api/
         """,
     )
-    assert answers.split()[-3:] == ["200", "200", "502"]  # the application behind /api/ is not started yet
-
-
-def commands(text: str, title: str) -> str:
-    """The command lines of a section of REBUILD.md."""
-    (section,) = [s for s in re.split(r"^## ", text, flags=re.M) if re.match(rf"\d+\. {title}\b", s)]
-    return "\n".join(line.strip() for line in section.splitlines() if line.startswith("    "))
+    assert output.split()[-3:] == ["200", "200", "502"]  # the application behind /api/ is not started yet
 
 
 @pytest.mark.parametrize(
@@ -286,11 +280,11 @@ def commands(text: str, title: str) -> str:
     ],
 )
 def test_nginx_configuration_cannot_copy_system_files(run: Redkeep, tmp_path: Path, file: str) -> None:
-    """Neither as a part of it nor as a site's directory nor as a certificate."""
+    """The configuration names the file as an include, as a site's directory, and as a certificate."""
     root = tmp_path / "root"
     folder = file.rpartition("/")[0]
-    victim.put(root, file, "server { listen 81; }\n-----BEGIN")
-    victim.put(
+    olddisk.put(root, file, "server { listen 81; }\n-----BEGIN")
+    olddisk.put(
         root,
         "/etc/nginx/nginx.conf",
         f"http {{ include {file};\n"
@@ -304,34 +298,34 @@ def test_nginx_configuration_cannot_copy_system_files(run: Redkeep, tmp_path: Pa
 
 @pytest.mark.parametrize("memory", ["99999999999999999", "1", "50%", "-1"])
 def test_unrealistic_maxmemory_is_not_taken_over(run: Redkeep, tmp_path: Path, memory: str) -> None:
-    victim.put(tmp_path / "root", "/etc/redis.conf", f"port 6379\nmaxmemory {memory}\ndir /var/lib/redis\n")
+    olddisk.put(tmp_path / "root", "/etc/redis.conf", f"port 6379\nmaxmemory {memory}\ndir /var/lib/redis\n")
     run("rescue", "plan", "root", "--json").ok()
     assert "# maxmemory:" in (tmp_path / "rebuild/redkeep.yaml").read_text()
 
 
 def test_hostile_names_are_escaped(run: Redkeep, tmp_path: Path) -> None:
     """File names, host names, keys, locations and settings cannot inject YAML, shell, Markdown or nginx syntax."""
-    root = victim.clean(tmp_path / "root")
+    root = olddisk.clean(tmp_path / "root")
     name = EVIL.replace("/", "_")
-    victim.put(root, f"/srv/{name}/.env", f"DB_PASSWORD=x\n{name}=1\nREDIS_HOST='{name}'\n")
-    victim.put(root, "/etc/hostname", name)
-    victim.put(
+    olddisk.put(root, f"/srv/{name}/.env", f"DB_PASSWORD=x\n{name}=1\nREDIS_HOST='{name}'\n")
+    olddisk.put(root, "/etc/hostname", name)
+    olddisk.put(
         root,
         f"/opt/{name}/redis.conf",
         'port 6400\ndir "a\nmaxmemory-policy x: {y}\nbind 0.0.0.0 $(touch HACKED)\n',
     )
-    victim.put(root, "/etc/os-release", f"PRETTY_NAME={name}\n")
+    olddisk.put(root, "/etc/os-release", f"PRETTY_NAME={name}\n")
     shutil.copytree(root / "var/lib/mysql", root / f"data/{name}/mysql-data")
     quoted = name.replace("\n", " ").replace("'", "")
-    victim.put(
+    olddisk.put(
         root,
         "/etc/nginx/conf.d/evil.conf",
         f"server {{ server_name '{quoted}'; root '/srv/{quoted}'; location '/{quoted}' {{ alias '/data/{quoted}/'; }} }}\n",
     )
     document = run("rescue", "plan", str(root), "--json").ok().json
     out = run.folder / "rebuild"
-    for one in document["redis"]:
-        text = (out / one["file"]).read_text()
+    for entry in document["redis"]:
+        text = (out / entry["file"]).read_text()
         load(text)
         assert set(yaml.safe_load(text)) <= {
             *(
@@ -356,7 +350,7 @@ def test_hostile_names_are_escaped(run: Redkeep, tmp_path: Path) -> None:
     assert len(lines) > 10
     shell = "\n".join(re.sub(r"^(?:redkeep|REGION=\S+|tar)", "true", c) for c in lines)
     # Run the commands for the new host in a real shell, with these programs stubbed out.
-    nothing = [
+    stubbed = [
         "getent",
         "useradd",
         "mkdir",
@@ -371,17 +365,17 @@ def test_hostile_names_are_escaped(run: Redkeep, tmp_path: Path) -> None:
         "cd",
     ]
     shell = (
-        "".join(f"{name}() {{ :; }}\n" for name in nothing)
+        "".join(f"{name}() {{ :; }}\n" for name in stubbed)
         + 'ssh() { [ "$1" = -t ] && shift; shift; eval "$*"; }\n'
         + shell
     )
-    done = subprocess.run(["sh", "-c", shell], cwd=run.folder, capture_output=True, text=True)
-    assert done.returncode == 0, done.stderr
+    shell_result = subprocess.run(["sh", "-c", shell], cwd=run.folder, capture_output=True, text=True)
+    assert shell_result.returncode == 0, shell_result.stderr
     for script in ("security-group-tencent.sh", "security-group-alibaba.sh"):
         subprocess.run(["sh", "-n", str(out / script)], check=True)
     assert not list(tmp_path.rglob("HACKED"))
-    told = run("rescue", "plan", str(root), "--out", "two").ok()
-    assert "\x1b" not in told.stdout
+    result = run("rescue", "plan", str(root), "--out", "two").ok()
+    assert "\x1b" not in result.stdout
 
 
 def test_repeated_plan_keeps_edited_files(run: Redkeep, bundle: Path) -> None:
@@ -399,7 +393,9 @@ def test_repeated_plan_keeps_edited_files(run: Redkeep, bundle: Path) -> None:
     assert forced["written"] == ["REBUILD.md", "redkeep.yaml"]
 
 
-def test_invalid_arguments_and_paths(run: Redkeep, bundle: Path, root: Path, tmp_path: Path) -> None:
+def test_invalid_arguments_and_paths_are_refused(
+    run: Redkeep, bundle: Path, root: Path, tmp_path: Path
+) -> None:
     run("rescue", "plan", "nothing").error(2)
     run("rescue", "plan", str(root), "--out", str(root / "plan")).error(
         4, "on the disk that is being rescued"
@@ -416,7 +412,7 @@ def test_invalid_arguments_and_paths(run: Redkeep, bundle: Path, root: Path, tmp
     assert not (tmp_path / "rebuild").exists()
 
 
-def test_a_bundle_that_was_never_finished_or_is_forged(run: Redkeep, bundle: Path, tmp_path: Path) -> None:
+def test_unfinished_or_forged_bundle_is_not_trusted(run: Redkeep, bundle: Path, tmp_path: Path) -> None:
     half = tmp_path / "half"
     shutil.copytree(bundle, half)
     (half / "manifest.jsonl").unlink()
@@ -431,38 +427,38 @@ def test_a_bundle_that_was_never_finished_or_is_forged(run: Redkeep, bundle: Pat
 
 
 def test_a_bundle_has_the_links_and_modes_of_the_disk(run: Redkeep, root: Path, bundle: Path) -> None:
-    found = [run("rescue", "inspect", str(source), "--json").json for source in (root, bundle)]
-    assert found[1]["form"] == "bundle"
-    assert found[0]["sites"] == found[1]["sites"]
-    for documents in found:
-        assert any(sign["rule"] == "intrusion-suid" for sign in documents["intrusion"])
+    reports = [run("rescue", "inspect", str(source), "--json").json for source in (root, bundle)]
+    assert reports[1]["form"] == "bundle"
+    assert reports[0]["sites"] == reports[1]["sites"]
+    for report in reports:
+        assert any(sign["rule"] == "intrusion-suid" for sign in report["intrusion"])
 
 
-def test_a_disk_with_nothing_on_it(run: Redkeep, tmp_path: Path) -> None:
+def test_empty_disk_gives_an_empty_plan(run: Redkeep, tmp_path: Path) -> None:
     (tmp_path / "root/etc").mkdir(parents=True)
     document = run("rescue", "plan", str(tmp_path / "root"), "--json").ok().json
     assert (document["redis"], document["sites"], document["rotate"]) == ([], [], [])
     assert "No configuration of Redis was found." in (run.folder / "rebuild/REBUILD.md").read_text()
 
 
-def test_unwritable_output_directory(run: Redkeep, bundle: Path, tmp_path: Path) -> None:
+def test_unwritable_output_directory_is_reported(run: Redkeep, bundle: Path, tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     run("rescue", "plan", str(bundle), "--out", "file/plan").error(1, "cannot write", "--out")
 
 
 def test_uploads_behind_links_come_to_the_new_host(run: Redkeep, tmp_path: Path) -> None:
-    """With the command of REBUILD.md, and no link that leads to other places."""
+    """Uses the command of REBUILD.md. Links that lead to system directories are not copied."""
     root = tmp_path / "root"
-    victim.put(
+    olddisk.put(
         root,
         "/etc/nginx/nginx.conf",
         "http { server { server_name a.example; root /srv/app/current/public; } }\n",
     )
-    victim.put(root, "/srv/app/releases/1/public/index.html", "page", 0o640)
-    victim.put(root, "/mnt/files/a.jpg", "upload", 0o604)
-    victim.put(root, "/etc/secret", "hunter2")
+    olddisk.put(root, "/srv/app/releases/1/public/index.html", "page", 0o640)
+    olddisk.put(root, "/mnt/files/a.jpg", "upload", 0o604)
+    olddisk.put(root, "/etc/secret", "hunter2")
     name = "a'; touch HACKED #\n$(touch HACKED)"
-    victim.put(root, f"/srv/app/releases/1/public/{name}", "x")
+    olddisk.put(root, f"/srv/app/releases/1/public/{name}", "x")
     (root / "srv/app/current").symlink_to("releases/1")
     public = root / "srv/app/releases/1/public"
     (public / "storage").symlink_to("../storage")
@@ -476,18 +472,18 @@ def test_uploads_behind_links_come_to_the_new_host(run: Redkeep, tmp_path: Path)
     new.mkdir()
     command = line.replace("-C /", f"-C {new}")
     shell = f'PATH={Path(sys.executable).parent}:$PATH; ssh() {{ shift; eval "$*"; }}; {command}'
-    done = subprocess.run(["sh", "-c", shell], cwd=tmp_path, capture_output=True, text=True)
-    assert done.returncode == 0, done.stderr
-    there = new / "srv/app/current/public"
-    assert there.joinpath("index.html").read_text() == "page"
-    assert there.joinpath("index.html").stat().st_mode & 0o777 == 0o640
-    assert there.joinpath(name).read_text() == "x"
-    assert there.joinpath("storage").readlink() == Path("../storage")
+    result = subprocess.run(["sh", "-c", shell], cwd=tmp_path, capture_output=True, text=True)
+    assert result.returncode == 0, result.stderr
+    copied = new / "srv/app/current/public"
+    assert copied.joinpath("index.html").read_text() == "page"
+    assert copied.joinpath("index.html").stat().st_mode & 0o777 == 0o640
+    assert copied.joinpath(name).read_text() == "x"
+    assert copied.joinpath("storage").readlink() == Path("../storage")
     assert (new / "srv/app/releases/1/storage").readlink() == Path("/mnt/files")
     assert (new / "mnt/files/a.jpg").stat().st_mode & 0o777 == 0o604
-    assert not there.joinpath("system").is_symlink()
-    assert not there.joinpath("up").is_symlink()
-    assert "/etc" in done.stderr
+    assert not copied.joinpath("system").is_symlink()
+    assert not copied.joinpath("up").is_symlink()
+    assert "/etc" in result.stderr
     assert not (new / "etc").exists()
     for wrong in ("/", "srv", "/nothing", "/srv/app/current/public"):
         run("rescue", "tar", "bundle", wrong).error(2)
@@ -497,7 +493,7 @@ def test_uploads_behind_links_come_to_the_new_host(run: Redkeep, tmp_path: Path)
 def test_a_container_with_an_append_only_file_keeps_one(run: Redkeep, tmp_path: Path) -> None:
     """The option is on the container's command line, not in a configuration file."""
     log = "*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n"
-    victim.put(tmp_path / "root", "/srv/s/data/appendonly.aof", log)
+    olddisk.put(tmp_path / "root", "/srv/s/data/appendonly.aof", log)
     run("rescue", "plan", "root").ok()
     text = (tmp_path / "rebuild/redkeep.yaml").read_text()
     assert load(text).persistence == "rdb+aof"
@@ -507,27 +503,27 @@ def test_a_container_with_an_append_only_file_keeps_one(run: Redkeep, tmp_path: 
 def test_jobs_services_and_secrets_in_scripts_are_listed(run: Redkeep, tmp_path: Path) -> None:
     root = tmp_path / "root"
     secret = "Hk3v9QmZ7tLw2xPs"
-    victim.put(root, "/var/spool/cron/crontabs/deploy", "0 3 * * * /usr/local/bin/backup-db\n")
-    victim.put(
+    olddisk.put(root, "/var/spool/cron/crontabs/deploy", "0 3 * * * /usr/local/bin/backup-db\n")
+    olddisk.put(
         root, "/usr/local/bin/backup-db", f"#!/bin/sh\nmysqldump -uroot -p{secret} shop > /backup/shop\n"
     )
-    victim.put(root, "/etc/systemd/system/shop.service", "[Service]\nExecStart=/opt/shop/run\n")
-    victim.put(root, "/etc/cron.daily/logrotate", "#!/bin/sh\n")
-    victim.put(
+    olddisk.put(root, "/etc/systemd/system/shop.service", "[Service]\nExecStart=/opt/shop/run\n")
+    olddisk.put(root, "/etc/cron.daily/logrotate", "#!/bin/sh\n")
+    olddisk.put(
         root,
         "/srv/shop/.env",
         f"APP_DEBUG=true\nREDIS_HOST=cache\nSTRIPE_KEY=sk_live_{secret}\nPARTNER={secret}\n",
     )
-    victim.put(
+    olddisk.put(
         root, "/srv/shop/config.php", f"<?php $a = ['stripe_key' => '{secret}', 'primary_key' => 'id'];"
     )
-    victim.put(
+    olddisk.put(
         root,
         "/srv/shop/.git/config",
         f'[remote "origin"]\n\turl = https://ghp_{secret}{secret}@github.com/a/b\n',
     )
-    told = run("rescue", "plan", "root", "--json").ok()
-    places = {(one["where"], one["what"]) for one in told.json["rotate"]}
+    result = run("rescue", "plan", "root", "--json").ok()
+    places = {(entry["where"], entry["what"]) for entry in result.json["rotate"]}
     assert places == {
         ("/srv/shop/.env", "STRIPE_KEY"),
         ("/srv/shop/.env", "PARTNER"),
@@ -535,7 +531,7 @@ def test_jobs_services_and_secrets_in_scripts_are_listed(run: Redkeep, tmp_path:
         ("/usr/local/bin/backup-db", "a password passed to a command"),
         ("/srv/shop/.git/config", "a password or token in a URL"),
     }
-    assert secret not in everything(run.folder / "rebuild") + told.stdout
+    assert secret not in all_text(run.folder / "rebuild") + result.stdout
     assert secret not in run("rescue", "inspect", "root").stdout
     text = (run.folder / "rebuild/REBUILD.md").read_text()
     assert "- [ ] `/var/spool/cron/crontabs/deploy`: `0 3 * * * /usr/local/bin/backup-db`" in text
@@ -546,7 +542,7 @@ def test_jobs_services_and_secrets_in_scripts_are_listed(run: Redkeep, tmp_path:
 def test_servers_of_compose_keep_their_options(run: Redkeep, tmp_path: Path) -> None:
     """Each server keeps its data and gets its own port. A configuration without data is ignored."""
     root = tmp_path / "root"
-    victim.put(
+    olddisk.put(
         root,
         "/opt/shop/compose.yaml",
         """services:
@@ -558,20 +554,20 @@ def test_servers_of_compose_keep_their_options(run: Redkeep, tmp_path: Path) -> 
   session: {image: "valkey/valkey:8", command: --maxmemory 64mb}
 """,
     )
-    victim.put(root, "/opt/shop/my.conf", "port 6379\ntimeout 300\n")
-    victim.put(root, "/etc/redis/redis.conf", "port 6379\ndir /var/lib/redis\n")
-    victim.put(root, "/srv/git/redis.conf", "port 0\nunixsocket /srv/git/s\ndir /srv/git\n")
-    victim.put(root, "/srv/git/dump.rdb", victim.rdb({b"a": b"1"}))
+    olddisk.put(root, "/opt/shop/my.conf", "port 6379\ntimeout 300\n")
+    olddisk.put(root, "/etc/redis/redis.conf", "port 6379\ndir /var/lib/redis\n")
+    olddisk.put(root, "/srv/git/redis.conf", "port 0\nunixsocket /srv/git/s\ndir /srv/git\n")
+    olddisk.put(root, "/srv/git/dump.rdb", olddisk.rdb({b"a": b"1"}))
     data = "/var/lib/docker/volumes/shop_cache/_data/dump.rdb"
-    victim.put(root, data, victim.rdb({b"a": b"1"}))
+    olddisk.put(root, data, olddisk.rdb({b"a": b"1"}))
     planned = run("rescue", "plan", "root", "--json").ok().json["redis"]
-    assert [(one["port"], one["data"]) for one in planned] == [
+    assert [(entry["port"], entry["data"]) for entry in planned] == [
         (6379, [data]),
         (6380, []),
         (6381, ["/srv/git/dump.rdb"]),
     ]
     assert "no password" in str(planned[0]["changes"])
-    first, second, _ = (load((tmp_path / "rebuild" / one["file"]).read_text()) for one in planned)
+    first, second, _ = (load((tmp_path / "rebuild" / entry["file"]).read_text()) for entry in planned)
     assert (first.maxmemory, first.persistence, first.settings["timeout"]) == (512 << 20, "rdb+aof", "300")
     assert second.maxmemory == 64 << 20
 
@@ -579,24 +575,24 @@ def test_servers_of_compose_keep_their_options(run: Redkeep, tmp_path: Path) -> 
 def test_sites_of_apache_are_copied(run: Redkeep, tmp_path: Path) -> None:
     root = tmp_path / "root"
     site = "<VirtualHost *:80>\n ServerName a.example\n DocumentRoot /var/www/a\n</VirtualHost>\n"
-    victim.put(root, "/etc/apache2/sites-available/a.conf", site)
+    olddisk.put(root, "/etc/apache2/sites-available/a.conf", site)
     (root / "etc/apache2/sites-enabled").mkdir()
     (root / "etc/apache2/sites-enabled/a.conf").symlink_to("../sites-available/a.conf")
-    victim.put(root, "/var/www/a/index.html", "page")
+    olddisk.put(root, "/var/www/a/index.html", "page")
     run("rescue", "plan", "root").ok()
     text = (tmp_path / "rebuild/REBUILD.md").read_text()
     assert "/bundle /var/www/a | ssh" in commands(text, "The sites' files")
     assert "/bundle /etc/apache2/sites-available/a.conf | ssh" in commands(text, "nginx")
 
 
-def test_owners_and_modules_are_there_before_the_files(run: Redkeep, tmp_path: Path) -> None:
+def test_commands_create_owners_and_load_nginx_modules(run: Redkeep, tmp_path: Path) -> None:
     """A BT panel site, on a new host where another user has the owner's UID."""
     root = tmp_path / "root"
-    victim.put(root, "/etc/passwd", "root:x:0:0::/root:/bin/sh\nwww:x:1000:1001::/home/www:/sbin/nologin\n")
-    victim.put(root, "/etc/group", "root:x:0:\nwww:x:1001:\n")
-    page = victim.put(root, "/www/wwwroot/a/index.html", "page")
+    olddisk.put(root, "/etc/passwd", "root:x:0:0::/root:/bin/sh\nwww:x:1000:1001::/home/www:/sbin/nologin\n")
+    olddisk.put(root, "/etc/group", "root:x:0:\nwww:x:1001:\n")
+    page = olddisk.put(root, "/www/wwwroot/a/index.html", "page")
     os.chown(page, 1000, 1001)
-    victim.put(
+    olddisk.put(
         root,
         "/www/server/nginx/conf/nginx.conf",
         "user www www;\nstream { server { listen 81; return x; } }\nevents {}\n"
@@ -607,7 +603,7 @@ def test_owners_and_modules_are_there_before_the_files(run: Redkeep, tmp_path: P
     text = (tmp_path / "rebuild/REBUILD.md").read_text()
     files, nginx = (commands(text, title) for title in ("The sites' files", "nginx"))
     assert "libnginx-mod-stream" in nginx
-    answers = webserver.new_host(
+    output = webserver.new_host(
         tmp_path,
         f"""cd {tmp_path}/rebuild
         getent passwd 1000 || useradd -u 1000 ubuntu
@@ -617,7 +613,7 @@ def test_owners_and_modules_are_there_before_the_files(run: Redkeep, tmp_path: P
         stat -c %U:%G /www/wwwroot/a/index.html
         """,
     )
-    assert answers.splitlines()[-1] == "www:www"
+    assert output.splitlines()[-1] == "www:www"
     main = (tmp_path / "rebuild/nginx/www/server/nginx/conf/nginx.conf").read_text()
     assert "load_module" not in main
     (line,) = (line for line in nginx.splitlines() if line.startswith("sed "))

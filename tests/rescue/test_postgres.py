@@ -83,7 +83,7 @@ class Postgres:
             time.sleep(0.1)
 
     def run(self, name: str, *arguments: str, text: str = "", check: bool = True) -> str:
-        done = subprocess.run(
+        result = subprocess.run(
             [self.programs / name, *arguments],
             input=text,
             capture_output=True,
@@ -94,8 +94,8 @@ class Postgres:
             group=NOBODY,
             cwd="/",
         )
-        assert done.returncode == 0 or not check, done.stderr
-        return done.stdout
+        assert result.returncode == 0 or not check, result.stderr
+        return result.stdout
 
     def psql(self, text: str, *, check: bool = True) -> str:
         return self.run(
@@ -106,9 +106,9 @@ class Postgres:
         """Kills all server processes at once, like a power failure."""
         pid = self._process.pid
         children = Path(f"/proc/{pid}/task/{pid}/children")
-        for one in [pid, *(map(int, children.read_text().split()) if children.exists() else ())]:
+        for process_id in [pid, *(map(int, children.read_text().split()) if children.exists() else ())]:
             with suppress(ProcessLookupError):
-                os.kill(one, signal.SIGKILL)
+                os.kill(process_id, signal.SIGKILL)
         self._process.wait()
 
 
@@ -125,8 +125,8 @@ def postgres(folder: Path, user: str, programs: Path = PROGRAMS) -> Iterator[Pos
         shutil.rmtree(folder)
 
 
-def test_a_server_that_was_killed(tmp_path: Path) -> None:
-    """As a container's volume, with a tablespace and its log behind links."""
+def test_data_of_a_killed_server_is_dumped(tmp_path: Path) -> None:
+    """The data directory is a container's volume. A tablespace and the write-ahead log are behind links."""
     volume = tmp_path / "disk/var/lib/docker/volumes/shop_db/_data"
     with postgres(tmp_path / "old", "shop") as server:
         space = server.folder / "space"
@@ -141,12 +141,12 @@ def test_a_server_that_was_killed(tmp_path: Path) -> None:
     (volume / "pg_wal").symlink_to("/wal")
 
     run = Redkeep(tmp_path, timeout=300)
-    (found,) = run("rescue", "inspect", "disk", "--json").json["databases"]
-    assert (found["flavor"], found["state"]) == ("PostgreSQL", "crashed")
-    told = run("rescue", "postgres", "disk", "--out", "dumps", "--json").ok().json
-    tables = {t["name"]: t["rows"] for t in told["schemas"][0]["tables"]}
+    (database,) = run("rescue", "inspect", "disk", "--json").json["databases"]
+    assert (database["flavor"], database["state"]) == ("PostgreSQL", "crashed")
+    report = run("rescue", "postgres", "disk", "--out", "dumps", "--json").ok().json
+    tables = {t["name"]: t["rows"] for t in report["schemas"][0]["tables"]}
     assert tables == {"public.orders": 5001, 'public."odd ""na;me"': 2, "public.far": 1}
-    assert [one["what"] for one in told["look_at"]] == [
+    assert [entry["what"] for entry in report["look_at"]] == [
         "accounts.sql",
         "helper",
         "shop: function public.run (plpgsql)",
@@ -175,32 +175,32 @@ def test_a_server_that_was_killed(tmp_path: Path) -> None:
     )
 
 
-def test_an_unlogged_table_that_is_newer_than_the_checkpoint(tmp_path: Path) -> None:
+def test_unlogged_table_newer_than_the_checkpoint_is_uncertain(tmp_path: Path) -> None:
     """Log replay recreates the table's file. Without the log, even an empty result is not complete."""
     with postgres(tmp_path / "unlogged", "postgres") as server:
         server.psql("CREATE TABLE t AS SELECT generate_series(1, 1000) i; CREATE UNLOGGED TABLE u (i int);")
         server.kill()
         shutil.copytree(server.data, tmp_path / "disk")
     run = Redkeep(tmp_path, timeout=300)
-    told = run("rescue", "postgres", "disk", "--out", "dumps", "--json").json
-    tables = {t["name"]: (t["state"], t["rows"]) for t in told["schemas"][0]["tables"]}
-    assert tables == {"public.t": ("exact", 1000), "public.u": ("uncertain", 0)}, told
-    with postgres(tmp_path / "new", "postgres") as server:  # which has a role and a database of that name
+    report = run("rescue", "postgres", "disk", "--out", "dumps", "--json").json
+    tables = {t["name"]: (t["state"], t["rows"]) for t in report["schemas"][0]["tables"]}
+    assert tables == {"public.t": ("exact", 1000), "public.u": ("uncertain", 0)}, report
+    with postgres(tmp_path / "new", "postgres") as server:  # the role and database postgres exist
         for name in ("accounts.sql", "data/postgres.sql"):
             server.psql((tmp_path / "dumps" / name).read_text())
         assert server.psql("SELECT count(*) FROM t") == "1000\n"
 
     for segment in (tmp_path / "disk/pg_wal").glob("0*"):
         segment.unlink()
-    told = run("rescue", "postgres", "disk", "--out", "without", "--json")
-    assert (told.status, told.json["complete"]) == (1, False), told.transcript
-    assert {one["what"] for one in told.json["left_out"]} >= {"the write-ahead log"}
+    report = run("rescue", "postgres", "disk", "--out", "without", "--json")
+    assert (report.status, report.json["complete"]) == (1, False), report.transcript
+    assert {entry["what"] for entry in report.json["left_out"]} >= {"the write-ahead log"}
     assert "PARTIAL: no table was found" in run("rescue", "postgres", "disk", "--out", "without").stdout
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("version", ["9.6", "10", "12", "14", "17", "18"])
-def test_every_row_after_a_crash(tmp_path: Path, version: str) -> None:
+def test_dump_has_every_row_after_a_crash(tmp_path: Path, version: str) -> None:
     unpacked = conda("postgresql", version)
     with postgres(tmp_path / "old", "shop", unpacked / "bin") as server:
         server.psql(SETUP.replace("TABLESPACE elsewhere ", ""))
@@ -223,27 +223,29 @@ def test_every_row_after_a_crash(tmp_path: Path, version: str) -> None:
         shutil.copytree(server.data, tmp_path / "disk")
         (server.data / "postmaster.pid").unlink()
         server.start()
-        truth = server.psql(f"\\connect shop\n{STABLE_OUTPUT}{CONTENTS}")
+        expected = server.psql(f"\\connect shop\n{STABLE_OUTPUT}{CONTENTS}")
     run = Redkeep(tmp_path, timeout=300)
-    told = run("rescue", "postgres", "disk", "--out", "dumps", "--server", str(unpacked), "--json").ok().json
-    assert (told["was"]["state"], told["refused"], told["left_out"]) == ("crashed", [], [])
-    assert (tmp_path / "dumps/verify.expected").read_text() == truth
+    report = (
+        run("rescue", "postgres", "disk", "--out", "dumps", "--server", str(unpacked), "--json").ok().json
+    )
+    assert (report["was"]["state"], report["refused"], report["left_out"]) == ("crashed", [], [])
+    assert (tmp_path / "dumps/verify.expected").read_text() == expected
     with postgres(tmp_path / "new", "postgres", unpacked / "bin") as server:
         server.psql((tmp_path / "dumps/accounts.sql").read_text())
         server.psql((tmp_path / "dumps/data/shop.sql").read_text())
-        assert server.psql((tmp_path / "dumps/verify.sql").read_text()) == truth
+        assert server.psql((tmp_path / "dumps/verify.sql").read_text()) == expected
 
 
-def test_copied_while_it_wrote(tmp_path: Path) -> None:
+def test_directory_copied_while_the_server_wrote_is_reported(tmp_path: Path) -> None:
     """The log is copied before the tables, so only some tables have the writes in between."""
     with postgres(tmp_path / "old", "shop") as server:
         server.psql("CREATE TABLE early AS SELECT 1 AS x; CHECKPOINT;")
         shutil.copytree(server.data, tmp_path / "disk", ignore=shutil.ignore_patterns("base"))
         server.psql("INSERT INTO early SELECT generate_series(1, 50000); CHECKPOINT;")
         shutil.copytree(server.data / "base", tmp_path / "disk/base")
-    told = Redkeep(tmp_path, timeout=300)("rescue", "postgres", "disk", "--out", "dumps")
-    assert told.status == 1, told.transcript
-    assert "copied while the server wrote" in told.text, told.transcript
+    result = Redkeep(tmp_path, timeout=300)("rescue", "postgres", "disk", "--out", "dumps")
+    assert result.status == 1, result.transcript
+    assert "copied while the server wrote" in result.text, result.transcript
 
 
 HOSTILE = """\
@@ -258,7 +260,7 @@ local_preload_libraries = 'evil'
 
 
 def test_harmful_settings_triggers_and_links_are_ignored(tmp_path: Path) -> None:
-    """Settings in files and in the database, triggers at login, links to this host, FIFOs, and a file that fills disks."""
+    """The disk has harmful settings in files and in the database, a link to this host, a FIFO, and a huge file."""
     mark = Path(f"/tmp/redkeep-{os.getpid()}-mark")
     with postgres(tmp_path / "old", "shop") as server:
         server.psql(
@@ -279,10 +281,10 @@ def test_harmful_settings_triggers_and_links_are_ignored(tmp_path: Path) -> None
     os.mkfifo(data / "base/1/99998")
     with (data / "base/1/99997").open("wb") as file:
         file.truncate(1 << 43)
-    told = Redkeep(tmp_path, timeout=300)("rescue", "postgres", "disk", "--out", "dumps", "--json").json
-    assert {t["name"]: t["state"] for t in told["schemas"][0]["tables"]} == {"public.t": "exact"}
-    left = {one["what"].rpartition("/")[2]: one["why"] for one in told["left_out"]}
-    assert set(left) == {"99997", "99998", "99999"}
+    report = Redkeep(tmp_path, timeout=300)("rescue", "postgres", "disk", "--out", "dumps", "--json").json
+    assert {t["name"]: t["state"] for t in report["schemas"][0]["tables"]} == {"public.t": "exact"}
+    left_out = {entry["what"].rpartition("/")[2]: entry["why"] for entry in report["left_out"]}
+    assert set(left_out) == {"99997", "99998", "99999"}
     assert not mark.exists()
-    for found in (tmp_path / "dumps").rglob("*"):
-        assert found.is_dir() or b"of-the-host" not in found.read_bytes()
+    for path in (tmp_path / "dumps").rglob("*"):
+        assert path.is_dir() or b"of-the-host" not in path.read_bytes()

@@ -12,17 +12,12 @@ import pytest
 
 from tests.cli import Redkeep
 from tests.live.servers import running
-from tests.rescue import victim
+from tests.rescue import olddisk
+from tests.rescue.olddisk import command
 from tests.rescue.redisfill import CRON, contents, fill, saved_rdb, wait_for_rewrite
 from tests.rescue.redisruns import read_result, redis_7_0, rescue, rescue_json, serve_result, valkey
-from tests.rescue.victim import command
 
 pytestmark = pytest.mark.live
-
-
-@pytest.fixture
-def run(tmp_path: Path) -> Redkeep:
-    return Redkeep(tmp_path)
 
 
 @pytest.fixture(scope="module")
@@ -40,12 +35,12 @@ def old(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[bytes, Any
         server.client(db=2).set("elsewhere", "two")
         client.set("after", "the rewrite")
         client.pexpireat("after", 4102444800000)
-        found = contents(server), contents(server, 2)
+        expected = contents(server), contents(server, 2)
         saved_rdb(server)
-    return folder, *found
+    return folder, *expected
 
 
-def test_an_rdb_file_by_itself(
+def test_single_rdb_file_is_recovered(
     old: tuple[Path, dict[bytes, Any], dict[bytes, Any]], run: Redkeep, tmp_path: Path
 ) -> None:
     before = (old[0] / "dump.rdb").read_bytes()
@@ -68,7 +63,7 @@ def test_an_rdb_file_by_itself(
         assert (work / name).stat().st_uid == os.geteuid()
 
 
-def test_an_append_only_file_of_several_parts(
+def test_multi_part_append_only_file_is_recovered(
     old: tuple[Path, dict[bytes, Any], dict[bytes, Any]], run: Redkeep, tmp_path: Path
 ) -> None:
     from_rdb = rescue_json(run, old[0] / "dump.rdb", "--work", "rdb")
@@ -84,7 +79,7 @@ def test_an_append_only_file_of_several_parts(
     assert with_other["result"]["rdb_version"] == 10
 
 
-def test_rdb_and_append_only_file_with_the_same_keys(
+def test_note_names_the_other_file_with_the_same_keys(
     old: tuple[Path, dict[bytes, Any], dict[bytes, Any]], run: Redkeep
 ) -> None:
     document = rescue_json(run, old[0], "--work", "work")
@@ -92,7 +87,7 @@ def test_rdb_and_append_only_file_with_the_same_keys(
     assert any("there is also /" in note for note in document["notes"])
 
 
-def test_the_manifest_is_gone(
+def test_parts_are_recovered_without_their_manifest(
     old: tuple[Path, dict[bytes, Any], dict[bytes, Any]], run: Redkeep, tmp_path: Path
 ) -> None:
     shutil.copytree(old[0] / "appendonlydir", tmp_path / "parts")
@@ -104,16 +99,16 @@ def test_the_manifest_is_gone(
 
 def log_of(count: int, *more: bytes) -> bytes:
     """An old append-only file, of one part and without a preamble."""
-    words = [
+    commands = [
         command(b"SELECT", b"0"),
         *(command(b"SET", b"k%d" % i, b"value-%d" % i) for i in range(count)),
         *more,
     ]
-    return b"".join(words)
+    return b"".join(commands)
 
 
-def keys_of(found: dict[bytes, Any]) -> set[int]:
-    return {int(k[1:]) for k in found if k[:1] == b"k" and k[1:].isdigit()}
+def keys_of(data: dict[bytes, Any]) -> set[int]:
+    return {int(k[1:]) for k in data if k[:1] == b"k" and k[1:].isdigit()}
 
 
 def test_append_only_file_with_restore_asking_and_pfcount(run: Redkeep, tmp_path: Path) -> None:
@@ -126,13 +121,13 @@ def test_append_only_file_with_restore_asking_and_pfcount(run: Redkeep, tmp_path
         client.execute_command("RESTORE-ASKING", "asked", 0, dump)
         client.pfadd("counter", *range(100))
         client.pfcount("counter")
-        found = contents(server)
+        expected = contents(server)
     document = rescue_json(run, folder, "appendonlydir", "--work", "work")
     assert document["aof"]["left_out"] == {}
-    assert read_result(tmp_path / "work", tmp_path / "again") == found
+    assert read_result(tmp_path / "work", tmp_path / "again") == expected
 
 
-def test_truncated_append_only_file(run: Redkeep, tmp_path: Path) -> None:
+def test_truncated_append_only_file_counts_as_complete(run: Redkeep, tmp_path: Path) -> None:
     (tmp_path / "old.aof").write_bytes(log_of(100, command(b"SET", b"last", b"x" * 100)[:-40]))
     document = rescue_json(run, "old.aof")
     assert document["complete"]  # normal after a crash, and servers accept it
@@ -146,10 +141,10 @@ def test_damage_in_the_middle_loses_only_the_damaged_part(run: Redkeep, tmp_path
     log[at - 30 : at] = b"\x00" * 30
     log[at + 2000 : at + 2003] = b"$99"
     (tmp_path / "old.aof").write_bytes(log)
-    told = rescue(run, "old.aof", "--json")
-    assert told.status == 1, told.transcript
-    assert not told.json["complete"]
-    assert 1 <= len(told.json["aof"]["damaged"]) <= 3
+    result = rescue(run, "old.aof", "--json")
+    assert result.status == 1, result.transcript
+    assert not result.json["complete"]
+    assert 1 <= len(result.json["aof"]["damaged"]) <= 3
     kept = keys_of(read_result(tmp_path / "rescued-redis-old.aof", tmp_path / "again"))
     assert {*range(490), *range(510, 530), *range(600, 1000)} <= kept
     assert len(kept) < 1000
@@ -173,9 +168,9 @@ def test_a_flush_is_cut_off_when_asked(run: Redkeep, tmp_path: Path) -> None:
     )
     worm = command(b"FLUSHALL") + command(b"SET", b"backup1", CRON)
     (tmp_path / "old.aof").write_bytes(log_of(1000, own, command(b"SET", b"k1000", b"x"), worm))
-    told = rescue(run, "old.aof", "--work", "plain", "--json")
-    assert told.status == 1, told.transcript
-    plain = told.json
+    result = rescue(run, "old.aof", "--work", "plain", "--json")
+    assert result.status == 1, result.transcript
+    plain = result.json
     assert plain["contents"]["keys"] == 1
     assert [f["keys"] for f in plain["aof"]["flushes"]] == [1, 1001]
     assert plain["look_at"][0]["key"] == "backup1"
@@ -209,26 +204,26 @@ def test_an_intruders_keys_are_left_out_and_the_applications_are_not(run: Redkee
         client.hset("keys", "dev", texts["user:5:sshkey"])
         all_keys = contents(server)
         dump = saved_rdb(server)
-    honest = {k: v for k, v in all_keys.items() if k not in (b"backup1", b"backup2")}
+    application_keys = {k: v for k, v in all_keys.items() if k not in (b"backup1", b"backup2")}
     alone = rescue_json(run, "data/dump.rdb", "--work", "alone", "--without-intruders")
     assert (alone["intruders_left_out"], alone["contents"]["keys"]) == (0, len(all_keys))
-    assert {one["key"] for one in alone["look_at"]} == {*texts, "backup1", "backup2"}
+    assert {entry["key"] for entry in alone["look_at"]} == {*texts, "backup1", "backup2"}
 
-    root = victim.clean(tmp_path / "root")
+    root = olddisk.clean(tmp_path / "root")
     (root / "var/lib/redis/appendonly.aof").unlink(missing_ok=True)
-    victim.put(root, "/var/lib/redis/dump.rdb", dump)
+    olddisk.put(root, "/var/lib/redis/dump.rdb", dump)
     clean = rescue_json(run, "root", "--work", "clean", "--without-intruders")
     assert (clean["intruders_left_out"], clean["contents"]["keys"]) == (0, len(all_keys))
 
-    victim.put(root, "/var/spool/cron/root", victim.rdb({b"backup1": CRON}))
-    seen = rescue_json(run, "root", "--work", "seen")
-    assert {one["key"] for one in seen["intruders"]} == {"backup1", "backup2"}
-    assert seen["intruders_left_out"] == 0
+    olddisk.put(root, "/var/spool/cron/root", olddisk.rdb({b"backup1": CRON}))
+    infected = rescue_json(run, "root", "--work", "seen")
+    assert {entry["key"] for entry in infected["intruders"]} == {"backup1", "backup2"}
+    assert infected["intruders_left_out"] == 0
     without = rescue_json(run, "root", "/var/lib/redis/dump.rdb", "--work", "without", "--without-intruders")
     assert without["intruders_left_out"] == 2
-    assert {one["key"] for one in without["look_at"]} == {*texts}
+    assert {entry["key"] for entry in without["look_at"]} == {*texts}
     assert "curl" in (tmp_path / "without/intruders.jsonl").read_text()
-    assert read_result(tmp_path / "without", tmp_path / "again") == honest
+    assert read_result(tmp_path / "without", tmp_path / "again") == application_keys
 
 
 def test_expired_keys_are_counted(run: Redkeep, tmp_path: Path) -> None:
@@ -247,16 +242,18 @@ def test_fields_that_expire_survive(run: Redkeep, tmp_path: Path) -> None:
         saved_rdb(server)
     rescue_json(run, "data/dump.rdb", "--work", "work")
     with serve_result(tmp_path / "work", tmp_path / "again") as server:
-        asked = server.client().execute_command("HPEXPIRETIME", "session", "FIELDS", 2, "user", "token")
-        assert asked == [-1, 4102444800000]
+        expiry_times = server.client().execute_command(
+            "HPEXPIRETIME", "session", "FIELDS", 2, "user", "token"
+        )
+        assert expiry_times == [-1, 4102444800000]
 
 
 @pytest.fixture(scope="module")
 def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return victim.infected(victim.clean(tmp_path_factory.mktemp("victim") / "root"))
+    return olddisk.infected(olddisk.clean(tmp_path_factory.mktemp("old") / "root"))
 
 
-def test_a_disk_and_its_bundle_give_the_same(root: Path, run: Redkeep, tmp_path: Path) -> None:
+def test_a_disk_and_its_bundle_give_the_same_result(root: Path, run: Redkeep, tmp_path: Path) -> None:
     """The data is found through the configuration. Files in cron's directory do not count as data."""
     from_disk = rescue_json(run, root, "--before-flush", "--work", "disk")
     assert from_disk["configuration"] == "/etc/redis.conf"
@@ -294,7 +291,7 @@ def test_second_run_gives_the_same_result(run: Redkeep, tmp_path: Path) -> None:
     )
 
 
-def test_the_data_of_another_disk_at_the_same_path(run: Redkeep, tmp_path: Path) -> None:
+def test_another_disk_at_the_same_path_replaces_no_result(run: Redkeep, tmp_path: Path) -> None:
     """The first disk may already be destroyed, so its result is kept."""
     (tmp_path / "old.aof").write_bytes(log_of(10, command(b"EVAL", b"return 1", b"0")))
     rescue_json(run, "old.aof")
@@ -307,15 +304,15 @@ def test_the_data_of_another_disk_at_the_same_path(run: Redkeep, tmp_path: Path)
     assert [file.read_bytes() for file in results] == before
 
 
-def test_unknown_rdb_version(run: Redkeep, tmp_path: Path) -> None:
-    content = victim.rdb({b"key": b"value"})
+def test_unknown_rdb_version_is_reported(run: Redkeep, tmp_path: Path) -> None:
+    content = olddisk.rdb({b"key": b"value"})
     (tmp_path / "new.rdb").write_bytes(b"REDIS0099" + content[9:])
     rescue(run, "new.rdb", "--work", "work").error(
         1, "later version", "RDB format version 99", "--server PATH"
     )
 
 
-def test_wrong_inputs(run: Redkeep, tmp_path: Path) -> None:
+def test_invalid_inputs_are_refused(run: Redkeep, tmp_path: Path) -> None:
     rescue(run, "nothing.rdb").error(2, "no such file")
     (tmp_path / "empty").mkdir()
     rescue(run, "empty", "--work", "w").error(2, "no data of Redis or Valkey")
@@ -329,7 +326,7 @@ def test_wrong_inputs(run: Redkeep, tmp_path: Path) -> None:
     rescue(run, "old.aof", "--server", tmp_path / "none").error(1, "not an executable file")
     rescue(run, "old.aof", "--before-flush").error(2, "no FLUSHALL or FLUSHDB")
     rescue(run, "old.aof", "--replace").error(2, "--into")
-    (tmp_path / "dump.rdb").write_bytes(victim.rdb({b"a": b"1"}))
+    (tmp_path / "dump.rdb").write_bytes(olddisk.rdb({b"a": b"1"}))
     rescue(run, "dump.rdb", "--before-flush").error(2, "does not contain the keys from before a flush")
     (tmp_path / "mine").mkdir()
     (tmp_path / "mine/letter").write_text("dear")

@@ -1,4 +1,4 @@
-"""Which of the Redis files on a disk has the owner's data: the number of keys decides, not what an intruder configured."""
+"""The choice among the Redis files of a disk: the number of keys decides, not what an intruder configured."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ import pytest
 
 from tests.cli import Redkeep
 from tests.live.servers import running
-from tests.rescue import disks, victim
+from tests.rescue import disks, olddisk
+from tests.rescue.olddisk import command
 from tests.rescue.redisfill import CRON, saved_rdb, wait_for_rewrite
 from tests.rescue.redisruns import redis_7_0, rescue, rescue_json
-from tests.rescue.victim import command
 
 pytestmark = pytest.mark.live
 KEYS = 301
@@ -30,14 +30,14 @@ def dump(tmp_path_factory: pytest.TempPathFactory) -> bytes:
         return saved_rdb(server)
 
 
-def misled(top: Path, more: str = "") -> Path:
+def reconfigured_disk(top: Path, more: str = "") -> Path:
     """A disk after an intruder's CONFIG SET and CONFIG REWRITE, with the file that the intruder saved."""
-    root = victim.clean(top)
+    root = olddisk.clean(top)
     for name in ("dump.rdb", "appendonly.aof"):
         (root / "var/lib/redis" / name).unlink()
-    victim.put(root, "/etc/redis.conf", f"port 6379\ndir /var/spool/cron\ndbfilename root\n{more}")
+    olddisk.put(root, "/etc/redis.conf", f"port 6379\ndir /var/spool/cron\ndbfilename root\n{more}")
     planted = {b"backup1": CRON, b"a": b"\n* * * * * root /tmp/a\n", b"b": b"x"}
-    victim.put(root, "/var/spool/cron/root", victim.rdb(planted))
+    olddisk.put(root, "/var/spool/cron/root", olddisk.rdb(planted))
     os.utime(root / "var/spool/cron/root", (4e9, 4e9))
     return root
 
@@ -50,31 +50,31 @@ def redis_commands(rebuild: Path) -> list[str]:
 
 def test_the_printed_commands_import_every_key(dump: bytes, tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
-    root = misled(tmp_path / "root", "appendonly yes\n")
-    victim.put(root, "/var/lib/redis/dump.rdb", dump)
+    root = reconfigured_disk(tmp_path / "root", "appendonly yes\n")
+    olddisk.put(root, "/var/lib/redis/dump.rdb", dump)
     run("rescue", "extract", "root", "bundle").ok()
     run("rescue", "plan", "bundle", "--host", "local").ok()
     bin_ = tmp_path / "bin"
-    victim.put(bin_, "redkeep", f'#!/bin/sh\nexec {sys.executable} -m redkeep "$@"\n', 0o755)
-    there = Redkeep(tmp_path / "rebuild", environment={"PATH": f"{bin_}:{os.environ['PATH']}"})
+    olddisk.put(bin_, "redkeep", f'#!/bin/sh\nexec {sys.executable} -m redkeep "$@"\n', 0o755)
+    in_rebuild = Redkeep(tmp_path / "rebuild", environment={"PATH": f"{bin_}:{os.environ['PATH']}"})
     lines = redis_commands(tmp_path / "rebuild/REBUILD.md")
     assert [line.split()[1] for line in lines] == ["plan", "apply", "rescue", "check"]
     try:
         for line in lines[:3]:
-            answered = line + (" --yes" if line == "redkeep apply" else "")
-            done = subprocess.run(
-                ["sh", "-c", answered],
-                cwd=there.folder,
-                env=there.variables(),
+            command_line = line + (" --yes" if line == "redkeep apply" else "")
+            result = subprocess.run(
+                ["sh", "-c", command_line],
+                cwd=in_rebuild.folder,
+                env=in_rebuild.variables(),
                 stdin=subprocess.DEVNULL,
                 capture_output=True,
                 text=True,
                 check=False,
             )
-            assert done.returncode == 0, f"{line}\n{done.stdout}{done.stderr}"
-        assert f"{KEYS} keys compared and equal" in done.stdout
+            assert result.returncode == 0, f"{line}\n{result.stdout}{result.stderr}"
+        assert f"{KEYS} keys compared and equal" in result.stdout
     finally:
-        there("destroy", "--yes", "--delete-data").ok()
+        in_rebuild("destroy", "--yes", "--delete-data").ok()
 
 
 @pytest.mark.parametrize(
@@ -87,24 +87,27 @@ def test_the_printed_commands_import_every_key(dump: bytes, tmp_path: Path) -> N
     ],
 )
 def test_data_file_is_found_at_any_path(dump: bytes, tmp_path: Path, path: str) -> None:
-    victim.put(misled(tmp_path / "root"), path, dump)
+    olddisk.put(reconfigured_disk(tmp_path / "root"), path, dump)
     document = rescue_json(Redkeep(tmp_path), "root", "--work", "work")
     assert document["files"][0]["path"] == path
     assert document["contents"]["keys"] == KEYS
     inspected = Redkeep(tmp_path)("rescue", "inspect", "root", "--json").json["redis"]["data"]
-    assert [(one["path"], one["keys"]) for one in inspected] == [(path, KEYS), ("/var/spool/cron/root", 1)]
+    assert [(entry["path"], entry["keys"]) for entry in inspected] == [
+        (path, KEYS),
+        ("/var/spool/cron/root", 1),
+    ]
 
 
-def test_an_empty_append_only_file_does_not_win(dump: bytes, tmp_path: Path) -> None:
+def test_an_empty_append_only_file_is_not_chosen(dump: bytes, tmp_path: Path) -> None:
     """CONFIG SET appendonly yes after a FLUSHALL: the server would start from nothing."""
-    root = victim.clean(tmp_path / "root")
+    root = olddisk.clean(tmp_path / "root")
     (root / "var/lib/redis/appendonly.aof").unlink()
-    victim.put(root, "/var/lib/redis/dump.rdb", dump)
+    olddisk.put(root, "/var/lib/redis/dump.rdb", dump)
     parts = "/var/lib/redis/appendonlydir/appendonly.aof"
-    victim.put(root, f"{parts}.1.base.rdb", victim.rdb({}))
-    victim.put(root, f"{parts}.1.incr.aof", command(b"SELECT", b"0") + command(b"SET", b"new", b"1"))
+    olddisk.put(root, f"{parts}.1.base.rdb", olddisk.rdb({}))
+    olddisk.put(root, f"{parts}.1.incr.aof", command(b"SELECT", b"0") + command(b"SET", b"new", b"1"))
     manifest = "file appendonly.aof.1.base.rdb seq 1 type b\nfile appendonly.aof.1.incr.aof seq 1 type i\n"
-    victim.put(root, f"{parts}.manifest", manifest)
+    olddisk.put(root, f"{parts}.manifest", manifest)
     document = rescue_json(Redkeep(tmp_path), "root", "--work", "work")
     assert document["contents"]["keys"] == KEYS
     assert any("starts empty" in note for note in document["notes"])
@@ -119,46 +122,46 @@ def test_append_only_files_are_counted_as_their_server_would(tmp_path: Path) -> 
         wait_for_rewrite(client)
         client.mset({f"k{i}": "w" for i in range(KEYS)})
         client.delete("k0")
-    found = Redkeep(tmp_path)("rescue", "inspect", "root", "--json").json["redis"]["data"]
-    assert [(one["kind"], one["keys"]) for one in found] == [("aof", KEYS - 1)]
+    data_files = Redkeep(tmp_path)("rescue", "inspect", "root", "--json").json["redis"]["data"]
+    assert [(entry["kind"], entry["keys"]) for entry in data_files] == [("aof", KEYS - 1)]
 
 
-def _older(dump: bytes, top: Path) -> Path:
+def _disk_with_larger_backup(dump: bytes, top: Path) -> Path:
     """A backup with more keys than the server's own, newer file."""
-    root = victim.clean(top)
+    root = olddisk.clean(top)
     (root / "var/lib/redis/appendonly.aof").unlink()
-    victim.put(root, "/var/lib/redis/dump.rdb", victim.rdb_of({b"k%d" % i: b"v" for i in range(250)}))
-    os.utime(victim.put(root, "/backup/dump.rdb", dump), (1e9, 1e9))
+    olddisk.put(root, "/var/lib/redis/dump.rdb", olddisk.rdb_of({b"k%d" % i: b"v" for i in range(250)}))
+    os.utime(olddisk.put(root, "/backup/dump.rdb", dump), (1e9, 1e9))
     return root
 
 
 def test_user_chooses_between_a_newer_and_a_larger_file(dump: bytes, tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
-    _older(dump, tmp_path / "root")
+    _disk_with_larger_backup(dump, tmp_path / "root")
     rescue(run, "root", "--work", "work").error(
         2, "/backup/dump.rdb (301 keys", "/var/lib/redis/dump.rdb (250 keys"
     )
-    told = run("rescue", "plan", "root")
-    assert told.status == 3, told.transcript
-    assert "STOP: choose the data first" in told.stdout
+    result = run("rescue", "plan", "root")
+    assert result.status == 3, result.transcript
+    assert "STOP: choose the data first" in result.stdout
     rebuild = (tmp_path / "rebuild/REBUILD.md").read_text()
     assert rebuild.index("**STOP: choose the data first.**") < rebuild.index("PATH --into redkeep.yaml")
 
 
-def test_a_container_without_a_configuration(dump: bytes, tmp_path: Path) -> None:
-    victim.put(tmp_path / "root", "/var/lib/docker/volumes/x/_data/dump.rdb", dump)
+def test_data_of_a_container_without_a_configuration_is_planned(dump: bytes, tmp_path: Path) -> None:
+    olddisk.put(tmp_path / "root", "/var/lib/docker/volumes/x/_data/dump.rdb", dump)
     run = Redkeep(tmp_path)
-    (one,) = run("rescue", "plan", "root", "--json").ok().json["redis"]
-    assert one["data"] == ["/var/lib/docker/volumes/x/_data/dump.rdb"]
+    (entry,) = run("rescue", "plan", "root", "--json").ok().json["redis"]
+    assert entry["data"] == ["/var/lib/docker/volumes/x/_data/dump.rdb"]
     assert "_data/dump.rdb --into redkeep.yaml" in (tmp_path / "rebuild/REBUILD.md").read_text()
 
 
 def test_log_is_not_cut_at_an_applications_own_flush(tmp_path: Path) -> None:
     """The application flushes a few keys when it starts. Cutting there would lose all later writes."""
-    root = victim.clean(tmp_path / "root")
-    words = [command(b"SELECT", b"0"), command(b"SET", b"cache", b"x"), command(b"FLUSHALL")]
-    words += [command(b"SET", b"k%d" % i, b"v") for i in range(100)]
-    victim.put(root, "/var/lib/redis/appendonly.aof", b"".join(words))
+    root = olddisk.clean(tmp_path / "root")
+    commands = [command(b"SELECT", b"0"), command(b"SET", b"cache", b"x"), command(b"FLUSHALL")]
+    commands += [command(b"SET", b"k%d" % i, b"v") for i in range(100)]
+    olddisk.put(root, "/var/lib/redis/appendonly.aof", b"".join(commands))
     run = Redkeep(tmp_path)
     run("rescue", "plan", "root").ok()
     assert "--before-flush" not in " ".join(redis_commands(tmp_path / "rebuild/REBUILD.md"))
@@ -167,19 +170,19 @@ def test_log_is_not_cut_at_an_applications_own_flush(tmp_path: Path) -> None:
 
 
 def test_unclaimed_data_belongs_to_the_server_with_changed_settings(dump: bytes, tmp_path: Path) -> None:
-    root = misled(tmp_path / "root")
-    victim.put(root, "/srv/old/dump.rdb", dump)
-    victim.put(root, "/etc/redis/6380.conf", "port 6380\ndir /var/lib/redis-6380\n")
-    victim.put(root, "/var/lib/redis-6380/dump.rdb", victim.rdb_of({b"k%d" % i: b"v" for i in range(50)}))
-    made = Redkeep(tmp_path)("rescue", "plan", "root", "--json").ok().json["redis"]
-    found = {one["port"]: one["data"] for one in made}
-    assert found == {6379: ["/srv/old/dump.rdb"], 6380: ["/var/lib/redis-6380/dump.rdb"]}
+    root = reconfigured_disk(tmp_path / "root")
+    olddisk.put(root, "/srv/old/dump.rdb", dump)
+    olddisk.put(root, "/etc/redis/6380.conf", "port 6380\ndir /var/lib/redis-6380\n")
+    olddisk.put(root, "/var/lib/redis-6380/dump.rdb", olddisk.rdb_of({b"k%d" % i: b"v" for i in range(50)}))
+    planned = Redkeep(tmp_path)("rescue", "plan", "root", "--json").ok().json["redis"]
+    data_by_port = {entry["port"]: entry["data"] for entry in planned}
+    assert data_by_port == {6379: ["/srv/old/dump.rdb"], 6380: ["/var/lib/redis-6380/dump.rdb"]}
 
 
-def test_a_file_that_cannot_be_read_is_never_passed_over(dump: bytes, tmp_path: Path) -> None:
+def test_unreadable_file_is_never_skipped_silently(dump: bytes, tmp_path: Path) -> None:
     disks.need("debugfs")
-    root = misled(tmp_path / "root")
-    victim.put(root, "/var/lib/redis/dump.rdb", dump)
+    root = reconfigured_disk(tmp_path / "root")
+    olddisk.put(root, "/var/lib/redis/dump.rdb", dump)
     image = disks.ext4(root, tmp_path / "disk")
     disks.run("debugfs", "-w", "-R", "sif /var/lib/redis/dump.rdb flags 0x80800", image)
     run = Redkeep(tmp_path)

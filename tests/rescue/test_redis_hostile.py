@@ -14,18 +14,13 @@ from redkeep.keys.engine import LoadOptions, binary_at, run_engine
 from redkeep.model.events import ignore
 from tests.cli import Redkeep
 from tests.live.servers import running
+from tests.rescue.olddisk import command, rdb
 from tests.rescue.redisfill import contents, fill, saved_rdb
 from tests.rescue.redisruns import read_result, redis_7_0, rescue, rescue_json, valkey
-from tests.rescue.victim import command, rdb
 
 pytestmark = pytest.mark.live
 
 PLAIN = {b"user:%d" % i: b"name" for i in range(20)}
-
-
-@pytest.fixture
-def run(tmp_path: Path) -> Redkeep:
-    return Redkeep(tmp_path)
 
 
 def with_value(kind: int, value: bytes, version: bytes = b"REDIS0012") -> bytes:
@@ -34,7 +29,7 @@ def with_value(kind: int, value: bytes, version: bytes = b"REDIS0012") -> bytes:
     return version + whole[9:-9] + bytes((kind,)) + b"\x03odd" + value + b"\xff" + bytes(8)
 
 
-def test_a_later_version_that_holds_nothing_new(run: Redkeep, tmp_path: Path) -> None:
+def test_later_rdb_version_without_new_features_is_read(run: Redkeep, tmp_path: Path) -> None:
     (tmp_path / "dump.rdb").write_bytes(b"REDIS0012" + rdb(PLAIN)[9:])
     document = rescue_json(run, "dump.rdb")
     assert document["contents"]["keys"] == 20
@@ -73,13 +68,13 @@ def test_keys_of_modules_are_listed_and_others_restored(run: Redkeep, tmp_path: 
     assert any("ReJSON-RL" in n for n in document["notes"])
 
 
-def test_truncated_rdb_file(run: Redkeep, tmp_path: Path) -> None:
+def test_truncated_rdb_file_gives_the_keys_before_the_cut(run: Redkeep, tmp_path: Path) -> None:
     whole = rdb({b"k%d" % i: b"v" * 50 for i in range(60)})
     (tmp_path / "dump.rdb").write_bytes(whole[: len(whole) // 2])
-    told = rescue(run, "dump.rdb", "--json")
-    assert told.status == 1, told.transcript
-    assert 25 <= told.json["contents"]["keys"] <= 30
-    assert any("of the 60 that it says it had" in n for n in told.json["notes"])
+    result = rescue(run, "dump.rdb", "--json")
+    assert result.status == 1, result.transcript
+    assert 25 <= result.json["contents"]["keys"] <= 30
+    assert any("of the 60 that it says it had" in n for n in result.json["notes"])
 
 
 def test_a_damaged_value_is_left_out_and_named(run: Redkeep, tmp_path: Path) -> None:
@@ -87,17 +82,17 @@ def test_a_damaged_value_is_left_out_and_named(run: Redkeep, tmp_path: Path) -> 
     with running(redis_7_0(), tmp_path / "data", "rdbcompression no\n") as server:
         client = server.client()
         fill(client, keys=30)
-        client.rpush("victim", *[f"marker-{i}" for i in range(10)])
-        want = contents(server)
+        client.rpush("damaged", *[f"marker-{i}" for i in range(10)])
+        expected = contents(server)
         data = bytearray(saved_rdb(server))
     at = data.index(b"marker-3")
     data[at - 1] = 0xBF  # longer than what is there
     (tmp_path / "dump.rdb").write_bytes(data)
-    told = rescue(run, "dump.rdb", "--json")
-    assert told.status == 1, told.transcript
-    assert [r["key"] for r in told.json["refused_values"]] == ["victim"]
-    want.pop(b"victim")
-    assert read_result(tmp_path / "rescued-redis-dump.rdb", tmp_path / "again") == want
+    result = rescue(run, "dump.rdb", "--json")
+    assert result.status == 1, result.transcript
+    assert [r["key"] for r in result.json["refused_values"]] == ["damaged"]
+    expected.pop(b"damaged")
+    assert read_result(tmp_path / "rescued-redis-dump.rdb", tmp_path / "again") == expected
 
 
 @pytest.mark.parametrize(
@@ -108,32 +103,32 @@ def test_a_damaged_value_is_left_out_and_named(run: Redkeep, tmp_path: Path) -> 
         pytest.param(b"\x80" + struct.pack(">I", 1 << 31) + b"x", id="cut"),
     ],
 )
-def test_forged_lengths(value: bytes, run: Redkeep, tmp_path: Path) -> None:
+def test_forged_length_loses_only_its_key(value: bytes, run: Redkeep, tmp_path: Path) -> None:
     (tmp_path / "dump.rdb").write_bytes(with_value(0, value, b"REDIS0009"))
-    told = rescue(run, "dump.rdb", "--json")
-    assert told.status == 1, told.transcript
-    assert told.json["contents"]["keys"] == 20
-    assert not told.json["complete"]
+    result = rescue(run, "dump.rdb", "--json")
+    assert result.status == 1, result.transcript
+    assert result.json["contents"]["keys"] == 20
+    assert not result.json["complete"]
 
 
 def test_random_damage_ends_with_a_reason(run: Redkeep, tmp_path: Path) -> None:
     with running(redis_7_0(), tmp_path / "data") as server:
         fill(server.client(), keys=50)
         data = saved_rdb(server)
-    number = random.Random(11)
-    for turn in range(6):
+    rng = random.Random(11)
+    for attempt in range(6):
         broken = bytearray(data)
-        for _ in range(turn + 1):
-            broken[number.randrange(9, len(broken))] = number.randrange(256)
-        (tmp_path / f"{turn}.rdb").write_bytes(broken)
-        told = rescue(run, f"{turn}.rdb", "--json")
-        assert told.status in (0, 1), told.transcript
-        assert "Traceback" not in told.stderr
-        assert "contents" in told.json or set(told.json["error"]) == {"what", "where", "next"}
+        for _ in range(attempt + 1):
+            broken[rng.randrange(9, len(broken))] = rng.randrange(256)
+        (tmp_path / f"{attempt}.rdb").write_bytes(broken)
+        result = rescue(run, f"{attempt}.rdb", "--json")
+        assert result.status in (0, 1), result.transcript
+        assert "Traceback" not in result.stderr
+        assert "contents" in result.json or set(result.json["error"]) == {"what", "where", "next"}
 
 
 def test_a_forged_log_changes_data_and_nothing_else(run: Redkeep, tmp_path: Path) -> None:
-    """Commands that a server would run while it loads the file."""
+    """The file has dangerous commands, which a server would run while it loads the file."""
     (tmp_path / "old.aof").write_bytes(
         b"".join(
             [
@@ -161,8 +156,8 @@ def test_a_forged_log_changes_data_and_nothing_else(run: Redkeep, tmp_path: Path
     assert document["scripts"] == 2
     assert "was run" in (tmp_path / "rescued-redis-old.aof/scripts.jsonl").read_text()
     assert not list(tmp_path.glob("*.rdb"))
-    run_them = rescue_json(run, "old.aof", "--work", "with", "--with-functions")
-    assert run_them["contents"]["keys"] == 3
+    with_functions = rescue_json(run, "old.aof", "--work", "with", "--with-functions")
+    assert with_functions["contents"]["keys"] == 3
 
 
 def test_the_engine_has_no_rights_and_no_network(tmp_path: Path) -> None:
@@ -170,10 +165,10 @@ def test_the_engine_has_no_rights_and_no_network(tmp_path: Path) -> None:
     folder = tmp_path / ("engine" + "x" * 100)  # a path that is longer than a socket's may be
     folder.mkdir()
     (folder / "dump.rdb").write_bytes(rdb(PLAIN))
-    assert not asyncio.run(_look_at_engine(folder)).exists()
+    assert not asyncio.run(_inspect_engine(folder)).exists()
 
 
-async def _look_at_engine(folder: Path) -> Path:
+async def _inspect_engine(folder: Path) -> Path:
     async with run_engine(folder, await binary_at(None, ignore), LoadOptions(), ignore) as engine:
         client = await engine.client()
         assert await client.call("DBSIZE") == 20
@@ -191,7 +186,7 @@ def _assert_confined(process: Path) -> None:
         assert len((process / "net/tcp").read_text().splitlines()) == 1  # the heading
 
 
-def test_a_valkey_file_of_today_is_found_on_a_disk(run: Redkeep, tmp_path: Path) -> None:
+def test_file_with_a_valkey_header_is_found_on_a_disk(run: Redkeep, tmp_path: Path) -> None:
     """Valkey files have a different header than Redis files."""
     with running(valkey(), tmp_path / "root/var/lib/valkey") as server:
         server.client().set("a", "1")

@@ -16,62 +16,57 @@ from tests.cli import Redkeep
 from tests.live.fleets import fleet
 from tests.live.servers import Server, running
 from tests.live.site import CLIENTS, Site
+from tests.rescue.olddisk import command
 from tests.rescue.redisfill import contents, everything, fill, saved_rdb
 from tests.rescue.redisruns import redis_7_0, rescue, rescue_json, url, valkey
-from tests.rescue.victim import command
 
 pytestmark = pytest.mark.live
 PASSWORD = "9d2f4c8a61e04b7f"
 
 
-@pytest.fixture
-def run(tmp_path: Path) -> Redkeep:
-    return Redkeep(tmp_path)
-
-
 @pytest.fixture(scope="module")
-def evidence(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[bytes, Any]]:
+def source_rdb(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[bytes, Any]]:
     """A Redis 7.0 RDB file with all data types in database 0, and its expected contents."""
     folder = tmp_path_factory.mktemp("source")
     with running(redis_7_0(), folder) as server:
         fill(server.client())
-        found = contents(server)
+        expected = contents(server)
         saved_rdb(server)
-    return folder / "dump.rdb", found
+    return folder / "dump.rdb", expected
 
 
 @pytest.mark.parametrize("which", [valkey, redis_7_0])
 def test_all_keys_are_copied_and_existing_keys_stay(
-    which: Any, evidence: tuple[Path, dict[bytes, Any]], run: Redkeep, tmp_path: Path
+    which: Any, source_rdb: tuple[Path, dict[bytes, Any]], run: Redkeep, tmp_path: Path
 ) -> None:
     """Uses RESTORE for the same engine, and commands for each type if the target rejects the payloads."""
-    file, want = evidence
+    file, expected = source_rdb
     with running(which(), tmp_path / "target", f"requirepass {PASSWORD}\nmaxmemory 500mb\n") as server:
         client = server.client(password=PASSWORD)
         client.mset(
-            {"user:1": "mine", "hash": "not a hash", "user:2": want[b"user:2"][1].decode(), "own": "x"}
+            {"user:1": "mine", "hash": "not a hash", "user:2": expected[b"user:2"][1].decode(), "own": "x"}
         )
         into = ("--into", url(server), "--work", "work")
         rescue(run, file, *into).error(1, "authentication failed", "REDKEEP_PASSWORD")
         wrong = run("rescue", "redis", str(file), *into, env={"REDKEEP_PASSWORD": "wrong"})
         wrong.error(1, "WRONGPASS")
-        right = Redkeep(tmp_path, environment={"REDKEEP_PASSWORD": PASSWORD})
-        told = rescue(right, file, *into, "--json")
-        assert told.status == 1, told.transcript
-        document = told.json["into"]
+        with_password = Redkeep(tmp_path, environment={"REDKEEP_PASSWORD": PASSWORD})
+        result = rescue(with_password, file, *into, "--json")
+        assert result.status == 1, result.transcript
+        document = result.json["into"]
         assert {c["key"] for c in document["conflicts"]} == {"user:1", "hash"}
-        assert document["equal"] == len(want) - 2
+        assert document["equal"] == len(expected) - 2
         assert document["differing_count"] == 0
-        assert document["copied_now"] == len(want) - 3
+        assert document["copied_now"] == len(expected) - 3
         assert client.get("user:1") == "mine"
-        assert "NOT COPIED: 2 keys" in rescue(right, file, *into).stdout
+        assert "NOT COPIED: 2 keys" in rescue(with_password, file, *into).stdout
 
-        replaced = rescue_json(right, file, *into, "--replace")["into"]
+        replaced = rescue_json(with_password, file, *into, "--replace")["into"]
         assert replaced["complete"]
         assert replaced["replaced"] == 2
-        got = contents(server, password=PASSWORD)
-        assert got.pop(b"own")[1] == b"x"
-        assert got == want
+        copied = contents(server, password=PASSWORD)
+        assert copied.pop(b"own")[1] == b"x"
+        assert copied == expected
         assert PASSWORD not in (tmp_path / "work/state.json").read_text()
 
 
@@ -87,7 +82,7 @@ def many(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, int]:
     return file, 30_000
 
 
-def _killed_when(run: Redkeep, server: Server, arguments: tuple[str, ...], keys: int) -> None:
+def _kill_when(run: Redkeep, server: Server, arguments: tuple[str, ...], keys: int) -> None:
     """Sends kill -9 as soon as the target has the given number of keys."""
     process = subprocess.Popen(
         list(run.argv("rescue", "redis", *arguments)),
@@ -103,7 +98,7 @@ def _killed_when(run: Redkeep, server: Server, arguments: tuple[str, ...], keys:
             assert time.monotonic() < until
             time.sleep(0.005)
         process.send_signal(signal.SIGKILL)
-    assert process.returncode == -signal.SIGKILL, "it was quicker than the test"
+    assert process.returncode == -signal.SIGKILL, "the command finished before the test could kill it"
 
 
 def _count(server: Server) -> int:
@@ -118,25 +113,27 @@ def _strings(server: Server, database: int) -> dict[str, str]:
 
 def _engines_in(work: Path) -> list[str]:
     """Processes whose working directory is the engine's."""
-    found = []
+    command_lines = []
     for entry in Path("/proc").iterdir():
         try:
             if entry.name.isdigit() and (entry / "cwd").readlink() == work / "engine":
-                found.append((entry / "cmdline").read_text())
+                command_lines.append((entry / "cmdline").read_text())
         except OSError:
             continue
-    return found
+    return command_lines
 
 
-def test_killed_in_the_middle_and_run_again(many: tuple[Path, int], run: Redkeep, tmp_path: Path) -> None:
+def test_killed_copy_resumes_with_the_same_result(
+    many: tuple[Path, int], run: Redkeep, tmp_path: Path
+) -> None:
     file, keys = many
     with running(valkey(), tmp_path / "target") as server, running(valkey(), tmp_path / "other") as other:
         arguments = (str(file), "--into", url(server), "--work", "work")
-        for so_far in (2_000, 14_000):
-            _killed_when(run, server, arguments, so_far)
+        for keys_before_kill in (2_000, 14_000):
+            _kill_when(run, server, arguments, keys_before_kill)
             assert _count(server) < keys
             until = time.monotonic() + 30
-            while _engines_in(tmp_path / "work"):  # its engine ends with it
+            while _engines_in(tmp_path / "work"):  # the engine ends with the command
                 assert time.monotonic() < until
                 time.sleep(0.02)
         after = rescue_json(run, *arguments)
@@ -152,32 +149,36 @@ def test_killed_in_the_middle_and_run_again(many: tuple[Path, int], run: Redkeep
         assert (again["copied_now"], again["equal"]) == (0, keys)
         server.client(db=1).delete("k7")
         server.client(db=2).set("k8", "changed there")
-        told = rescue(run, *arguments, "--json")
-        assert told.status == 1, told.transcript
+        result = rescue(run, *arguments, "--json")
+        assert result.status == 1, result.transcript
         assert server.client(db=1).get("k7") == "7"
-        assert [d["key"] for d in told.json["into"]["differing"]] == ["k8"] or [
-            c["key"] for c in told.json["into"]["conflicts"]
+        assert [d["key"] for d in result.json["into"]["differing"]] == ["k8"] or [
+            c["key"] for c in result.json["into"]["conflicts"]
         ] == ["k8"]
 
 
-def test_into_a_cluster(evidence: tuple[Path, dict[bytes, Any]], run: Redkeep, tmp_path: Path) -> None:
-    file, want = evidence
+def test_keys_are_copied_into_a_cluster(
+    source_rdb: tuple[Path, dict[bytes, Any]], run: Redkeep, tmp_path: Path
+) -> None:
+    file, expected = source_rdb
     with fleet(valkey(), tmp_path / "fleet") as cluster:
         document = rescue_json(run, file, "--into", url(cluster.primaries[1]), "--work", "work")["into"]
         assert document["complete"]
-        assert document["equal"] == len(want)
+        assert document["equal"] == len(expected)
         assert len(document["nodes"]) == 3
-        got: dict[bytes, Any] = {}
+        copied: dict[bytes, Any] = {}
         for server in cluster.primaries:
-            here = contents(server)
-            assert here
-            got |= here
-        assert got == want
-        told = rescue(run, file, "--into", url(cluster.replica), "--work", "work", "--json")
-        assert told.json["into"]["equal"] == len(want)
+            shard_keys = contents(server)
+            assert shard_keys
+            copied |= shard_keys
+        assert copied == expected
+        result = rescue(run, file, "--into", url(cluster.replica), "--work", "work", "--json")
+        assert result.json["into"]["equal"] == len(expected)
 
 
-def test_a_cluster_has_one_database(many: tuple[Path, int], run: Redkeep, tmp_path: Path) -> None:
+def test_only_one_database_is_copied_into_a_cluster(
+    many: tuple[Path, int], run: Redkeep, tmp_path: Path
+) -> None:
     with fleet(redis_7_0(), tmp_path / "fleet") as cluster:
         into = ("--into", url(cluster.primaries[0]))
         rescue(run, many[0], *into, "--work", "work").error(4, "database 1", "only database 0", "--db N")
@@ -208,19 +209,19 @@ def test_data_larger_than_the_memory_is_refused(
         assert _count(server) == 0
 
 
-def test_copy_into_a_deployment_of_redkeep(evidence: tuple[Path, dict[bytes, Any]], tmp_path: Path) -> None:
+def test_copy_into_a_deployment_of_redkeep(source_rdb: tuple[Path, dict[bytes, Any]], tmp_path: Path) -> None:
     """The target is a Cluster given by its deployment file, so no password has to be typed."""
     site = Site(tmp_path, "cluster", 3)
     site.write("replicas: 0\n")
-    rescue(site.run, evidence[0], "--into", "redkeep.yaml").error(2, "redkeep apply")
+    rescue(site.run, source_rdb[0], "--into", "redkeep.yaml").error(2, "redkeep apply")
     try:
         site.apply()
-        document = rescue_json(site.run, evidence[0], "--into", "redkeep.yaml")["into"]
-        assert document["equal"] == len(evidence[1])
-        got: dict[bytes, Any] = {}
+        document = rescue_json(site.run, source_rdb[0], "--into", "redkeep.yaml")["into"]
+        assert document["equal"] == len(source_rdb[1])
+        copied: dict[bytes, Any] = {}
         for port in site.servers:
-            got |= everything(_admin(site, port))
-        assert got == evidence[1]
+            copied |= everything(_admin(site, port))
+        assert copied == source_rdb[1]
     finally:
         site.destroy()
 
@@ -229,7 +230,7 @@ def _admin(site: Site, port: int) -> Any:
     return CLIENTS.Redis(port=port, username="redkeep", password=site.password("admin"))
 
 
-def test_expiring_hash_fields_on_servers_without_them(run: Redkeep, tmp_path: Path) -> None:
+def test_lost_expiry_of_hash_fields_is_reported(run: Redkeep, tmp_path: Path) -> None:
     with running(valkey(), tmp_path / "data") as source:
         client = source.client()
         client.hset("session", mapping={"user": "1", "token": "t"})
@@ -241,20 +242,22 @@ def test_expiring_hash_fields_on_servers_without_them(run: Redkeep, tmp_path: Pa
             assert document["field_expiry_lost"] == lost
             assert target.client().hgetall("session") == {"user": "1", "token": "t"}
             if not lost:
-                asked = target.client().execute_command("HPEXPIRETIME", "session", "FIELDS", 1, "token")
-                assert asked == [4102444800000]
+                expiry_times = target.client().execute_command(
+                    "HPEXPIRETIME", "session", "FIELDS", 1, "token"
+                )
+                assert expiry_times == [4102444800000]
 
 
-def test_a_user_that_may_not_restore(
-    run: Redkeep, tmp_path: Path, evidence: tuple[Path, dict[bytes, Any]]
+def test_user_without_restore_copies_type_by_type(
+    run: Redkeep, tmp_path: Path, source_rdb: tuple[Path, dict[bytes, Any]]
 ) -> None:
     """An application's user cannot run RESTORE, so the copy uses ordinary commands."""
     config = f"user default on >{PASSWORD} ~* &* +@all -@dangerous +info\n"
     with running(valkey(), tmp_path / "target", config) as server:
-        right = Redkeep(tmp_path, environment={"REDKEEP_PASSWORD": PASSWORD})
-        document = rescue_json(right, evidence[0], "--into", url(server), "--work", "work")["into"]
+        with_password = Redkeep(tmp_path, environment={"REDKEEP_PASSWORD": PASSWORD})
+        document = rescue_json(with_password, source_rdb[0], "--into", url(server), "--work", "work")["into"]
         assert document["method"] == "type by type"
-        assert document["equal"] == len(evidence[1])
+        assert document["equal"] == len(source_rdb[1])
 
 
 def test_functions_are_copied_only_on_request(run: Redkeep, tmp_path: Path) -> None:
@@ -270,15 +273,17 @@ def test_functions_are_copied_only_on_request(run: Redkeep, tmp_path: Path) -> N
         assert server.client().execute_command("FCALL", "f", 0) == 1
 
 
-def test_wrong_targets(run: Redkeep, tmp_path: Path, evidence: tuple[Path, dict[bytes, Any]]) -> None:
-    rescue(run, evidence[0], "--into", "http://x").error(2, "not a target")
-    rescue(run, evidence[0], "--into", "127.0.0.1:1").error(1, "no server listens")
+def test_invalid_targets_are_refused(
+    run: Redkeep, tmp_path: Path, source_rdb: tuple[Path, dict[bytes, Any]]
+) -> None:
+    rescue(run, source_rdb[0], "--into", "http://x").error(2, "not a target")
+    rescue(run, source_rdb[0], "--into", "127.0.0.1:1").error(1, "no server listens")
     with running(valkey(), tmp_path / "primary") as primary:
         config = f"replicaof 127.0.0.1 {primary.port}\n"
         with running(valkey(), tmp_path / "replica", config) as replica:
-            told = rescue(run, evidence[0], "--into", url(replica))
-            told.error(2, "that is a replica", str(primary.port))
-    assert not list(tmp_path.glob("rescued-*")), "nothing was begun"
+            result = rescue(run, source_rdb[0], "--into", url(replica))
+            result.error(2, "that is a replica", str(primary.port))
+    assert not list(tmp_path.glob("rescued-*")), "no work directory must be created"
 
 
 def test_second_copy_at_the_same_time_is_refused(

@@ -13,7 +13,7 @@ import pytest
 from redkeep.rescue.disk.tree import Skipped, Tree, directory_tree, read_all, walk
 from tests.rescue import disks
 
-CANARY = b"this is the rescuer's own"
+CANARY = b"a file of this host"
 
 
 @pytest.fixture(scope="module")
@@ -26,8 +26,8 @@ def hostile(tmp_path_factory: pytest.TempPathFactory) -> Path:
     root = base / "root"
     for name in ("etc", "deep", "usr", "real"):
         (root / name).mkdir(parents=True)
-    (root / "real/file").write_bytes(b"the victim's")
-    ways = {
+    (root / "real/file").write_bytes(b"of the old disk")
+    links = {
         "absolute": str(canary),
         "relative": os.path.relpath(canary, root),
         "above": "../" * 30 + str(canary).lstrip("/"),
@@ -42,7 +42,7 @@ def hostile(tmp_path_factory: pytest.TempPathFactory) -> Path:
         "inside": "/real/file",
         "inside-above": "../../../../real/file",
     }
-    for name, target in ways.items():
+    for name, target in links.items():
         (root / name).symlink_to(target)
     (root / "passwd-dir").symlink_to("/etc")
     os.mkfifo(root / "fifo")
@@ -67,8 +67,8 @@ def tree(
         yield directory_tree(hostile)
         return
     (disks.xfs if request.param == "xfs" else disks.ext4)(hostile, image)
-    with disks.mounted(image) as evidence:
-        yield evidence.tree
+    with disks.mounted(image) as old_disk:
+        yield old_disk.tree
 
 
 @pytest.mark.parametrize(
@@ -98,7 +98,7 @@ def test_no_path_leads_out_of_the_tree(tree: Tree, path: bytes) -> None:
 
 def test_links_inside_are_followed(tree: Tree) -> None:
     for path in (b"/inside", b"/inside-above", b"/top/top/real/file", b"/empty-target/real/file"):
-        assert read_all(tree, path) == b"the victim's"
+        assert read_all(tree, path) == b"of the old disk"
         assert tree.real(path) == b"/real/file"
     assert tree.stat(b"/inside", follow=False).kind == "symlink"
     assert tree.target(b"/inside") == b"/real/file"
@@ -123,7 +123,7 @@ def test_names_may_be_any_bytes(tree: Tree) -> None:
     assert b"broken\xff\xfe" in names
     assert read_all(tree, b"/broken\xff\xfe") == b"broken name"
     assert read_all(tree, b"/etc/also\xc3broken") == b"in a directory"
-    if not _is_xfs(tree):  # its prototype files have no such names
+    if not _is_xfs(tree):  # XFS prototype files cannot express such names
         assert read_all(tree, b"/new\nline") == b"two lines"
 
 
@@ -140,7 +140,7 @@ def test_the_walk_does_not_follow_links(tree: Tree) -> None:
     assert len(paths) == len(set(paths))
 
 
-def test_directory_replaced_by_a_link_while_reading(tmp_path: Path) -> None:
+def test_link_that_replaces_a_directory_while_reading_is_not_followed(tmp_path: Path) -> None:
     """A path alternates rapidly between a real entry and a link to the host."""
     outside = tmp_path / "outside"
     outside.mkdir()
@@ -160,17 +160,17 @@ def test_directory_replaced_by_a_link_while_reading(tmp_path: Path) -> None:
 
     thread = threading.Thread(target=change)
     thread.start()
-    seen = set()
+    contents = set()
     try:
         for _ in range(5_000):
             try:
-                seen.add(read_all(directory_tree(root), b"/a/file"))
+                contents.add(read_all(directory_tree(root), b"/a/file"))
             except OSError:
                 continue
     finally:
         stop.set()
         thread.join()
-    assert seen == {b"inside"}
+    assert contents == {b"inside"}
 
 
 def test_access_times_are_unchanged(tmp_path: Path) -> None:

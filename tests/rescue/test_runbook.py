@@ -14,9 +14,9 @@ import pytest
 
 from redkeep.rescue.runbook import CLOUDS, SECURITY_GROUPS, runbook, security_group
 from tests.cli import Redkeep
-from tests.rescue import victim
+from tests.rescue import olddisk
 
-API: Any = json.loads((victim.DATA / "cloud-api.json").read_text())
+API: Any = json.loads((olddisk.DATA / "cloud-api.json").read_text())
 #: Global options of the tools, valid for any action.
 GLOBAL = {
     "tencent": {"region", "filter", "output", "waiter"},
@@ -51,20 +51,24 @@ def run(tmp_path: Path) -> Redkeep:
 def test_both_languages_have_the_same_steps_and_commands(cloud: str) -> None:
     english, chinese = (runbook(cloud, lang, **IDS) for lang in ("en", "zh"))
     assert [step.id for step in english.steps] == ORDER
-    for one, other in zip(english.steps, chinese.steps, strict=True):
-        assert [(p.name, p.run) for p in one.parts] == [(p.name, p.run) for p in other.parts], one.id
-        assert [bool(p.shows) for p in one.parts] == [bool(p.shows) for p in other.parts], one.id
+    for english_step, chinese_step in zip(english.steps, chinese.steps, strict=True):
+        assert [(p.name, p.run) for p in english_step.parts] == [
+            (p.name, p.run) for p in chinese_step.parts
+        ], english_step.id
+        assert [bool(p.shows) for p in english_step.parts] == [bool(p.shows) for p in chinese_step.parts], (
+            english_step.id
+        )
     assert CLOUDS[cloud]["zh"] in chinese.title
     assert not re.search(r"\{(?:region|instance|disk|zone|cloud)\}", json.dumps(chinese.as_json()))
 
 
 @pytest.mark.parametrize("cloud", CLOUDS)
 def test_every_command_is_valid_shell(cloud: str) -> None:
-    every = [p.run for step in runbook(cloud, "en", **IDS).steps for p in step.parts if p.run]
-    assert len(every) == 24
-    for run in [*every, "\n".join(every), *(security_group(name, "") for name in SECURITY_GROUPS)]:
-        done = subprocess.run(["sh", "-n"], input=run, text=True, capture_output=True)
-        assert done.returncode == 0, f"{run}\n{done.stderr}"
+    commands = [p.run for step in runbook(cloud, "en", **IDS).steps for p in step.parts if p.run]
+    assert len(commands) == 24
+    for run in [*commands, "\n".join(commands), *(security_group(name, "") for name in SECURITY_GROUPS)]:
+        result = subprocess.run(["sh", "-n"], input=run, text=True, capture_output=True)
+        assert result.returncode == 0, f"{run}\n{result.stderr}"
 
 
 def calls(text: str, tool: str) -> Iterator[tuple[str, list[tuple[str, list[str]]]]]:
@@ -92,10 +96,10 @@ def texts_of(cloud: str) -> str:
     return "\n".join([*runs, security_group(f"security-group-{cloud}.sh", "")])
 
 
-def test_tencents_tool_knows_every_action_and_parameter() -> None:
-    seen = set()
+def test_every_action_and_parameter_is_in_tencents_api() -> None:
+    actions = set()
     for action, options in calls(texts_of("tencent"), "tccli"):
-        seen.add(action)
+        actions.add(action)
         known = API["tencent"][action]
         for name, words in options:
             assert name in known or name in GLOBAL["tencent"], f"{action} --{name}"
@@ -104,36 +108,36 @@ def test_tencents_tool_knows_every_action_and_parameter() -> None:
                 _require_fields(known[name], words[0], f"{action} --{name}")
         missing = {n for n, p in known.items() if p["required"]} - {name for name, _ in options}
         assert not missing, f"{action} lacks {missing}"
-    assert seen == set(API["tencent"])
+    assert actions == set(API["tencent"])
 
 
 def _require_fields(known: Any, word: str, where: str) -> None:
-    """Objects in JSON have the fields that the model names."""
+    """Asserts that JSON objects have only fields that the API model names."""
     if word[:1] not in "{[":
         return
-    found = json.loads(word)
+    parsed = json.loads(word)
 
     def check(value: Any, model: Any) -> None:
         if isinstance(value, list):
-            for one in value:
-                check(one, model)
+            for item in value:
+                check(item, model)
         elif isinstance(value, dict):
-            for key, below in value.items():
+            for key, child in value.items():
                 assert key in model.get("fields", {}), f"{where}: {key}"
-                check(below, model["fields"][key])
+                check(child, model["fields"][key])
 
-    check(found, known)
+    check(parsed, known)
 
 
-def test_alibabas_api_knows_every_action_and_parameter() -> None:
-    seen = set()
+def test_every_action_and_parameter_is_in_alibabas_api() -> None:
+    actions = set()
     for action, options in calls(texts_of("alibaba"), "aliyun"):
-        seen.add(action)
+        actions.add(action)
         for name, _ in options:
             assert re.sub(r"\.\d+", ".N", name) in API["alibaba"][action] or name in GLOBAL["alibaba"], (
                 f"{action} --{name}"
             )
-    assert seen == set(API["alibaba"])
+    assert actions == set(API["alibaba"])
 
 
 def test_the_last_steps_destroy_what_is_billed() -> None:
@@ -141,26 +145,26 @@ def test_the_last_steps_destroy_what_is_billed() -> None:
         "tencent": ("TerminateInstances", "TerminateDisks", "DeleteSnapshots", "DeleteImages"),
         "alibaba": ("DeleteInstance", "DeleteDisk", "DeleteSnapshot", "DeleteImage"),
     }.items():
-        found = runbook(cloud, "en", **IDS)
-        ends = next(step for step in found.steps if step.id == "finish")
-        text = "\n".join(part.run for part in ends.parts)
+        book = runbook(cloud, "en", **IDS)
+        finish = next(step for step in book.steps if step.id == "finish")
+        text = "\n".join(part.run for part in finish.parts)
         assert all(word in text for word in words)
         for variable in ("HELPER", "EVIDENCE", "FIRST", "SNAPSHOT", "IMAGE", "GROUP", "NOTHING"):
             assert f'"${variable}"' in text or f'\\"${variable}\\"' in text, variable
 
 
 def test_names_go_into_the_commands_and_nothing_else_does(run: Redkeep) -> None:
-    told = run(
+    result = run(
         "rescue", "runbook", "--cloud", "tencent", "--region", "ap-beijing", "--instance", "ins-0a1b"
     ).ok()
-    assert "REGION=ap-beijing\nINSTANCE=ins-0a1b\n" in told.stdout
+    assert "REGION=ap-beijing\nINSTANCE=ins-0a1b\n" in result.stdout
     chinese = run("rescue", "runbook", "--cloud", "tencent", env={"LC_ALL": "zh_CN.UTF-8"}).ok()
     assert chinese.stdout.startswith("# 腾讯云")
     for option in ("--region", "--zone", "--instance", "--disk"):
         run("rescue", "runbook", "--cloud", "tencent", option, "x; rm -rf /").error(2, option)
 
 
-def test_invalid_arguments(run: Redkeep) -> None:
+def test_invalid_arguments_are_refused(run: Redkeep) -> None:
     run("rescue", "runbook").error(2, "--cloud", "tencent, alibaba")
     run("rescue", "runbook", "--cloud", "aws").error(2, "aws")
     run("rescue", "runbook", "--cloud", "tencent", "--lang", "fr").error(2, "fr")

@@ -43,14 +43,10 @@ def test_program_runs_in_the_sandbox(tmp_path: Path) -> None:
         ("import socket; socket.create_connection(('127.0.0.1', {port}), 5)", "unreachable|refused"),
         ("import os; os.kill({pid}, 0)", "No such process"),
         ("import os; os.setuid(0)", "not permitted"),
-        (
-            "import ctypes; assert ctypes.CDLL(None).ptrace(0, 0, 0, 0) == 0",
-            "AssertionError",
-        ),  # PTRACE_TRACEME
-        (
-            "import ctypes; assert ctypes.CDLL(None).unshare(0x10000000) == 0",
-            "AssertionError",
-        ),  # CLONE_NEWUSER
+        # PTRACE_TRACEME
+        ("import ctypes; assert ctypes.CDLL(None).ptrace(0, 0, 0, 0) == 0", "AssertionError"),
+        # CLONE_NEWUSER
+        ("import ctypes; assert ctypes.CDLL(None).unshare(0x10000000) == 0", "AssertionError"),
         ("import socket; socket.socket(socket.AF_ALG, socket.SOCK_SEQPACKET)", "not permitted"),
         (f"bytearray({MEMORY})", "MemoryError"),
         ("import os\nfor i in range(2000):\n if not os.fork(): import time; time.sleep(50)", "unavailable"),
@@ -65,17 +61,17 @@ def test_nothing_outside_is_within_reach(tmp_path: Path, script: str, error: str
     (tmp_path / "box").mkdir()
     (tmp_path / "box/link").symlink_to(secret)
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        words = {"secret": secret, "port": listener.getsockname()[1], "pid": os.getpid()}
-        done = run_sandboxed(tmp_path, script.format(**words))
-    assert done.returncode != 0, done.stdout
-    assert any(word in done.stderr for word in error.split("|")), done.stderr
+        values = {"secret": secret, "port": listener.getsockname()[1], "pid": os.getpid()}
+        result = run_sandboxed(tmp_path, script.format(**values))
+    assert result.returncode != 0, result.stdout
+    assert any(word in result.stderr for word in error.split("|")), result.stderr
 
 
-def test_a_server_of_redis_has_few_system_calls_as_well() -> None:
+def test_confined_redis_server_cannot_use_ptrace() -> None:
     disks.need("python3")
     program = os.open("/usr/bin/python3", os.O_RDONLY)
     script = "import ctypes; print(ctypes.CDLL(None).ptrace(0, 0, 0, 0))"
-    words = [
+    argv = [
         sys.executable,
         "-P",
         "-m",
@@ -85,8 +81,8 @@ def test_a_server_of_redis_has_few_system_calls_as_well() -> None:
         str(MEMORY),
         str(program),
     ]
-    done = subprocess.run(
-        [*words, "python3", "-c", script], pass_fds=(program,), capture_output=True, text=True
+    result = subprocess.run(
+        [*argv, "python3", "-c", script], pass_fds=(program,), capture_output=True, text=True
     )
     os.close(program)
-    assert done.stdout == "-1\n", done.stderr
+    assert result.stdout == "-1\n", result.stderr

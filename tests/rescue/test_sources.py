@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
 from pathlib import Path
 
@@ -19,14 +18,14 @@ from tests.rescue.disks import MIB, mounted
 
 @pytest.fixture(scope="module")
 def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    top = tmp_path_factory.mktemp("victim")
+    top = tmp_path_factory.mktemp("old")
     for name in ("etc", "usr", "var", "data", "boot"):
         (top / name).mkdir()
     (top / "etc/fstab").write_text(
         "# made by a test\nUUID=0 / xfs defaults 0 0\n/dev/mapper/vg--0-data\t/data ext4 defaults 0 0\n"
         "LABEL=boot /boot ext4 defaults 0 0\n/dev/vda3 /etc/../var ext4\n"
     )
-    (top / "etc/hostname").write_text("victim\n")
+    (top / "etc/hostname").write_text("old-host\n")
     (top / "var/big").write_bytes(os.urandom(3 * MIB))
     return top
 
@@ -38,66 +37,61 @@ def data(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return top
 
 
-def digest(path: Path) -> str:
-    with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
-
-
-def look(evidence: OldDisk, root: Path) -> None:
-    assert read_all(evidence.tree, b"/etc/hostname") == b"victim\n"
-    assert read_all(evidence.tree, b"/var/big") == (root / "var/big").read_bytes()
+def assert_readable(old_disk: OldDisk, root: Path) -> None:
+    assert read_all(old_disk.tree, b"/etc/hostname") == b"old-host\n"
+    assert read_all(old_disk.tree, b"/var/big") == (root / "var/big").read_bytes()
 
 
 @pytest.mark.parametrize("table", ["dos", "gpt"])
-def test_a_partitioned_disk(tmp_path: Path, root: Path, data: Path, table: str) -> None:
+def test_partitioned_disk_is_read_and_unchanged(tmp_path: Path, root: Path, data: Path, table: str) -> None:
     kind = "83" if table == "dos" else "linux"
     boot = disks.ext4(data, tmp_path / "boot", 16 * MIB, "-L", "boot")
     parts = (kind, boot), (kind, disks.ext4(root, tmp_path / "root"))
     image = disks.partitioned(tmp_path / "disk.img", *parts, table=table)
-    before = digest(image)
-    with mounted(image) as evidence:
-        look(evidence, root)
-        found = [(p.name, p.kind, p.mounted_at) for p in evidence.partitions]
-        assert found == [("1", "ext4", "/boot"), ("2", "ext4", "/")]
-        assert read_all(evidence.tree, b"/boot/hello") == b"hello"
-    with mounted(image, partition="1") as evidence:
-        assert read_all(evidence.tree, b"/hello") == b"hello"
+    before = disks.sha256_of(image)
+    with mounted(image) as old_disk:
+        assert_readable(old_disk, root)
+        partitions = [(p.name, p.kind, p.mounted_at) for p in old_disk.partitions]
+        assert partitions == [("1", "ext4", "/boot"), ("2", "ext4", "/")]
+        assert read_all(old_disk.tree, b"/boot/hello") == b"hello"
+    with mounted(image, partition="1") as old_disk:
+        assert read_all(old_disk.tree, b"/hello") == b"hello"
     with pytest.raises(UsageError, match="partition 7"), mounted(image, partition="7"):
         pass
-    assert digest(image) == before
+    assert disks.sha256_of(image) == before
 
 
-def test_lvm_with_xfs_in_qcow2(tmp_path: Path, root: Path, data: Path) -> None:
+def test_lvm_with_xfs_in_qcow2_is_read_and_unchanged(tmp_path: Path, root: Path, data: Path) -> None:
     volumes = ("root", disks.xfs(root, tmp_path / "xfs")), ("data", disks.ext4(data, tmp_path / "ext4"))
     group = disks.lvm(tmp_path / "lvm", "vg-0", *volumes)
     image = disks.qcow2(disks.partitioned(tmp_path / "raw", ("8e", group)), tmp_path / "disk.qcow2")
-    before = digest(image)
-    with mounted(image) as evidence:
-        look(evidence, root)
-        places = {p.name: p.mounted_at for p in evidence.partitions}
+    before = disks.sha256_of(image)
+    with mounted(image) as old_disk:
+        assert_readable(old_disk, root)
+        places = {p.name: p.mounted_at for p in old_disk.partitions}
         assert places == {"1": "", "vg-0/root": "/", "vg-0/data": "/data"}
-        assert read_all(evidence.tree, b"/data/hello") == b"hello"
-    assert digest(image) == before
+        assert read_all(old_disk.tree, b"/data/hello") == b"hello"
+    assert disks.sha256_of(image) == before
 
 
-def test_a_group_with_a_missing_disk(tmp_path: Path, root: Path) -> None:
+def test_missing_disk_of_a_volume_group_is_reported(tmp_path: Path, root: Path) -> None:
     """Volumes on the available disk are still read."""
     group = disks.lvm(tmp_path / "lvm", "vg", ("root", disks.ext4(root, tmp_path / "ext4")), missing=True)
-    with mounted(group) as evidence:
-        look(evidence, root)
-        assert any("vg/lost: disks of the volume group" in note for note in evidence.notes)
+    with mounted(group) as old_disk:
+        assert_readable(old_disk, root)
+        assert any("vg/lost: disks of the volume group" in note for note in old_disk.notes)
 
 
 @pytest.mark.skipif("device-mapper" not in Path("/proc/devices").read_text(), reason="needs device mapper")
-def test_a_volume_that_was_extended(tmp_path: Path, root: Path) -> None:
+def test_extended_volume_is_read(tmp_path: Path, root: Path) -> None:
     with mounted(
         disks.lvm(tmp_path / "lvm", "vg", ("root", disks.ext4(root, tmp_path / "root")), pieces="extended")
-    ) as evidence:
-        look(evidence, root)
+    ) as old_disk:
+        assert_readable(old_disk, root)
 
 
 def test_volumes_are_mounted_where_fstab_says(tmp_path: Path, data: Path) -> None:
-    """fstab identifies them as installers do: by file system UUID, or by group and volume."""
+    """fstab identifies the volumes as installers do: by file system UUID, or by group and volume."""
     top = tmp_path / "top"
     for name in ("etc", "usr", "data", "more"):
         (top / name).mkdir(parents=True)
@@ -108,11 +102,11 @@ def test_volumes_are_mounted_where_fstab_says(tmp_path: Path, data: Path) -> Non
         f"/dev/disk/by-id/dm-uuid-LVM-{'V' * 32}{'c' * 32} /more ext4 defaults 0 1\n"
     )
     root = disks.ext4(top, tmp_path / "root", 16 * MIB)
-    with mounted(disks.lvm(tmp_path / "lvm", "vg", ("root", root), ("one", one), ("two", two))) as evidence:
-        assert read_all(evidence.tree, b"/data/hello") == read_all(evidence.tree, b"/more/hello") == b"hello"
+    with mounted(disks.lvm(tmp_path / "lvm", "vg", ("root", root), ("one", one), ("two", two))) as old_disk:
+        assert read_all(old_disk.tree, b"/data/hello") == read_all(old_disk.tree, b"/more/hello") == b"hello"
 
 
-def test_subvolumes_of_btrfs(tmp_path: Path, root: Path) -> None:
+def test_btrfs_subvolumes_are_mounted(tmp_path: Path, root: Path) -> None:
     disks.need("mkfs.btrfs", "btrfs")
     image, at = tmp_path / "disk", tmp_path / "at"
     at.mkdir()
@@ -129,26 +123,26 @@ def test_subvolumes_of_btrfs(tmp_path: Path, root: Path) -> None:
         (at / "@/etc/fstab").write_text(line)
     finally:
         disks.run("umount", at)
-    with mounted(image) as evidence:
-        look(evidence, root)
-        assert {p.name: p.mounted_at for p in evidence.partitions} == {"disk/@": "/", "disk/@data": "/data"}
-        assert read_all(evidence.tree, b"/data/hello") == b"hello"
+    with mounted(image) as old_disk:
+        assert_readable(old_disk, root)
+        assert {p.name: p.mounted_at for p in old_disk.partitions} == {"disk/@": "/", "disk/@data": "/data"}
+        assert read_all(old_disk.tree, b"/data/hello") == b"hello"
 
 
-def test_a_hundred_thousand_files_in_a_directory(tmp_path: Path) -> None:
+def test_directory_with_100000_files_is_listed(tmp_path: Path) -> None:
     top = tmp_path / "tree"
     (top / "many").mkdir(parents=True)
     for i in range(100_000):
         os.close(os.open(top / f"many/{i:06}", os.O_CREAT | os.O_WRONLY))
-    with open_disk(top) as evidence:
-        assert len(list(walk(evidence.tree, b"/many", skipped=lambda s: None))) == 100_000
-    with mounted(top) as evidence:
-        assert len(list(walk(evidence.tree, b"/many", skipped=lambda s: None))) == 100_000
+    with open_disk(top) as old_disk:
+        assert len(list(walk(old_disk.tree, b"/many", skipped=lambda s: None))) == 100_000
+    with mounted(top) as old_disk:
+        assert len(list(walk(old_disk.tree, b"/many", skipped=lambda s: None))) == 100_000
 
 
-@pytest.mark.parametrize(("what", "told"), [("LUKS", "cryptsetup"), ("ext4", "copy is complete")])
+@pytest.mark.parametrize(("what", "advice"), [("LUKS", "cryptsetup"), ("ext4", "copy is complete")])
 def test_a_boot_partition_is_not_taken_for_the_system(
-    tmp_path: Path, root: Path, data: Path, what: str, told: str
+    tmp_path: Path, root: Path, data: Path, what: str, advice: str
 ) -> None:
     """If the system partition is unreadable, the error says so."""
     other = disks.ext4(root, tmp_path / "root", 64 * MIB)
@@ -156,16 +150,16 @@ def test_a_boot_partition_is_not_taken_for_the_system(
         if what == "LUKS":
             file.write((b"LUKS\xba\xbe\0\1" + b"aes").ljust(MIB, b"\0"))
         else:
-            file.seek(1024 + 104)  # features that no kernel knows
+            file.seek(1024 + 104)  # features that no kernel supports
             file.write(b"\xff\xff\xff\xff")
     boot = disks.ext4(data, tmp_path / "boot", 16 * MIB)
     image = disks.partitioned(tmp_path / "disk", ("83", boot), ("83", other))
     with pytest.raises(UnreadableData) as caught, mounted(image):
         pass
-    assert told in caught.value.next
+    assert advice in caught.value.next
     assert caught.value.next.endswith("--partition 1")
-    with mounted(image, partition="1") as evidence:
-        assert read_all(evidence.tree, b"/hello") == b"hello"
+    with mounted(image, partition="1") as old_disk:
+        assert read_all(old_disk.tree, b"/hello") == b"hello"
 
 
 def test_invalid_disk_gives_a_three_line_error(tmp_path: Path, root: Path) -> None:
@@ -187,22 +181,22 @@ def test_image_with_a_backing_file_is_refused(tmp_path: Path) -> None:
         pass
 
 
-def test_what_is_inside_of_a_directory(tmp_path: Path) -> None:
-    evidence = tmp_path / "evidence"
-    (evidence / "sub").mkdir(parents=True)
-    (tmp_path / "way").symlink_to(evidence / "sub")
-    assert is_inside(evidence / "sub/new/bundle", evidence)
-    assert is_inside(tmp_path / "way/bundle", evidence)
-    assert is_inside(evidence, evidence)
-    assert not is_inside(tmp_path / "evidence2", evidence)
+def test_is_inside_follows_links_and_compares_whole_names(tmp_path: Path) -> None:
+    old_disk = tmp_path / "evidence"
+    (old_disk / "sub").mkdir(parents=True)
+    (tmp_path / "way").symlink_to(old_disk / "sub")
+    assert is_inside(old_disk / "sub/new/bundle", old_disk)
+    assert is_inside(tmp_path / "way/bundle", old_disk)
+    assert is_inside(old_disk, old_disk)
+    assert not is_inside(tmp_path / "evidence2", old_disk)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root mounts")
+@pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 def test_an_image_is_mounted_only_when_asked_for(tmp_path: Path, root: Path) -> None:
     run = Redkeep(tmp_path)
     image = disks.partitioned(tmp_path / "disk.img", ("83", disks.ext4(root, tmp_path / "root")))
     run("rescue", "inspect", str(image)).error(4, "root@HOST:", "--mount")
     document = run("rescue", "inspect", str(image), "--mount", "--json").json
     assert document["form"] == "mounted"
-    assert document["system"]["hostname"] == "victim"
+    assert document["system"]["hostname"] == "old-host"
     assert str(image) not in disks.run("losetup", "--list", "--noheadings", "--output", "BACK-FILE")

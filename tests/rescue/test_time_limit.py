@@ -13,7 +13,7 @@ from redkeep.rescue.inspection import diskscan
 from redkeep.rescue.inspection.diskscan import DiskScan, Index
 from redkeep.rescue.survey import try_section
 from tests.cli import Redkeep
-from tests.rescue import victim
+from tests.rescue import olddisk
 
 MANY = 200_000
 HOSTILE = {
@@ -38,17 +38,22 @@ HOSTILE = {
 
 @pytest.mark.parametrize("command", ["inspect", "plan", "extract"])
 def test_every_reader_ends_and_the_rest_is_reported(tmp_path: Path, command: str) -> None:
-    root = victim.clean(tmp_path / "root")
+    root = olddisk.clean(tmp_path / "root")
     for path, text in HOSTILE.items():
-        victim.put(root, path, text)
+        olddisk.put(root, path, text)
     run = Redkeep(tmp_path)
-    words = ["rescue", command, str(root), *(["bundle"] if command == "extract" else []), "--json"]
-    done = subprocess.run(
-        list(run.argv(*words)), cwd=tmp_path, env=run.variables(), capture_output=True, text=True, timeout=300
+    arguments = ["rescue", command, str(root), *(["bundle"] if command == "extract" else []), "--json"]
+    result = subprocess.run(
+        list(run.argv(*arguments)),
+        cwd=tmp_path,
+        env=run.variables(),
+        capture_output=True,
+        text=True,
+        timeout=300,
     )
-    assert done.returncode == 0, done.stdout[-2000:] + done.stderr[-2000:]
+    assert result.returncode == 0, result.stdout[-2000:] + result.stderr[-2000:]
     for word in ("/var/lib/redis", "shop.example") if command != "extract" else ('"complete": true',):
-        assert word in done.stdout
+        assert word in result.stdout
 
 
 def test_a_file_that_takes_too_long_is_named_and_left_out(
@@ -58,15 +63,15 @@ def test_a_file_that_takes_too_long_is_named_and_left_out(
     monkeypatch.setattr(diskscan, "SECONDS", 0.5)
     for name, text in {"a": "fine", "b": "a" * 60 + "!", "c": "fine"}.items():
         (tmp_path / name).write_text(text)
-    look = DiskScan(directory_tree(tmp_path), Index())
+    scan = DiskScan(directory_tree(tmp_path), Index())
 
-    def read(look: DiskScan) -> list[str]:
+    def read(scan: DiskScan) -> list[str]:
         return [
             name
             for name in "abc"
-            if (text := look.text(f"/{name}".encode())) and not re.match(r"(a+)+$", text)
+            if (text := scan.text(f"/{name}".encode())) and not re.match(r"(a+)+$", text)
         ]
 
-    assert try_section(look, "files", read, None) == ["a", "c"]
-    assert look.not_finished == ["/b"]
-    assert any(line.startswith("/b: ") for line in look.not_looked_at)
+    assert try_section(scan, "files", read, None) == ["a", "c"]
+    assert scan.not_finished == ["/b"]
+    assert any(line.startswith("/b: ") for line in scan.not_looked_at)

@@ -1,4 +1,4 @@
-"""Four kinds of servers from public reports, each with the commands of docs/rescue.md from its disk to a plan."""
+"""Runs the commands of docs/rescue.md, from the disk to a plan, for four kinds of servers from public reports."""
 
 from __future__ import annotations
 
@@ -17,25 +17,27 @@ def data(tmp_path_factory: pytest.TempPathFactory) -> layouts.Data:
 
 
 @pytest.mark.parametrize("kind", layouts.ALL)
-def test_from_the_disk_to_a_plan(kind: str, data: layouts.Data, tmp_path: Path) -> None:
+def test_sites_and_data_get_from_the_disk_into_the_plan(
+    kind: str, data: layouts.Data, tmp_path: Path
+) -> None:
     layout = layouts.ALL[kind](tmp_path / "disk", data)
     run = Redkeep(tmp_path, timeout=300)
     extracted = run("rescue", "extract", "disk", "bundle", "--json")
-    told = extracted.json
-    # fstab names a disk for each; here both are directories of one file system, and the second is empty.
+    document = extracted.json
+    # lnmp's fstab names a disk for /data and one for /backup. Here both are plain directories, so they count as missing.
     elsewhere = ["/data", "/backup"] if kind == "lnmp" else []
     assert extracted.status == (3 if elsewhere else 0), extracted.transcript
-    assert [one["path"] for one in told["not_taken"]["entries"]] == elsewhere
+    assert [entry["path"] for entry in document["not_taken"]["entries"]] == elsewhere
     for path in layout.files:
         assert (tmp_path / "bundle/files" / path.lstrip("/")).read_bytes() == (
             layout.disk / path.lstrip("/")
         ).read_bytes()
 
-    found = run("rescue", "inspect", "bundle", "--json").json
-    assert {name for site in found["sites"] for name in site["names"]} == layout.sites
-    assert {one["path"]: one["flavor"] for one in found["databases"]} == layout.databases
-    assert [one["keys"] for one in found["redis"]["data"]] == [50]
-    assert not [one for one in found["intrusion"] if one["severity"] == "error"], "no false alarm"
+    report = run("rescue", "inspect", "bundle", "--json").json
+    assert {name for site in report["sites"] for name in site["names"]} == layout.sites
+    assert {entry["path"]: entry["flavor"] for entry in report["databases"]} == layout.databases
+    assert [entry["keys"] for entry in report["redis"]["data"]] == [50]
+    assert not [entry for entry in report["intrusion"] if entry["severity"] == "error"], "no false alarm"
 
     plan = run("rescue", "plan", "bundle", "--json")
     assert plan.status == (3 if elsewhere else 0), plan.transcript

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from pathlib import Path
 
@@ -26,13 +27,19 @@ exec chroot "$1/host/root" sh -euc "systemctl() { nginx; }; cd '$1'; $2"
 """
 
 
+def commands(text: str, title: str) -> str:
+    """Returns the command lines of a section of REBUILD.md."""
+    (section,) = [s for s in re.split(r"^## ", text, flags=re.M) if re.match(rf"\d+\. {title}\b", s)]
+    return "\n".join(line.strip() for line in section.splitlines() if line.startswith("    "))
+
+
 def new_host(folder: Path, script: str) -> str:
     """Runs a shell script as root on that host and returns its output. ``folder`` has the same path there."""
     if os.geteuid() != 0:
-        pytest.skip("needs root, for a host of its own")
+        pytest.skip("a temporary host needs root")
     disks.need("nginx", "curl", "unshare", "ip")
     (folder / "host").mkdir(exist_ok=True)
-    done = subprocess.run(
+    result = subprocess.run(
         [
             "unshare",
             "--mount",
@@ -52,5 +59,5 @@ def new_host(folder: Path, script: str) -> str:
         errors="surrogateescape",
         timeout=120,
     )
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    assert result.returncode == 0, result.stderr
+    return result.stdout

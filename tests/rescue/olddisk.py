@@ -1,4 +1,7 @@
-"""The disk of a server that was broken into through its Redis: a CentOS-like tree with an application. Inert text only."""
+"""Builds the disk of a lost server: CentOS with an application, before and after a break-in through its Redis.
+
+The files of the intruder contain only harmless text.
+"""
 
 from __future__ import annotations
 
@@ -136,7 +139,7 @@ def _certificate() -> tuple[bytes, bytes]:
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "shop.example")])
     begin = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
-    made = (
+    certificate = (
         x509.CertificateBuilder()
         .subject_name(name)
         .issuer_name(name)
@@ -150,7 +153,7 @@ def _certificate() -> tuple[bytes, bytes]:
     private = key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
-    return made.public_bytes(serialization.Encoding.PEM), private
+    return certificate.public_bytes(serialization.Encoding.PEM), private
 
 
 def _application(root: Path) -> None:
@@ -194,12 +197,12 @@ def _redis(root: Path) -> None:
         "appendonly yes\n",
     )
     put(root, "/var/lib/redis/dump.rdb", rdb({b"user:%d" % i: b"value" for i in range(20)}))
-    words = b"".join(command(b"SET", b"k%d" % i, b"v") for i in range(100))
-    put(root, "/var/lib/redis/appendonly.aof", command(b"SELECT", b"0") + words)
+    commands = b"".join(command(b"SET", b"k%d" % i, b"v") for i in range(100))
+    put(root, "/var/lib/redis/appendonly.aof", command(b"SELECT", b"0") + commands)
 
 
 def infected(root: Path) -> Path:
-    """What published droppers leave behind, as text that does nothing."""
+    """Adds the files that published malware leaves behind, with harmless content."""
     put(root, "/etc/ld.so.preload", "/etc/libsystem.so\n")
     put(root, "/etc/libsystem.so", "not a library\n")
     put(root, "/var/spool/cron/root", rdb({b"backup1": f"\n\n\n{CRON}\n\n".encode()}))
@@ -231,7 +234,7 @@ def rdb(values: dict[bytes, bytes]) -> bytes:
 
 
 def rdb_of(values: dict[bytes, bytes]) -> bytes:
-    """As ``rdb``, with any number of values of any size."""
+    """Like ``rdb``, but for any number of values of any size."""
     body = b"".join(b"\0" + _string(k) + _string(v) for k, v in values.items())
     return b"REDIS0009\xfe\0" + body + b"\xff" + bytes(8)
 
