@@ -29,7 +29,7 @@ from tests.live.backup.test_backup import (
 from tests.live.servers import available
 from tests.live.site import Site
 
-_VALUE = 1000
+_VALUE_BYTES = 1000
 
 
 def fill(site: Site, megabytes: int) -> None:
@@ -37,38 +37,38 @@ def fill(site: Site, megabytes: int) -> None:
         for first in range(0, megabytes * 1000, 1000):
             pipe = client.pipeline()
             for i in range(first, first + 1000):
-                pipe.set(f"key:{i}", os.urandom(_VALUE // 2) + bytes(_VALUE // 2))
+                pipe.set(f"key:{i}", os.urandom(_VALUE_BYTES // 2) + bytes(_VALUE_BYTES // 2))
             pipe.execute()
 
 
-def measure_script(site: Site, what: str, *words: str) -> None:
+def measure_script(site: Site, what: str, *arguments: str) -> None:
     """Prints the backup script's duration, CPU time and largest process size, and a client's wait for a write
     meanwhile.
     """
     waits: list[float] = []
-    done = threading.Event()
+    finished = threading.Event()
 
     def write() -> None:
         with site.client() as client:
-            while not done.is_set():
+            while not finished.is_set():
                 sent = time.perf_counter()
                 client.set("watched", "x")
                 waits.append(1000 * (time.perf_counter() - sent))
                 time.sleep(0.002)
 
-    command = [str(deployment_folder(site) / "bin/backup"), *words] if words else ["sleep", "10"]
+    command = [str(deployment_folder(site) / "bin/backup"), *arguments] if arguments else ["sleep", "10"]
     thread = threading.Thread(target=write)
     thread.start()
     begun = time.perf_counter()
     process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
-    _, status, used = os.wait4(process.pid, 0)
+    _, status, usage = os.wait4(process.pid, 0)
     seconds = time.perf_counter() - begun
-    done.set()
+    finished.set()
     thread.join()
     assert not status, f"{what}: status {status}"
     waits.sort()
     p99, load = waits[len(waits) * 99 // 100], os.getloadavg()[0]
-    cost = f"{used.ru_utime + used.ru_stime:.1f} s | {used.ru_maxrss / 1024:.0f} MB"
+    cost = f"{usage.ru_utime + usage.ru_stime:.1f} s | {usage.ru_maxrss / 1024:.0f} MB"
     print(
         f"| {what} | {seconds:.1f} s | {p99:.1f} ms | {waits[-1]:.0f} ms | {cost} | {load:.0f} |", flush=True
     )
@@ -116,9 +116,9 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as name:
         store = Store(Path(name) / "store")
         cluster = Site(Path(name) / "cluster", "cluster", 6, engine=available()[-1])
-        alone = Site(Path(name) / "alone", "standalone", 1, engine=available()[-1])
-        alone.name = cluster.name  # backups are stored under this name
-        for site in (cluster, alone):
+        standalone = Site(Path(name) / "alone", "standalone", 1, engine=available()[-1])
+        standalone.name = cluster.name  # backups are stored under this name
+        for site in (cluster, standalone):
             site.run.folder.mkdir()
             site.run.timeout = 3600
             configure_backups(site, store)
@@ -129,10 +129,10 @@ def main() -> None:
                 "| | time | client p99 | longest | processor | memory | load |\n|---|---|---|---|---|---|---|"
             )
             measure_script(cluster, "nothing")
-            measure_script(cluster, "snapshots, and their proof", "due")
+            measure_script(cluster, "snapshots, and their verification", "due")
             run_backup_script(cluster, "writes")  # writes are stored from the second run on
             measure_script(cluster, "bases of the append-only files", "writes")
-            second = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+            timestamp = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
             time.sleep(5)
             measure_script(cluster, "the writes of a minute", "writes")
             id_ = scheduled_backup(cluster)["id"]
@@ -141,14 +141,14 @@ def main() -> None:
             flush(cluster)
             measure_restore(cluster, "restore after FLUSHALL", id_)
             flush(cluster)
-            measure_restore(cluster, "restore --at", "--at", second)
+            measure_restore(cluster, "restore --at", "--at", timestamp)
             key = cluster.password("backup")
             cluster.destroy()
-            alone.run.environment = {**alone.run.environment, "REDKEEP_BACKUP_KEY": key}
-            alone.apply()
-            measure_restore(alone, "new hosts, one server instead of a Cluster", id_)
+            standalone.run.environment = {**standalone.run.environment, "REDKEEP_BACKUP_KEY": key}
+            standalone.apply()
+            measure_restore(standalone, "new hosts, one server instead of a Cluster", id_)
         finally:
-            for site in (alone, cluster):
+            for site in (standalone, cluster):
                 site.run("destroy", "--yes", "--delete-data")
             store.stop()
 

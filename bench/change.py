@@ -68,9 +68,9 @@ def changes(site: Site, mode: str, flavor: str) -> dict[str, Change]:
 
         def apply() -> None:
             site.write(text, only=hosts)
-            found = site.apply()
-            if not found["verified"]["ok"]:
-                raise SystemExit(f"{found['verified']}")
+            applied = site.apply()
+            if not applied["verified"]["ok"]:
+                raise SystemExit(f"{applied['verified']}")
 
         return apply
 
@@ -79,19 +79,19 @@ def changes(site: Site, mode: str, flavor: str) -> dict[str, Change]:
         hosts = REPLACED
         resized(**size)()
 
-    def command(*words: str) -> Change:
-        return lambda: void(site.run(*words, "--yes").ok())
+    def command(*arguments: str) -> Change:
+        return lambda: void(site.run(*arguments, "--yes").ok())
 
     def switchovers() -> None:
         for _ in range(20):
             shard = str(random.randrange(1, 4)) if mode == "cluster" else "1"
             site.run("switchover", shard, "--yes").ok()
 
-    others = ["admin", "replication", "gate", *(["sentinel"] if mode == "sentinel" else [])]
+    users = ["admin", "replication", "gate", *(["sentinel"] if mode == "sentinel" else [])]
     common: dict[str, Change] = {
         "restart": command("restart"),
-        "rotate": command("rotate", *others),
-        "rotate-finish": command("rotate", "--finish", "--applications-ready", *others),
+        "rotate": command("rotate", *users),
+        "rotate-finish": command("rotate", "--finish", "--applications-ready", *users),
         "rotate-app": command("rotate", "app"),
         "rotate-app-end": command("rotate", "--finish", "--applications-ready", "app"),
         "switchover": switchovers,
@@ -139,7 +139,7 @@ def measure(site: Site, title: str, change: Change, options: argparse.Namespace)
     errors = Counter(text for stream in load.streams for _, text in stream.errors)
     print(
         f"{title:<14} {seconds:6.1f} s  {rate:7,.0f} writes/s  {load.acknowledged:9,} acknowledged  {lost} lost  "
-        f"{errors.total()} failed  longest silence of a stream {load.longest_gap * 1000:5.0f} ms",
+        f"{errors.total()} failed  longest pause of a stream {load.longest_gap * 1000:5.0f} ms",
         flush=True,
     )
     for text, count in errors.most_common(5):
@@ -167,16 +167,16 @@ def main() -> int:
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder, Lab(HOSTS) as lab:
         site = Site.at(lab, Path(folder))
-        every = changes(site, options.mode, options.flavor)
-        every.pop("begin")()
-        kept = [
+        all_changes = changes(site, options.mode, options.flavor)
+        all_changes.pop("begin")()
+        nothing_lost = [
             measure(site, title, change, options)
-            for title, change in every.items()
+            for title, change in all_changes.items()
             if not options.only or title in options.only.split(",")
         ]
-    before = os.getloadavg()
-    print(f"load of the machine in the last 15 minutes: {before[2]:.1f}, {os.cpu_count()} cores")
-    return 0 if all(kept) else 1
+    load_average = os.getloadavg()
+    print(f"load of the machine in the last 15 minutes: {load_average[2]:.1f}, {os.cpu_count()} cores")
+    return 0 if all(nothing_lost) else 1
 
 
 if __name__ == "__main__":

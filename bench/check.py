@@ -51,22 +51,22 @@ class Times:
 
     cold: float
     alone: float
-    theirs: float
+    redis_cli: float
 
 
 def seconds(command: Sequence[str]) -> float:
     begun = time.perf_counter()
-    done = subprocess.run(command, check=False, capture_output=True, text=True, env=environment())
+    result = subprocess.run(command, check=False, capture_output=True, text=True, env=environment())
     taken = time.perf_counter() - begun
-    if done.returncode not in (0, 3):
-        raise SystemExit(f"{command[0]} failed:\n{done.stdout[-1000:]}\n{done.stderr[-1000:]}")
+    if result.returncode not in (0, 3):
+        raise SystemExit(f"{command[0]} failed:\n{result.stdout[-1000:]}\n{result.stderr[-1000:]}")
     return taken
 
 
 def time_check(target: str) -> float:
     command = [sys.executable, "-c", _STARTED, target]
-    done = subprocess.run(command, check=True, capture_output=True, text=True, env=environment())
-    return float(done.stdout.split()[-1])
+    result = subprocess.run(command, check=True, capture_output=True, text=True, env=environment())
+    return float(result.stdout.split()[-1])
 
 
 def environment() -> dict[str, str]:
@@ -83,39 +83,43 @@ def disputes(ports: Sequence[int], cli: str) -> tuple[int, int, int]:
     slots = []
     for port, other in zip(ports, (*ports[1:], ports[0]), strict=True):
         owner = run_cli(cli, other, "CLUSTER", "MYID")
-        mine = next(line for line in run_cli(cli, port, "CLUSTER", "NODES").splitlines() if "myself" in line)
-        slot = mine.split()[8].rpartition("-")[2]  # the readiness test wrote to the first slot
+        own_line = next(
+            line for line in run_cli(cli, port, "CLUSTER", "NODES").splitlines() if "myself" in line
+        )
+        slot = own_line.split()[8].rpartition("-")[2]  # the readiness test wrote to the first slot
         if run_cli(cli, port, "CLUSTER", "SETSLOT", slot, "NODE", owner) != "OK":
             raise SystemExit(f"slot {slot} could not be made disputed")
         slots.append(slot)
-    target, own = f"127.0.0.1:{ports[-1]}", str(Path(sys.executable).with_name("redkeep"))
-    theirs = subprocess.run([cli, "--cluster", "check", target], check=False, capture_output=True, text=True)
-    ours = subprocess.run(
-        [own, "check", target, "--json"], check=False, capture_output=True, text=True, env=environment()
+    target, redkeep = f"127.0.0.1:{ports[-1]}", str(Path(sys.executable).with_name("redkeep"))
+    cli_result = subprocess.run(
+        [cli, "--cluster", "check", target], check=False, capture_output=True, text=True
     )
-    found = " ".join(
-        f["subject"] for f in json.loads(ours.stdout)["findings"] if f["rule"] == "slots-disputed"
+    redkeep_result = subprocess.run(
+        [redkeep, "check", target, "--json"], check=False, capture_output=True, text=True, env=environment()
     )
-    differing = [line for line in theirs.stdout.splitlines() if "ERR" in line or "WARNING" in line]
+    subjects = " ".join(
+        f["subject"] for f in json.loads(redkeep_result.stdout)["findings"] if f["rule"] == "slots-disputed"
+    )
+    cli_warnings = [line for line in cli_result.stdout.splitlines() if "ERR" in line or "WARNING" in line]
     return (
         len(slots),
-        sum(re.search(rf"\b{slot}\b", " ".join(differing)) is not None for slot in slots),
-        sum(re.search(rf"\b{slot}\b", found) is not None for slot in slots),
+        sum(re.search(rf"\b{slot}\b", " ".join(cli_warnings)) is not None for slot in slots),
+        sum(re.search(rf"\b{slot}\b", subjects) is not None for slot in slots),
     )
 
 
 def run_cli(cli: str, port: int, *words: str) -> str:
-    done = subprocess.run([cli, "-p", str(port), *words], check=True, capture_output=True, text=True)
-    return done.stdout.strip()
+    result = subprocess.run([cli, "-p", str(port), *words], check=True, capture_output=True, text=True)
+    return result.stdout.strip()
 
 
 def time_rounds(port: int, cli: str, rounds: int) -> list[Times]:
-    target, own = f"127.0.0.1:{port}", str(Path(sys.executable).with_name("redkeep"))
+    target, redkeep = f"127.0.0.1:{port}", str(Path(sys.executable).with_name("redkeep"))
     times = []
     for _ in range(rounds + 1):
-        theirs = seconds([cli, "--cluster", "check", target])
-        cold = seconds([own, "check", target])
-        times.append(Times(cold, time_check(target), theirs))
+        redis_cli = seconds([cli, "--cluster", "check", target])
+        cold = seconds([redkeep, "check", target])
+        times.append(Times(cold, time_check(target), redis_cli))
     return times[1:]  # the first round fills the bytecode cache
 
 
@@ -124,25 +128,28 @@ def measure(nodes: int, cli: str, rounds: int) -> tuple[list[Times], tuple[int, 
         return time_rounds(ports[0], cli, rounds), disputes(ports[:3], cli)
 
 
-def report(nodes: int, times: list[Times], found: tuple[int, int, int]) -> bool:
-    most, slowest = GOALS.get(nodes, (float("inf"), float("inf")))
-    ratio = statistics.median(t.alone / t.theirs for t in times)
-    best = min(t.alone / t.theirs for t in times)
+def report(nodes: int, times: list[Times], dispute_counts: tuple[int, int, int]) -> bool:
+    max_ratio, max_ms = GOALS.get(nodes, (float("inf"), float("inf")))
+    ratio = statistics.median(t.alone / t.redis_cli for t in times)
+    best = min(t.alone / t.redis_cli for t in times)
     print(
         f"{nodes:4} nodes   in ms: the shortest, the median of {len(times)} rounds; load {os.getloadavg()[0]:.1f}"
     )
-    print(f"     redis-cli --cluster check {_ms([t.theirs for t in times])}")
+    print(f"     redis-cli --cluster check {_ms([t.redis_cli for t in times])}")
     print(
         f"     redkeep, started already  {_ms([t.alone for t in times])}   ratio {best:.2f}, {ratio:.2f}"
-        f"{f' (goal: at most {most:g})' if nodes in GOALS else ''}"
+        f"{f' (goal: at most {max_ratio:g})' if nodes in GOALS else ''}"
     )
     print(
         f"     redkeep, from cold start  {_ms([t.cold for t in times])}"
-        f"{f'   (goal: {slowest:g})' if nodes in GOALS else ''}"
+        f"{f'   (goal: {max_ms:g})' if nodes in GOALS else ''}"
     )
-    made, named_by_them, named_by_us = found
-    print(f"     of {made} disputed slots redis-cli names {named_by_them}, redkeep {named_by_us}", flush=True)
-    return ratio <= most and statistics.median(t.cold for t in times) * 1000 <= slowest
+    created, found_by_cli, found_by_redkeep = dispute_counts
+    print(
+        f"     of {created} disputed slots redis-cli names {found_by_cli}, redkeep {found_by_redkeep}",
+        flush=True,
+    )
+    return ratio <= max_ratio and statistics.median(t.cold for t in times) * 1000 <= max_ms
 
 
 def _ms(seconds: list[float]) -> str:
@@ -159,9 +166,9 @@ def main() -> int:
         print("no redis-cli here, so nothing to compare with: apt-get install redis-tools")
         return 1
     before = os.getloadavg()[0]
-    fine = [report(n, *measure(n, cli, arguments.rounds)) for n in arguments.nodes or (6, 60, 200)]
+    goals_met = [report(n, *measure(n, cli, arguments.rounds)) for n in arguments.nodes or (6, 60, 200)]
     print(f"load of the machine: {before:.1f} before, {os.getloadavg()[0]:.1f} after, {os.cpu_count()} cores")
-    return 0 if all(fine) else 1
+    return 0 if all(goals_met) else 1
 
 
 if __name__ == "__main__":

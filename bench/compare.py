@@ -2,7 +2,8 @@
 
     python bench/compare.py --comparisons 10
 
-The slower server waits in each `read`, by a library that is compiled here (needs cc). Prints Markdown for docs/size.md.
+A preloaded library makes the slower server wait in each `read` (compiling it needs cc).
+Prints Markdown for docs/size.md.
 """
 
 from __future__ import annotations
@@ -78,20 +79,23 @@ def main(comparisons: int, only_equal: bool) -> None:
             wait = round(cpu * 1000 * SLOWER)
             script.write_text(f'#!/bin/sh\nWAIT_NS={wait} LD_PRELOAD={library} exec {binary.path} "$@"\n')
             script.chmod(0o755)
-            verdicts, seconds, loads, used = Counter[str](), [], [], []
+            verdicts, seconds, loads, cpu_times = Counter[str](), [], [], []
             for _ in range(comparisons):
                 with running(binary, folder / "a") as a, running(second, folder / "b") as b:
                     began = time.monotonic()
-                    found = asyncio.run(compared(a.port, b.port))
+                    comparison = asyncio.run(compared(a.port, b.port))
                 seconds.append(time.monotonic() - began)
                 loads.append(os.getloadavg()[0])
-                used.append(found.median_of("a", "cpu_us"))
-                verdicts[found.decision[0]] += 1
-                print(f"{title}: {found.sentence}", file=sys.stderr, flush=True)
-            cpu = sorted(used)[len(used) // 2]
+                cpu_times.append(comparison.median_of("a", "cpu_us"))
+                verdicts[comparison.decision[0]] += 1
+                print(f"{title}: {comparison.sentence}", file=sys.stderr, flush=True)
+            cpu = sorted(cpu_times)[len(cpu_times) // 2]
             counts = " | ".join(str(verdicts[v]) for v in ("a", "b", "equal", "undecided"))
-            middle = sorted(seconds)[len(seconds) // 2]
-            print(f"| {title} | {counts} | {middle:.0f} | {min(loads):.0f} to {max(loads):.0f} |", flush=True)
+            median_seconds = sorted(seconds)[len(seconds) // 2]
+            print(
+                f"| {title} | {counts} | {median_seconds:.0f} | {min(loads):.0f} to {max(loads):.0f} |",
+                flush=True,
+            )
 
 
 if __name__ == "__main__":

@@ -39,7 +39,8 @@ MODES = {
 }
 #: Milliseconds. The Sentinel goal assumes a client that asks the Sentinels again, as redis-py does.
 GOALS = {"cluster": 100, "sentinel": 1300}
-CALM = 1.0
+#: Seconds of writing before and after a crash.
+STEADY_SECONDS = 1.0
 
 
 @dataclass(frozen=True)
@@ -68,7 +69,7 @@ class Crash(Bench):
         salt = f"{time.time_ns()}-"
         load = Load(self.writer(), {"lane": hash_tag(slots[shard], salt)})
         await load.start()
-        await asyncio.sleep(CALM)
+        await asyncio.sleep(STEADY_SECONDS)
         stream = load.streams[0]
         port = await self._owner(slots[shard])
         pid = (await self.admin(port).info("server"))["process_id"]
@@ -81,12 +82,12 @@ class Crash(Bench):
         os.kill(pid, signal.SIGKILL)
         promotion = asyncio.create_task(_promotion_time(replicas))
         await asyncio.sleep(0.01)  # replies in flight belong to writes before the crash
-        gone = time.monotonic()
-        while not (stream.times and stream.times[-1] > gone):
+        after_crash = time.monotonic()
+        while not (stream.times and stream.times[-1] > after_crash):
             if time.monotonic() - at > 120:
                 raise SystemExit("writes did not come back")
             await asyncio.sleep(0.05)
-        await asyncio.sleep(CALM)
+        await asyncio.sleep(STEADY_SECONDS)
         await load.stop()
         window = stream.window(at) * 1000
         if promotion.done():
@@ -108,9 +109,9 @@ class Crash(Bench):
                         raise
                     await asyncio.sleep(0.1)
 
-        found = await audit(load.streams, read)
+        audited = await audit(load.streams, read)
         await reader.aclose()
-        return CrashResult(window, promoted, found.acknowledged, found.lost)
+        return CrashResult(window, promoted, audited.acknowledged, audited.lost)
 
     async def _owner(self, slot: int | None) -> int:
         for port in self.servers:
@@ -120,10 +121,10 @@ class Crash(Bench):
             if slot is None:
                 return port
             nodes = str(await self.admin(port).execute_command("CLUSTER", "NODES"))
-            mine = next(line.split()[8:] for line in nodes.splitlines() if "myself" in line)
-            if any(int(r.split("-")[0]) <= slot <= int(r.split("-")[-1]) for r in mine):
+            slot_ranges = next(line.split()[8:] for line in nodes.splitlines() if "myself" in line)
+            if any(int(r.split("-")[0]) <= slot <= int(r.split("-")[-1]) for r in slot_ranges):
                 return port
-        raise SystemExit("nobody is the primary")
+        raise SystemExit("no server is the primary")
 
     def without_hooks(self) -> None:
         """Makes the supervisor only restart the server, until the next apply."""
@@ -142,13 +143,13 @@ async def measure(mode: str, engine: str, crashes: int, port: int, lean: bool) -
             await bench.prepare()
             (bench.base / "drill-until").write_text(f"{int(time.time()) + 7200}\n")
             # Rotate the shards, because a primary votes only once in two node timeouts for the same shard.
-            ours = []
+            with_hook = []
             for number in range(crashes):
                 await bench.settled()
                 if mode == "sentinel" or (number and number % 3 == 0):
                     await asyncio.sleep(31)
-                ours.append(await bench.kill(number, supervised=True))
-            show("its host asks for the vote", ours)
+                with_hook.append(await bench.kill(number, supervised=True))
+            show("with the crash hook", with_hook)
             await asyncio.sleep(31)
             await bench.settled()
             bench.without_hooks()

@@ -48,7 +48,7 @@ from redkeep.wire.replies import cluster_view
 GOALS = {3: 14.0, 6: 30.0}
 #: A server accepts no writes in its first two seconds, so timing starts after that for both tools.
 WARM_UP = 2.2
-#: Seconds after which a side has failed.
+#: Seconds after which a tool has failed.
 LIMIT = 180.0
 
 Create = Callable[[Deployment, Desired], Awaitable[None]]
@@ -58,7 +58,7 @@ Create = Callable[[Deployment, Desired], Awaitable[None]]
 class Timing:
     """Seconds until the tool finished, and until the Cluster was ready."""
 
-    said: float
+    finished: float
     ready: float
 
 
@@ -89,14 +89,14 @@ def servers(binary: str, folder: Path, desired: Desired, password: str) -> Itera
             process.wait()
 
 
-# The two sides --------------------------------------------------------------------------------------------------------
+# The two tools --------------------------------------------------------------------------------------------------------
 
 
 def ours(log: Callable[[Event], None]) -> Create:
     """Creates the Cluster from running servers, with the steps and the loop of ``apply``."""
 
     async def create(deployment: Deployment, desired: Desired) -> None:
-        async def look(after: str) -> Round[Context]:
+        async def plan_round(after: str) -> Round[Context]:
             observed = Observed({}, await deployment.fleet.views(desired.nodes))
             steps = list(cluster_steps(desired, observed))
             known = {step.id for step in steps}
@@ -107,7 +107,7 @@ def ours(log: Callable[[Event], None]) -> Create:
             return Round(Plan.of(steps), context)
 
         journal = Journal(None, "bench")
-        await converge(await look(""), look, emit=log, journal=journal, done=[], actions=ACTIONS)
+        await converge(await plan_round(""), plan_round, emit=log, journal=journal, done=[], actions=ACTIONS)
 
     return create
 
@@ -153,14 +153,14 @@ async def until_ready(deployment: Deployment, desired: Desired) -> None:
 async def _not_ready(deployment: Deployment, desired: Desired) -> str | None:
     """Why the Cluster is not ready, or ``None``."""
     clients = await asyncio.gather(*(deployment.fleet.client(n) for n in desired.servers))
-    asked = [("CLUSTER", "NODES"), ("CLUSTER", "INFO"), ("ROLE",)]
-    answers = await asyncio.gather(*(c.pipeline(asked) for c in clients))
+    queries = [("CLUSTER", "NODES"), ("CLUSTER", "INFO"), ("ROLE",)]
+    answers = await asyncio.gather(*(c.pipeline(queries) for c in clients))
     maps = [cluster_view(nodes, info) for nodes, info, _ in answers]
     if not all(m.state_ok for m in maps):
-        return f"{sum(not m.state_ok for m in maps)} nodes do not say ok"
+        return f"{sum(not m.state_ok for m in maps)} nodes do not report ok"
     linked = sum(role[0] == b"slave" and role[3] == b"connected" for *_, role in answers)
     if linked != desired.spec.shards * desired.spec.replicas:
-        return "not every replica is linked"
+        return "a replica has no replication link"
     if len({frozenset((n.id, n.primary_id, n.slots) for n in m.nodes) for m in maps}) != 1:
         return "views differ"
     if any(n.flags & {"fail", "fail?", "handshake"} or not n.link_up for m in maps for n in m.nodes):
@@ -243,9 +243,9 @@ async def once(source: str, shards: int, create: Create, replicas: int = 1) -> T
                 await asyncio.sleep(WARM_UP)
                 begun = time.monotonic()
                 await create(deployment, desired)
-                said = time.monotonic() - begun
+                finished = time.monotonic() - begun
                 await until_ready(deployment, desired)
-                return Timing(said, time.monotonic() - begun)
+                return Timing(finished, time.monotonic() - begun)
 
 
 async def _wait_for_servers(deployment: Deployment, desired: Desired) -> None:
@@ -260,28 +260,28 @@ async def _wait_for_servers(deployment: Deployment, desired: Desired) -> None:
 
 async def compare(source: str, shards: int, rounds: int, cli: str) -> float | None:
     """Prints one line per tool. Returns the ratio, or ``None`` without redis-cli."""
-    mine: list[Timing] = []
-    theirs: list[Timing] = []
+    redkeep_times: list[Timing] = []
+    cli_times: list[Timing] = []
     for _ in range(rounds):
         if cli:
-            theirs.append(await once(source, shards, redis_cli(cli)))
-        mine.append(await once(source, shards, ours(lambda _: None)))
+            cli_times.append(await once(source, shards, redis_cli(cli)))
+        redkeep_times.append(await once(source, shards, ours(lambda _: None)))
     title = f"{shards}+{shards}"
     median = statistics.median
-    if theirs:
+    if cli_times:
         print(
-            f"{title:7} redis-cli  said done {median(t.said for t in theirs):6.2f} s   "
-            f"ready {median(t.ready for t in theirs):6.2f} s"
+            f"{title:7} redis-cli  finished {median(t.finished for t in cli_times):6.2f} s   "
+            f"ready {median(t.ready for t in cli_times):6.2f} s"
         )
     print(
-        f"{title:7} redkeep    said done {median(t.said for t in mine):6.2f} s   "
-        f"ready {median(t.ready for t in mine):6.2f} s   best {min(t.ready for t in mine):.2f}, "
-        f"worst {max(t.ready for t in mine):.2f}"
+        f"{title:7} redkeep    finished {median(t.finished for t in redkeep_times):6.2f} s   "
+        f"ready {median(t.ready for t in redkeep_times):6.2f} s   best {min(t.ready for t in redkeep_times):.2f}, "
+        f"worst {max(t.ready for t in redkeep_times):.2f}"
     )
-    if not theirs:
+    if not cli_times:
         return None
     # Other load affects the ratio of consecutive runs less than the ratio of two medians.
-    ratio = median(t.ready / m.ready for t, m in zip(theirs, mine, strict=True))
+    ratio = median(t.ready / m.ready for t, m in zip(cli_times, redkeep_times, strict=True))
     print(f"{title:7} ratio {ratio:.1f}   (goal: at least {GOALS.get(shards, 0):g})", flush=True)
     return ratio
 
@@ -296,10 +296,11 @@ async def large(source: str, nodes: int, rounds: int) -> None:
                 stages.append((event.name, time.monotonic()))
 
         took = await once(source, nodes // 2, ours(log))
-        ends = [at for _, at in stages[1:]] + [stages[0][1] + took.said]
+        ends = [at for _, at in stages[1:]] + [stages[0][1] + took.finished]
         parts = "  ".join(f"{name} {end - at:.2f}" for (name, at), end in zip(stages, ends, strict=True))
         print(
-            f"{nodes} nodes  said done {took.said:.2f} s   ready {took.ready:.2f} s   ({parts})", flush=True
+            f"{nodes} nodes  finished {took.finished:.2f} s   ready {took.ready:.2f} s   ({parts})",
+            flush=True,
         )
 
 
@@ -318,20 +319,20 @@ def main() -> int:
     cli = shutil.which("redis-cli") or ""
     if not cli:
         print("no redis-cli here, so nothing to compare with: apt-get install redis-tools")
-    found = [arguments.source] if arguments.source else ["package", "bundled"]
-    fine = True
-    for source in found:
+    sources = [arguments.source] if arguments.source else ["package", "bundled"]
+    goals_met = True
+    for source in sources:
         if source == "package" and not shutil.which("redis-server"):
             print("package: no redis-server here: apt-get install redis-server")
             continue
         print(f"{source}:")
         for shards, goal in GOALS.items():
             ratio = asyncio.run(compare(source, shards, arguments.rounds, cli))
-            fine = fine and (ratio is None or ratio >= goal)
+            goals_met = goals_met and (ratio is None or ratio >= goal)
     print(
         f"load of the machine: {load_before:.1f} before, {os.getloadavg()[0]:.1f} after, {os.cpu_count()} cores"
     )
-    return 0 if fine else 1
+    return 0 if goals_met else 1
 
 
 if __name__ == "__main__":

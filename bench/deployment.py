@@ -49,13 +49,13 @@ RESET = (
 
 
 @dataclass
-class Side:
+class Tool:
     """A deployment tool: its command, and its times in seconds."""
 
     name: str
     command: Callable[[], Sequence[str]]
     folder: Path
-    nothing_done: str
+    unchanged_marker: str
     password: Callable[[], str]
     environment: dict[str, str] = field(default_factory=dict)
     first: list[float] = field(default_factory=list)
@@ -64,16 +64,16 @@ class Side:
     def run(self, lab: Lab, *, unchanged: bool = False) -> float:
         """Returns the duration in seconds. With ``unchanged``, fails if the run changes anything."""
         begun = time.monotonic()
-        done = lab.run(self.command(), cwd=self.folder, env={**os.environ, **self.environment}, timeout=300)
+        result = lab.run(self.command(), cwd=self.folder, env={**os.environ, **self.environment}, timeout=300)
         seconds = time.monotonic() - begun
-        if done.returncode:
-            raise SystemExit(f"{self.name} failed:\n{done.stdout[-3000:]}\n{done.stderr[-3000:]}")
-        if unchanged and self.nothing_done not in done.stdout:
-            raise SystemExit(f"{self.name} changed something:\n{done.stdout[-3000:]}")
+        if result.returncode:
+            raise SystemExit(f"{self.name} failed:\n{result.stdout[-3000:]}\n{result.stderr[-3000:]}")
+        if unchanged and self.unchanged_marker not in result.stdout:
+            raise SystemExit(f"{self.name} changed something:\n{result.stdout[-3000:]}")
         return seconds
 
 
-def redkeep(lab: Lab, folder: Path, *, tls: bool) -> Side:
+def redkeep(lab: Lab, folder: Path, *, tls: bool) -> Tool:
     folder.mkdir()
     home = folder / "home"
     (home / ".ssh").mkdir(parents=True, mode=0o700)
@@ -89,16 +89,16 @@ def redkeep(lab: Lab, folder: Path, *, tls: bool) -> Side:
     )
 
     def password() -> str:
-        made = json.loads((folder / ".redkeep/shop/secrets.json").read_text())["passwords"]
-        return str(made["admin"])
+        passwords = json.loads((folder / ".redkeep/shop/secrets.json").read_text())["passwords"]
+        return str(passwords["admin"])
 
     program = str(Path(sys.executable).with_name("redkeep"))
-    return Side(
+    return Tool(
         "redkeep", lambda: [program, "apply", "--yes"], folder, "nothing to do", password, {"HOME": str(home)}
     )
 
 
-def ansible(lab: Lab, folder: Path, program: Path) -> Side:
+def ansible(lab: Lab, folder: Path, program: Path) -> Tool:
     folder.mkdir()
     shutil.copytree(PLAYBOOK, folder, dirs_exist_ok=True)
     lines = "".join(f"{h.name} ansible_host={h.public} private={h.private}\n" for h in lab.hosts.values())
@@ -115,7 +115,7 @@ def ansible(lab: Lab, folder: Path, program: Path) -> Side:
         "ANSIBLE_HOME": str(folder / "home"),
         "ANSIBLE_SSH_CONTROL_PATH_DIR": tempfile.mkdtemp(prefix="cp-"),
     }
-    return Side(
+    return Tool(
         "ansible",
         lambda: [str(program), "site.yml"],
         folder,
@@ -144,48 +144,52 @@ def reset(lab: Lab, folder: Path) -> None:
     time.sleep(1)
 
 
-def check(lab: Lab, side: Side, *, tls: bool) -> None:
+def check(lab: Lab, tool: Tool, *, tls: bool) -> None:
     """Waits until six nodes report ok and three replicas are in sync. Prints how much earlier the tool had finished."""
     encrypted = "--tls --cacert /var/lib/redkeep/shop/tls/ca.crt" if tls else ""
-    ask = f"redis-cli -h 127.0.0.1 {encrypted} --user redkeep --pass '{side.password()}' --no-auth-warning"
+    cli = f"redis-cli -h 127.0.0.1 {encrypted} --user redkeep --pass '{tool.password()}' --no-auth-warning"
     begun = time.monotonic()
     while True:
-        told = [
-            lab.exec(name, f"{ask} cluster info; {ask} role; {ask} cluster nodes", check=False).stdout
+        outputs = [
+            lab.exec(name, f"{cli} cluster info; {cli} role; {cli} cluster nodes", check=False).stdout
             for name in lab.hosts
         ]
-        well = all("cluster_state:ok" in t and "cluster_slots_assigned:16384" in t for t in told)
-        linked = sum("slave" in t and "\nconnected\n" in t for t in told)
+        all_ok = all("cluster_state:ok" in t and "cluster_slots_assigned:16384" in t for t in outputs)
+        linked = sum("slave" in t and "\nconnected\n" in t for t in outputs)
         waited = time.monotonic() - begun
-        if well and linked == len(lab.hosts) // 2 and all(t.count("@16379") == len(lab.hosts) for t in told):
+        if (
+            all_ok
+            and linked == len(lab.hosts) // 2
+            and all(t.count("@16379") == len(lab.hosts) for t in outputs)
+        ):
             break
         if waited > 60:
-            raise SystemExit(f"{side.name}: this is no Cluster of six:\n{told[0]}")
+            raise SystemExit(f"{tool.name}: the six nodes did not form a Cluster:\n{outputs[0]}")
         time.sleep(0.1)
     if waited > 2:
-        print(f"{side.name} was done {waited:.1f} s before the Cluster was")
+        print(f"{tool.name} finished {waited:.1f} s before the Cluster was ready")
 
 
-def measure(lab: Lab, sides: Sequence[Side], *, rounds: int, again: int, tls: bool) -> None:
+def measure(lab: Lab, tools: Sequence[Tool], *, rounds: int, again: int, tls: bool) -> None:
     for number in range(rounds):
-        for side in sides:
-            reset(lab, side.folder)
-            side.first.append(side.run(lab))
-            check(lab, side, tls=tls)
-            side.unchanged += [side.run(lab, unchanged=True) for _ in range(again)]
+        for tool in tools:
+            reset(lab, tool.folder)
+            tool.first.append(tool.run(lab))
+            check(lab, tool, tls=tls)
+            tool.unchanged += [tool.run(lab, unchanged=True) for _ in range(again)]
             print(
-                f"round {number + 1}  {side.name:8} first {side.first[-1]:6.2f} s   unchanged "
-                + " ".join(f"{s:.2f}" for s in side.unchanged[-again:]),
+                f"round {number + 1}  {tool.name:8} first {tool.first[-1]:6.2f} s   unchanged "
+                + " ".join(f"{s:.2f}" for s in tool.unchanged[-again:]),
                 flush=True,
             )
 
 
-def report(sides: Sequence[Side]) -> bool:
+def report(tools: Sequence[Tool]) -> bool:
     median = statistics.median
-    for side in sides:
-        print(f"{side.name:8} first {median(side.first):6.2f} s   unchanged {median(side.unchanged):6.2f} s")
-    ours = sides[0]
-    for other in sides[1:]:
+    for tool in tools:
+        print(f"{tool.name:8} first {median(tool.first):6.2f} s   unchanged {median(tool.unchanged):6.2f} s")
+    ours = tools[0]
+    for other in tools[1:]:
         first = median(b / a for a, b in zip(ours.first, other.first, strict=True))
         print(
             f"{other.name} / {ours.name}   first {first:.1f}   "
@@ -200,8 +204,8 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--again", type=int, default=5, help="unchanged runs in a round")
     parser.add_argument("--rtt", type=float, default=0, help="milliseconds between operator and hosts")
-    parser.add_argument("--only", choices=("redkeep",), help="leave out the other side")
-    parser.add_argument("--tls", action="store_true", help="encrypt everything (our side only)")
+    parser.add_argument("--only", choices=("redkeep",), help="do not run Ansible")
+    parser.add_argument("--tls", action="store_true", help="encrypt everything (Redkeep only)")
     arguments = parser.parse_args()
     if os.geteuid() != 0:
         print("not root: the lab's hosts cannot be started")
@@ -214,19 +218,19 @@ def main() -> int:
         return 0
     with lab, tempfile.TemporaryDirectory(prefix="redkeep-bench-") as name:
         folder = Path(name)
-        sides = [
+        tools = [
             redkeep(lab, folder / "redkeep", tls=arguments.tls),
             *(ansible(lab, folder / "ansible", program) for program in others),
         ]
         if arguments.rtt:
             lab.network.delay(arguments.rtt)
         before = os.getloadavg()[0]
-        measure(lab, sides, rounds=arguments.rounds, again=arguments.again, tls=arguments.tls)
-        fine = report(sides)
+        measure(lab, tools, rounds=arguments.rounds, again=arguments.again, tls=arguments.tls)
+        goals_met = report(tools)
         print(
             f"load of the machine: {before:.1f} before, {os.getloadavg()[0]:.1f} after, {os.cpu_count()} cores"
         )
-    return 0 if fine or arguments.rtt or arguments.tls else 1
+    return 0 if goals_met or arguments.rtt or arguments.tls else 1
 
 
 if __name__ == "__main__":

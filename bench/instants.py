@@ -74,14 +74,14 @@ def main() -> None:
             events.append((time.time(), "FLUSHALL"))
             flush(site)
             time.sleep(5)
-            while (done := run_backup_script(site, "writes")).returncode:
-                print(done.stderr.strip(), flush=True)
+            while (stored := run_backup_script(site, "writes")).returncode:
+                print(stored.stderr.strip(), flush=True)
                 time.sleep(1)
             print(f"{len(writes.log):,} writes of {engine} in {time.time() - begun:.0f} s", flush=True)
             seconds = range(int(writes.log[50][1]) + 1, before_flush)
             counts = {"equal": 0, "WRONG": 0, "not stored": 0}
             for second in [before_flush, *sorted(random.sample(seconds, options.count))]:
-                flush(site)  # else each restore would make a backup first
+                flush(site)  # otherwise each restore would make a backup first
                 restored = site.run("restore", "--at", timestamp(second), "--yes")
                 result = "equal"
                 if restored.status:

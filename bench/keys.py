@@ -33,12 +33,12 @@ from redkeep.model.targets import Access
 
 
 def mixed(count: int) -> Iterator[tuple[Any, ...]]:
-    """Half strings, the rest hashes, lists, sets, sorted sets and streams; a third expires."""
-    number = random.Random(1)
-    far = int(time.time() * 1000) + 10**9
+    """Yields commands for keys of all types. Half of the keys are strings, and a third expires."""
+    rng = random.Random(1)
+    expiry_ms = int(time.time() * 1000) + 10**9
     for i in range(count):
         key = b"key:%d" % i
-        words = [b"%016x" % number.getrandbits(64) for _ in range(10)]
+        words = [b"%016x" % rng.getrandbits(64) for _ in range(10)]
         if i % 10 < 5:
             yield ("SET", key, b"".join(words[: 1 + i % 7]))
         elif i % 10 < 7:
@@ -52,7 +52,7 @@ def mixed(count: int) -> Iterator[tuple[Any, ...]]:
         else:
             yield ("XADD", key, "1-1", *words)
         if i % 3 == 0:
-            yield ("PEXPIREAT", key, far + i)
+            yield ("PEXPIREAT", key, expiry_ms + i)
 
 
 async def fill(target: Primaries, count: int) -> None:
@@ -71,13 +71,15 @@ async def measured(
     async def processor() -> float:
         own = resource.getrusage(resource.RUSAGE_SELF)
         total = own.ru_utime + own.ru_stime
-        for one in deployments:
-            await one.refresh()
-            total += sum(float(n.info["used_cpu_user"]) + float(n.info["used_cpu_sys"]) for n in one.nodes)
+        for deployment in deployments:
+            await deployment.refresh()
+            total += sum(
+                float(n.info["used_cpu_user"]) + float(n.info["used_cpu_sys"]) for n in deployment.nodes
+            )
         return total
 
     before, began = await processor(), time.monotonic()
-    found = await work()
+    result = await work()
     seconds, busy = time.monotonic() - began, await processor() - before
     memory = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10
     print(
@@ -85,19 +87,23 @@ async def measured(
         f"{keys / busy:9,.0f} keys/s   {memory} MB",
         flush=True,
     )
-    return found
+    return result
 
 
 async def run(source: Server, targets: dict[str, Server], keys: int) -> None:
-    async with primaries_at_url(url(source), Access()) as one:
-        await fill(one, keys)
+    async with primaries_at_url(url(source), Access()) as source_nodes:
+        await fill(source_nodes, keys)
         for name, server in targets.items():
-            async with primaries_at_url(url(server), Access(), write=True) as other:
-                both = [one, other]
+            async with primaries_at_url(url(server), Access(), write=True) as target_nodes:
+                both = [source_nodes, target_nodes]
                 title = f"{source.binary} -> {name}"
-                copied = await measured(f"{title}: copy", keys, both, lambda: copy(one, other))
+                copied = await measured(
+                    f"{title}: copy", keys, both, lambda: copy(source_nodes, target_nodes)
+                )
                 assert copied.written == keys, copied
-                compared = await measured(f"{title}: compare", keys, both, lambda: compare(one, other))
+                compared = await measured(
+                    f"{title}: compare", keys, both, lambda: compare(source_nodes, target_nodes)
+                )
                 assert compared.equal == keys, compared
 
 

@@ -29,11 +29,11 @@ from tests.live.writer import Writer
 from redkeep.model.slots import hash_tag
 
 #: Seconds to wait after the fault, before the host returns.
-ALONE = 45.0
+WAIT_SECONDS = 45.0
 MODES = {
     "cluster": "mode: cluster\nreplicas: 1\nfailover: fast",
     "sentinel": "mode: sentinel\nreplicas: 2\nfailover: fast",
-    # without an append-only file, a plain primary whose host went down is held until the operator promotes a replica
+    # without an append-only file, a standalone primary whose host failed stays down until the operator promotes a replica
     "standalone": "mode: standalone\nreplicas: 2\npersistence: aof",
 }
 HOSTS = {
@@ -49,8 +49,8 @@ class Run:
     switchover: bool
     acknowledged: int
     lost: int
-    silence: float  # seconds, the longest time without an acknowledged write
-    applied: str  # the error of `redkeep apply`, or empty
+    longest_pause: float  # seconds, the longest time without an acknowledged write
+    apply_error: str  # the error of `redkeep apply`, or empty
 
 
 class Clients(Writer):
@@ -80,13 +80,13 @@ class Clients(Writer):
             super()._write(tag)
 
 
-def one_run(site: Site, chance: random.Random, *, switchover: bool) -> Run:
+def one_run(site: Site, rng: random.Random, *, switchover: bool) -> Run:
     lab = site.lab
-    first = str(chance.choice(site.primaries())["name"])
-    host = first.partition(":")[0] if chance.random() < 0.5 else chance.choice(list(lab.hosts))
-    cut = chance.random() < 0.5
-    delay = chance.choice((0.0, chance.uniform(0, 0.1), chance.uniform(0, 1)))
-    what = f"{first}, {host} {'cut off' if cut else 'switched off'} +{delay * 1000:.0f} ms"
+    primary = str(rng.choice(site.primaries())["name"])
+    host = primary.partition(":")[0] if rng.random() < 0.5 else rng.choice(list(lab.hosts))
+    cut = rng.random() < 0.5
+    delay = rng.choice((0.0, rng.uniform(0, 0.1), rng.uniform(0, 1)))
+    what = f"{primary}, {host} {'cut off' if cut else 'switched off'} +{delay * 1000:.0f} ms"
     servers = [n["name"] for n in site.status()["nodes"] if n["role"] != "sentinel"]
     with Clients(site) as writer:
         writer.wait_for_writes()
@@ -95,7 +95,7 @@ def one_run(site: Site, chance: random.Random, *, switchover: bool) -> Run:
             with lab.inside("cli"):
                 changes = RoleChanges([site.admin(name) for name in servers])
                 tool = lab.popen(
-                    list(site.run.argv("switchover", first, "--yes")),
+                    list(site.run.argv("switchover", primary, "--yes")),
                     cwd=site.run.folder,
                     env=site.run.variables(),
                     stdout=subprocess.DEVNULL,
@@ -108,7 +108,7 @@ def one_run(site: Site, chance: random.Random, *, switchover: bool) -> Run:
             lab.network.cut(host)
         else:
             lab.power_cut(host)
-        time.sleep(ALONE)
+        time.sleep(WAIT_SECONDS)
         if cut:
             lab.network.heal(host)
         else:
@@ -129,22 +129,22 @@ def one_run(site: Site, chance: random.Random, *, switchover: bool) -> Run:
 
 
 def measure(mode: str, options: argparse.Namespace) -> None:
-    chance, results = random.Random(f"{options.seed}{mode}"), []
+    rng, results = random.Random(f"{options.seed}{mode}"), []
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="redkeep-bench-"))
         site = Site.at(stack.enter_context(Lab(HOSTS[mode])), Path(folder))
         site.write(f"{MODES[mode]}\nclients: public\naccept_risk: true")
         site.apply()
         for number in range(options.runs):
-            run = one_run(site, chance, switchover=number % 3 != 2)
+            run = one_run(site, rng, switchover=number % 3 != 2)
             results.append(run)
             print(f"  {number + 1:3} {run}", flush=True)
     for switchover in (True, False):
-        found = [r for r in results if r.switchover is switchover]
-        lost, acknowledged = sum(r.lost for r in found), sum(r.acknowledged for r in found)
+        runs = [r for r in results if r.switchover is switchover]
+        lost, acknowledged = sum(r.lost for r in runs), sum(r.acknowledged for r in runs)
         print(
-            f"{mode:10} {'with' if switchover else 'without'} a switchover: {len(found)} runs, {lost} of {acknowledged} "
-            f"acknowledged writes lost, apply failed {sum(bool(r.applied) for r in found)} times",
+            f"{mode:10} {'with' if switchover else 'without'} a switchover: {len(runs)} runs, {lost} of {acknowledged} "
+            f"acknowledged writes lost, apply failed {sum(bool(r.apply_error) for r in runs)} times",
             flush=True,
         )
 

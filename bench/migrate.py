@@ -90,32 +90,32 @@ class Application:
 
     def run(self) -> None:
         client: Any = redis.Redis(port=self.old)
-        done: list[int] = []
+        acknowledged: list[int] = []
         waits: dict[int, float] = {}
         last, number = time.monotonic(), 0
         due = last
         while (phase := self.phase.value) >= 0:
             due = max(due + 1 / RATE, time.monotonic() - 1)
             time.sleep(max(0.0, due - time.monotonic()))
-            left = list(range(number, number + BATCH))
+            pending = list(range(number, number + BATCH))
             number += BATCH
-            while left:
+            while pending:
                 try:
                     pipe = client.pipeline(transaction=False)
-                    for n in left:
+                    for n in pending:
                         pipe.setbit(f"w:{n % STRINGS}", n // STRINGS, 1)
                     replies = pipe.execute(raise_on_error=False)
                 except redis.RedisError as error:
-                    replies = [error] * len(left)
-                good = {n for n, reply in zip(left, replies, strict=True) if reply in (0, 1)}
-                done += good
+                    replies = [error] * len(pending)
+                accepted = {n for n, reply in zip(pending, replies, strict=True) if reply in (0, 1)}
+                acknowledged += accepted
                 now = time.monotonic()
-                if good:
+                if accepted:
                     waits[phase], last = max(waits.get(phase, 0.0), now - last), now
-                left = [n for n in left if n not in good]
-                if left:
+                pending = [n for n in pending if n not in accepted]
+                if pending:
                     client = self.primary()
-        self.answers.put((done, waits))
+        self.answers.put((acknowledged, waits))
 
     def primary(self) -> Any:
         old: Any = redis.Redis(port=self.old, socket_timeout=5)
@@ -188,7 +188,7 @@ def count_differences(site: Site, old: Server, keys: int) -> int:
     return sum(before != after or not after[0] for before, after in pairs)
 
 
-def ours(keys: int) -> None:
+def migrate_with_application(keys: int) -> None:
     times = []
     with deployments(keys) as (site, old, url):
         with Application(old.port, site) as application:
@@ -232,7 +232,7 @@ def repeat_cut_overs(keys: int, count: int) -> None:
 
 
 def kill_cut_overs(keys: int, count: int) -> None:
-    ends: Counter[str] = Counter()
+    outcomes: Counter[str] = Counter()
     with deployments(keys) as (site, old, url):
         with Application(old.port, site) as application:
             site.run("migrate", url, *READY).ok()
@@ -252,19 +252,19 @@ def kill_cut_overs(keys: int, count: int) -> None:
                 if number % 2:
                     kill_script(site)
                 forward = random.random() < 0.5
-                done = site.run("migrate", "--cut-over" if forward else "--back", *READY, "--json")
-                ends["as wished" if done.status == 0 else done.json["error"]["what"]] += 1
+                result = site.run("migrate", "--cut-over" if forward else "--back", *READY, "--json")
+                outcomes["succeeded" if result.status == 0 else result.json["error"]["what"]] += 1
                 forward = old.client().info("replication")["role"] == "master"
-        print(f"{count} killed runs, and one command after each: {dict(ends)}")
+        print(f"{count} killed runs, and one command after each: {dict(outcomes)}")
         print(f"acknowledged writes: {len(application.acknowledged):,}; lost: {application.lost()}")
 
 
 def kill_script(site: Site) -> None:
     """Kills ``cutover.sh``, as a crash of the host would."""
-    for found in Path("/proc").glob("[0-9]*/cmdline"):
+    for cmdline in Path("/proc").glob("[0-9]*/cmdline"):
         with suppress(OSError):
-            if f"{site.name}/bin/cutover" in found.read_text():
-                os.kill(int(found.parent.name), signal.SIGKILL)
+            if f"{site.name}/bin/cutover" in cmdline.read_text():
+                os.kill(int(cmdline.parent.name), signal.SIGKILL)
 
 
 def copy_and_compare(keys: int) -> None:
@@ -275,7 +275,7 @@ def copy_and_compare(keys: int) -> None:
         print(f"redkeep: {time.monotonic() - begun:.1f} s, {compared:,} of {keys:,} keys, compared")
 
 
-def theirs(keys: int, redis_shake: Path | None = None) -> None:
+def copy_with_other_tool(keys: int, redis_shake: Path | None = None) -> None:
     """Copies with RedisShake if its path is given, and otherwise with redis-cli."""
     with deployments(keys) as (site, old, _):
         source, target, password = f"127.0.0.1:{old.port}", f"127.0.0.1:{site.port}", site.password("admin")
@@ -289,12 +289,12 @@ def theirs(keys: int, redis_shake: Path | None = None) -> None:
             )
             command = [str(redis_shake.resolve()), "shake.toml"]
         begun = time.monotonic()
-        ended = subprocess.run(command, cwd=site.run.folder, capture_output=True, text=True, check=False)
+        result = subprocess.run(command, cwd=site.run.folder, capture_output=True, text=True, check=False)
         seconds = time.monotonic() - begun
         copied = sum(site.admin(port).dbsize() for port, role in site.roles().items() if role == "master")
         print(f"{Path(command[0]).name}: {seconds:.1f} s, {copied:,} of {keys:,} keys")
-        if ended.returncode:
-            print(ended.stdout[-500:], ended.stderr[-500:])
+        if result.returncode:
+            print(result.stdout[-500:], result.stderr[-500:])
 
 
 def main() -> None:
@@ -316,13 +316,13 @@ def main() -> None:
         return
     for _ in range(options.runs):
         if options.only in (None, "redkeep"):
-            ours(options.keys)
+            migrate_with_application(options.keys)
         if options.only in (None, "copy"):
             copy_and_compare(options.keys)
         if options.only in (None, "redis-cli"):
-            theirs(options.keys)
+            copy_with_other_tool(options.keys)
         if options.only in (None, "redis-shake") and options.redis_shake:
-            theirs(options.keys, options.redis_shake)
+            copy_with_other_tool(options.keys, options.redis_shake)
 
 
 if __name__ == "__main__":

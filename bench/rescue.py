@@ -37,7 +37,9 @@ def main() -> int:
         print("not root: no loop mount to compare with", file=sys.stderr)
         return 2
     with tempfile.TemporaryDirectory(prefix="redkeep-bench-", dir=options.where) as directory:
-        result = compare(Path(directory), options.size, options.rounds) | look(Path(directory), options.files)
+        result = compare(Path(directory), options.size, options.rounds) | time_inspect(
+            Path(directory), options.files
+        )
     if options.json:
         print(json.dumps(result, indent=2))
     else:
@@ -54,17 +56,17 @@ def compare(where: Path, size: int, rounds: int) -> dict[str, float]:
     image, mount = where / "disk.img", where / "mount"
     mount.mkdir()
     files = fill(image, mount, size)
-    copies, extracts, wholes = [], [], []
+    copies, extracts, totals = [], [], []
     for _ in range(rounds):
         with mounted(image, mount):
             copies.append(timed("cp", "-r", mount / "data", where / "copy"))
         shutil.rmtree(where / "copy")
         began = time.monotonic()
         extracts.append(extract(image, where / "bundle"))
-        wholes.append(time.monotonic() - began)
+        totals.append(time.monotonic() - began)
         shutil.rmtree(where / "bundle")
     image.unlink()
-    cp, ours, whole = (sorted(values)[rounds // 2] for values in (copies, extracts, wholes))
+    cp, ours, whole = (sorted(values)[rounds // 2] for values in (copies, extracts, totals))
     return {
         "files": files,
         "cp_seconds": round(cp, 2),
@@ -81,14 +83,14 @@ def fill(image: Path, mount: Path, size: int) -> int:
     with image.open("wb") as file:
         file.truncate(size * 1_400_000 + (64 << 20))
     subprocess.run(["mke2fs", "-q", "-F", "-t", "ext4", image], check=True)
-    noise, chance = os.urandom(1 << 20), random.Random(7)
+    noise, rng = os.urandom(1 << 20), random.Random(7)
     left, count = size * 1_000_000, 0
     with mounted(image, mount, "rw"):
         while left > 0:
-            length = min(left, chance.randint(4_000, 40_000))
+            length = min(left, rng.randint(4_000, 40_000))
             directory = mount / f"data/{count // 500}"
             directory.mkdir(parents=True, exist_ok=True)
-            begin = chance.randrange(len(noise) - length)
+            begin = rng.randrange(len(noise) - length)
             (directory / f"picture-{count}.jpg").write_bytes(noise[begin : begin + length])
             left, count = left - length, count + 1
     return count
@@ -97,13 +99,13 @@ def fill(image: Path, mount: Path, size: int) -> int:
 def extract(image: Path, bundle: Path) -> float:
     """Returns the seconds until everything is written, excluding Python's startup and the verification."""
     command = [*COMMAND, "rescue", "extract", str(image), str(bundle), "--mount", "--only", "/data", "--json"]
-    done = subprocess.run(command, capture_output=True, text=True, check=True)
-    document = json.loads(done.stdout)
+    result = subprocess.run(command, capture_output=True, text=True, check=True)
+    document = json.loads(result.stdout)
     assert document["complete"]
     return float(document["seconds"] - document["verify_seconds"])
 
 
-def look(where: Path, files: int) -> dict[str, float]:
+def time_inspect(where: Path, files: int) -> dict[str, float]:
     top = where / "many"
     for i in range(files):
         if i % 500 == 0:

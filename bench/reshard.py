@@ -58,7 +58,7 @@ class Timing:
 
     seconds: float
     command: float
-    felt: Latency
+    latency: Latency
     detail: str = ""
 
 
@@ -124,21 +124,21 @@ def measuring_latency(
     ports: Sequence[int], password: str, keys: Sequence[str]
 ) -> Iterator[Callable[[], Latency]]:
     context = mp.get_context("spawn")
-    stop, (mine, theirs) = context.Event(), context.Pipe()
-    process = context.Process(target=client, args=(ports, password, keys, stop, theirs), daemon=True)
+    stop, (receiver, sender) = context.Event(), context.Pipe()
+    process = context.Process(target=client, args=(ports, password, keys, stop, sender), daemon=True)
     process.start()
-    found: list[Latency] = []
+    results: list[Latency] = []
 
-    def ended() -> Latency:
+    def finish() -> Latency:
         stop.set()
-        if not found:
-            found.append(Latency(*mine.recv()))
+        if not results:
+            results.append(Latency(*receiver.recv()))
             process.join(10)
-        return found[0]
+        return results[0]
 
     try:
         time.sleep(1.5)
-        yield ended
+        yield finish
     finally:
         stop.set()
         process.join(10)
@@ -173,7 +173,7 @@ class Deployment:
         return Redis(port=self.ports[index], username="redkeep", password=self.password, socket_timeout=60)
 
     def redkeep(self, *arguments: str) -> dict[str, Any]:
-        done = subprocess.run(
+        result = subprocess.run(
             [sys.executable, "-m", "redkeep", *arguments, "--json"],
             cwd=self.folder,
             env={**os.environ, "HOME": str(self.folder)},
@@ -181,23 +181,23 @@ class Deployment:
             capture_output=True,
             text=True,
         )
-        if done.returncode:
-            raise SystemExit(f"redkeep {' '.join(arguments)}: {done.stdout}\n{done.stderr}")
-        return dict(json.loads(done.stdout))
+        if result.returncode:
+            raise SystemExit(f"redkeep {' '.join(arguments)}: {result.stdout}\n{result.stderr}")
+        return dict(json.loads(result.stdout))
 
     def ids(self) -> list[str]:
         return [str(self.admin(i).execute_command("CLUSTER", "MYID").decode()) for i in range(4)]
 
     def owners(self) -> dict[int, int]:
         """Maps each slot to the index of its primary."""
-        found: dict[int, int] = {}
+        owners_by_slot: dict[int, int] = {}
         for index in range(4):
             text = Wire(self.ports[index], self.app).ask(("CLUSTER", "NODES")).decode()
-            mine = next(line for line in text.splitlines() if "myself" in line)
-            for part in mine.split()[8:]:
+            own_line = next(line for line in text.splitlines() if "myself" in line)
+            for part in own_line.split()[8:]:
                 first, _, last = part.partition("-")
-                found.update(dict.fromkeys(range(int(first), int(last or first) + 1), index))
-        return found
+                owners_by_slot.update(dict.fromkeys(range(int(first), int(last or first) + 1), index))
+        return owners_by_slot
 
     def fill(self, count: int, size: int) -> list[str]:
         """Writes ``count`` strings and returns 1,000 of their keys."""
@@ -208,20 +208,20 @@ class Deployment:
         pending: list[list[tuple[Any, ...]]] = [[] for _ in range(4)]
         for number in range(count):
             key = f"key:{number}"
-            mine = pending[owners[key_slot(key.encode())]]
-            mine.append(("SET", key, value))
-            if len(mine) >= batch:
-                wires[pending.index(mine)].ask(*mine)
-                mine.clear()
-        for wire, mine in zip(wires, pending, strict=True):
-            if mine:
-                wire.ask(*mine)
+            commands = pending[owners[key_slot(key.encode())]]
+            commands.append(("SET", key, value))
+            if len(commands) >= batch:
+                wires[pending.index(commands)].ask(*commands)
+                commands.clear()
+        for wire, commands in zip(wires, pending, strict=True):
+            if commands:
+                wire.ask(*commands)
         return [f"key:{n}" for n in range(0, count, max(1, count // 1000))]
 
     def keys(self) -> int:
         return sum(int(self.admin(i).dbsize()) for i in range(4))
 
-    def back(self) -> None:
+    def move_back(self) -> None:
         """Empties the fourth shard again."""
         self.redkeep("reshard", "--empty", self.name(3), "--yes", "--max-latency", "50ms")
 
@@ -235,86 +235,98 @@ def _free_ports(count: int) -> int:
         with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
             for port in range(first, first + count):
                 for real in (port, port + 10_000):
-                    found = stack.enter_context(socket.socket())
-                    found.bind(("127.0.0.1", real))
+                    probe = stack.enter_context(socket.socket())
+                    probe.bind(("127.0.0.1", real))
             return first
     raise SystemExit("no free ports on this machine")
 
 
-# The sides ------------------------------------------------------------------------------------------------------------
+# The tools ------------------------------------------------------------------------------------------------------------
 
-Side = Callable[[Deployment], tuple[float, float, str]]
+Tool = Callable[[Deployment], tuple[float, float, str]]
 
 
-def ours(*options: str) -> Side:
-    def move(on: Deployment) -> tuple[float, float, str]:
+def redkeep_tool(*options: str) -> Tool:
+    def move(deployment: Deployment) -> tuple[float, float, str]:
         began = time.perf_counter()
-        sources = ",".join(on.name(i) for i in range(SOURCES))
-        found = on.redkeep(
-            "reshard", "--from", sources, "--to", on.name(3), "--slots", str(MOVED_SLOTS), "--yes", *options
+        sources = ",".join(deployment.name(i) for i in range(SOURCES))
+        report = deployment.redkeep(
+            "reshard",
+            "--from",
+            sources,
+            "--to",
+            deployment.name(3),
+            "--slots",
+            str(MOVED_SLOTS),
+            "--yes",
+            *options,
         )
-        return found["seconds"], time.perf_counter() - began, f"{found['moved_keys']} keys, {found['method']}"
+        return (
+            report["seconds"],
+            time.perf_counter() - began,
+            f"{report['moved_keys']} keys, {report['method']}",
+        )
 
     return move
 
 
-def theirs(cli: Sequence[str], *options: str) -> Side:
-    def move(on: Deployment) -> tuple[float, float, str]:
-        ids = on.ids()
+def cli_tool(cli: Sequence[str], *options: str) -> Tool:
+    def move(deployment: Deployment) -> tuple[float, float, str]:
+        ids = deployment.ids()
         began = time.perf_counter()
-        done = subprocess.run(
+        result = subprocess.run(
             [
-                *cli, "--user", "redkeep", "--no-auth-warning", "--cluster", "reshard", f"127.0.0.1:{on.first}",
+                *cli, "--user", "redkeep", "--no-auth-warning", "--cluster", "reshard", f"127.0.0.1:{deployment.first}",
                 "--cluster-from", ",".join(ids[:SOURCES]), "--cluster-to", ids[3],
                 "--cluster-slots", str(MOVED_SLOTS), "--cluster-yes", *options,
             ],
-            env={**os.environ, "REDISCLI_AUTH": on.password, "VALKEYCLI_AUTH": on.password},
+            env={**os.environ, "REDISCLI_AUTH": deployment.password, "VALKEYCLI_AUTH": deployment.password},
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace",
         )  # fmt: skip
         took = time.perf_counter() - began
-        if done.returncode:
-            raise SystemExit(f"{cli[0]} {' '.join(options)} failed:\n{done.stdout[-2000:]}")
+        if result.returncode:
+            raise SystemExit(f"{cli[0]} {' '.join(options)} failed:\n{result.stdout[-2000:]}")
         return took, took, ""
 
     return move
 
 
-def measure(on: Deployment, side: Side, keys: Sequence[str]) -> Timing:
-    before = on.keys()
-    with measuring_latency(on.ports, on.app, keys) as ended:
-        seconds, command, detail = side(on)
+def measure(deployment: Deployment, tool: Tool, keys: Sequence[str]) -> Timing:
+    before = deployment.keys()
+    with measuring_latency(deployment.ports, deployment.app, keys) as finish:
+        seconds, command, detail = tool(deployment)
         time.sleep(0.2)
-        found = ended()
-    after = on.keys()
+        client_latency = finish()
+    after = deployment.keys()
     if after != before:
         raise SystemExit(f"{before} keys before, {after} after")
-    return Timing(seconds, command, found, detail)
+    return Timing(seconds, command, client_latency, detail)
 
 
 def compare(
-    on: Deployment, sides: dict[str, Side], keys: Sequence[str], rounds: int
+    deployment: Deployment, tools: dict[str, Tool], keys: Sequence[str], rounds: int
 ) -> dict[str, list[Timing]]:
     """Runs the tools alternately, and prints one line for each."""
-    found: dict[str, list[Timing]] = {name: [] for name in sides}
+    timings: dict[str, list[Timing]] = {name: [] for name in tools}
     for _ in range(rounds):
-        for name, side in sides.items():
-            took = measure(on, side, keys)
-            found[name].append(took)
+        for name, tool in tools.items():
+            took = measure(deployment, tool, keys)
+            timings[name].append(took)
             print(
-                f"  {name:34} {took.seconds:7.2f} s (command {took.command:6.2f})   client p99 {took.felt.p99:6.1f} ms, "
-                f"longest {took.felt.longest:7.1f} ms of {took.felt.count}   {took.detail}",
+                f"  {name:34} {took.seconds:7.2f} s (command {took.command:6.2f})   client p99 {took.latency.p99:6.1f} ms, "
+                f"longest {took.latency.longest:7.1f} ms of {took.latency.count}   {took.detail}",
                 flush=True,
             )
-            on.back()
-    return found
+            deployment.move_back()
+    return timings
 
 
-def ratio(found: dict[str, list[Timing]], mine: str, other: str, goal: float) -> None:
+def ratio(timings: dict[str, list[Timing]], name: str, other: str, goal: float) -> None:
     """Prints the median ratio of consecutive runs."""
-    each = [t.seconds / m.seconds for m, t in zip(found[mine], found[other], strict=True)]
-    whole = [t.seconds / m.command for m, t in zip(found[mine], found[other], strict=True)]
+    each = [t.seconds / m.seconds for m, t in zip(timings[name], timings[other], strict=True)]
+    whole = [t.seconds / m.command for m, t in zip(timings[name], timings[other], strict=True)]
     print(
-        f"  {mine} against {other}: {statistics.median(each):.1f} times as fast "
+        f"  {name} against {other}: {statistics.median(each):.1f} times as fast "
         f"(with Python's start {statistics.median(whole):.1f}; goal {goal:g})",
         flush=True,
     )
@@ -323,11 +335,11 @@ def ratio(found: dict[str, list[Timing]], mine: str, other: str, goal: float) ->
 @contextlib.contextmanager
 def deployed(source: str) -> Iterator[Deployment]:
     with tempfile.TemporaryDirectory(prefix="redkeep-bench-") as name:
-        on = Deployment(Path(name), source)
+        deployment = Deployment(Path(name), source)
         try:
-            yield on
+            yield deployment
         finally:
-            on.destroy()
+            deployment.destroy()
 
 
 # The comparisons ------------------------------------------------------------------------------------------------------
@@ -335,73 +347,78 @@ def deployed(source: str) -> Iterator[Deployment]:
 
 def redis(rounds: int, keys: int) -> None:
     print(f"Redis 7.0, {MOVED_SLOTS} slots of {keys} keys of 100 B:")
-    with deployed("package") as on:
-        names = on.fill(keys, 100)
-        sides = {
-            "redkeep": ours(),
-            "redis-cli": theirs(["redis-cli"]),
-            "redis-cli --cluster-pipeline 100": theirs(["redis-cli"], "--cluster-pipeline", "100"),
+    with deployed("package") as deployment:
+        names = deployment.fill(keys, 100)
+        tools = {
+            "redkeep": redkeep_tool(),
+            "redis-cli": cli_tool(["redis-cli"]),
+            "redis-cli --cluster-pipeline 100": cli_tool(["redis-cli"], "--cluster-pipeline", "100"),
         }
-        found = compare(on, sides, names, rounds)
-        ratio(found, "redkeep", "redis-cli", 8)
-        ratio(found, "redkeep", "redis-cli --cluster-pipeline 100", 4)
+        timings = compare(deployment, tools, names, rounds)
+        ratio(timings, "redkeep", "redis-cli", 8)
+        ratio(timings, "redkeep", "redis-cli --cluster-pipeline 100", 4)
 
 
 def newest_redis(server: str, rounds: int, keys: int) -> None:
     print(f"{server}, {MOVED_SLOTS} slots of {keys} keys of 100 B:")
-    with deployed(server) as on:
-        names = on.fill(keys, 100)
-        sides = {
-            "redkeep": ours(),
-            "redis-cli --cluster-pipeline 100": theirs(["redis-cli"], "--cluster-pipeline", "100"),
+    with deployed(server) as deployment:
+        names = deployment.fill(keys, 100)
+        tools = {
+            "redkeep": redkeep_tool(),
+            "redis-cli --cluster-pipeline 100": cli_tool(["redis-cli"], "--cluster-pipeline", "100"),
         }
-        found = compare(on, sides, names, rounds)
-        ratio(found, "redkeep", "redis-cli --cluster-pipeline 100", 25)
+        timings = compare(deployment, tools, names, rounds)
+        ratio(timings, "redkeep", "redis-cli --cluster-pipeline 100", 25)
 
 
 def valkey(rounds: int, keys: int) -> None:
     print(f"Valkey 9, {MOVED_SLOTS} slots of {keys} keys of 100 B:")
-    with deployed("bundled") as on:
-        names = on.fill(keys, 100)
-        sides = {
-            "redkeep": ours(),
-            "redkeep --max-pause 15ms": ours("--max-pause", "15ms"),
-            "redis-cli --cluster-pipeline 100": theirs(["redis-cli"], "--cluster-pipeline", "100"),
+    with deployed("bundled") as deployment:
+        names = deployment.fill(keys, 100)
+        tools = {
+            "redkeep": redkeep_tool(),
+            "redkeep --max-pause 15ms": redkeep_tool("--max-pause", "15ms"),
+            "redis-cli --cluster-pipeline 100": cli_tool(["redis-cli"], "--cluster-pipeline", "100"),
         }
         atomic = str(Path(downloaded("valkey")).with_name("valkey-cli"))
-        sides["valkey-cli, atomic"] = theirs([atomic], "--cluster-use-atomic-slot-migration")
-        found = compare(on, sides, names, rounds)
-        ratio(found, "redkeep", "redis-cli --cluster-pipeline 100", 25)
-        ratio(found, "redkeep --max-pause 15ms", "redis-cli --cluster-pipeline 100", 6)
-        ratio(found, "redkeep", "valkey-cli, atomic", 1.3)
+        tools["valkey-cli, atomic"] = cli_tool([atomic], "--cluster-use-atomic-slot-migration")
+        timings = compare(deployment, tools, names, rounds)
+        ratio(timings, "redkeep", "redis-cli --cluster-pipeline 100", 25)
+        ratio(timings, "redkeep --max-pause 15ms", "redis-cli --cluster-pipeline 100", 6)
+        ratio(timings, "redkeep", "valkey-cli, atomic", 1.3)
 
 
 def large(rounds: int) -> None:
     for source, title in (("package", "Redis 7.0"), ("bundled", "Valkey 9")):
         print(f"{title}, {MOVED_SLOTS} slots of 50000 keys of 10 KB:")
-        with deployed(source) as on:
-            names = on.fill(50_000, 10_000)
-            found = compare(on, {"redkeep": ours(), "redis-cli": theirs(["redis-cli"])}, names, rounds)
-            ratio(found, "redkeep", "redis-cli", 1)
+        with deployed(source) as deployment:
+            names = deployment.fill(50_000, 10_000)
+            timings = compare(
+                deployment, {"redkeep": redkeep_tool(), "redis-cli": cli_tool(["redis-cli"])}, names, rounds
+            )
+            ratio(timings, "redkeep", "redis-cli", 1)
 
 
 def huge(rounds: int) -> None:
     for source, title in (("package", "Redis 7.0"), ("bundled", "Valkey 9")):
         print(f"{title}, a hash of 1000000 fields among {MOVED_SLOTS} slots:")
-        with deployed(source) as on:
-            names = on.fill(10_000, 100)
-            huge_hash(on)
-            sides = {"redkeep": ours(), "redis-cli": theirs(["redis-cli"], "--cluster-timeout", "120000")}
+        with deployed(source) as deployment:
+            names = deployment.fill(10_000, 100)
+            huge_hash(deployment)
+            tools = {
+                "redkeep": redkeep_tool(),
+                "redis-cli": cli_tool(["redis-cli"], "--cluster-timeout", "120000"),
+            }
             if source == "bundled":
-                sides["redkeep --max-pause 15ms"] = ours("--max-pause", "15ms")
-            compare(on, sides, names, rounds)
+                tools["redkeep --max-pause 15ms"] = redkeep_tool("--max-pause", "15ms")
+            compare(deployment, tools, names, rounds)
 
 
-def huge_hash(on: Deployment) -> None:
+def huge_hash(deployment: Deployment) -> None:
     """Writes a hash to the first and the last slot of shard 1, because the tools move slots from opposite ends."""
-    mine = [slot for slot, index in on.owners().items() if index == 0]
-    wire = Wire(on.ports[0], on.app)
-    for wanted in (min(mine), max(mine)):
+    slots = [slot for slot, index in deployment.owners().items() if index == 0]
+    wire = Wire(deployment.ports[0], deployment.app)
+    for wanted in (min(slots), max(slots)):
         tag = next(str(i) for i in range(10 * SLOTS) if key_slot(str(i).encode()) == wanted)
         for start in range(0, 1_000_000, 1000):
             fields = [part for n in range(start, start + 1000) for part in (f"field:{n}", f"value:{n}")]

@@ -1,8 +1,9 @@
-"""How exact `redkeep size` is: memory estimated from 1 % of the keys, and that of all keys, on each server here.
+"""Compares the memory that `redkeep size` estimates from 1 % of the keys with that of all keys, for each engine.
 
     python bench/size.py --scale 0.2        # a fifth of the keys
 
-The full data is made here, of random bytes, and not by the code that makes the sample. Prints Markdown for docs/size.md.
+This file generates the full data from random bytes, independently of the code that makes the sample.
+Prints Markdown for docs/size.md.
 """
 
 from __future__ import annotations
@@ -49,11 +50,11 @@ CASES = (
 
 
 def all_commands(shape: Shape) -> Iterator[tuple[Any, ...]]:
-    chance = random.Random(1)
+    rng = random.Random(1)
     for number in range(shape.keys):
         key = b"%020d" % (number * 7919)
         length = shape.size
-        data = chance.randbytes(length * shape.elements)
+        data = rng.randbytes(length * shape.elements)
         words = [data[i : i + length] for i in range(0, len(data), length)]
         if shape.kind == "string":
             yield ("SET", key, words[0])
@@ -65,12 +66,12 @@ def all_commands(shape: Shape) -> Iterator[tuple[Any, ...]]:
             yield (
                 "ZADD",
                 key,
-                *(w for word in words for w in (1_700_000_000 + chance.randrange(10**8), word)),
+                *(w for word in words for w in (1_700_000_000 + rng.randrange(10**8), word)),
             )
         elif shape.kind == "list":
             yield ("RPUSH", key, *words)
         else:
-            start = chance.randrange(10**12)
+            start = rng.randrange(10**12)
             for i, word in enumerate(words):
                 yield ("XADD", key, f"{start + 9 * i}-0", b"data", word)
 
@@ -91,16 +92,16 @@ async def main(scale: float, only: str) -> None:
     """Measures a standalone server and a Cluster."""
     worst = 0.0
     print("| keys | server | 1 % of the keys | all keys | difference |\n|---|---|---|---|---|", flush=True)
-    for (keys, value), found in ((c, b) for c in CASES for b in available()):
+    for (keys, value), program in ((c, b) for c in CASES for b in available()):
         if only not in value:
             continue
-        binary, shape = Binary(Path(found.path), found.engine), parse(keys, value)
+        binary, shape = Binary(Path(program.path), program.engine), parse(keys, value)
         shape = replace(shape, keys=round(shape.keys * scale))
         async with empty_engine(binary, ignore) as engine:
-            alone = await measure_shapes(engine, [shape], max_keys=shape.keys // 200)
+            standalone = await measure_shapes(engine, [shape], max_keys=shape.keys // 200)
         for start, name in ((empty_engine, ""), (cluster_node, ", Cluster")):
             extra = await cluster_extra(binary, ignore, shape.keys, 1) if name else MemoryModel(0, 0, 0)
-            estimate = alone.fixed + extra.fixed + (alone.per_key + extra.per_key) * shape.keys
+            estimate = standalone.fixed + extra.fixed + (standalone.per_key + extra.per_key) * shape.keys
             async with start(binary, ignore) as engine:
                 used = await full(engine, shape)
             error = estimate / used - 1

@@ -35,28 +35,28 @@ from redkeep.model.slots import hash_tag
 from redkeep.wire.replies import text
 
 MODES = {"cluster": "mode: cluster\nshards: 3\nreplicas: 1\n", "sentinel": "mode: sentinel\nreplicas: 2\n"}
-EVERY = 0.05
+SAMPLE_SECONDS = 0.05
 _BUSY = "import time\nend = time.time() + 30\nwhile time.time() < end: pass"
 
 
 @dataclass
 class SoakResult:
-    """``gap``: the maximum age in milliseconds. ``alarms``: failovers. ``suspicions``: samples with a node in PFAIL
+    """``gap``: the maximum age in milliseconds. ``failovers``: their number. ``suspicions``: samples with a node in PFAIL
     or SDOWN.
     """
 
     timeout: int = 0
     gap: int = 0
-    alarms: int = 0
+    failovers: int = 0
     suspicions: int = 0
-    looks: int = 0
-    late: float = 0.0
+    samples: int = 0
+    slowest_sample: float = 0.0
     lines: list[str] = field(default_factory=list)
 
 
-async def watch_cluster(bench: Bench, seen: SoakResult, until: float) -> None:
+async def watch_cluster(bench: Bench, result: SoakResult, until: float) -> None:
     clients = {port: bench.admin(port) for port in bench.servers}
-    seen.timeout = int(
+    result.timeout = int(
         (await clients[bench.servers[0]].config_get("cluster-node-timeout"))["cluster-node-timeout"]
     )
     owners: dict[str, str] = {}
@@ -67,38 +67,38 @@ async def watch_cluster(bench: Bench, seen: SoakResult, until: float) -> None:
             for line in nodes.splitlines():
                 name, _, flags, _, _, pong, _, link, *slots = line.split()
                 if "myself" not in flags and link == "connected":
-                    seen.gap = max(seen.gap, int(now) - int(pong))
-                seen.suspicions += "fail?" in flags
+                    result.gap = max(result.gap, int(now) - int(pong))
+                result.suspicions += "fail?" in flags
                 if "myself" in flags and slots:
                     if owners.get(slots[0], name) != name:
-                        seen.alarms += 1
-                        seen.lines.append(f"{time.strftime('%H:%M:%S')} {port} took {slots[0]}")
+                        result.failovers += 1
+                        result.lines.append(f"{time.strftime('%H:%M:%S')} {port} took {slots[0]}")
                     owners[slots[0]] = name
-        await _next(seen, begun)
+        await _next(result, begun)
 
 
-async def watch_sentinels(bench: Bench, seen: SoakResult, until: float) -> None:
+async def watch_sentinels(bench: Bench, result: SoakResult, until: float) -> None:
     clients = {port: bench.admin(port) for port in bench.sentinels}
     primary = ""
     while (begun := time.monotonic()) < until:
         for client in clients.values():
-            told = await client.execute_command("SENTINEL", "MASTERS", NEVER_DECODE=True)
-            found = {text(k): text(v) for k, v in told[0].items()}
-            seen.timeout = int(found["down-after-milliseconds"])
-            seen.gap = max(seen.gap, int(found["last-ok-ping-reply"]))
-            seen.suspicions += "_down" in found["flags"]
-            address = f"{found['ip']}:{found['port']}"
+            primaries = await client.execute_command("SENTINEL", "MASTERS", NEVER_DECODE=True)
+            fields = {text(k): text(v) for k, v in primaries[0].items()}
+            result.timeout = int(fields["down-after-milliseconds"])
+            result.gap = max(result.gap, int(fields["last-ok-ping-reply"]))
+            result.suspicions += "_down" in fields["flags"]
+            address = f"{fields['ip']}:{fields['port']}"
             if primary not in ("", address):
-                seen.alarms += 1
-                seen.lines.append(f"{time.strftime('%H:%M:%S')} {address} is the primary")
+                result.failovers += 1
+                result.lines.append(f"{time.strftime('%H:%M:%S')} {address} is the primary")
             primary = address
-        await _next(seen, begun)
+        await _next(result, begun)
 
 
-async def _next(seen: SoakResult, begun: float) -> None:
-    seen.looks += 1
-    seen.late = max(seen.late, time.monotonic() - begun)
-    await asyncio.sleep(max(0.0, EVERY - (time.monotonic() - begun)))
+async def _next(result: SoakResult, begun: float) -> None:
+    result.samples += 1
+    result.slowest_sample = max(result.slowest_sample, time.monotonic() - begun)
+    await asyncio.sleep(max(0.0, SAMPLE_SECONDS - (time.monotonic() - begun)))
 
 
 async def forks(bench: Bench, until: float) -> None:
@@ -134,7 +134,7 @@ async def cpu_hog(until: float) -> None:
         await asyncio.sleep(30)
 
 
-async def soak(bench: Bench, seen: SoakResult, minutes: float) -> None:
+async def soak(bench: Bench, result: SoakResult, minutes: float) -> None:
     await bench.prepare()
     for port in bench.servers:  # something for snapshots to write
         with contextlib.suppress(RedisError):
@@ -144,37 +144,38 @@ async def soak(bench: Bench, seen: SoakResult, minutes: float) -> None:
     load = Load(lambda _: connect(bench.access), tags, interval=0.005)
     await load.start()
     watch = watch_cluster if bench.mode == "cluster" else watch_sentinels
-    await asyncio.gather(watch(bench, seen, until), forks(bench, until), large_keys(bench, until))
+    await asyncio.gather(watch(bench, result, until), forks(bench, until), large_keys(bench, until))
     await load.stop()
     errors = sum(len(stream.errors) for stream in load.streams)
     written = sum(len(stream.acknowledged) for stream in load.streams)
     print(
-        f"{bench.mode:9} {minutes:g} min, timeout {seen.timeout} ms: {seen.alarms} false failovers, largest gap "
-        f"{seen.gap} ms, suspected at {seen.suspicions} of {seen.looks} looks (the slowest took {seen.late * 1000:.0f} ms), "
+        f"{bench.mode:9} {minutes:g} min, timeout {result.timeout} ms: {result.failovers} false failovers, largest gap "
+        f"{result.gap} ms, suspected at {result.suspicions} of {result.samples} samples "
+        f"(the slowest took {result.slowest_sample * 1000:.0f} ms), "
         f"{written:,} writes, {errors} failed",
         flush=True,
     )
-    for line in seen.lines:
+    for line in result.lines:
         print(f"          {line}")
 
 
 async def main_async(options: argparse.Namespace, folder: Path) -> int:
-    found: dict[str, SoakResult] = {}
+    results: dict[str, SoakResult] = {}
     benches = []
     for mode in options.mode.split(","):
         (folder / mode).mkdir()
         file = f"{MODES[mode]}failover: {options.profile}\naccept_risk: true\n"
         benches.append(Bench(folder / mode, mode, options.engine, free_block(20), file))
-        found[mode] = SoakResult()
+        results[mode] = SoakResult()
     busy = asyncio.create_task(cpu_hog(time.monotonic() + options.minutes * 60))
     try:
-        await asyncio.gather(*(soak(b, found[b.mode], options.minutes) for b in benches))
+        await asyncio.gather(*(soak(b, results[b.mode], options.minutes) for b in benches))
     finally:
         busy.cancel()
         for bench in benches:
             await bench.redkeep("destroy", "--yes", "--delete-data")
     print(f"load of the machine in the last 15 minutes: {os.getloadavg()[2]:.1f}, {os.cpu_count()} cores")
-    return int(any(seen.alarms for seen in found.values()))
+    return int(any(result.failovers for result in results.values()))
 
 
 def main() -> int:

@@ -48,13 +48,13 @@ MODES = {
 }
 GOALS = {"cluster": 50, "sentinel": 250, "standalone": 15}
 #: Seconds of writing before and after a change.
-CALM = 1.0
+STEADY_SECONDS = 1.0
 #: Each writer sends at most one write per millisecond.
 WRITERS = 6
 
 
 @dataclass
-class Side:
+class Results:
     windows: list[float] = field(default_factory=list)
     seconds: list[float] = field(default_factory=list)
     rates: list[float] = field(default_factory=list)
@@ -148,7 +148,7 @@ class Bench:
         deadline = time.monotonic() + 60
         while (await self.admin(old).info("replication"))["role"] == "master":
             if time.monotonic() > deadline:
-                raise SystemExit("the naive change did not come about")
+                raise SystemExit("the engine's own command did not change the primary")
             await asyncio.sleep(0.05)
 
     async def settled(self) -> None:
@@ -165,9 +165,9 @@ class Bench:
                         port = int(next(iter(primaries)).partition(":")[2])
                         await self.admin(int(node["name"].partition(":")[2])).replicaof("127.0.0.1", port)
             await asyncio.sleep(0.5)
-        raise SystemExit("the deployment does not become well again")
+        raise SystemExit("the deployment did not become healthy again")
 
-    async def change(self, side: Side, *, ours: bool) -> None:
+    async def change(self, results: Results, *, ours: bool) -> None:
         await self.settled()
         primary = await self.primary()
         salt = f"{time.time_ns()}-"
@@ -175,17 +175,19 @@ class Bench:
         tags = {f"lane {i}": hash_tag(slots[i % 3], f"{salt}{i}-") for i in range(WRITERS)}
         load = Load(self.writer(), tags, interval=self.interval)
         await load.start()
-        await asyncio.sleep(CALM)
+        await asyncio.sleep(STEADY_SECONDS)
         begun = time.monotonic()
         await (self.ours(primary) if ours else self.naive(primary))
-        side.seconds.append(time.monotonic() - begun)
-        await asyncio.sleep(CALM)
+        results.seconds.append(time.monotonic() - begun)
+        await asyncio.sleep(STEADY_SECONDS)
         await load.stop()
-        side.windows.append(max(b - a for stream in load.streams for a, b in pairwise(stream.times)) * 1000)
+        results.windows.append(
+            max(b - a for stream in load.streams for a, b in pairwise(stream.times)) * 1000
+        )
         span = max(stream.times[-1] for stream in load.streams) - min(
             stream.times[0] for stream in load.streams
         )
-        side.rates.append(sum(len(stream.times) for stream in load.streams) / span)
+        results.rates.append(sum(len(stream.times) for stream in load.streams) / span)
         if not ours:
             await asyncio.sleep(12 if self.mode == "sentinel" else 1)  # until the old primary is demoted
         reader = await connect(self.access)
@@ -193,16 +195,16 @@ class Bench:
         async def read(stream: WriteStream, keys: list[str]) -> list[Any]:
             return list(await reader.mget(keys))
 
-        found = await audit(load.streams, read)
+        audited = await audit(load.streams, read)
         await reader.aclose()
-        side.acknowledged += found.acknowledged
-        side.lost += found.lost
+        results.acknowledged += audited.acknowledged
+        results.lost += audited.lost
 
 
 async def measure(mode: str, engine: str, options: argparse.Namespace) -> bool:
     with tempfile.TemporaryDirectory(prefix="redkeep-bench-") as folder:
         bench = Bench(Path(folder), mode, engine, options.port, lean=options.lean, interval=options.interval)
-        ours, naive = Side(), Side()
+        ours, naive = Results(), Results()
         try:
             await bench.prepare()
             for _ in range(options.changes):
@@ -210,11 +212,11 @@ async def measure(mode: str, engine: str, options: argparse.Namespace) -> bool:
                 await bench.change(naive, ours=False)
         finally:
             await bench.redkeep("destroy", "--yes", "--delete-data")
-    for name, side in (("redkeep switchover", ours), ("the engine's command", naive)):
+    for name, results in (("redkeep switchover", ours), ("the engine's command", naive)):
         print(
-            f"{mode:10} {engine:6} {name:20} window {statistics.median(side.windows):6.0f} ms "
-            f"({min(side.windows):.0f} to {max(side.windows):.0f}), {statistics.median(side.rates):6.0f} writes/s, "
-            f"{side.acknowledged} acknowledged, {side.lost} lost; {statistics.median(side.seconds):.1f} s in all",
+            f"{mode:10} {engine:6} {name:20} window {statistics.median(results.windows):6.0f} ms "
+            f"({min(results.windows):.0f} to {max(results.windows):.0f}), {statistics.median(results.rates):6.0f} writes/s, "
+            f"{results.acknowledged} acknowledged, {results.lost} lost; {statistics.median(results.seconds):.1f} s in all",
             flush=True,
         )
     print(f"{'':17} goal {GOALS[mode]} ms, nothing lost", flush=True)
@@ -228,7 +230,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter, parents=[network]
     )
-    parser.add_argument("--changes", type=int, default=5, help="for each mode, engine and side")
+    parser.add_argument("--changes", type=int, default=5, help="for each mode, engine and tool")
     parser.add_argument("--mode", choices=MODES, action="append")
     parser.add_argument("--engine", choices=ENGINES, action="append")
     parser.add_argument("--port", type=int, default=18_400)
@@ -238,12 +240,12 @@ def main() -> None:
     if options.mtu:
         begin = f'ip link set lo mtu {options.mtu} up && exec "$@"'
         os.execvp("unshare", ["unshare", "--net", "sh", "-c", begin, "sh", sys.executable, __file__, *others])
-    well = [
+    nothing_lost = [
         asyncio.run(measure(mode, engine, options))
         for mode in options.mode or MODES
         for engine in options.engine or ENGINES
     ]
-    sys.exit(0 if all(well) else 1)
+    sys.exit(0 if all(nothing_lost) else 1)
 
 
 if __name__ == "__main__":

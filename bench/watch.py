@@ -80,13 +80,13 @@ class Application:
     gaps: list[tuple[int, float, float]] = field(default_factory=list)
     #: (shard, time) whenever the page said that the shard takes no writes
     shown: list[tuple[int, float]] = field(default_factory=list)
-    late: list[tuple[float, float]] = field(default_factory=list)
+    pauses: list[tuple[float, float]] = field(default_factory=list)
     stop: bool = False
 
     async def run(self) -> None:
         await asyncio.gather(
             *(self._write(*server) for server in self.servers),
-            self._measure_itself(),
+            self._record_own_pauses(),
             asyncio.to_thread(self._read_page),
         )
 
@@ -113,13 +113,13 @@ class Application:
                 await client.aclose()
             await asyncio.sleep(INTERVAL)
 
-    async def _measure_itself(self) -> None:
+    async def _record_own_pauses(self) -> None:
         """Records pauses of this client on a busy machine. Measurements during these pauses are invalid."""
         while not self.stop:
             before = time.time()
             await asyncio.sleep(0.05)
             if time.time() - before > 0.2:
-                self.late.append((before, time.time() - before))
+                self.pauses.append((before, time.time() - before))
 
     def _read_page(self) -> None:
         while not self.stop:
@@ -134,12 +134,12 @@ class Faults:
     """Each fault method injects a fault, waits, and undoes it. Planned changes use Redkeep."""
 
     site: Site
-    chance: random.Random
+    rng: random.Random
     upgraded: bool = False
 
     def primary(self) -> tuple[str, str]:
         """Returns the host and port of a random primary."""
-        host, _, port = self.chance.choice(self.site.primaries())["name"].partition(":")
+        host, _, port = self.rng.choice(self.site.primaries())["name"].partition(":")
         return host, port
 
     def process(self, host: str, port: str) -> str:
@@ -154,13 +154,13 @@ class Faults:
         host, port = self.primary()
         process = self.process(host, port)
         self.site.lab.exec(host, f"kill -STOP {process}")
-        time.sleep(self.chance.uniform(4, 12))
+        time.sleep(self.rng.uniform(4, 12))
         self.site.lab.exec(host, f"kill -CONT {process}")
 
     def cut(self) -> None:
         host = self.primary()[0]
         self.site.lab.network.cut(host)
-        time.sleep(self.chance.uniform(5, 20))
+        time.sleep(self.rng.uniform(5, 20))
         self.site.lab.network.heal(host)
 
     def memory(self) -> None:
@@ -168,7 +168,7 @@ class Faults:
         with self.site.lab.inside("cli"), self.site.admin(f"{host}:{port}") as admin:
             before = admin.config_get("maxmemory")["maxmemory"]
             admin.config_set("maxmemory", "1")
-            time.sleep(self.chance.uniform(2, 10))
+            time.sleep(self.rng.uniform(2, 10))
             admin.config_set("maxmemory", before)
 
     def disk(self) -> None:
@@ -178,16 +178,16 @@ class Faults:
             self.site.lab.disk.fill(host, DATA)
             try:
                 eventually(admin.bgsave, 20)
-                time.sleep(self.chance.uniform(4, 10))
+                time.sleep(self.rng.uniform(4, 10))
             finally:
                 self.site.lab.disk.free(host, DATA)
             eventually(admin.bgsave, 20)
 
     def switchover(self) -> None:
-        self.site.run("switchover", str(self.chance.randint(1, 3)), "--yes").ok()
+        self.site.run("switchover", str(self.rng.randint(1, 3)), "--yes").ok()
 
     def reshard(self) -> None:
-        source, target = self.chance.sample([node["name"] for node in self.site.primaries()], 2)
+        source, target = self.rng.sample([node["name"] for node in self.site.primaries()], 2)
         self.site.run("reshard", "--from", source, "--to", target, "--slots", "200", "--yes").ok()
         self.site.run("reshard", "--from", target, "--to", source, "--slots", "200", "--yes").ok()
 
@@ -210,7 +210,7 @@ class Report:
     file: Path
     since: float = field(default_factory=time.time)
     #: (start, end, name) of each fault and change
-    done: list[tuple[float, float, str]] = field(default_factory=list)
+    injected: list[tuple[float, float, str]] = field(default_factory=list)
     notes: set[tuple[str, float, int]] = field(default_factory=set)
     #: start of an incident -> when its end was first read; its last message follows the end
     _ended: dict[float, float] = field(default_factory=dict)
@@ -229,14 +229,14 @@ class Report:
         for shard, began, ended in list(self.app.gaps):
             if (length := ended - began) < MIN_OUTAGE or began < self.since or ended > until:
                 continue
-            if found := [
+            if matching := [
                 o for o in outages if o.shard == shard and o.began < ended and (o.ended or until) > began
             ]:
-                differences.append(abs(difference := sum(o.seconds(until) for o in found) - length))
+                differences.append(abs(difference := sum(o.seconds(until) for o in matching) - length))
                 if differences[-1] > PRECISION:
                     self.note("inexact", began, f"{length:.2f} s, the watch says {difference:+.2f} s", shard)
             elif length > MIN_OUTAGE + PRECISION:
-                busy = sum(seconds for at, seconds in self.app.late if began - 0.1 < at < ended)
+                busy = sum(seconds for at, seconds in self.app.pauses if began - 0.1 < at < ended)
                 self.note(
                     "client paused" if length - busy < MIN_OUTAGE else "MISSED",
                     began,
@@ -248,13 +248,13 @@ class Report:
                     next((t for s, t in self.app.shown if s == shard and began < t < ended), ended) - began
                 )
         for o in outages:
-            felt = any(s == o.shard and a < (o.ended or 0) and b > o.began for s, a, b in self.app.gaps)
-            if o.ended and o.began + MIN_OUTAGE <= o.ended < until and not felt:
+            measured = any(s == o.shard and a < (o.ended or 0) and b > o.began for s, a, b in self.app.gaps)
+            if o.ended and o.began + MIN_OUTAGE <= o.ended < until and not measured:
                 self.note("FALSE", o.began, f"{o.seconds(0):.2f} s {o.errors}", o.shard)
         for incident in incidents:
             self._check_messages(incident, until)
         print(
-            f"  after {(time.time() - self.since) / 60:.0f} min and {len(self.done)} faults and changes: "
+            f"  after {(time.time() - self.since) / 60:.0f} min and {len(self.injected)} faults and changes: "
             f"{len(incidents)} incidents, {len(self.receiver.titles)} messages; "
             f"{sum(d <= PRECISION for d in differences)} of {len(differences)} outages within {PRECISION} s "
             f"(worst {max(differences, default=0):.2f} s); {sum(d <= PAGE_DELAY for d in delays)} of {len(delays)} "
@@ -264,11 +264,11 @@ class Report:
 
     def _check_messages(self, incident: Incident, until: float) -> None:
         count, text = sum(incident.delivered.values()), ENGLISH.summary(incident)
-        planned = any(a < incident.began < b for a, b, kind in self.done if kind in PLANNED)
+        planned = any(a < incident.began < b for a, b, kind in self.injected if kind in PLANNED)
         faults = [
             o
             for o in incident.outages
-            if any(a < o.began < b for a, b, kind in self.done if kind not in PLANNED)
+            if any(a < o.began < b for a, b, kind in self.injected if kind not in PLANNED)
         ]
         if count > (0 if planned and not faults else 2):
             self.note("TOO MANY MESSAGES", incident.began, f"{count} for: {text}")
@@ -313,7 +313,9 @@ def soak(site: Site, options: argparse.Namespace, folder: Path) -> int:
         _inject_faults(Faults(site, random.Random(options.seed)), options, report)
         print("waiting for the end of the last incident")
         wait_until(
-            lambda: all(i.ended for i in history.read(report.file, NAME, 0)[0]), seconds=900, what="its end"
+            lambda: all(i.ended for i in history.read(report.file, NAME, 0)[0]),
+            seconds=900,
+            what="the end of the last incident",
         )
         report.show()
         time.sleep(SAVED + 5)
@@ -325,7 +327,7 @@ def soak(site: Site, options: argparse.Namespace, folder: Path) -> int:
             report.note("WATCH CRASHED", time.time(), log.read_text()[-2000:])
         watch.terminate()
         print("messages:", *receiver.titles, sep="\n  ")
-        print("faults and changes:", dict(Counter(kind for _, _, kind in report.done)))
+        print("faults and changes:", dict(Counter(kind for _, _, kind in report.injected)))
         report.show()
         writer.join(30)
         watch.wait(30)
@@ -336,7 +338,7 @@ def _inject_faults(faults: Faults, options: argparse.Namespace, report: Report) 
     chosen = options.only.split(",") if options.only else [*UNPLANNED, *PLANNED]
     order: list[str] = []
     while (began := time.time()) < report.since + options.minutes * 60:
-        order = order or faults.chance.sample(chosen, len(chosen))
+        order = order or faults.rng.sample(chosen, len(chosen))
         kind = order.pop()
         print(f"{_time(began)} {kind}")
         try:
@@ -347,8 +349,8 @@ def _inject_faults(faults: Faults, options: argparse.Namespace, report: Report) 
             kind = f"failed {kind}"
             with suppress(AssertionError, subprocess.TimeoutExpired):
                 faults.site.apply()
-        report.done.append((began, time.time(), kind))
-        time.sleep(faults.chance.uniform(*options.pause))
+        report.injected.append((began, time.time(), kind))
+        time.sleep(faults.rng.uniform(*options.pause))
         report.show()
 
 

@@ -23,8 +23,8 @@ from tests.clients.stage import Mode, Stage, staged
 )
 def stage(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
     mode, _, tls = request.param.partition("-")
-    with staged(cast(Mode, mode), tmp_path_factory.mktemp(mode), "tls: true\n" if tls else "") as found:
-        yield found
+    with staged(cast(Mode, mode), tmp_path_factory.mktemp(mode), "tls: true\n" if tls else "") as deployment:
+        yield deployment
 
 
 @pytest.fixture(scope="package")

@@ -38,7 +38,7 @@ drills: allowed
 
 
 class Stage:
-    """``tags`` are hash tags, one for each shard."""
+    """A deployment on this machine, and the faults that tests cause in it."""
 
     def __init__(self, mode: Mode, folder: Path, more: str = "") -> None:
         self.mode: Mode = mode
@@ -51,16 +51,16 @@ class Stage:
         self.sentinels: list[str] = []
         self.tls: dict[str, Any] = {}
 
-    def make(self) -> None:
+    def create(self) -> None:
         applied = self.run("apply", "--yes", "--json").ok().json
         assert applied["verified"]["ok"], applied
-        seen = self.run("url", "--user", "admin", "--reveal", "--json").ok().json
-        self._admin = seen["password"]
-        self.tls = {"ssl": True, "ssl_ca_certs": seen["ca"]} if seen["tls"] else {}
+        admin_access = self.run("url", "--user", "admin", "--reveal", "--json").ok().json
+        self._admin = admin_access["password"]
+        self.tls = {"ssl": True, "ssl_ca_certs": admin_access["ca"]} if admin_access["tls"] else {}
         self.password = self.run("url", "--reveal", "--json").ok().json["password"]
-        found = [(e["kind"], e["address"].rpartition(":")) for e in applied["endpoints"]]
-        self.nodes = [(host, int(port)) for kind, (host, _, port) in found if kind == "server"]
-        self.sentinels = [f"{host}:{port}" for kind, (host, _, port) in found if kind == "sentinel"]
+        endpoints = [(e["kind"], e["address"].rpartition(":")) for e in applied["endpoints"]]
+        self.nodes = [(host, int(port)) for kind, (host, _, port) in endpoints if kind == "server"]
+        self.sentinels = [f"{host}:{port}" for kind, (host, _, port) in endpoints if kind == "sentinel"]
 
     def printed(self, library: str) -> dict[str, str]:
         """Returns the files that ``redkeep client`` prints for the library."""
@@ -103,16 +103,16 @@ class Stage:
 
     def primary(self, tag: str) -> int:
         """Returns the port of the primary for this hash tag."""
-        found: list[int] = []
+        ports: list[int] = []
 
         def ready() -> bool:
-            found[:] = [port for _, port in self.nodes if self._writes(port, tag)]
-            return len(found) == 1
+            ports[:] = [port for _, port in self.nodes if self._is_primary_of(port, tag)]
+            return len(ports) == 1
 
         until(ready, "one primary")
-        return found[0]
+        return ports[0]
 
-    def _writes(self, port: int, tag: str) -> bool:
+    def _is_primary_of(self, port: int, tag: str) -> bool:
         try:
             with self.admin(port) as server:
                 if server.role()[0] != "master":
@@ -153,9 +153,9 @@ class Stage:
             roles = []
             for _, port in self.nodes:
                 with self.admin(port) as server:
-                    seen = server.info("replication")
-                    roles.append(seen["role"])
-                    if seen["role"] == "slave" and seen["master_link_status"] != "up":
+                    info = server.info("replication")
+                    roles.append(info["role"])
+                    if info["role"] == "slave" and info["master_link_status"] != "up":
                         return False
                     if self.mode == "cluster" and "cluster_state:ok" not in _text(
                         server.execute_command("CLUSTER", "INFO")
@@ -163,32 +163,32 @@ class Stage:
                         return False
             if roles.count("master") != (3 if self.mode == "cluster" else 1):
                 return False
-            return all(self._knows_all(sentinel) for sentinel in self.sentinels)
+            return all(self._sentinel_is_healthy(sentinel) for sentinel in self.sentinels)
 
         until(ready, "healthy deployment")
 
-    def _knows_all(self, sentinel: str) -> bool:
+    def _sentinel_is_healthy(self, sentinel: str) -> bool:
         with self.admin(int(sentinel.rpartition(":")[2])) as server:
-            seen = server.sentinel_master(self.name)
-            return bool(seen["num-slaves"] == 2 and not seen["is_sdown"] and not seen["is_odown"])
+            info = server.sentinel_master(self.name)
+            return bool(info["num-slaves"] == 2 and not info["is_sdown"] and not info["is_odown"])
 
-    def end(self) -> None:
+    def destroy(self) -> None:
         self.run("destroy", "--yes", "--delete-data").ok()
 
 
-def _text(found: Any) -> str:
+def _text(info: Any) -> str:
     """Returns CLUSTER INFO as text, even if redis-py has parsed it."""
-    return "\n".join(f"{k}:{v}" for k, v in found.items()) if isinstance(found, dict) else str(found)
+    return "\n".join(f"{k}:{v}" for k, v in info.items()) if isinstance(info, dict) else str(info)
 
 
 @contextmanager
 def staged(mode: Mode, folder: Path, more: str = "") -> Iterator[Stage]:
     stage = Stage(mode, folder, more)
     try:
-        stage.make()
+        stage.create()
         yield stage
     finally:
-        stage.end()
+        stage.destroy()
 
 
 def until(condition: Callable[[], bool], what: str | Callable[[], str], seconds: float = TIMEOUT) -> None:

@@ -59,21 +59,21 @@ class Row:
     runs: tuple[ClientOutage | None, ...]
 
     @property
-    def back(self) -> float | None:
+    def outage_ms(self) -> float | None:
         """The median outage in milliseconds, or ``None`` if writes never resumed in most runs."""
-        backs = [_outage_ms(r, self.fault) for r in self.runs]
-        middle = statistics.median(backs)
+        outages = [_outage_ms(r, self.fault) for r in self.runs]
+        middle = statistics.median(outages)
         return None if middle == float("inf") else middle
 
     @property
     def cell(self) -> str:
         if all(r is None for r in self.runs):
             return _NO_START
-        if self.back is None:
+        if self.outage_ms is None:
             return "**never back**"
         failed = statistics.median(r.failed for r in self.runs if r is not None)
-        back = f"{self.back / 1000:.{2 if self.fault == 'switchover' else 1}f} s"
-        return f"{back}, {failed:,.0f} failed" if failed else back
+        duration = f"{self.outage_ms / 1000:.{2 if self.fault == 'switchover' else 1}f} s"
+        return f"{duration}, {failed:,.0f} failed" if failed else duration
 
     def as_json(self) -> dict[str, Any]:
         runs = [
@@ -110,7 +110,7 @@ def measure(
         with staged(mode, folder / mode) as stage:
             commands = {p.name: p.build(stage.printed(p.name), folder / f"{mode}-{p.name}") for p in programs}
             for fault in faults:
-                seen: dict[tuple[str, Kind], list[ClientOutage | None]] = {}
+                outages_by_program: dict[tuple[str, Kind], list[ClientOutage | None]] = {}
                 for run in range(runs):
                     print(f"{mode}, {fault}, run {run + 1} of {runs}", file=sys.stderr)
                     try:
@@ -119,11 +119,14 @@ def measure(
                         print(f"left out: {error}", file=sys.stderr)
                         continue
                     for key, outage in outages.items():
-                        seen.setdefault(key, []).append(outage)
-                found = [Row(name, mode, fault, kind, tuple(its)) for (name, kind), its in seen.items()]
-                for row in found:
+                        outages_by_program.setdefault(key, []).append(outage)
+                fault_rows = [
+                    Row(name, mode, fault, kind, tuple(program_outages))
+                    for (name, kind), program_outages in outages_by_program.items()
+                ]
+                for row in fault_rows:
                     print(f"{row.library}, {mode}, {fault}, {row.kind}: {row.cell}", file=sys.stderr)
-                rows += found
+                rows += fault_rows
     return rows
 
 
@@ -144,28 +147,28 @@ def one_fault(
         def ready(program: RunningClient) -> bool:
             return all(program.writes_since(tag, begun) for tag in stage.tags)
 
-        ours = [p for (_, kind), p in programs.items() if kind == "settings"]
+        with_settings = [p for (_, kind), p in programs.items() if kind == "settings"]
 
         def started() -> bool:
-            ended = [p.name for p in ours if p.process.poll() is not None]
+            ended = [p.name for p in with_settings if p.process.poll() is not None]
             assert not ended, f"{', '.join(ended)} ended before writing"
-            return all(map(ready, ours))
+            return all(map(ready, with_settings))
 
         until(
             started,
-            lambda: f"writes by {', '.join(p.name for p in ours if not ready(p))}",
+            lambda: f"writes by {', '.join(p.name for p in with_settings if not ready(p))}",
             START,
         )
         # With default settings, a library may fail to authenticate and retry forever.
-        patience = time.monotonic() + EXTRA_WAIT
-        while time.monotonic() < patience and not all(map(ready, programs.values())):
+        deadline = time.monotonic() + EXTRA_WAIT
+        while time.monotonic() < deadline and not all(map(ready, programs.values())):
             time.sleep(0.1)
         time.sleep(3)
-        lost = stage.tags[0]
+        faulted_tag = stage.tags[0]
         at = now()
-        with stage.fault(fault, lost):
+        with stage.fault(fault, faulted_tag):
             time.sleep(watch)
-            return {key: p.outage((lost,), at) if ready(p) else None for key, p in programs.items()}
+            return {key: p.outage((faulted_tag,), at) if ready(p) else None for key, p in programs.items()}
 
 
 def table(rows: Sequence[Row]) -> str:
@@ -175,8 +178,10 @@ def table(rows: Sequence[Row]) -> str:
     titles = [title for fault in faults for title in (_TITLES[fault], "its own")]
     lines = [f"| library | mode | {' | '.join(titles)} |", "|---" * (2 + len(titles)) + "|"]
     for library, mode in dict.fromkeys((r.library, r.mode) for r in rows):
-        its = [cells.get((library, mode, fault, kind), "") for fault in faults for kind in get_args(Kind)]
-        lines.append(f"| {library} | {mode} | {' | '.join(its)} |")
+        row_cells = [
+            cells.get((library, mode, fault, kind), "") for fault in faults for kind in get_args(Kind)
+        ]
+        lines.append(f"| {library} | {mode} | {' | '.join(row_cells)} |")
     return "\n".join(lines)
 
 
@@ -197,9 +202,9 @@ def main() -> None:
         if reason := program.missing():
             print(f"{program.name} is left out: {reason}", file=sys.stderr)
     with tempfile.TemporaryDirectory(prefix="redkeep-clients-") as folder:
-        there = [p for p in wanted if not p.missing()]
+        installed = [p for p in wanted if not p.missing()]
         modes, faults = options.mode or get_args(Mode), options.fault or get_args(Fault)
-        rows = measure(there, modes, faults, options.runs, options.watch, Path(folder))
+        rows = measure(installed, modes, faults, options.runs, options.watch, Path(folder))
     if options.json:
         options.json.write_text(json.dumps([r.as_json() for r in rows], indent=1))
     print(table(rows))

@@ -64,12 +64,12 @@ def test_applications_start_during_a_failover(stage: Stage, commands: dict[str, 
 def _wait_for_writes(programs: list[RunningClient], stage: Stage, since: int) -> None:
     """Waits until every program has written every tag."""
 
-    def began() -> bool:
+    def all_wrote() -> bool:
         ended = [p for p in programs if p.process.poll() is not None]
-        assert not ended, f"ended before writing: {_lacking(ended, stage, since)}"
+        assert not ended, f"ended before writing: {_describe_silent_programs(ended, stage, since)}"
         return all(_wrote(p, stage, since) for p in programs)
 
-    until(began, lambda: f"writes by {_lacking(programs, stage, since)}")
+    until(all_wrote, lambda: f"writes by {_describe_silent_programs(programs, stage, since)}")
 
 
 def _wait_for_recovery(programs: list[RunningClient], stage: Stage, at: int) -> list[RunningClient]:
@@ -87,7 +87,7 @@ def _wrote(program: RunningClient, stage: Stage, since: int) -> bool:
     return all(program.writes_since(tag, since) for tag in stage.tags)
 
 
-def _lacking(programs: list[RunningClient], stage: Stage, since: int) -> str:
+def _describe_silent_programs(programs: list[RunningClient], stage: Stage, since: int) -> str:
     return "; ".join(
         f"{p.name}: {p.errors[:3]} {[line for line in p.tail if not line.lstrip().startswith('at ')][-8:]}"
         for p in programs
@@ -96,5 +96,5 @@ def _lacking(programs: list[RunningClient], stage: Stage, since: int) -> str:
 
 
 def _problem(program: RunningClient, stage: Stage, at: int) -> str:
-    seen = program.outage(stage.tags[:1], at)
-    return f"{seen}, exit status {program.process.poll()}, {program.tail[-5:]}"
+    outage = program.outage(stage.tags[:1], at)
+    return f"{outage}, exit status {program.process.poll()}, {program.tail[-5:]}"

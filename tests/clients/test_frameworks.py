@@ -30,7 +30,7 @@ pytestmark = [pytest.mark.live, pytest.mark.clients, pytest.mark.timeout(1500)]
 
 PROJECTS = Path(__file__).parent / "projects"
 #: Number of consecutive successful operations after which a program counts as healthy.
-ENOUGH = 20
+HEALTHY_OPERATIONS = 20
 #: Seconds that a program may take to start: on a busy machine, Java needs minutes.
 _START = 900.0
 
@@ -58,8 +58,8 @@ class Project:
     library: str = ""
 
     def missing(self) -> str:
-        lost = [tool for tool in self.tools.split() if shutil.which(tool) is None]
-        return f"not here: {', '.join(lost)}" if lost else ""
+        absent = [tool for tool in self.tools.split() if shutil.which(tool) is None]
+        return f"not installed: {', '.join(absent)}" if absent else ""
 
 
 QUICK = (
@@ -104,7 +104,7 @@ class Running:
         for line in self.process.stdout:
             self.lines.append(line.strip())
 
-    def go(self) -> None:
+    def send_line(self) -> None:
         assert self.process.stdin is not None
         with suppress(BrokenPipeError):  # the program has exited; its output shows why
             self.process.stdin.write("\n")
@@ -112,7 +112,7 @@ class Running:
 
     def hello(self) -> str:
         """Returns the program's ``hello`` line, or its last lines if it exited earlier."""
-        self.go()
+        self.send_line()
         until(lambda: bool(self._greeting()) or self.process.poll() is not None, "hello", _START)
         return self._greeting() or " | ".join(self.lines[-8:])
 
@@ -120,8 +120,8 @@ class Running:
         return next((line for line in self.lines if line.startswith("hello")), "")
 
     def healthy(self, since: int) -> bool:
-        told = [line for line in self.lines[since:] if line == "ok" or line.startswith("failed")]
-        return len(told) >= ENOUGH and set(told[-ENOUGH:]) == {"ok"}
+        outcomes = [line for line in self.lines[since:] if line == "ok" or line.startswith("failed")]
+        return len(outcomes) >= HEALTHY_OPERATIONS and set(outcomes[-HEALTHY_OPERATIONS:]) == {"ok"}
 
 
 @contextmanager
@@ -139,7 +139,7 @@ def running(project: Project, stage: Stage, folder: Path) -> Iterator[Running]:
         "CARGO_TARGET_DIR": str(kept / "cargo"),
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
     }
-    made = subprocess.run(
+    build = subprocess.run(
         ["bash", "-c", _SHELL + project.make],
         cwd=folder,
         env=environment,
@@ -147,7 +147,7 @@ def running(project: Project, stage: Stage, folder: Path) -> Iterator[Running]:
         text=True,
         check=False,
     )
-    assert made.returncode == 0, made.stdout + made.stderr
+    assert build.returncode == 0, build.stdout + build.stderr
     process = subprocess.Popen(
         ["bash", "-c", project.run],
         cwd=folder,
@@ -158,11 +158,11 @@ def running(project: Project, stage: Stage, folder: Path) -> Iterator[Running]:
         stderr=subprocess.STDOUT,
         start_new_session=True,
     )
-    found = Running(process)
-    reader = threading.Thread(target=found.read, daemon=True)
+    program = Running(process)
+    reader = threading.Thread(target=program.read, daemon=True)
     reader.start()
     try:
-        yield found
+        yield program
     finally:
         with suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)  # Celery's worker is a process of its own
@@ -179,19 +179,19 @@ def running(project: Project, stage: Stage, folder: Path) -> Iterator[Running]:
 def test_hello_clear_and_failover(projects: tuple[Project, ...], kind: str, tmp_path: Path) -> None:
     """All projects share one deployment and one failover, because these are slow."""
     mode, _, tls = kind.partition("-")
-    here = [
+    available = [
         p for p in projects if not p.missing() and mode not in find(p.library or p.name).unsupported_modes
     ]
     with staged(cast(Mode, mode), tmp_path, "tls: true\n" if tls else "") as stage, ExitStack() as stack:
-        programs, said = dict[str, Running](), dict[str, str]()
+        programs, greetings = dict[str, Running](), dict[str, str]()
         # Start the programs one at a time. Clearing a cache deletes the keys of all programs, and compiling the next
         # program leaves no CPU time for the first connection of this one.
-        for p in here:
+        for p in available:
             programs[p.name] = stack.enter_context(running(p, stage, tmp_path / p.name))
-            said[p.name] = programs[p.name].hello()
-        assert said == dict.fromkeys(programs, "hello 0")
+            greetings[p.name] = programs[p.name].hello()
+        assert greetings == dict.fromkeys(programs, "hello 0")
         for program in programs.values():
-            program.go()
+            program.send_line()
 
         def wait_healthy(since: dict[str, int]) -> None:
             until(

@@ -533,12 +533,12 @@ def test_signs_hidden_in_long_files_and_containers_are_found(tmp_path: Path) -> 
     olddisk.put(root, f"{docker}/overlay2/{number}/diff/tmp/kinsing", b"\x7fELF" * 9, 0o755)
     olddisk.put(root, "/home/app/.ssh/authorized_keys", "\n" * (5 << 20))
     run = Redkeep(tmp_path)
-    found = run("rescue", "inspect", "root", "--json").json
-    assert found["system"]["users"][0]["keys"] == ["first", "middle"]
-    assert "perhaps more" in str(found["system"]["users"][1]["keys"])
-    assert [entry["runs"] for entry in found["services"]] == [line]
+    inspection = run("rescue", "inspect", "root", "--json").json
+    assert inspection["system"]["users"][0]["keys"] == ["first", "middle"]
+    assert "perhaps more" in str(inspection["system"]["users"][1]["keys"])
+    assert [entry["runs"] for entry in inspection["services"]] == [line]
     files = f"{docker}/overlay2/{number}/diff"
-    signs = {entry["subject"]: entry["severity"] for entry in found["intrusion"]}
+    signs = {entry["subject"]: entry["severity"] for entry in inspection["intrusion"]}
     assert signs[f"{files}/tmp/kinsing"] == "error"
     text = run("rescue", "inspect", "root").stdout
     assert max(map(len, text.splitlines())) <= 80
