@@ -17,7 +17,7 @@ from redkeep.doctor.rules.notchecked import NOT_CHECKED
 
 TESTS = Path(__file__).parents[2]
 #: Helpers that assert the absence of Cluster findings.
-ABSENCE = frozenset({"whole"})
+ABSENCE = frozenset({"is_healthy"})
 
 
 @cache
