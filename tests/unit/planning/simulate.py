@@ -44,6 +44,7 @@ from redkeep.planning.placing.addresses import addresses, decide_tls
 from redkeep.planning.placing.membership import Membership, ObservedRole, StoredMembership, plan_membership
 from redkeep.planning.placing.placement import Placement, place
 from redkeep.planning.replication import current_primary
+from redkeep.run.steps import ACTIONS
 
 SECRETS = Secrets("app-pw", "admin-pw", "replication-pw", "sentinel-pw", "gate-pw", "watch-pw")
 REDIS_7 = Engine("redis", Version(7, 0, 15))
@@ -454,6 +455,7 @@ def plan_of(setup: Setup, world: World) -> Plan:
 
 
 def run_step(setup: Setup, world: World, step: Step) -> World:
+    assert step.action in ACTIONS, "the planner uses an action that run/steps does not implement"
     return _ACTIONS[step.action](setup, world, desired_of(setup, world), step)
 
 

@@ -126,7 +126,9 @@ def test_server_file_splits_save_and_quotes_values() -> None:
 
 
 def test_shown_settings_contain_no_secret() -> None:
-    assert {k for k, v in settings_of(network=TLS).items() if v == "r pw"} <= SECRET_SETTINGS
+    with_password = {name for name, value in settings_of(network=TLS).items() if value == "r pw"}
+    assert with_password
+    assert with_password <= SECRET_SETTINGS
 
 
 def sentinel_lines(engine: Engine = REDIS, network: NodeNetwork = PLAIN, **keys: Any) -> list[str]:
@@ -229,7 +231,7 @@ def test_values_are_compared_regardless_of_spelling(key: str, wanted: str, runni
 )
 def test_same_value_never_fails(key: str, wanted: str, running: str) -> None:
     assert same_value(key, wanted, wanted)
-    assert same_value(key, wanted, running) in (True, False)
+    same_value(key, wanted, running)  # must not raise
 
 
 def test_cluster_creation_uses_short_timeouts() -> None:

@@ -100,10 +100,8 @@ def test_systemd_accepts_the_units(kind: str, tmp_path: Path) -> None:
         check=False,
         timeout=60,
     )
-    unknown_options = [
-        line for line in result.stderr.splitlines() if "redkeep-test" in line and "Unknown" in line
-    ]
-    assert unknown_options == []
+    assert [line for line in result.stderr.splitlines() if "redkeep-test" in line] == []
+    assert result.returncode == 0, result.stderr
 
 
 def test_a_host_with_a_longer_backlog_keeps_it() -> None:

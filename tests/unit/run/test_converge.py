@@ -18,7 +18,7 @@ from redkeep.planning.hostfiles.layout import Layout
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.fleet import Fleet
 from redkeep.run.journal import Journal, read
-from redkeep.run.steps import ACTIONS, Context
+from redkeep.run.steps import Context
 
 StepEffect = Callable[[Step], Awaitable[None]]
 
@@ -213,39 +213,3 @@ async def test_cancelled_run_reports_its_running_steps() -> None:
     with pytest.raises(asyncio.CancelledError):
         await task
     assert [(d.step.node, d.status) for d in deployment.results] == [("a", "failed")]
-
-
-def test_every_planned_action_is_implemented() -> None:
-    assert set(ACTIONS) == {
-        "add-users",
-        "take-over",
-        "close-connections",
-        "install-engine",
-        "prepare-host",
-        "write-files",
-        "start",
-        "assign-slots",
-        "meet",
-        "replicate",
-        "promote",
-        "save-role",
-        "start-anew",
-        "start-anyway",
-        "monitor",
-        "set-sentinel",
-        "set-sentinel-password",
-        "set",
-        "set-users",
-        "reload-tls",
-        "restart",
-        "forget",
-        "switchover",
-        "move-slots",
-        "settle-slots",
-        "announce",
-        "watch-again",
-        "reset-sentinel",
-        "remove-node",
-        "clean-host",
-        "tidy",
-    }
