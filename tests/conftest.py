@@ -14,6 +14,7 @@ from hypothesis import settings
 #: No deadline, because the machine may be busy. CI uses the same examples in every run, so that a failure there is
 #: caused by the change under test. Other runs use random examples.
 settings.register_profile("here", deadline=None, derandomize=bool(os.environ.get("CI")))
+settings.register_profile("thorough", settings.get_profile("here"), max_examples=500)  # make test-all
 settings.load_profile("here")
 
 # Background jobs ignore SIGINT, and the processes that tests start would inherit that.
