@@ -132,10 +132,10 @@ def test_interrupted_reshard_continues_on_another_computer(cluster: Cluster, tmp
 
 
 def test_abandon_an_unfinished_reshard(cluster: Cluster) -> None:
+    before = len(cluster.owners()[2])
     process = cluster.start_reshard(
         "--from", cluster.name(1), "--to", cluster.name(2), "--slots", "3000", "--max-pause", "15ms", "--yes"
     )
-    before = len(cluster.owners()[2])
     until(lambda: len(_slots_of(cluster, 2)) > before, seconds=60, what="the first slots")
     process.kill()
     process.communicate()

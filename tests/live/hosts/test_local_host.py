@@ -14,6 +14,7 @@ import pytest
 from redkeep.errors import CommandFailed
 from redkeep.hosts.local import LocalHost
 from redkeep.model.files import RemoteFile
+from tests.live.servers import until
 
 pytestmark = pytest.mark.live
 
@@ -71,7 +72,7 @@ async def test_command_that_ignores_sigterm_is_killed(host: LocalHost) -> None:
 
 async def test_cancelling_ends_the_command(host: LocalHost) -> None:
     task = asyncio.create_task(host.run("sleep 5714"))
-    await asyncio.sleep(0.2)
+    await asyncio.to_thread(until, lambda: is_running("sleep 5714"))
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
