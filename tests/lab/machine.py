@@ -35,6 +35,12 @@ done
 """
 """systemd-nspawn leaves directories in /tmp when it is killed, so it gets its own /tmp. Status 133 means reboot."""
 
+#: systemd runs these at boot and at each reload, and they find nothing to do in a container. Masked to save CPU time.
+_UNUSED_GENERATORS = (
+    *("cryptsetup", "integritysetup", "veritysetup", "gpt-auto", "hibernate-resume"),
+    *("debug", "getty", "rc-local", "run", "system-update"),
+)
+
 _NSPAWN_SETTINGS = {
     "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1",  # required by newer systemd, supported by older
     "SYSTEMD_NSPAWN_API_VFS_WRITABLE": "network",  # /proc/sys/net is the host's own
@@ -86,6 +92,10 @@ class Machine:
         for home in ("root", "home/ops", "home/nosudo"):
             self._authorize_keys(self.root / home, ssh.authorized_keys)
         self.install_host_key(ssh)
+        generators = self.root / "etc/systemd/system-generators"
+        generators.mkdir(exist_ok=True)
+        for name in _UNUSED_GENERATORS:
+            (generators / f"systemd-{name}-generator").symlink_to(os.devnull)
         kernel = self.root / _KERNEL_FILES_AT.lstrip("/")
         kernel.mkdir()
         for path, content in KERNEL_FILES.items():

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-import time
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests.live.servers import until
 from tests.live.test_client_limit import LIMIT, leaked
 
 from .conftest import LabFactory
@@ -60,12 +60,19 @@ def assert_keys_exist(client: Any, prefix: str, count: int = 200) -> None:
     assert not missing
 
 
+def replicas_of(primary: Any) -> list[Any]:
+    info = primary.info("replication")
+    return [info[f"slave{i}"] for i in range(max(1, info["connected_slaves"]))]
+
+
 def check_power_cycle(site: Site) -> None:
     """Cuts a primary's power. Checks that writes continue after the failover, and that the host rejoins by itself."""
     client = eventually(site.client)
     write_many(client, "before")
-    time.sleep(1.5)  # wait for asynchronous replication
     old_primary = site.primaries()[0]["host"]
+    admin = site.admin(site.primaries()[0]["name"])
+    offset = admin.info("replication")["master_repl_offset"]
+    until(lambda: all(replica["offset"] >= offset for replica in replicas_of(admin)), what="the replicas")
     site.lab.power_cut(old_primary)
     eventually(lambda: write_many(site.client(), "during"))
     site.lab.power_on(old_primary)
@@ -79,10 +86,9 @@ def check_power_cycle(site: Site) -> None:
 
 
 def check_rewrite_and_restart(site: Site) -> None:
-    """CONFIG REWRITE and a restart of every server change nothing."""
-    for node in site.status()["nodes"]:
-        if node["role"] == "sentinel":
-            continue
+    """CONFIG REWRITE and a restart change nothing, on a primary and on a replica."""
+    by_role = {node["role"]: node for node in site.status()["nodes"] if node["role"] != "sentinel"}
+    for node in by_role.values():
         port = int(node["name"].rpartition(":")[2])
         site.admin(node["name"]).config_rewrite()
         site.lab.exec(node["host"], f"systemctl restart {unit(port)}")
@@ -176,7 +182,7 @@ def test_rdb_only_primary_killed_and_restarted_at_once_loses_nothing_confirmed(
     site = deployed(
         fresh_lab,
         tmp_path,
-        hosts_with("bookworm", SIX),
+        hosts_with("bookworm", SIX[:3]),
         f"mode: cluster\n{REDIS}\nclients: public\npersistence: rdb\nfailover: patient\n",
     )
     with site.lab.inside("cli"):

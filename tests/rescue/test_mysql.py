@@ -318,7 +318,7 @@ def test_table_paths_that_point_to_this_host_are_not_read(run: Redkeep, tmp_path
 
 @pytest.mark.parametrize(
     ("program", "word"),
-    [("exec sleep 1000", "did nothing for 1 s"), ("while :; do echo x; done", "far too long")],
+    [("exec sleep 1000", "did nothing for 1 s"), ("while :; do echo x; sleep 0.1; done", "far too long")],
 )
 def test_server_that_never_answers_is_reported(
     run: Redkeep, clean: Path, tmp_path: Path, program: str, word: str
