@@ -14,7 +14,7 @@ import pytest
 
 from redkeep.drill.clientprograms import PROGRAMS, BuiltProgram
 from redkeep.drill.clientwatch import RunningClient, run_client
-from tests.clients.stage import Mode, Stage, staged
+from tests.clients.stage import Mode, Stage, staged, until
 
 
 # The scope is wider than that of the faults, so pytest runs all faults on one deployment before it creates the next.
@@ -37,7 +37,11 @@ def commands(stage: Stage, tmp_path_factory: pytest.TempPathFactory) -> dict[str
 def programs(stage: Stage, commands: dict[str, BuiltProgram]) -> Iterator[list[RunningClient]]:
     """The programs keep running through all faults, because starting them takes longer than a failover."""
     with ExitStack() as stack:
-        yield [
-            stack.enter_context(run_client(name, command, "settings", stage.environment()))
-            for name, command in commands.items()
-        ]
+        running = []
+        for (
+            name,
+            command,
+        ) in commands.items():  # one at a time: Lettuce times out while other JVMs take the CPU
+            running.append(stack.enter_context(run_client(name, command, "settings", stage.environment())))
+            until(lambda: bool(running[-1].ok) or running[-1].process.poll() is not None, f"start of {name}")
+        yield running

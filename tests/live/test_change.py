@@ -91,9 +91,8 @@ def test_apply_resets_settings_and_keeps_users_made_by_hand(cluster: Cluster) ->
 def test_setting_that_needs_a_restart_loses_no_write(cluster: Cluster) -> None:
     password = cluster.run("url", "--reveal", "--json").ok().json["password"]
     owner = Redis(port=cluster.port, password=password, decode_responses=True)
-    tag = next(
-        str(i) for i in range(100_000) if key_slot(str(i).encode()) <= 5460
-    )  # a slot of the first shard
+    # a slot of the first shard
+    tag = next(str(i) for i in range(100_000) if key_slot(str(i).encode()) <= 5460)
     for i in range(200):
         owner.set(f"{{{tag}}}:{i}", i)
     before = run_ids(cluster)

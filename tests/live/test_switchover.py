@@ -264,9 +264,8 @@ def test_refused_when_the_replica_is_cut_off(deployment: Deployment) -> None:
             assert time.monotonic() < deadline
             time.sleep(0.1)
         with deployment.writer() as writer:
-            deployment.run("switchover", first, *YES).error(
-                4, "can take over", "shard 1"
-            )  # no link, or still copying
+            # no link, or still copying
+            deployment.run("switchover", first, *YES).error(4, "can take over", "shard 1")
             writer.wait_for_writes()
         assert writer.longest_gap() < 30
     finally:
@@ -418,7 +417,10 @@ def test_apply_finishes_a_change_of_the_primary(tmp_path: Path) -> None:
     try:
         site.apply()
         old, new = (site.admin(port) for port in site.servers)
-        old.execute_command("FAILOVER", "TO", "127.0.0.1", site.port + 1)
+        until(
+            lambda: old.execute_command("FAILOVER", "TO", "127.0.0.1", site.port + 1),
+            what="an online replica",
+        )
         until(lambda: new.set("k", "v") and old.get("k") == "v", what="the new primary")
         assert [s["action"] for s in site.apply()] == ["save-role", "save-role"]
         assert site.apply() == []

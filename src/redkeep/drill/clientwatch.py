@@ -185,6 +185,7 @@ def run_client(
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
+        start_new_session=True,  # Linux shares the CPU among sessions; a starved program would report outages
     )
     assert process.stdin is not None
     assert process.stdout is not None

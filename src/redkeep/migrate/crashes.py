@@ -40,9 +40,8 @@ async def write_to_disk(sides: Sides) -> None:
     async def write(node: DesiredNode) -> None:
         info = await wait(node)
         if sides.deployment.spec.rdb:
-            await (await fleet.client(node)).pipeline(
-                [("BGSAVE", "SCHEDULE")]
-            )  # another snapshot may have begun
+            # another snapshot may have begun
+            await (await fleet.client(node)).pipeline([("BGSAVE", "SCHEDULE")])
             info = await wait(node)
         if {info["rdb_last_bgsave_status"], info["aof_last_bgrewrite_status"]} != {"ok"}:
             hint = "make room on its disk (redkeep log shows the error), then repeat the command"

@@ -59,9 +59,8 @@ def image(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
             sh("docker rm -f $(docker ps -aq)")
         daemon.terminate()
         daemon.wait(30)
-        sh(
-            f"umount {tmp_path}/run/netns/* {tmp_path}/data 2>/dev/null || true"
-        )  # the daemon does not unmount these
+        # the daemon does not unmount these
+        sh(f"umount {tmp_path}/run/netns/* {tmp_path}/data 2>/dev/null || true")
         for group in Path("/sys/fs/cgroup").glob(f"**/{GROUP}"):
             group.rmdir()
 

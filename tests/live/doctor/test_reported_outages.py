@@ -396,7 +396,7 @@ class TestApplications:
                 subscriber.sendall(b"SUBSCRIBE news\r\n")
                 publish = partial(server.client().publish, "news", "x" * 1_000_000)
                 until(publish)
-                until(lambda: not publish())
+                until(lambda: not all(publish() for _ in range(20)), what="the disconnection")
             finding = doctor(server).only("application-errors")
             run_fix(finding)
             limits = server.client().config_get("client-output-buffer-limit")["client-output-buffer-limit"]

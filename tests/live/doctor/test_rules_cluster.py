@@ -74,9 +74,8 @@ def test_slots_disputed(cluster: Fleet) -> None:
         part.split(" owns")[0]: part for part in finding.evidence.removesuffix(" (CLUSTER NODES)").split("; ")
     }
     assert set(claims) == {f"127.0.0.1:{s.port}" for s in (a, b)}
-    assert (
-        f"127.0.0.1:{a.port}" in claims[f"127.0.0.1:{b.port}"]
-    )  # the node that got the command; Valkey also propagates it to the replica
+    # the node that got the command; Valkey also propagates it to the replica
+    assert f"127.0.0.1:{a.port}" in claims[f"127.0.0.1:{b.port}"]
     assert "CLUSTER COUNTKEYSINSLOT 30" in finding.commands[0]
     for server in (a, b, c):
         server.client().execute_command("CLUSTER", "SETSLOT", 30, "NODE", my_id(a))

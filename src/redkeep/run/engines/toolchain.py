@@ -79,8 +79,7 @@ async def _detect(job: Installation, archive: SourceArchive) -> tuple[dict[str, 
             where=job.where,
             next="install gcc 5 or later as cc; or use source: package or bundled, which need no compiler",
         )
-    missing = (
-        [] if detected.get("c11") else ["cc"]
-    )  # a compiler without the C library's headers also fails that test
+    # a compiler without the C library's headers also fails that test
+    missing = [] if detected.get("c11") else ["cc"]
     others = ("make", "c++") if archive.cplusplus else ("make",)
     return detected, missing + [name for name in others if not detected.get(name)]

@@ -93,9 +93,8 @@ async def _wait_for_voters(context: Context, old: DesiredNode) -> None:
 
     No recent vote can have taken place if the node was never promoted, or if a replica has been connected long enough.
     """
-    view = context.observed.views.get(
-        old.name
-    )  # during an upgrade, it runs another engine than the desired one
+    # during an upgrade, it runs another engine than the desired one
+    view = context.observed.views.get(old.name)
     if (view.engine if view else old.engine).supports(Capability.VOTES_AT_ONCE):
         return
     client = await context.fleet.client(old)
