@@ -48,9 +48,9 @@ check: install
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-# Five files at a time on two cores, since many tests wait for a failover. In the order of their folders: the longest files are in
-# the first ones, and quick unit tests fill the end.
-PYTEST_ALL = $(BIN)/pytest -n 5 --dist loadfile --no-loadscope-reorder --durations=30
+# Runs six files at a time, also on two cores, because many tests wait for a failover. Files start in the order of their folders:
+# the longest files come first, and the quick unit tests come last.
+PYTEST_ALL = $(BIN)/pytest -n 6 --dist loadfile --no-loadscope-reorder --durations=30
 
 # What failed is run once more, alone: it has to pass there, and stands in the output both times. A run that did not come to its end
 # (exit status 2 and up) has failed.
@@ -61,7 +61,7 @@ test: install packages check
 
 # Also the long ones: whole changes of size, versions and hosts under load.
 test-all: install packages check
-	$(PYTEST_ALL)
+	$(PYTEST_ALL) --hypothesis-profile thorough
 
 # What tests use: the bundled server, Debian's packages of other servers, and what the lab's hosts are made of.
 packages: install

@@ -127,13 +127,16 @@ def test_killed_back_command_and_a_crash_leave_one_primary(site: Site, old: Serv
     migrate(site, "--cut-over")
     new = site.admin(site.port)
     before = new.info("server")
+    supervisor = Path(new.config_get("dir")["dir"], "supervisor.pid")
     command = site.run.argv("migrate", "--back", "--yes", "--applications-ready")
     with subprocess.Popen(command, cwd=site.run.folder, env=site.run.variables()) as process:
         until(lambda: role(old) == "master", seconds=30)
         process.kill()
     with suppress(ProcessLookupError):  # the command may have restarted the server already
         os.kill(before["process_id"], signal.SIGKILL)
-        until(lambda: new.info("server")["run_id"] != before["run_id"], seconds=30)
+    # In a Cluster, the command restarts the server. If it was killed after the stop, the server stays stopped.
+    until(lambda: not supervisor.exists() or new.info("server")["run_id"] != before["run_id"], seconds=30)
+    if supervisor.exists():
         min_replicas = int(new.config_get("min-replicas-to-write")["min-replicas-to-write"])
         assert min_replicas or not deployment_has_primary(site)
     assert migrate(site, "--back")["phase"] == "back"
