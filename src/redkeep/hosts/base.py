@@ -104,7 +104,7 @@ class Host(ABC):
         return ""
 
     async def open(self) -> object:
-        """Connects now, instead of with the first command."""
+        """Connects now. Otherwise the first command opens the connection."""
         return None
 
     @abstractmethod
@@ -138,7 +138,7 @@ class Host(ABC):
     ) -> Result:
         """Runs a POSIX shell script (``sh -c``), as root by default (with sudo if the login is not root).
 
-        Pass secrets in ``stdin``. With ``check``, a non-zero status raises ``CommandFailed``. After ``timeout``
+        Pass secrets in ``stdin``. If ``check`` is true, a non-zero status raises ``CommandFailed``. After ``timeout``
         seconds, the command is terminated and ``CommandFailed`` is raised. Errors show ``title``, or else the first
         line of the script.
         """
@@ -151,7 +151,7 @@ class Host(ABC):
         """Writes all files in one round trip. Each file is replaced atomically.
 
         If the folder does not belong to root, pass its owner as ``user``. New folders have mode 0750 and belong to
-        the writing user. Owners are set only if we are root. A file never has wider permissions than its mode, not
+        the writing user. Owners are set only if we are root. A file never has more permissions than its mode, not
         even temporarily.
         """
         if not files:

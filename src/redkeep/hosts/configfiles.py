@@ -50,7 +50,7 @@ class FileSettings(Value):
 
 
 def read_settings(files: ConfigFiles, main: str, more: Sequence[str]) -> FileSettings:
-    """Returns the settings in ``main`` and then in ``more``. ``main`` is empty if the server has no file."""
+    """Returns the settings in the file ``main``, then in the files ``more``. ``main`` is empty if the server has no file."""
     if not main:
         return FileSettings({})
     if main not in files.lines:

@@ -27,7 +27,10 @@ class TcpConnection(Value):
 
 
 async def connections(host: Host, condition: str, *, owners: bool = False) -> list[TcpConnection]:
-    """``condition``: a filter of ``ss``, such as ``sport = :6379``. Raises ``HostError``."""
+    """Returns the open connections that match ``condition``, a filter of ``ss`` such as ``sport = :6379``.
+
+    ``owners``: also find the processes that have each connection open. Raises ``HostError``.
+    """
     options = "-Htnp" if owners else "-Htn"
     result = await host.run(f"ss {options} {shlex.quote(condition)} 2>/dev/null", check=False)
     open_connections = []

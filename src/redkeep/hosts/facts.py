@@ -29,8 +29,8 @@ KERNEL = {
     "net.ipv4.ip_local_reserved_ports": "/proc/sys/net/ipv4/ip_local_reserved_ports",
 }
 
-#: File in the base folder that names the operator who is changing the deployment. It is created accessible to its
-#: owner only, because any user who can open a file can lock it forever.
+#: File in the base folder with the name of the operator who is changing the deployment. Only its owner may
+#: open it, because any user who can open a file can lock it forever.
 OPERATOR_LOCK = "operator.lock"
 
 #: TCP_LISTEN in ``/proc/net/tcp``.
@@ -78,8 +78,8 @@ echo @foreign; for d in BASE/*/data; do
   ls -A "$d" 2>/dev/null | grep -vxE 'lost\+found|\.redkeep-.*' | head -n 3 | sed "s|^|$d/|"
 done
 echo @identity; show BASE/identity
-# The holder has the file open as descriptor 9 (run/lock.py). Taking the lock would block others, and /proc/locks
-# does not list it in a container.
+# The lock holder has the file open as descriptor 9 (run/lock.py). Taking the lock would block others, and /proc/locks
+# does not list the lock in a container.
 echo @operator; l=BASE/OPERATOR_LOCK
 for f in /proc/[0-9]*/fd/9; do [ "$f" -ef "$l" ] && [ -s "$l" ] && cat "$l" && echo && break; done
 echo @users; grep -sH '^user ' BASE/*/conf/users.acl

@@ -36,12 +36,15 @@ def ssh_options(own: Path) -> tuple[str, ...]:
 
 @dataclass
 class HostKeys:
-    """The ``known_hosts`` files of all hosts of a deployment. Accepted keys go into ``own``; ``user`` is only read."""
+    """The ``known_hosts`` files of all hosts of a deployment.
+
+    ``own`` is the deployment's file, which stores accepted keys. ``user`` is the user's file, which is only read.
+    """
 
     own: Path
     accept: Accept = refuse
     user: Path = field(default_factory=lambda: Path("~/.ssh/known_hosts").expanduser())
-    _asking: asyncio.Lock = field(default_factory=asyncio.Lock, repr=False)
+    _prompt_lock: asyncio.Lock = field(default_factory=asyncio.Lock, repr=False)
     #: known_hosts line -> (host, fingerprint), for keys that wait for the prompt
     _unknown: dict[str, tuple[str, str]] = field(default_factory=dict, repr=False)
     _rejected: set[str] = field(default_factory=set, repr=False)
@@ -55,7 +58,7 @@ class HostKeys:
         return entries
 
     async def first_use(self, host: str, label: str, key: str, fingerprint: str) -> bool:
-        """Prompts for an unknown key, together with those of other connecting hosts, and stores accepted keys.
+        """Prompts for an unknown key, together with the keys of other connecting hosts, and stores accepted keys.
 
         ``label`` is the host in ``known_hosts`` format (``[name]:port`` unless the port is 22). ``key`` is its public
         key in OpenSSH format.
@@ -64,7 +67,7 @@ class HostKeys:
         if line in self.lines():
             return True
         self._unknown[line] = host, fingerprint
-        async with self._asking:
+        async with self._prompt_lock:
             if line in self._unknown:  # otherwise another host's prompt included it
                 await asyncio.sleep(_BATCH_SECONDS)
                 batch = dict(self._unknown)

@@ -28,7 +28,7 @@ class LocalHost(Host):
     ``root=True`` uses sudo only if we are not root and sudo needs no password. With ``sudo=False`` everything runs as
     the current user: a local deployment needs no root, and its servers must be able to read its files.
 
-    ``server_user`` is the system user of the deployment's servers (``""``: no dedicated user). Unless it is ``None``,
+    ``server_user`` is the system user of the deployment's servers (``""``: no dedicated user). If it is not ``None``,
     ``connect`` accepts only listeners that belong to that user, root or the current user.
     """
 
@@ -96,7 +96,7 @@ async def _start(command: Sequence[str], *, stdin: IO[bytes] | int, stderr: int)
     """Starts a process in its own session.
 
     If cancelled, finishes starting the process and then terminates it. Otherwise asyncio waits forever for a process
-    whose pipes were not connected yet (seen with Python 3.11.7: Ctrl-C at the start of a stage hung).
+    whose pipes were not connected yet (seen with Python 3.11.7: Redkeep hung after Ctrl-C at the start of a stage).
     """
     starting = asyncio.ensure_future(
         asyncio.create_subprocess_exec(

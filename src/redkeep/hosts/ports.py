@@ -1,4 +1,4 @@
-"""TCP ports of this machine: finds free ones, and the users who own the others."""
+"""TCP ports of this machine: finds free ports, and the users who own the ports that are in use."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ _NLM_F_REQUEST, _ALL_BITS = 1, 0xFFFFFFFF
 
 
 def free_block(count: int) -> int:
-    """Returns the first of ``count`` consecutive free ports whose bus ports are also free.
+    """Returns the first of ``count`` consecutive free ports whose Cluster bus ports are also free.
 
-    All are below 32768, where Linux's ephemeral port range starts.
+    All these ports are below 32768, where Linux's ephemeral port range starts.
     """
     for _ in range(500):
         first = random.randrange(20_000, 21_000 - count)

@@ -1,7 +1,7 @@
 """Reads the limits, supervision, files and package of running servers from their host. Writes nothing.
 
-One script covers all servers of a host, which may run hundreds. Starting processes is the main cost, so the script
-runs each tool once and prefers shell builtins. Data that is unreadable or needs a missing tool is omitted.
+One script covers all servers of a host, which may run hundreds of servers. Starting processes is the main cost, so the
+script runs each tool once and prefers shell builtins. Data that is unreadable or needs a missing tool is omitted.
 """
 
 from __future__ import annotations
@@ -119,7 +119,7 @@ echo @end
 """
 
 #: Only programs in these folders are looked up in the package database.
-_SYSTEM = ("/usr/bin/", "/usr/sbin/", "/bin/", "/sbin/")
+_SYSTEM_FOLDERS = ("/usr/bin/", "/usr/sbin/", "/bin/", "/sbin/")
 #: Matches user-level services that run a server. Other user-level services belong to a terminal or desktop.
 _SERVER_NAME = re.compile("redis|valkey|keydb|sentinel")
 _STARTS_AT_BOOT = ("enabled", "enabled-runtime", "static", "generated", "linked")
@@ -144,7 +144,9 @@ def script(wanted: Sequence[ServerProcess]) -> str:
         FILES="\n  ".join(files),
         READ=shlex.quote(_READ),
         FOLDERS=shlex.join(_unique(w.folder for w in wanted)),
-        EXECUTABLES=shlex.join(_unique(w.executable for w in wanted if w.executable.startswith(_SYSTEM))),
+        EXECUTABLES=shlex.join(
+            _unique(w.executable for w in wanted if w.executable.startswith(_SYSTEM_FOLDERS))
+        ),
     )
 
 
@@ -239,7 +241,9 @@ def _with_real_folder(
 
 
 def _unit(pid: int, groups: str, units: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
-    """Returns the service whose main process is ``pid``. Ignores services that only started it, such as a login."""
+    """Returns the service whose main process is ``pid``. Ignores services that only started the process, such as
+    a login service.
+    """
     for name in re.findall(r"([^/\n]+\.service)$", groups, re.MULTILINE):
         unit = units.get(name, {})
         if unit.get("MainPID") == str(pid):
@@ -259,7 +263,7 @@ def _other_supervisor(groups: str, parent: str, parent_pid: int) -> str:
 
 
 def _gate(unit: Mapping[str, str], supervisor: str, parent: str) -> str:
-    """Returns how Redkeep's start gate is run before each start of this server, or an empty string if it is not."""
+    """Returns how Redkeep's check before each start (gate.sh) is run for this server; empty if it is not run."""
     if match := re.search(r"path=(\S+/bin/gate) ", unit.get("ExecStartPre", "")):
         return f"ExecStartPre={match[1]}"
     if supervisor == "bin/supervise":
@@ -267,13 +271,13 @@ def _gate(unit: Mapping[str, str], supervisor: str, parent: str) -> str:
     return ""
 
 
-_SPANS = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0, "w": 604800.0}
+_UNIT_SECONDS = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0, "w": 604800.0}
 
 
 def seconds(text: str) -> float | None:
     """Parses a systemd time span (``100ms``, ``1min 30s``). Returns ``None`` if it is infinite or missing."""
     parts = re.findall(r"([\d.]+)(us|ms|s|min|h|d|w)\b", text)
-    return sum(float(number) * _SPANS[unit] for number, unit in parts) if parts else None
+    return sum(float(number) * _UNIT_SECONDS[unit] for number, unit in parts) if parts else None
 
 
 def _disks(lines: Sequence[str]) -> dict[str, Disk]:

@@ -50,7 +50,10 @@ async def connect(spec: Spec, folder: Path, accept: Accept) -> Sessions:
 
 
 async def connect_removed(entries: Mapping[str, Mapping[str, Any]], folder: Path) -> Sessions:
-    """Connects to hosts that were removed from the deployment file, using the hosts' records. Refuses unknown keys."""
+    """Connects to hosts that were removed from the deployment file, using their stored ``entries``.
+
+    Refuses unknown host keys.
+    """
     hosts = [HostSpec.model_validate(e["entry"]) for e in entries.values() if e.get("entry")]
     return await open_hosts(_logins(hosts), HostKeys(folder / "known_hosts", refuse))
 

@@ -79,7 +79,8 @@ def with_timeout(script: str, timeout: float) -> list[str]:
 def as_user(user: str) -> str:
     """Returns the prefix with which root runs a command as ``user``; empty if ``user`` is empty.
 
-    Use it for all access to folders that ``user`` can write to, even reads: they may contain links to root's files.
+    Use the prefix for all access to folders that ``user`` can write to, even for reading. Such folders may contain
+    links to root's files.
     """
     if not user:
         return ""
@@ -88,7 +89,10 @@ def as_user(user: str) -> str:
 
 
 def timed_out(status: int, seconds: float, timeout: float) -> bool:
-    """Whether ``timeout`` stopped the command. A script can also exit with 124 or 137 by itself, so check the time."""
+    """Whether the program ``timeout`` stopped the command.
+
+    A script can also exit with 124 or 137 by itself, so the elapsed ``seconds`` are checked too.
+    """
     return status in (124, 137) and seconds >= timeout
 
 

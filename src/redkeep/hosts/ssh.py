@@ -45,7 +45,7 @@ KEEPALIVE_SECONDS, KEEPALIVE_COUNT = 5, 3
 #: Maximum output of a command in bytes. Hosts with many servers print a few MB.
 OUTPUT_LIMIT = 64 << 20
 #: Maximum concurrent commands on one session; sshd's MaxSessions is 10 by default.
-SESSIONS = 8
+MAX_CONCURRENT_COMMANDS = 8
 #: Host key types to try, to find the key that matches the fingerprint in the deployment file.
 _KEY_KINDS = ["ssh-ed25519", "ecdsa-sha2-nistp256", "rsa-sha2-512"]
 #: An empty ``known_hosts`` in asyncssh's format: no keys, no CAs, no revoked keys, ...
@@ -105,7 +105,7 @@ class SshHost(Host):
         self._dependents: set[SshHost] = set()
         self._connection: Connection | None = None
         self._opening = asyncio.Lock()
-        self._slots = asyncio.Semaphore(SESSIONS)
+        self._command_limit = asyncio.Semaphore(MAX_CONCURRENT_COMMANDS)
         self._user = ""
         self._address = ("", 0)
         self._sudo_works = False
@@ -135,7 +135,7 @@ class SshHost(Host):
                     f"sshd of {self.name} does not allow forwarding (AllowTcpForwarding)"
                 ) from None
             kind = ConnectionRefusedError if "refused" in error.reason.lower() else OSError
-            # sshd reports this for every immediate failure, whatever the cause
+            # sshd reports "open failed" for every immediate failure, whatever the cause
             vague = error.reason == "open failed"
             reason = "unreachable (no route, or refused)" if vague else error.reason
             raise kind(reason) from None
@@ -143,13 +143,16 @@ class SshHost(Host):
             raise ssherrors.lost(self.name, self._login, error) from error
 
     async def connect_to_sshd(self) -> Streams:
-        """Opens a plain TCP connection, to find out whether the network works. Call ``open`` first; it may fail."""
+        """Opens a plain TCP connection, to find out whether the network works.
+
+        Call ``open`` first, because it sets the address. It does not matter whether ``open`` succeeds.
+        """
         if self._bastion:
             return await self._bastion.connect(*self._address, timeout=CONNECT_TIMEOUT)
         return await asyncio.open_connection(*self._address)
 
     async def session(self, script: str) -> Session:
-        """See ``Host.session``. It does not count towards the ``SESSIONS`` limit."""
+        """See ``Host.session``. The command does not count towards the ``MAX_CONCURRENT_COMMANDS`` limit."""
         try:
             connection = await self.open()
             sudo = "" if self._user == "root" else "sudo -n "
@@ -176,7 +179,7 @@ class SshHost(Host):
     async def _execute(self, script: str, *, stdin: bytes | Path, timeout: float, root: bool) -> Result:
         # Enforce the timeout on the host too, or the command would outlive a lost session.
         command = shlex.join(with_timeout(script, timeout))
-        async with self._slots:
+        async with self._command_limit:
             connection = await self.open()
             sudo = root and self._user != "root"
             result = await self._run(connection, f"sudo -n {command}" if sudo else command, stdin, timeout)

@@ -21,7 +21,7 @@ def key_unknown(host: str, label: str, offered: str) -> HostUnreachable:
     return HostUnreachable(
         f"the SSH host key of {host} is not known, and was not accepted",
         where=f"{label}: {offered}",
-        next="accept the key when asked, log in once with ssh, or put it into the deployment file as fingerprint:",
+        next="accept the key when asked, log in once with ssh, or set the host's `fingerprint` in the deployment file",
     )
 
 
