@@ -33,7 +33,7 @@ NO_LISTENER = "no server listens there (connection refused)"
 
 _CHUNK = 1 << 16
 
-#: An array that claims ten million elements or more.
+#: Matches the header of an array that announces ten million elements or more.
 _HUGE_ARRAY = re.compile(rb"\r\n[*%~>]\d{8,}\r\n")
 
 
@@ -73,7 +73,7 @@ class Client:
         self.limit = limit
         self._received, self._tail = 0, b"\r\n"
         #: Replies come in the order of the commands, so only one task at a time may use the connection.
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     @classmethod
     async def open(
@@ -90,7 +90,7 @@ class Client:
 
         AUTH is sent together with the first command, which saves a round trip.
 
-        Raises ``NodeUnreachable`` (``where`` names the server).
+        Raises ``NodeUnreachable`` (``where`` is the server's name in errors).
         """
         certificate = ""
         try:
@@ -104,7 +104,7 @@ class Client:
         return cls(reader, writer, where=where, timeout=timeout, login=login, certificate=certificate)
 
     async def call(self, *command: Arg) -> Reply:
-        """Sends one command and returns its reply. Raises an error reply."""
+        """Sends one command and returns its reply. Raises ``ReplyError`` if the reply is an error."""
         (reply,) = await self.all([command])
         return reply
 
@@ -119,18 +119,18 @@ class Client:
         auth = [("AUTH", login.user, login.password)] if login else []
         locked = False
         try:
-            async with self._turn, asyncio.timeout(self.timeout if timeout is None else timeout):
+            async with self._lock, asyncio.timeout(self.timeout if timeout is None else timeout):
                 locked = True
                 self._received = 0
                 packed = (hiredis.pack_command(cast(Any, tuple(c))) for c in [*auth, *commands])
                 self._writer.write(b"".join(packed))
                 await self._writer.drain()
-                auth_reply = await self._next() if login else None
+                auth_reply = await self._next_reply() if login else None
                 if isinstance(auth_reply, ReplyError):
                     auth_reply.where = self._where
                     self.close()
                     raise auth_reply
-                return [await self._next() for _ in commands]
+                return [await self._next_reply() for _ in commands]
         except (OSError, TimeoutError, EOFError) as error:
             self.close()
             raise _unreachable(self._where, error) from error
@@ -153,20 +153,20 @@ class Client:
         if self._login is not None:
             await self.call("PING")
         try:
-            async with self._turn, asyncio.timeout(self.timeout):
+            async with self._lock, asyncio.timeout(self.timeout):
                 self._writer.write(hiredis.pack_command(cast(Any, command)))
                 await self._writer.drain()
         except (OSError, TimeoutError) as error:
             self.close()
             raise _unreachable(self._where, error) from error
 
-    async def _next(self) -> Reply:
+    async def _next_reply(self) -> Reply:
         try:
             while (reply := self._parser.gets()) is False:
                 data = await self._reader.read(_CHUNK)
                 if not data:
                     raise EOFError("connection closed by the server")
-                # The parser allocates an array at its claimed length before the elements arrive.
+                # The parser allocates an array at its announced length before the elements arrive.
                 self._received += len(data)
                 if self.limit and (self._received > self.limit or _HUGE_ARRAY.search(self._tail + data)):
                     raise EOFError("the reply is too large")
@@ -182,7 +182,7 @@ class Client:
         """Returns the next Pub/Sub message, or ``None`` on timeout."""
         try:
             async with asyncio.timeout(timeout):
-                return await self._next()
+                return await self._next_reply()
         except TimeoutError:
             return None
         except (OSError, EOFError) as error:
@@ -194,9 +194,9 @@ class Client:
 
         Servers close idle connections too: a Sentinel runs CLIENT KILL on each server whose role it changes.
         """
-        if not self.closed and not self._turn.locked():
+        if not self.closed and not self._lock.locked():
             with suppress(TimeoutError):  # there is nothing to read, as expected
-                async with self._turn, asyncio.timeout(0):
+                async with self._lock, asyncio.timeout(0):
                     with suppress(OSError, EOFError):
                         await self._reader.read(1)
                     self.close()

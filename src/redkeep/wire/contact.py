@@ -19,17 +19,17 @@ from redkeep.wire import replies
 from redkeep.wire.client import NO_ANSWER, NO_LISTENER, Client, Login, Opener
 from redkeep.wire.tls import TlsStream, over_tls
 
-#: Maximum bytes of one reply. The views of a Cluster of a thousand nodes need a tenth of this.
-_LIMIT = 32 << 20
+#: Maximum bytes of one reply. The replies of a node in a Cluster of a thousand nodes need a tenth of this.
+_MAX_REPLY_BYTES = 32 << 20
 #: A server without TLS reads the handshake as an incomplete command and waits, so the timeout is short.
 _HANDSHAKE_SECONDS = 1.5
 _PROTECTED = "protected mode: only loopback connections are accepted"
-#: Replies to AUTH from a server without a password: since 6.0, and before.
-_NOT_NEEDED = ("without any password", "no password is set")
+#: Replies to AUTH from a server without a password: the text since Redis 6.0, and the older text.
+_NO_PASSWORD_REPLIES = ("without any password", "no password is set")
 
 
 class Trust(Value):
-    """How certificates are verified: against ``context``, and for ``name`` where the context checks names."""
+    """How certificates are verified: against ``context``, and for ``name`` if the context checks host names."""
 
     context: ssl.SSLContext
     name: str | None = None
@@ -45,10 +45,10 @@ class ContactResult(Value):
 async def contact(
     opener: Opener, *, where: str, tls_first: bool, trust: Trust | None, timeout: float
 ) -> ContactResult:
-    """Tries plain TCP and TLS, the likelier one first. Server failures are returned, never raised."""
+    """Tries plain TCP and TLS, in the order that ``tls_first`` sets. Server failures are returned, never raised."""
     failed: dict[bool, ContactResult] = {}
     for tls in (tls_first, not tls_first):
-        result = await _try(opener, where, tls, trust, timeout)
+        result = await _connect_and_ping(opener, where, tls, trust, timeout)
         if result.client is not None or not result.visit.connects or result.visit.tls:
             return result
         failed[tls] = result
@@ -75,7 +75,9 @@ async def contact_bus(opener: Opener, *, timeout: float) -> Visit:
         writer.close()
 
 
-async def _try(opener: Opener, where: str, tls: bool, trust: Trust | None, timeout: float) -> ContactResult:
+async def _connect_and_ping(
+    opener: Opener, where: str, tls: bool, trust: Trust | None, timeout: float
+) -> ContactResult:
     try:
         async with asyncio.timeout(timeout):
             reader, writer = await opener()
@@ -92,7 +94,7 @@ async def _try(opener: Opener, where: str, tls: bool, trust: Trust | None, timeo
             return ContactResult(Visit("open", f"no TLS: {_describe(error)}"))
         reader = writer = stream
     digest = certificate.sha256 if certificate else ""
-    client = Client(reader, writer, where=where, timeout=timeout, certificate=digest, limit=_LIMIT)
+    client = Client(reader, writer, where=where, timeout=timeout, certificate=digest, limit=_MAX_REPLY_BYTES)
     return await _ping(client, Visit("open", tls=tls, certificate=certificate))
 
 
@@ -126,7 +128,9 @@ async def log_in(client: Client, login: Login) -> tuple[str, str]:
     """
     command = ("AUTH", login.password) if login.user == "default" else ("AUTH", login.user, login.password)
     auth_reply, info = await client.pipeline([command, ("INFO", "server")])
-    if isinstance(auth_reply, ReplyError) and not any(known in auth_reply.what for known in _NOT_NEEDED):
+    if isinstance(auth_reply, ReplyError) and not any(
+        known in auth_reply.what for known in _NO_PASSWORD_REPLIES
+    ):
         return auth_reply.what, ""
     return "", replies.info(info).get("run_id", "") if isinstance(info, bytes) else ""
 

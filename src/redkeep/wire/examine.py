@@ -30,7 +30,7 @@ from redkeep.wire.client import Client
 _HELLO = "__sentinel__:hello"
 
 #: Commands that can take over or stop a server. Some installations rename them.
-TAKEOVER = ("config", "module", "debug", "replicaof", "shutdown")
+_DANGEROUS_COMMANDS = ("config", "module", "debug", "replicaof", "shutdown")
 
 #: ACL permission -> a command that a Sentinel needs to monitor a server or change its role. A role change is one
 #: transaction (sentinelSendReplicaOf in sentinel.c), so a single denied command keeps every failover from finishing.
@@ -47,14 +47,15 @@ NEEDED_BY_SENTINELS: dict[str, tuple[str, ...]] = {
 }
 
 _SLOTS, _SENTINEL_ID = ("CLUSTER", "SLOTS"), ("SENTINEL", "MYID")
-#: Commands sent to every server, by their key in ``Details.refused``. The first four are part of its view.
+#: Commands sent to every server, by their key in ``Details.refused``. The first four are also sent for
+#: the server's ``NodeView``.
 _QUERIES: dict[str, tuple[str, ...]] = {
     "config": ("CONFIG", "GET", "*"),
     "acl": ("ACL", "LIST"),
     "cluster": ("CLUSTER", "NODES"),
     "sentinel": ("SENTINEL", "MASTERS"),
     "modules": ("MODULE", "LIST"),
-    "commands": ("COMMAND", "INFO", *TAKEOVER, "multi", "exec", "slaveof", "client"),
+    "commands": ("COMMAND", "INFO", *_DANGEROUS_COMMANDS, "multi", "exec", "slaveof", "client"),
     "latency": ("LATENCY", "LATEST"),
     "clients": ("CLIENT", "LIST", "TYPE", "pubsub"),
     "refusals": ("ACL", "LOG", "50"),
@@ -64,7 +65,7 @@ _QUERIES: dict[str, tuple[str, ...]] = {
 COMMANDS = (*list(_QUERIES.values())[4:], _SLOTS, _SENTINEL_ID)
 
 #: Keys that the known attacks use (honeypot reports; Redis exploits that write cron and SSH files).
-KNOWN_KEYS = (
+_ATTACK_KEYS = (
     "backup1", "backup2", "backup3", "backup4", "crackit", "crackit_key", "weaponized", "trojan1", "trojan2", "trojan3",
     "trojan4", "1", "x", "xx", "xxx", "ssh_key", "sshkey", "kinsing", "watchdog", "bash1", "bash2", "bash3",
 )  # fmt: skip
@@ -79,7 +80,7 @@ _SCAN_COUNT, _SCAN_CALLS = 5_000, 20
 #: The default number of databases.
 _MAX_DATABASES = 16
 
-#: Hello messages come every two seconds.
+#: Seconds to listen for hello messages. Each Sentinel sends one every two seconds.
 _HELLO_SECONDS = 2.3
 #: Minimum seconds between the two samples of INFO replication.
 _SAMPLE_INTERVAL = 0.12
@@ -141,7 +142,7 @@ async def _large_clients(client: Client, view: NodeView) -> tuple[dict[str, str]
 
 
 async def _evictable_queues(client: Client, view: NodeView) -> tuple[str, ...]:
-    """Returns the job queue programs of all databases, if the server has evicted keys."""
+    """Returns the job queue programs that have keys in any database, if the server has evicted keys."""
     if view.info.get("evicted_keys", "0") == "0":
         return ()
     programs = await job_queues(client)
@@ -154,7 +155,7 @@ async def _evictable_queues(client: Client, view: NodeView) -> tuple[str, ...]:
 
 
 async def job_queues(client: Client) -> tuple[str, ...]:
-    """Returns the job queue programs that have keys here. Scans only a part of a large database."""
+    """Returns the job queue programs that have keys in the selected database. Scans only a part of a large database."""
     programs = []
     for program, pattern in QUEUES.items():
         cursor: Any = "0"
@@ -286,10 +287,10 @@ def _stalls(reply: Any) -> dict[str, int]:
 
 
 async def _samples(client: Client, view: NodeView) -> tuple[tuple[Sample, ...], str]:
-    """Returns the first bytes of small strings (``KNOWN_KEYS`` and some others), and the error if reading is denied."""
+    """Returns the first bytes of small strings (``_ATTACK_KEYS`` and some others), and the error if reading is denied."""
     if not view.keys:
         return (), ""
-    names: list[bytes | str] = list(KNOWN_KEYS)
+    names: list[bytes | str] = list(_ATTACK_KEYS)
     first = [("READONLY",)] if view.cluster else []
     scanned = (await client.pipeline([*first, ("SCAN", "0", "COUNT", _KEYS)]))[-1]
     if len(_items(scanned)) == 2:

@@ -12,7 +12,7 @@ from redkeep.model.topology import Address, NodeView, SentinelEntry, Unreachable
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
-_SERVER = (
+_VIEW_COMMANDS = (
     ("INFO",),
     ("CONFIG", "GET", "*"),
     ("ACL", "LIST"),
@@ -35,14 +35,14 @@ async def observe(client: Client) -> NodeView:
 async def observe_with(
     client: Client, more: Sequence[tuple[str, ...]]
 ) -> tuple[NodeView, dict[tuple[str, ...], Any]]:
-    """Like ``observe``, but also sends ``more`` in the same round trip, and returns all replies by command."""
-    commands = (*_SERVER, *more)
+    """Like ``observe``, but also sends the commands ``more`` in the same round trip, and returns all replies by command."""
+    commands = (*_VIEW_COMMANDS, *more)
     results = await client.pipeline(commands)
-    answers = results[: len(_SERVER)]
+    answers = results[: len(_VIEW_COMMANDS)]
     if isinstance(answers[0], ReplyError):
         raise answers[0]
     for answer in answers:
-        # A loading server answers INFO but not the rest. The partial view would look complete.
+        # A loading server answers INFO, but not the other commands. The partial view would look complete.
         if isinstance(answer, ReplyError) and answer.code == "LOADING":
             raise answer
     try:
@@ -74,12 +74,12 @@ def _settings(reply: Any) -> dict[str, str]:
 
 
 async def _view(client: Client, answers: Sequence[Any]) -> NodeView:
-    """``answers``: the replies to ``_SERVER``."""
+    """``answers``: the replies to ``_VIEW_COMMANDS``."""
     raw_info, config, acl, nodes, cluster_info, primaries = answers
     info = replies.info(raw_info)
     monitored, peer_password, announce = await _monitored(client, primaries)
     if "redis_version" not in info and "valkey_version" not in info:
-        raise ValueError("INFO names no version")
+        raise ValueError("INFO has no version")
     is_replica = info.get("role") == "slave"
     sentinel = info.get("redis_mode") == "sentinel" or info.get("server_mode") == "sentinel"
     offset = info.get("slave_repl_offset") if is_replica else info.get("master_repl_offset")

@@ -13,7 +13,7 @@ from redkeep.model.topology import Address, ClusterNode, ClusterView, ReplicaLin
 
 _TOO_LARGE = 1 << 64
 
-#: Maximum number of nodes in one reply. A Cluster has at most a thousand, so more than this is invalid.
+#: Maximum number of nodes in one reply. A Cluster has at most a thousand nodes, so a longer reply is invalid.
 _MAX_NODES = 2000
 
 
@@ -38,7 +38,7 @@ def info(reply: Any) -> dict[str, str]:
 
 
 def seconds(reply: Any) -> float:
-    """Parses TIME into Unix seconds. Raises an error reply."""
+    """Parses TIME into Unix seconds. Raises ``ReplyError`` if the reply is an error."""
     if isinstance(reply, ReplyError):
         raise reply
     whole, microseconds = reply

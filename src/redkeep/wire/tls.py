@@ -1,4 +1,4 @@
-"""TLS over any pair of streams, such as a channel through SSH, for which asyncio's own TLS has no transport."""
+"""TLS over any pair of streams. asyncio's own TLS needs a transport, which a channel through SSH does not have."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ _ANY_DATE = 0x200000
 
 
 def client_context(trusted: bytes, *, names: bool = False) -> ssl.SSLContext:
-    """Returns a context that trusts these certificates (PEM) and those that they issued, ignoring validity dates.
+    """Returns a context that trusts these certificates (PEM) and all certificates issued by them. Ignores dates.
 
     An expired certificate or a wrong clock must not prevent a repair. ``names``: also check the host name passed to
     ``over_tls``.
@@ -106,7 +106,10 @@ def client_context(trusted: bytes, *, names: bool = False) -> ssl.SSLContext:
 
 
 def tls_context(ca: Path | None) -> ssl.SSLContext:
-    """Returns a context that trusts ``ca`` for any host name. The default is the system CAs, with a name check."""
+    """Returns a context that trusts ``ca`` for any host name.
+
+    If ``ca`` is ``None``, the context trusts the system CAs and checks the host name.
+    """
     if ca is None:
         return ssl.create_default_context()
     try:
