@@ -36,7 +36,11 @@ Announced = dict[Address, bool]
 
 @dataclass
 class _Discovery:
-    """The results so far. ``local``: a seed is a loopback address, so announced loopback addresses are usable."""
+    """The results so far.
+
+    ``local``: a seed (an address that discovery starts from) is a loopback address, so announced loopback addresses
+    are usable.
+    """
 
     visitors: Visitors
     primary_names: frozenset[str]
@@ -137,7 +141,7 @@ async def explore(
 
 
 def _is_usable(address: Address, local: bool) -> bool:
-    """An announced loopback address refers to the server's own machine, so it is useful only if that is ``local``."""
+    """An announced loopback address refers to the server's own machine, so it is usable only if ``local`` is true."""
     return bool(address.port) and (local or not is_loopback(address.host))
 
 

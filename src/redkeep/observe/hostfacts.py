@@ -54,7 +54,7 @@ async def with_this_machine(
 async def with_processes(checkup: Checkup, hosts: Mapping[str, Host], *, root: bool = True) -> Checkup:
     """Adds the process facts of each node. Skips unreachable hosts.
 
-    ``root=False``: reads as the SSH user first, and uses passwordless sudo only where that fails.
+    ``root=False``: reads as the SSH user first, and uses passwordless sudo only for what this user cannot read.
     """
     by_node: dict[str, ProcessFacts] = {}
 
@@ -102,7 +102,8 @@ async def _with_logs(checkup: Checkup, hosts: Mapping[str, Host]) -> Checkup:
 def by_port(units: Iterable[ServerLog], spec: Spec | None) -> dict[str, ServerLog]:
     """Returns port -> the unit of the server that should listen there.
 
-    With ``spec``, only the deployment's own units count: the distribution's unit for the same port is off on purpose.
+    If ``spec`` is given, only the deployment's own units count, because the distribution's unit for the same port is
+    stopped on purpose.
     """
     own = f"redkeep-{spec.name}-" if spec else "redkeep-"
     ordered = sorted(units, key=lambda u: u.unit.startswith(own))
@@ -152,7 +153,7 @@ async def _processes(
 
 
 def is_here(address: str) -> bool:
-    """Whether an interface of this machine has this IP address: only those can be bound."""
+    """Whether an interface of this machine has this IP address. A socket can bind only to such addresses."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     try:
         with socket.socket(family, socket.SOCK_DGRAM) as probe:

@@ -41,19 +41,19 @@ async def with_machines(checkup: Checkup, machines: Mapping[str, Host], spec: Sp
     unique = {address: names[0] for address, names in owners.items() if len(names) == 1}
     zones = {name: host.zone or "" for name, host in described.items()}
     views = {a: HostView(facts[name], zones.get(name, ""), login=name) for a, name in unique.items()}
-    skipped_hosts = (*checkup.skipped_hosts, *_unusable(facts, owners))
+    skipped_hosts = (*checkup.skipped_hosts, *_skipped_machines(facts, owners))
     checkup = replace(checkup, hosts={**checkup.hosts, **views}, skipped_hosts=skipped_hosts)
     return await with_processes(checkup, {a: remote[name] for a, name in unique.items()}, root=False)
 
 
 def _addresses(name: str, host: Host, facts: HostFacts, described: HostSpec | None) -> set[str]:
-    """Returns all addresses of a machine, including the SSH address: a NAT address is on no interface."""
+    """Returns all addresses of a machine, including the SSH address: no interface has a NAT address."""
     configured = (described.private, described.public, described.ssh_host) if described else ()
     peer = () if is_loopback(host.peer) else (host.peer,)
     return {name, *facts.addresses, *peer, *filter(None, configured)}
 
 
-def _unusable(
+def _skipped_machines(
     by_host: Mapping[str, HostFacts | Unreachable], owners: Mapping[str, list[str]]
 ) -> Iterable[SkippedHost]:
     used = {name for names in owners.values() for name in names}
@@ -66,4 +66,6 @@ def _unusable(
     for address, names in owners.items():
         if len(names) > 1:
             reason = f"{address} is an address of {listed(names)}"
-            yield from (SkippedHost(name, "host", reason, "name only one of these hosts") for name in names)
+            yield from (
+                SkippedHost(name, "host", reason, "specify only one of these hosts") for name in names
+            )

@@ -17,7 +17,7 @@ from redkeep.model.checkup import Outcome
 from redkeep.planning.placing.probes import HERE, Probe
 
 #: Seconds until a port counts as filtered; long enough for one retransmission of a lost packet.
-LIMIT = 3
+TIMEOUT_SECONDS = 3
 
 #: Uses bash's /dev/tcp, so the host needs no extra tool. Prints one line per target: number, status, message.
 _SCRIPT = r"""
@@ -44,12 +44,12 @@ async def _from_here(wanted: list[Probe]) -> list[Probe]:
     async def connect(item: Probe) -> Probe:
         async with semaphore:
             try:
-                async with asyncio.timeout(LIMIT):
+                async with asyncio.timeout(TIMEOUT_SECONDS):
                     _, writer = await asyncio.open_connection(item.address, item.port)
                 writer.close()
                 return replace(item, outcome="open")
             except TimeoutError:
-                return replace(item, outcome="timeout", detail=f"no answer within {LIMIT} s")
+                return replace(item, outcome="timeout", detail=f"no answer within {TIMEOUT_SECONDS} s")
             except ConnectionRefusedError:
                 return replace(item, outcome="refused")
             except OSError as error:
@@ -60,9 +60,11 @@ async def _from_here(wanted: list[Probe]) -> list[Probe]:
 
 async def _from_host(host: Host, wanted: list[Probe]) -> list[Probe]:
     calls = "\n".join(f"try {i} {item.address} {item.port} &" for i, item in enumerate(wanted))
-    timeout = 30 + LIMIT * (1 + len(wanted) // 50)
+    timeout = 30 + TIMEOUT_SECONDS * (1 + len(wanted) // 50)
     try:
-        result = await host.run(_SCRIPT.format(limit=LIMIT, calls=calls), timeout=timeout, check=False)
+        result = await host.run(
+            _SCRIPT.format(limit=TIMEOUT_SECONDS, calls=calls), timeout=timeout, check=False
+        )
     except HostError:
         return []
     probes = []

@@ -17,10 +17,10 @@ from redkeep.wire.client import Opener
 
 @dataclass
 class Visitors:
-    """``here`` queries every node. A node that it cannot reach is queried by the first of ``others`` that can.
+    """``here`` queries every node. If it cannot reach a node, the first of ``others`` that can reach it is used.
 
     ``visits`` holds the results by vantage point. ``loopback_host`` is the machine that loopback addresses refer to:
-    this one, unless only another host has a server at the loopback address that the user gave.
+    this machine, unless only another host has a server at the loopback address that the user gave.
     """
 
     here: Visitor

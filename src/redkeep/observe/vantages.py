@@ -1,4 +1,4 @@
-"""Opens SSH sessions to the hosts named on the command line: vantage points, and machines to examine.
+"""Opens SSH sessions to the hosts given on the command line: vantage points, and machines to examine.
 
 Aliases, keys and host key prompts work as in ``apply``. An unreachable host is reported and skipped.
 """
@@ -34,7 +34,7 @@ _LOGIN = re.compile(r"(?:[^\s@-][^\s@]*@)?(?:\[[0-9A-Fa-f:.]+\]|\w[\w.-]*)(?::\d
 class HostSelection(Value):
     """The hosts as the user typed them: ``[user@]host[:port]``, an alias in ~/.ssh/config, or a name in ``spec``.
 
-    ``described``: hosts with a login in the deployment file that the user did not name.
+    ``described``: hosts with a login in the deployment file that the user did not specify.
     ``folder``: the deployment's local folder.
     """
 
@@ -79,7 +79,8 @@ async def vantage_points(
 ) -> AsyncIterator[VantagePoints]:
     """Opens the sessions, and closes them on exit. Raises ``UsageError`` for an invalid login.
 
-    ``ready``: existing sessions by host name, which are reused and left open. ``failed``: those that are not usable.
+    ``ready``: existing sessions by host name, which are reused and left open.
+    ``failed``: the errors of hosts whose existing session is not usable.
     """
     logins = list(dict.fromkeys([*wanted.vantages, *wanted.machines, *wanted.described]))
     for login in logins:

@@ -26,7 +26,7 @@ from redkeep.wire.examine import COMMANDS, examine, resample_replication
 from redkeep.wire.observe import observe_with, unreachable
 from redkeep.wire.tls import tls_context
 
-#: Seconds that a node may take to connect, and for each of its answers.
+#: Timeout in seconds for connecting to a node, and for each of its answers.
 TIMEOUT = 3.0
 
 #: Maximum number of concurrent connections.
@@ -65,8 +65,9 @@ Answer = tuple[Visit, NodeReport | None]
 class Visitor:
     """Connects to servers from one vantage point.
 
-    ``logins``: by address; the default is under ``None``. If the default is rejected, the others are tried, since
-    Sentinels may have their own password. ``tls``: try TLS first; ``schemes`` overrides this by address.
+    ``logins``: by address; the default login has the key ``None``. If it is rejected, the other logins are tried,
+    because Sentinels may have their own password. ``tls``: try TLS first; ``schemes`` overrides this by address.
+    ``named``: the addresses that the user gave. ``own_ca``: ``context`` trusts the user's own CA (--ca).
     ``remote``: connects from another machine, where only ``trusted_loopback`` addresses on loopback get the password.
     """
 
@@ -171,9 +172,7 @@ class Visitor:
             )
         encrypted = bool(visit.certificate and visit.certificate.trusted)
         if visit.tls and not encrypted:
-            return (
-                "the password was not sent: the server's certificate is not trusted (--ca FILE names the CA)"
-            )
+            return "the password was not sent: the server's certificate is not trusted (give its CA with --ca FILE)"
         named = address in self.named
         peer = Peer(ip, named=named, from_trusted=from_trusted, encrypted=encrypted, own_ca=self.own_ca)
         return self.policy.withheld(peer)
