@@ -19,7 +19,7 @@ from redkeep.model.events import Emit, ignore
 from redkeep.run.progress import ProgressMeter
 
 _MAX_LISTED = 1000
-#: A key as the target has it, and whether both servers report exact expiry times.
+#: A key's metadata and value in the target, and whether both servers report exact expiry times.
 _TargetKey = tuple[KeyInfo | None, HashedValue | None, bool]
 
 
@@ -114,7 +114,9 @@ async def compare(
 def common_features(source: Primaries, target: Primaries) -> ValueFeatures:
     """Returns the value features that both sides support."""
     fields = all(p.supports(Capability.FIELD_TTL) for p in (source, target))
-    counts = all(p.supports(Capability.EXPIRETIME) for p in (source, target))  # both came with 7.0
+    counts = all(
+        p.supports(Capability.EXPIRETIME) for p in (source, target)
+    )  # PEXPIRETIME and the stream counters both came with 7.0
     replica = any(node.info.get("role") == "slave" for node in target.nodes)
     return ValueFeatures(fields and (source.fields_expire or target.fields_expire), counts, replica)
 

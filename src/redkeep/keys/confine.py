@@ -1,12 +1,12 @@
 """Executes a server in confinement: no root, no network, few system calls, limited memory.
 
-The server exits with its parent. This is a separate process, because a multi-threaded one cannot confine itself
-safely:
+The server exits with its parent. This module runs as a separate process, because a multi-threaded process cannot
+confine itself safely:
 
     python -m redkeep.keys.confine PARENT UID MEMORY SERVER-DESCRIPTOR NAME ARGUMENT...
 
-The binary is passed as an open file and runs in the current directory, because UID may not have access to their
-paths.
+The binary is passed as an open file and runs in the current directory, because the user UID may not have access to
+the path of the binary or of the directory.
 """
 
 from __future__ import annotations
@@ -35,7 +35,9 @@ def main(parent: int, user: int, memory: int, server: int, command: list[str]) -
         file.write(b"1000")
     if user:
         if linux and libc.unshare(_CLONE_NEWNET):  # some containers forbid this even to root
-            sys.stderr.write("no network namespace of its own; it listens on nothing but its socket\n")
+            sys.stderr.write(
+                "cannot create a network namespace; the server listens only on its Unix socket\n"
+            )
         os.setgroups([])
         os.setresgid(user, user, user)
         os.setresuid(user, user, user)

@@ -30,9 +30,9 @@ from redkeep.run.progress import ProgressMeter
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
-#: Error prefixes if this user cannot run RESTORE.
+#: Prefixes of the error replies if this user cannot run RESTORE.
 _NO_RESTORE = ("NOPERM", "ERR unknown command")
-#: Error prefixes if the server does not support the payload's format.
+#: Prefixes of the error replies if the server does not support the payload's format.
 _BAD_PAYLOAD = ("ERR DUMP payload version", "ERR Bad data format")
 #: The highest RDB value type (rdb.h) that means the same in Redis and Valkey.
 _LAST_COMMON_TYPE = 21
@@ -129,8 +129,8 @@ def require_memory(memory: float, target: Primaries, *, emptied: bool = False) -
         free = limit - int(node.info.get("used_memory_startup" if emptied else "used_memory") or 0)
         if limit and per_node > free:
             raise RefusedError(
-                f"the keys take about {per_node / 2**20:.0f} MiB there, and {max(0, free) / 2**20:.0f} MiB are left below "
-                "maxmemory",
+                f"the keys take about {per_node / 2**20:.0f} MiB there, but only {max(0, free) / 2**20:.0f} MiB "
+                "are left below maxmemory",
                 where=node.name,
                 next="raise maxmemory, or use a deployment with more memory",
             )
@@ -141,7 +141,7 @@ class _Copier:
         self.target, self.replace = target, replace
         self.features = common_features(source, target)
         self.copied = CopyResult()
-        self.has_pxat = target.supports(Capability.EXPIRETIME)  # the option of SET
+        self.has_pxat = target.supports(Capability.EXPIRETIME)  # whether SET has the option PXAT
 
     async def copy(self, node: Primary, keys: Sequence[bytes]) -> None:
         infos = await key_infos(node, keys)
@@ -300,7 +300,7 @@ class _Copier:
 def _write_error(error: ReplyError, key: bytes) -> RedkeepError:
     hints = {
         "OOM": "raise maxmemory there, and run it again to resume",
-        "READONLY": "the target is a replica now: name the primary, and run it again",
+        "READONLY": "the target is a replica now: specify the primary, and run it again",
         "NOPERM": "use an account that may write all keys: --user",
         "NOREPLICAS": "its replicas are behind (min-replicas-to-write): wait for them, and run it again",
         "MISCONF": "the target cannot save its data: check its disk, and run it again",

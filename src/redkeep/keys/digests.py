@@ -69,7 +69,7 @@ async def digest_mismatches(
     node: Primary, target: Primaries, keys: list[bytes], features: ValueFeatures
 ) -> list[bytes]:
     """Returns the keys whose digest or expiry differs in the target, or that have no digest."""
-    # Elements do not show which fields of a hash expire.
+    # The digest of the elements ignores the expiry of hash fields, so it is not used for hashes if fields expire.
     elements = _ELEMENTS_DIGEST.replace("FIELDS", "false" if features.fields_expire else "true")
     elements = elements.replace("COUNTS", "true" if features.counts else "false")
     first = _PAYLOAD_DIGEST

@@ -1,6 +1,6 @@
 """Runs a "clean engine": a temporary server for untrusted data, without privileges, network or the old configuration.
 
-The engine can write to its directory, so files there are untrusted too: links are not followed.
+The engine can write to its directory, so files there are untrusted too. Redkeep does not follow links there.
 """
 
 from __future__ import annotations
@@ -53,13 +53,16 @@ class Binary:
 
 
 async def binary_at(path: Path | None, emit: Emit, flavor: Flavor = "valkey") -> Binary:
-    """Returns the binary at ``path``, or else the newest ``flavor``, downloaded if needed. Raises ``EngineError``."""
+    """Returns the binary at ``path``, or else the newest version of ``flavor``, downloaded if needed.
+
+    Raises ``EngineError``.
+    """
     if path is None:
         build = await bundled.on_this_machine(lambda text: emit(Note(text)), flavor)
         return Binary(Path(build.server), build.engine)
     # Do not resolve links: the binary chooses its mode by its name (redis-check-rdb).
     path = path.expanduser().absolute()  # noqa: ASYNC240
-    hint = "--server PATH of a redis-server"
+    hint = "give the path of a redis-server with --server PATH"
     if not path.is_file() or not os.access(path, os.X_OK):
         raise EngineError("not an executable file", where=str(path), next=hint)
     try:
@@ -102,7 +105,7 @@ class ReadingFailed(UnreadableData):
 
 @dataclass
 class CleanEngine:
-    """``descriptor``: the open ``folder``. ``log_start``: the size of the log before this engine started."""
+    """``descriptor``: a file descriptor of ``folder``. ``log_start``: the log's size before this engine started."""
 
     folder: Path
     binary: Binary
@@ -203,7 +206,7 @@ async def run_engine(
         process = await _start(folder, binary, user, _configuration(binary.engine, load))
         engine = CleanEngine(folder, binary, process, descriptor, log_start)
         try:
-            await _until_loaded(engine, emit)
+            await _wait_until_loaded(engine, emit)
             yield engine
         finally:
             for client in engine.clients:
@@ -219,7 +222,7 @@ async def run_engine(
 
 def _give_to_nobody(folder: Path) -> int:
     """Gives the folder to the user ``nobody``, and returns its UID. The parent folder stays private, so the engine
-    cannot leave this one.
+    cannot leave ``folder``.
     """
     try:
         user = pwd.getpwnam("nobody").pw_uid
@@ -260,7 +263,7 @@ def _configuration(engine: Engine, load: LoadOptions) -> str:
 
 
 async def _start(folder: Path, binary: Binary, user: int, configuration: str) -> asyncio.subprocess.Process:
-    """Starts the engine with its configuration on standard input, since its user may not have access to a file.
+    """Starts the engine with its configuration on standard input, because its user may not have access to a file.
 
     ``user``: a UID, or 0 to keep the current user.
     """
@@ -284,7 +287,7 @@ async def _start(folder: Path, binary: Binary, user: int, configuration: str) ->
 
 
 def free_memory() -> int:
-    """Returns the free memory in bytes. It is the engine's limit, so that forged data cannot bring the host down."""
+    """Returns the free memory in bytes. The engine is limited to it, so that forged data cannot crash the host."""
     try:
         text = Path("/proc/meminfo").read_text(encoding="ascii")
     except OSError:
@@ -293,7 +296,7 @@ def free_memory() -> int:
     return int(match[1]) * 1024 + 256 * _MIB if match else 1 << 46
 
 
-async def _until_loaded(engine: CleanEngine, emit: Emit) -> None:
+async def _wait_until_loaded(engine: CleanEngine, emit: Emit) -> None:
     while True:
         if engine.process.returncode is not None:
             raise engine.died()

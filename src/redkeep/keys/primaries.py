@@ -27,13 +27,13 @@ from redkeep.wire.client import Client, direct
 _TIMEOUT = 60.0
 #: Error codes of a node that does not own the key, or not yet.
 REDIRECTED = frozenset({"MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN"})
-#: How many times a command is sent while its slot moves, and the seconds in between.
+#: Maximum number of attempts for a command while its hash slot moves, and the seconds between attempts.
 _TRIES, _PAUSE = 100, 0.1
 T = TypeVar("T")
 
 
 class LoginError(WireError):
-    """The server runs, and refuses the user or the password."""
+    """The server runs, but refuses the user or the password."""
 
 
 @dataclass
@@ -148,11 +148,11 @@ class Primaries:
                 await node.client.call("SELECT", database)
             except ReplyError as error:
                 if self.cluster:
-                    what = f"there are keys in database {database}, and this Cluster has only database 0"
+                    what = f"there are keys in database {database}, but this Cluster has only database 0"
                     hint = "--db N copies one database into database 0; repeat it for each one if no key names overlap"
                 else:
-                    what = f"there are keys in database {database}, and this server has no such database: {error.what}"
-                    hint = f"raise `databases` there above {database} and restart it, or take one database: --db N"
+                    what = f"there are keys in database {database}, but this server has no such database: {error.what}"
+                    hint = f"raise `databases` there above {database} and restart it, or copy one database: --db N"
                 raise RefusedError(what, where=node.name, next=hint) from None
             node.database = database
 
@@ -172,7 +172,7 @@ class Primaries:
                 self.nodes, self.slots = await _slot_owners(seed, self.connect_peer, self.nodes)
                 await self.select(database)
         what = f"its hash slots keep moving: {refused.what}"
-        raise WireError(what, where=self.title, next="run it again when that has ended")
+        raise WireError(what, where=self.title, next="run the command again when no hash slots are moving")
 
 
 @contextlib.asynccontextmanager
@@ -199,7 +199,7 @@ async def primaries_at_url(
                 hint = "pass that option if you accept the risk"
                 raise RefusedError(visit.login_detail, where=name, next=hint)
             if visit.tls and not (visit.certificate and visit.certificate.trusted):
-                hint = "--ca FILE names the CA that signed it"
+                hint = "give the CA that signed it with --ca FILE"
                 raise RefusedError("its certificate is not trusted", where=name, next=hint)
             if target.tls and not visit.tls:
                 what = "the URL asks for TLS, but the server does not use it"
@@ -218,7 +218,7 @@ async def primaries_at_url(
         first = await connect(address)
         if write and first.info.get("role") == "slave" and first.info.get("cluster_enabled") != "1":
             host, port = first.info.get("master_host", "?"), first.info.get("master_port", "?")
-            what, hint = "that is a replica, which takes no writes", f"name its primary, {host}:{port}"
+            what, hint = "that is a replica, which takes no writes", f"specify its primary, {host}:{port}"
             raise UsageError(what, where=str(target.address), next=hint)
         yield await _connect_all(str(target), first, connect_peer)
 
@@ -258,7 +258,7 @@ def primaries_of(state: State) -> list[DesiredNode]:
     primaries = [(node, view) for node, view in _running(state) if view.role == "primary"]
     if len(primaries) > 1 and not any(view.cluster for _, view in primaries):
         raise RefusedError(
-            "two servers are primaries, and only one of them can have the present keys",
+            "two servers are primaries, but only one of them can have the current data",
             where=", ".join(node.name for node, _ in primaries),
             next="redkeep apply makes one of them a replica",
         )
@@ -276,7 +276,7 @@ async def primaries_of_client(title: str, client: Client) -> Primaries:
 
 
 async def _primary_of_sentinel(visitor: Visitor, target: Target) -> Address:
-    hint = "name the primary itself"
+    hint = "specify the address of the primary instead"
     async with visitor.at(target.address, from_trusted=True) as session:
         if session.client is None:
             what = f"the Sentinel does not answer: {session.visit.detail}"
@@ -303,7 +303,7 @@ async def _primary(client: Client, name: str) -> Primary:
 def _login_error(what: str, name: str) -> LoginError:
     hint = "redis://USER:PASSWORD@HOST, the variable REDKEEP_PASSWORD, or --password-file"
     if what.startswith("NOPERM"):
-        hint = "name a user that may access all keys and run INFO: --user"
+        hint = "specify a user that may access all keys and run INFO: --user"
         return LoginError(f"the user lacks a permission: {what}", where=name, next=hint)
     return LoginError(f"authentication failed: {what}", where=name, next=hint)
 

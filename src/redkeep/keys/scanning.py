@@ -20,7 +20,7 @@ async def for_each_batch(
     """Calls ``work`` with each batch of matching keys in the selected database, and the node that has them.
 
     A key appears once, unless it is written during the scan. SCAN repeats keys when the server shrinks its table, but
-    only those at the cursor (dict.c: dictScan), so it is enough to remember recent keys.
+    only the keys at the cursor (dict.c: dictScan), so it is enough to remember recent keys.
     """
     # A server checks 10,000 keys against a pattern in about a millisecond.
     options = ("COUNT", BATCH_KEYS) if match == "*" else ("MATCH", match, "COUNT", 10_000)

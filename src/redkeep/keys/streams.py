@@ -14,7 +14,7 @@ from typing import Any
 from redkeep.errors import ReplyError
 from redkeep.wire.client import Client
 
-#: Page sizes.
+#: Number of entries that one XRANGE, and one XPENDING, reads.
 _ENTRIES, _PENDING = 256, 1000
 #: A reply of XINFO. Before 7.0 it lacks ``entries-added``, ``max-deleted-entry-id`` and ``entries-read``.
 Info = dict[bytes, Any]
@@ -119,8 +119,8 @@ async def copy_stream(source: Client, target: Client, key: bytes, new: bytes, *,
         if counts and group.get(b"entries-read") is not None:
             create += ["ENTRIESREAD", group[b"entries-read"]]
         await target.call(*create)
-        # Reading its history creates a consumer, also before 6.2, which lacks XGROUP CREATECONSUMER. Only with NOACK
-        # is the new consumer replicated.
+        # Reading a consumer's history creates that consumer. This also works before 6.2, which lacks XGROUP
+        # CREATECONSUMER. The new consumer is replicated only if NOACK is given.
         history = ("NOACK", "STREAMS", new, 0)
         await target.all(
             [("XREADGROUP", "GROUP", name, consumer, *history) for consumer in group[b"consumers"]]

@@ -22,12 +22,12 @@ if TYPE_CHECKING:
     from redkeep.wire.client import Client
 
 _MODULUS = 1 << 256
-#: Values that use more bytes of memory are read and written in pieces, so that no command blocks a server.
+#: Bytes of memory. Larger values are read and written in pieces, so that no command blocks a server.
 LARGE = 256 << 10
 #: Size of a piece: elements of a collection, bytes of a string.
 PIECE, STRING_PIECE = 512, 1 << 20
 #: Error codes for a key that changed its type or moved to another node.
-_CHANGED = ("WRONGTYPE", "MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN")
+_KEY_CHANGED_CODES = ("WRONGTYPE", "MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN")
 
 
 @dataclass(slots=True)  # one for each key; a frozen class is slower to create
@@ -205,7 +205,7 @@ async def _pipeline_by_key(client: Client, commands: Sequence[tuple[Any, ...]]) 
     """Returns key -> reply. The reply is None if the key changed its type or moved to another node."""
     answers = {}
     for command, answer in zip(commands, await client.pipeline(commands) if commands else [], strict=True):
-        if isinstance(answer, ReplyError) and answer.code not in _CHANGED:
+        if isinstance(answer, ReplyError) and answer.code not in _KEY_CHANGED_CODES:
             raise answer
         answers[command[1]] = None if isinstance(answer, ReplyError) else answer
     return answers
@@ -224,7 +224,7 @@ async def _read_in_pieces(client: Client, info: KeyInfo, features: ValueFeatures
             return HashedValue(_hash(dump[:-10])) if dump else None
         length = {"set": "SCARD", "zset": "ZCARD", "hash": "HLEN"}.get(info.kind)
         expiring = info.kind == "hash" and features.fields_expire
-        # SCAN may return an element twice while the server rehashes the collection. If so, read it again.
+        # SCAN may return an element twice while the server rehashes the collection. If so, read the collection again.
         for _ in range(20):
             hasher = ValueHasher(info.kind)
             async for piece in pieces(client, info):
@@ -233,7 +233,7 @@ async def _read_in_pieces(client: Client, info: KeyInfo, features: ValueFeatures
                 break
         return hasher.value()  # a value that keeps changing shows as a difference
     except ReplyError as error:
-        if error.code not in _CHANGED:
+        if error.code not in _KEY_CHANGED_CODES:
             raise
         return None
 

@@ -40,7 +40,10 @@ def _crc64(two_bytes: int) -> int:
 
 
 def write_commands(info: KeyInfo, value: HashedValue) -> list[tuple[Any, ...]]:
-    """Strings need one SET with PXAT (6.2). Other types use a temporary key, so that an existing key is kept."""
+    """Returns the commands that write a small value without overwriting an existing key.
+
+    A string needs one SET with NX and PXAT (Redis 6.2 or later). Other types are written to a temporary key first.
+    """
     if info.kind == "string":
         expiry = ("PXAT", info.expires) if info.expires >= 0 else ()
         return [("SET", info.key, value.elements[0], "NX", *expiry)]
@@ -72,7 +75,7 @@ def temporary_key(key: bytes) -> bytes:
 async def write_pieces(
     source: Client, target: Client, info: KeyInfo, new: bytes, *, fields_expire: bool
 ) -> None:
-    """Builds a large value as ``new``, piece by piece."""
+    """Builds a large value under the key ``new``, piece by piece."""
     if info.kind not in READ_COMMANDS:
         raise WireError(
             f"the key {info.key[:60]!r} has the type {info.kind}, which the target does not accept",
