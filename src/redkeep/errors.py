@@ -3,7 +3,7 @@
     RedkeepError
     ├── UsageError            exit 2   the command line or the deployment file
     │   └── SpecError                  the deployment file, with path and line
-    ├── RefusedError          exit 4   a risk or a question was not accepted
+    ├── RefusedError          exit 4   the user did not accept a risk or confirm a plan
     ├── HostError             exit 1   one host
     │   ├── HostUnreachable            no SSH: network, timeout, key, sudo
     │   └── CommandFailed              a command on a host failed
@@ -109,12 +109,12 @@ class ReplyError(WireError):
 
 
 class UnreadableData(RedkeepError):
-    """A disk, image or data file is damaged or unreadable. ``where`` names it and the affected part."""
+    """A disk, image or data file is damaged or unreadable. ``where`` is its name and the affected part."""
 
 
 class LockedError(RedkeepError):
-    """Another operator holds the deployment's lock; ``where`` says who and since when."""
+    """Another operator holds the deployment's lock; ``where`` says which operator holds it, and since when."""
 
 
 class StuckError(RedkeepError):
-    """The plan did not change after its steps were executed. ``where`` names the step."""
+    """The plan did not change after its steps were executed. ``where`` describes the step."""

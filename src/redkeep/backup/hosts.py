@@ -61,7 +61,7 @@ async def prepare(deployment: Deployment, state: State, emit: Emit) -> None:
         "BACKUP_KEY": deployment.secrets_file.passwords[BACKUP],
         "SERVICE_USER": layout.user,
         "EVERY": str(spec.every or 3600),
-        "WRITES": "yes" if deployment.spec.stores_writes(deployment.expected_engine) else "no",
+        "WRITES": "yes" if deployment.spec.backs_up_writes(deployment.expected_engine) else "no",
     }
     settings |= {f"KEEP_{unit.upper()}": str(count) for unit, count in spec.keep}
 

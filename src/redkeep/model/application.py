@@ -1,7 +1,7 @@
 """ACL rules of the application user: full access to the data, no control of the server.
 
-docs/applications.md has the reasons for each command. ``application:`` in the deployment file allows or denies more
-commands, but cannot allow those that would let a client take over the server.
+docs/applications.md has the reasons for each command. The key ``application`` in the deployment file allows or denies
+more commands, but cannot allow commands that would let a client take over the server.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from redkeep.model.hostspec import SpecModel
 from redkeep.model.specproblems import BadValue, Conflicts, did_you_mean
 from redkeep.model.specyaml import Problem
 
-#: @dangerous covers commands that are slow, erase data, or manage the server. We allow those that only affect data,
-#: and those that client libraries use to find a node's role and to list their workers.
+#: @dangerous covers commands that are slow, erase data, or manage the server. We allow the commands that only affect
+#: data, and the commands that client libraries use to find a node's role and to list their workers.
 _DEFAULT = (
     "+@all -@dangerous +flushall +flushdb +keys +restore +sort +sort_ro +swapdb "
     "+info +role +client|list +cluster|replicas +cluster|slaves -script|debug -memory +memory|usage"
@@ -77,8 +77,10 @@ class Application(SpecModel):
         for index, word in enumerate(self.allow):
             where = ("allow", index)
             if word in self.deny:
-                yield Problem(where, f"{word} is in deny too", "remove it from allow or from deny")
-            elif harmful := sorted(commands_in(word) - _harmless()):
+                yield Problem(
+                    where, f"{word} is also listed under `deny`", "remove it from `allow` or from `deny`"
+                )
+            elif harmful := sorted(commands_in(word) - _harmless_commands()):
                 more = f" (and {len(harmful) - 1} more)" if len(harmful) > 1 else ""
                 what = (
                     f"refused: with {harmful[0]}{more}, anyone who has the application's password can take over or "
@@ -105,22 +107,22 @@ class Application(SpecModel):
             raise UsageError(
                 f"{engine.name} cannot limit single commands well enough",
                 where="application",
-                next="remove the key, or use Redis 7.0 or later",
+                next="remove the key `application`, or use Redis 7.0 or later",
             )
         return tuple(_DEFAULT_BEFORE_7.split())
 
 
 @cache
-def _harmless() -> frozenset[str]:
+def _harmless_commands() -> frozenset[str]:
     return allowed(_DEFAULT.split()).union(*map(commands_in, _OPTIONAL))
 
 
 def alternative_to(word: str) -> str:
     """Returns advice for a command that applications must not run, or an empty string if it can be allowed."""
-    if commands_in(word) <= _harmless():
+    if commands_in(word) <= _harmless_commands():
         return ""
     if word.startswith("config"):
         return "change settings in this file (below settings:), and read them with redkeep cli CONFIG GET"
-    if any(not name.endswith("|help") for name in commands_in(word) & _harmless() if name != word):
+    if any(not name.endswith("|help") for name in commands_in(word) & _harmless_commands() if name != word):
         return "list the individual commands that the application needs"
     return "run it as the administrator, with redkeep cli"

@@ -32,12 +32,12 @@ LoginState = Literal["none", "ok", "refused", "withheld"]
 
 #: ``Visit.detail`` if the server, or another program on this port, does not answer.
 SILENT = "accepts connections but does not answer"
-#: Followed by a host name that cannot be resolved.
+#: Start of ``Visit.detail`` if a host name cannot be resolved. The name follows this text.
 UNKNOWN_NAME = "no address is known for the name"
 #: ``Visit.detail`` if a program answers, but not like a server.
 BREAKS_OFF, NOT_THIS_PROTOCOL = "disconnects in the middle of its answers", "not this protocol"
 #: Start of the error that both engines send before they disconnect at `maxclients` (acceptCommonHandler in
-#: networking.c). With TLS they disconnect without an error.
+#: networking.c). With TLS, servers disconnect without sending this error.
 TOO_MANY_CLIENTS = "ERR max number of clients"
 
 
@@ -102,7 +102,7 @@ class Node(Value):
     details: Details = field(default_factory=Details)
     process: ProcessFacts | None = None
     desired_settings: Mapping[str, str] | None = field(default=None, repr=False)
-    #: read only if the node has a problem
+    #: the log is fetched only if the node has a problem
     log: ServerLog | None = None
 
     @property
@@ -145,7 +145,7 @@ class Node(Value):
         return number(self.info.get(f"errorstat_{code}", "").removeprefix("count="))
 
     def file_values(self, directive: str) -> tuple[str, ...]:
-        """Returns the value of each such line in the node's configuration file; none if the file is unreadable."""
+        """Returns all values of this directive in the node's configuration file; empty if the file is unreadable."""
         return self.process.settings.get(directive, ()) if self.process and self.process.settings else ()
 
     def __str__(self) -> str:
@@ -176,7 +176,7 @@ class Vantage(Value):
 
 
 class SkippedHost(Value):
-    """A host that the user named, but that could not be inspected or used as a vantage point."""
+    """A host that the user specified, but that could not be inspected or used as a vantage point."""
 
     name: str
     purpose: Literal["vantage", "host"]
@@ -218,11 +218,11 @@ class Checkup(Value):
     nodes: tuple[Node, ...]
     visits: Mapping[Address, Visit] = field(default_factory=dict)
     by_vantage: Mapping[str, Vantage] = field(default_factory=dict)
-    #: (host, node's name): the node's bus, tried from that host
+    #: (host name, node name) -> result of connecting from that host to the node's Cluster bus port
     bus_paths: Mapping[tuple[str, str], Visit] = field(default_factory=dict)
     hosts: Mapping[str, HostView] = field(default_factory=dict)
     spec: Spec | None = None
-    #: address that was not queried -> name of the node that other nodes know by this address
+    #: address that was not queried -> name of the node that other nodes list under this address
     aliases: Mapping[Address, str] = field(default_factory=dict)
     skipped_hosts: tuple[SkippedHost, ...] = ()
     #: redis-cli options for the TLS files that the user gave: ``--cacert FILE``
@@ -315,7 +315,7 @@ class Checkup(Value):
     def visit(self, node: Node) -> Visit | None:
         return self.visits.get(node.address)
 
-    def nothing_at(self, address: Address) -> bool:
+    def connection_failed_at(self, address: Address) -> bool:
         """Whether the address was visited, and no connection was made."""
         return address in self.visits and not self.visits[address].connects
 

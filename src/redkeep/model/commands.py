@@ -14,7 +14,7 @@ from redkeep.model.engine import Engine, Version
 
 @cache
 def _lines() -> tuple[tuple[str, str, frozenset[str]], ...]:
-    """Returns each command's name, the first versions that have it, and its categories."""
+    """Returns each command's name, the first Redis and Valkey versions that have the command, and its categories."""
     text = files("redkeep.model").joinpath("commands.txt").read_text(encoding="ascii")
     rows = [line.split() for line in text.splitlines() if not line.startswith("#")]
     return tuple((name, since, frozenset(categories)) for name, since, *categories in rows)

@@ -30,7 +30,9 @@ def load(text: str, filename: str = "redkeep.yaml") -> Spec:
     document = read(text, filename)
     problems = list(document.problems)
     if document.data is None:
-        empty = Problem((), "the file is empty", "write at least mode and hosts, or start from redkeep init")
+        empty = Problem(
+            (), "the file is empty", "write at least the keys `mode` and `hosts`, or run redkeep init"
+        )
         raise document.error([*problems, empty])
     try:
         spec = Spec.model_validate(document.data)

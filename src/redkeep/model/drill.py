@@ -19,7 +19,7 @@ FaultKind = Literal[
     "slow-disk",
 ]
 
-#: Milliseconds that one slice of a run's series covers.
+#: Length in milliseconds of one time slice in ``ShardImpact.series``.
 SLICE_MS = 50
 
 #: A one-line description of each fault.
@@ -43,7 +43,8 @@ HOST_FAULTS: frozenset[FaultKind] = frozenset({"host-loss", "partition", "full-d
 
 
 class FaultTarget(Value):
-    """The target of one run. ``shards``: shards whose writes are expected to pause. ``hold`` is in seconds.
+    """The target of one run. ``shards``: shards whose writes are expected to pause. ``hold``: seconds that the
+    fault lasts.
 
     ``hosts``: where the fault is injected (several only for a partition). ``other_side``: the other side of a partition.
     """
@@ -98,8 +99,8 @@ class ShardImpact(Value):
 class ClientImpact(Value):
     """Measurements of a real client library with the settings that Redkeep prints. Times are relative to the fault.
 
-    ``window_ms`` is the end of its longest write pause (0: no pause over 250 ms; ``None``: no recovery within
-    ``watched_ms``). ``failed`` counts operations. ``errors`` has the first error of each kind.
+    ``window_ms`` is when the client's longest write pause ended (0: no pause over 250 ms; ``None``: no recovery within
+    ``watched_ms``). ``failed`` is the number of failed operations. ``errors`` has the first error of each kind.
     """
 
     library: str
@@ -114,6 +115,7 @@ class DrillRun(Value):
 
     ``window_ms``: the longest outage of an affected shard. ``voted_ms``: time until a replica reported the primary role
     (``None``: never). ``redundant_again_ms``: time until all nodes were healthy.
+    ``reordered``: the number of reads that missed a value which an earlier read had returned.
     """
 
     fault: FaultKind
@@ -153,7 +155,7 @@ class DrillRun(Value):
 
 
 class Drill(Value):
-    """All runs of one command. ``fault`` is ``sequence`` if there were several kinds."""
+    """All runs of one command. ``fault`` is ``sequence`` if there were several kinds of faults."""
 
     name: str
     mode: str

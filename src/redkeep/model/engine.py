@@ -2,7 +2,7 @@
 
 The rules in doctor/rules also compare versions. End-of-life dates are in planning/analysis/lifecycle.py.
 
-Sources: the release notes of the named versions, and tests against them.
+Sources: the release notes of the versions listed here, and tests against these versions.
 """
 
 from __future__ import annotations
@@ -148,11 +148,15 @@ class Engine(Value):
         return next(number for since, number in _RDB_VERSIONS[self.flavor] if self.version >= since)
 
     def loads_from(self, other: Engine) -> bool:
-        """Whether this engine can do a full sync from ``other``. Tested: Redis 7.0 cannot from Valkey 9 or Redis 7.2."""
+        """Whether this engine can do a full sync from ``other``. Tested: Redis 7.0 cannot sync from Valkey 9 or
+        Redis 7.2.
+        """
         return other.rdb_version <= self.reads_rdb_of(other)
 
     def reads_rdb_of(self, other: Engine) -> int:
-        """Returns the newest RDB version of ``other``'s flavor that this engine reads. Versions up to 11 are shared."""
+        """Returns the newest RDB version of ``other``'s flavor that this engine reads. Redis and Valkey share the
+        RDB versions up to 11.
+        """
         return self.rdb_version if self.flavor == other.flavor else min(self.rdb_version, 11)
 
     @property
@@ -192,7 +196,7 @@ _IMMUTABLE = frozenset(
 def immutable_settings(engine: Engine) -> frozenset[str]:
     """Returns the settings that need a restart to change."""
     if engine.supports(Capability.MULTI_CONFIG):
-        # enable-protected-configs guards dir in these versions, so it needs a restart too.
+        # enable-protected-configs protects `dir` in these versions, so changing `dir` needs a restart too.
         return _IMMUTABLE | {"dir"}
     return _IMMUTABLE | {"bind", "dir", "port", "tls-port"}
 
@@ -220,7 +224,7 @@ class EngineRequest(Value):
 
     ``version`` pins a package (``7.0.15``, ``7.0``, or the distribution's full version). ``path`` is a source archive
     on the operator's machine (tarball), or the server on each host (binary). ``in_place`` runs the bundled server
-    from the download cache. That suits only demos, because cleaning the cache removes the server.
+    from the download cache. Use it only for demos, because cleaning the cache removes the server.
     """
 
     flavor: Flavor
@@ -235,7 +239,9 @@ class EngineRequest(Value):
 
 
 class Installed(Value):
-    """Server software on a host. ``server`` and ``cli`` are absolute paths. ``engine.tls`` was tested there."""
+    """Server software on a host. ``server`` and ``cli`` are absolute paths. ``engine.tls`` comes from a test on
+    that host.
+    """
 
     server: str
     cli: str | None

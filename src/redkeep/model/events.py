@@ -12,7 +12,8 @@ from redkeep.model.values import Value
 Status = Literal["done", "failed"]
 
 #: Kinds of questions. ``--yes`` answers only ``ordinary`` ones. The others need an interactive answer, a specific
-#: option, or a line in the deployment file. ``applications``: applications lose access unless they are changed.
+#: option, or a line in the deployment file. The kind ``applications`` is for a change after which applications lose
+#: access unless they are reconfigured.
 Kind = Literal["ordinary", "host-key", "risk", "clear-text", "applications"]
 
 
@@ -75,7 +76,7 @@ def question(text: str, detail: str = "", *, applications: Sequence[str] = ()) -
     return Approval(kind, text, detail, applications=tuple(applications))
 
 
-def steps_of(count: int) -> str:
+def these_steps(count: int) -> str:
     return "this step" if count == 1 else f"these {count} steps"
 
 

@@ -23,7 +23,7 @@ class Finding(Value):
     ``fix``: lines of text; lines that begin with two spaces are shell commands.
     ``cause``: rule and subject of the finding that causes this one (``host-down sz-1``); empty for a root cause.
     ``about``: names or addresses of the affected nodes.
-    ``changes``: the commands of the fix that ``check --fix`` may run as they are.
+    ``changes``: the commands of the fix that ``check --fix`` may run unchanged.
     ``repairs``: functions that plan the other repairs of ``check --fix`` (``doctor/repairs``).
     """
 

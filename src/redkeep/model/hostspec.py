@@ -107,25 +107,26 @@ Fingerprint = Annotated[
 class HostSpec(SpecModel):
     """A machine that runs servers. Write ``local`` for this machine."""
 
-    name: Name = Field(description="Name of the host in plans, logs and other keys.")
+    name: Name = Field(description="Name of the host in plans, logs and other keys of this file.")
     ssh: Annotated[StrictStr, AfterValidator(_ssh_target)] = Field(
         default="",
         description="Where to log in: user@host, user@host:port, or a name from ~/.ssh/config. Default: the host's name.",
     )
     private: IpAddress | None = Field(
-        default=None, description="Address inside its network. Default: detected on the host."
+        default=None, description="IP address inside the host's network. Default: detected on the host."
     )
     public: IpAddress | None = Field(
-        default=None, description="Public IP address. Required with clients: public."
+        default=None, description="Public IP address. Required if the file sets `clients: public`."
     )
     zone: Zone | None = Field(
         default=None,
-        description="cloud/zone: hosts of one zone may be lost together, and are kept apart where possible.",
+        description="Written as cloud/zone. Hosts of one zone may fail together, so Redkeep puts a primary and its "
+        "replicas in different zones where possible.",
     )
     network: Network | None = Field(
         default=None,
-        description="Hosts of one network reach each other by private addresses. Default: the part of zone before the "
-        "slash; without a zone, the /16 (IPv6: /48) of the private address.",
+        description="Hosts of one network reach each other by private addresses. Default: the part of `zone` before the "
+        "slash; without `zone`, the /16 (IPv6: /48) of the private address.",
     )
     fingerprint: Fingerprint | None = Field(
         default=None, description="The host key's SHA256 fingerprint. Default: ask on first connection."
@@ -133,7 +134,7 @@ class HostSpec(SpecModel):
 
     @model_validator(mode="before")
     @classmethod
-    def _fill(cls, data: Any) -> Any:
+    def _fill_defaults(cls, data: Any) -> Any:
         if data == LOCAL:
             return {"name": LOCAL, "ssh": LOCAL}
         if isinstance(data, str):
@@ -167,7 +168,10 @@ class HostSpec(SpecModel):
 
     @property
     def network_name(self) -> str:
-        """Hosts with the same network name use private addresses. Empty if unknown until the host is inspected."""
+        """Hosts with the same network name reach each other by private addresses.
+
+        Empty if the deployment file does not tell the network. The host must then be inspected.
+        """
         if self.network:
             return self.network
         if self.zone:

@@ -29,7 +29,7 @@ _OWNED: dict[str, str] = {
     ),
     "",
 )  # fmt: skip
-#: The same, by prefix.
+#: Like ``_OWNED``, for all settings whose name starts with the prefix.
 _OWNED_PREFIXES: dict[str, str] = {
     "cluster-": "mode, failover and clients",
     "tls-": "tls",
@@ -54,7 +54,7 @@ _KEY = re.compile(r"[a-z][a-z0-9-]{0,63}", re.ASCII)
 
 
 def validate(value: Any) -> dict[str, str]:
-    """Validates the mapping; numbers become text."""
+    """Validates the ``settings`` mapping, and returns it with numbers converted to text."""
     if not isinstance(value, dict):
         raise BadValue("not a mapping (key: value)", "write settings as key: value, such as hz: 20")
     problems = [problem for name, text in value.items() if (problem := _problem(str(name), text))]

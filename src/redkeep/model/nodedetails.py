@@ -14,7 +14,8 @@ class SlotOwner(Value):
 
     address: Address
     node_id: str
-    #: listed without a host, so clients keep their address (``cluster-preferred-endpoint-type unknown-endpoint``)
+    #: listed without a host, so clients use the host that they are already connected to
+    #: (``cluster-preferred-endpoint-type unknown-endpoint``)
     unnamed: bool = False
 
 
@@ -66,7 +67,7 @@ class Details(Value):
     modules: tuple[str, ...] = ()
     samples: tuple[Sample, ...] = ()
     sentinel_id: str = ""
-    #: commands that no application needs and that are not renamed or disabled; ``None`` if unknown
+    #: which of the administrative commands that we asked about exist (not renamed or disabled); ``None`` if unknown
     commands: frozenset[str] | None = None
     #: event -> longest stall in milliseconds (LATENCY LATEST)
     stalls: Mapping[str, int] = field(default_factory=dict)
@@ -97,7 +98,7 @@ class Details(Value):
 class ServerLog(Value):
     """The last lines of a server's log. For a stopped server also its unit, the unit's systemd ``properties``, its
     configuration file with some ``settings``, and the ``journal`` of its last start.
-    ``container`` is the container tool (``docker``) if the server is in a container instead of a unit.
+    ``container`` is the container tool (``docker``) if the server runs in a container, not as a systemd unit.
     """
 
     file: str

@@ -14,7 +14,7 @@ from redkeep.model.values import Value
 
 #: Stage names and their titles, in order. A planner may skip stages, but never reorder them.
 STAGES = {
-    "clients": "close connections of full servers",  # full servers accept no commands
+    "clients": "close connections of full servers",  # a server at maxclients accepts no new connection
     "engine": "install the server software",
     "host": "prepare hosts",  # users, kernel settings, folders, firewall
     "files": "write configuration",  # also access lists, certificates, units
@@ -28,7 +28,7 @@ STAGES = {
     "settle": "repair interrupted moves of hash slots",
     "move": "move hash slots",
     "switchover": "switch over a primary",  # one shard after the other
-    "in-turn": "change one node after the other",  # the other nodes depend on these changes
+    "in-turn": "change one node after the other",  # changes that other nodes depend on
     "restart": "restart servers",  # for settings that cannot be changed at run time
     "remove": "stop removed servers",
     "forget": "forget removed servers",

@@ -38,7 +38,7 @@ class ProcessFacts(Value):
     restart: str = ""  # the supervisor's restart policy
     starts_at_boot: bool | None = None
     restart_seconds: float | None = None  # the supervisor's delay before a restart
-    gate: str = ""  # Redkeep's start gate, if it runs before every start
+    gate: str = ""  # how Redkeep's check before every start (gate.sh) is run; empty if it is not
     rewritten: frozenset[str] = frozenset()  # directives that the server wrote itself
     file_changed: float | None = None  # Unix time, by the host's clock
     options: frozenset[str] = frozenset()  # settings that are also on the command line

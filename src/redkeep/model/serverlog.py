@@ -52,7 +52,7 @@ _SERVER_MESSAGES = {
     r"Bad directive|FATAL CONFIG FILE ERROR|Fatal error, can't open config": "does not start: {line}",
     r"Bad file format reading the append only file": "does not start: {line}",
 }
-#: The same for systemd's messages about a unit.
+#: Log pattern -> event text, for systemd's messages about a unit.
 _UNIT_MESSAGES = {
     r"Main process exited, code=killed, status=9": "was killed (SIGKILL)",
     r"Main process exited, code=dumped|Main process exited, code=killed, status=(?:6|11)/": "crashed",

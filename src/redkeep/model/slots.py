@@ -1,4 +1,4 @@
-"""Hash slots: which slot a key has, and sets of slots as ranges.
+"""Hash slots: which slot a key belongs to, and sets of slots as ranges.
 
 The rule is the Cluster specification's: CRC16 (XMODEM) of the key, or of its hash tag, modulo 16384.
 """

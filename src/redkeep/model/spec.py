@@ -1,4 +1,4 @@
-"""The keys of the deployment file, with every default filled in. ``deploymentfile.load`` reads one.
+"""The keys of the deployment file, with every default filled in. ``deploymentfile.load`` reads such a file.
 
 specparts.py and hostspec.py have the nested sections. specchecks.py checks keys against each other.
 """
@@ -45,12 +45,14 @@ class Spec(SpecModel):
     )
     mode: Mode = Field(
         description="standalone: one primary, with replicas if wanted, no automatic failover; sentinel: one primary, "
-        "its replicas, and Sentinels that promote one; cluster: several primaries that share the keys."
+        "its replicas, and Sentinels that promote a replica if the primary fails; "
+        "cluster: several primaries that share the keys."
     )
     engine: EngineSpec = Field(
         default=EngineSpec(flavor="redis", source="package"),
         json_schema_extra=_without_default,
-        description="The server software. Default: redis from the distribution's package; on local the bundled valkey.",
+        description="The server software. Default: redis from the distribution's package; on the host `local`, the "
+        "bundled valkey.",
     )
     shards: Annotated[StrictInt, Field(ge=1, le=1000)] = Field(
         default=1,
@@ -60,7 +62,7 @@ class Spec(SpecModel):
     replicas: Annotated[StrictInt, Field(ge=0, le=20)] = Field(
         default=0,
         json_schema_extra=_without_default,
-        description="Replicas of each primary. Default: 1 in a cluster, 2 with sentinel, 0 standalone.",
+        description="Replicas of each primary. Default: 1 in a cluster, 2 in sentinel mode, 0 in standalone mode.",
     )
     maxmemory: Annotated[
         int | None, BeforeValidator(specparts.size, json_schema_input_type=str | int | None)
@@ -89,7 +91,7 @@ class Spec(SpecModel):
         description="Number of Sentinels, each on a different host. Default: 3. Ignored in other modes.",
     )
     sentinel_port: Annotated[StrictInt, Field(ge=1024, le=65535)] = Field(
-        default=26379, description="The Sentinels' port; on local, the first of them."
+        default=26379, description="The Sentinels' port. On the host `local`, the port of the first Sentinel."
     )
     allow_from: tuple[Annotated[StrictStr, AfterValidator(specparts.network)], ...] = Field(
         default=(),
@@ -97,7 +99,8 @@ class Spec(SpecModel):
     )
     auth: Literal["password", "none"] = Field(
         default="password",
-        description="none: for applications that cannot send a password; with clients: private and allow_from only.",
+        description="none: for applications that cannot send a password. Allowed only if the file sets "
+        "`clients: private` and `allow_from`.",
     )
     sentinel_auth: Literal["password", "none"] = Field(
         default="password",
@@ -107,7 +110,7 @@ class Spec(SpecModel):
         default=True,
         json_schema_extra=_without_default,
         description="If a primary's process dies, its host asks for a failover at once. Default: true in a cluster, "
-        "except with appendfsync: always, because a restart then loses no write and a failover might.",
+        "except if `appendfsync` is `always`, because a restart then loses no write and a failover might.",
     )
     application: Application = Field(
         default=Application(),
@@ -156,11 +159,11 @@ class Spec(SpecModel):
         default={},
         description="Further server settings, as in redis.conf, except those that Redkeep manages.",
     )
-    hosts: tuple[HostSpec, ...] = Field(description="The machines, or local for this one.")
+    hosts: tuple[HostSpec, ...] = Field(description="The machines, or `local` for this machine.")
 
     @model_validator(mode="before")
     @classmethod
-    def _fill(cls, data: Any) -> Any:
+    def _fill_defaults(cls, data: Any) -> Any:
         return _with_defaults(data) if isinstance(data, dict) else data
 
     @property
@@ -170,7 +173,7 @@ class Spec(SpecModel):
 
     @property
     def zones(self) -> dict[str, str]:
-        """Host name -> its zone. A host without ``zone:`` is a zone of its own."""
+        """Host name -> its zone. A host without the key ``zone`` counts as a separate zone."""
         return {host.name: host.zone or host.name for host in self.hosts}
 
     @property
@@ -196,7 +199,7 @@ class Spec(SpecModel):
     def aof(self) -> bool:
         return "aof" in self.persistence
 
-    def stores_writes(self, engine: Engine) -> bool:
+    def backs_up_writes(self, engine: Engine) -> bool:
         """Whether the hosts back up new writes every minute. This needs a multi-part append-only file."""
         every = self.backup is not None and self.backup.every is not None
         return every and self.aof and engine.supports(Capability.MULTIPART_AOF)

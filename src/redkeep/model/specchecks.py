@@ -14,38 +14,38 @@ from redkeep.model.topology import BUS_OFFSET
 
 
 def conflicts(spec: Spec) -> Iterator[Problem]:
-    """Yields conflicts between keys. Checks only the hosts of an adopted deployment, which Redkeep did not create."""
+    """Yields conflicts between keys. For an adopted deployment (not created by Redkeep), checks only the hosts."""
     if spec.adopted and spec.hosts:
-        yield from _hosts(spec)
+        yield from _host_problems(spec)
         return
-    yield from _engine(spec)
-    yield from _counts(spec)
+    yield from _engine_problems(spec)
+    yield from _count_problems(spec)
     if spec.hosts:
-        yield from _hosts(spec)
-        yield from _ports(spec)
-    yield from _access(spec)
+        yield from _host_problems(spec)
+        yield from _port_problems(spec)
+    yield from _access_problems(spec)
     if "save" in spec.settings and not spec.rdb:
         yield Problem(
             ("settings", "save"),
-            f"save contradicts persistence: {spec.persistence}",
+            f"the setting `save` contradicts `persistence: {spec.persistence}`",
             "write persistence: rdb",
         )
 
 
-def _engine(spec: Spec) -> Iterator[Problem]:
+def _engine_problems(spec: Spec) -> Iterator[Problem]:
     source, path = spec.engine.source, spec.engine.path
     if source in ("tarball", "binary") and not path:
-        hint = "add path: with the location, relative to this file"
-        yield Problem(("engine",), f"source: {source} needs a path", hint)
+        hint = "add the key `path` with the location, relative to this file"
+        yield Problem(("engine",), f"`source: {source}` needs a path", hint)
     if source == "binary" and path and not path.startswith("/") and not (spec.hosts and spec.is_local):
         hint = "write its path on the hosts, such as /usr/local/bin/redis-server"
         yield Problem(("engine", "path"), f"not the absolute path of a server on the hosts: {path}", hint)
     if source in ("bundled", "package") and path:
-        hint = "remove it, or write source: tarball or binary"
-        yield Problem(("engine", "path"), f"source: {source} takes no path", hint)
+        hint = "remove it, or set `source` to tarball or binary"
+        yield Problem(("engine", "path"), f"`source: {source}` takes no path", hint)
 
 
-def _counts(spec: Spec) -> Iterator[Problem]:
+def _count_problems(spec: Spec) -> Iterator[Problem]:
     hosts = len(spec.hosts)
     if not hosts:
         yield Problem(
@@ -53,20 +53,22 @@ def _counts(spec: Spec) -> Iterator[Problem]:
         )
         return
     if spec.mode == "cluster" and spec.shards < 3:
-        hint = "write at least 3, or mode: sentinel for one primary"
+        hint = "write at least 3, or set `mode: sentinel` for one primary"
         yield Problem(("shards",), f"a cluster needs 3 shards for a majority vote, not {spec.shards}", hint)
     if spec.mode != "cluster" and spec.shards > 1:
         yield Problem(
             ("shards",),
-            f"more than one shard needs mode: cluster: {spec.shards}",
-            "remove it, or change mode",
+            f"{spec.shards} shards need `mode: cluster`",
+            "remove the key `shards`, or change `mode`",
         )
     if spec.mode == "sentinel" and spec.replicas < 1:
         yield Problem(
-            ("replicas",), "mode: sentinel needs at least one replica to promote", "write at least 1"
+            ("replicas",), "`mode: sentinel` needs at least one replica to promote", "write at least 1"
         )
     if spec.mode == "sentinel" and spec.sentinels < 1:
-        yield Problem(("sentinels",), "mode: sentinel needs Sentinels", "write 3, or mode: standalone")
+        yield Problem(
+            ("sentinels",), "`mode: sentinel` needs Sentinels", "write 3, or set `mode: standalone`"
+        )
     if spec.is_local:
         return
     there_are = "there is 1" if hosts == 1 else f"there are {hosts}"
@@ -81,17 +83,17 @@ def _counts(spec: Spec) -> Iterator[Problem]:
         yield Problem(("hosts",), what, f"add hosts, or {fewer}")
 
 
-def _hosts(spec: Spec) -> Iterator[Problem]:
+def _host_problems(spec: Spec) -> Iterator[Problem]:
     for index, host in enumerate(spec.hosts):
         if host.is_local and len(spec.hosts) > 1:
-            hint = "deploy on local alone, or on hosts by SSH"
-            yield Problem(("hosts", index), "local cannot be combined with other hosts", hint)
+            hint = "list either only `local`, or only hosts that are reached by SSH"
+            yield Problem(("hosts", index), "the host `local` cannot be combined with other hosts", hint)
     for key in ("name", "ssh", "private", "public"):
         yield from _duplicates(spec, key)
     for index, host in enumerate(spec.hosts):
         if spec.clients == "public" and not host.public:
-            what = f"clients: public needs a public address, and {host.name} has none"
-            hint = "add public: with the address that clients connect to, or write clients: private"
+            what = f"the file sets `clients: public`, but {host.name} has no public address"
+            hint = "add the key `public` with the address that clients connect to, or write clients: private"
             yield Problem(("hosts", index), what, hint)
         for key, value in (("private", host.private), ("public", host.public)):
             if value and not host.is_local and (value.startswith("127.") or value == "::1"):
@@ -102,7 +104,9 @@ def _hosts(spec: Spec) -> Iterator[Problem]:
 
 
 def _machine(host: HostSpec) -> str:
-    """Identifies a machine by IP address and port, ignoring the user. A name may be an SSH alias, and stays as is."""
+    """Identifies a machine by IP address and port, ignoring the user. A name may be an SSH alias, so it
+    is returned unchanged.
+    """
     try:
         return f"{ipaddress.ip_address(host.ssh_host)} {host.ssh_port or 22}"
     except ValueError:
@@ -126,7 +130,7 @@ def _duplicates(spec: Spec, key: str) -> Iterator[Problem]:
             )
 
 
-def _ports(spec: Spec) -> Iterator[Problem]:
+def _port_problems(spec: Spec) -> Iterator[Problem]:
     """Yields port conflicts on a host, assuming that nodes are spread evenly over the hosts."""
     nodes = ceil(spec.nodes_total / len(spec.hosts))
     ranges: list[tuple[str, KeyPath, range]] = [("port", ("port",), range(spec.port, spec.port + nodes))]
@@ -153,17 +157,17 @@ def _span(ports: range) -> str:
     return f"{ports.start}" if len(ports) == 1 else f"{ports.start}-{ports.stop - 1}"
 
 
-def _access(spec: Spec) -> Iterator[Problem]:
+def _access_problems(spec: Spec) -> Iterator[Problem]:
     if spec.auth != "none":
         return
     if spec.clients == "public":
         yield Problem(
             ("auth",),
-            "auth: none is refused with clients: public",
+            "`auth: none` is refused if the file sets `clients: public`",
             "write auth: password, or clients: private",
         )
     if not spec.allow_from or any(network.endswith("/0") for network in merge_cidrs(spec.allow_from)):
-        what = "auth: none accepts every client that allow_from does not exclude"
+        what = "`auth: none` accepts every client unless `allow_from` limits the addresses"
         yield Problem(
-            ("auth",), what, "write auth: password, or allow_from: with the applications' addresses"
+            ("auth",), what, "write auth: password, or list the applications' addresses under `allow_from`"
         )

@@ -15,7 +15,7 @@ from redkeep.model.sizes import parse_size
 from redkeep.model.specproblems import BadValue, shorten
 from redkeep.model.timing import DETECTION_MS
 
-#: Bytes. No server starts with less, so a smaller value probably lacks its unit.
+#: Bytes. No server starts with less memory, so a smaller value probably lacks its unit.
 _MIN_MEMORY = 1024**2
 #: Bytes. More than any machine has, and far below an overflow in the server.
 _MAX_MEMORY = 1024**5
@@ -94,7 +94,7 @@ class EngineSpec(SpecModel):
     flavor: Flavor = Field(description="redis or valkey.")
     source: Source = Field(
         description="bundled: downloaded by Redkeep and copied to the hosts; package: the distribution's; tarball: "
-        "built from sources in path; binary: the server in path."
+        "built from the source archive at `path`; binary: the server program at `path`."
     )
     version: Annotated[Text, AfterValidator(_package_version)] | None = Field(
         default=None, description="Pins the version. Default: what the source has."
@@ -102,12 +102,12 @@ class EngineSpec(SpecModel):
     path: Annotated[StrictStr, Field(min_length=1)] | None = Field(
         default=None,
         description="tarball: a source archive, relative to this file; binary: the server, by its absolute "
-        "path on the hosts (on local, relative to this file too).",
+        "path on the hosts (on the host `local`, it may also be relative to this file).",
     )
 
 
 class SecretSource(SpecModel):
-    """The source of a password: either env or command."""
+    """The source of a password: either `env` or `command`."""
 
     env: Variable | None = Field(
         default=None, description="The environment variable that holds the password."
@@ -128,7 +128,7 @@ class SecretSource(SpecModel):
 
 
 class Passwords(SpecModel):
-    """Sources of passwords. The first apply generates all others, and stores them on the hosts and in .redkeep/."""
+    """Sources of passwords. The first apply generates all other passwords, and stores them on the hosts and in .redkeep/."""
 
     app: SecretSource | None = Field(default=None, description="Password of applications (user default).")
     admin: SecretSource | None = Field(default=None, description="Password of Redkeep's admin user.")
@@ -174,7 +174,7 @@ def _interval(value: Any) -> Any:
 
 
 class Keep(SpecModel):
-    """Retention: the number of hours, days and weeks for which the newest backup of each is kept."""
+    """Retention: the newest backup of each hour, day and week is kept, for this number of hours, days and weeks."""
 
     hourly: Annotated[StrictInt, Field(ge=0, le=10_000)] = Field(default=24, description="Number of hours.")
     daily: Annotated[StrictInt, Field(ge=0, le=10_000)] = Field(
@@ -224,6 +224,6 @@ class AlertsSpec(SpecModel):
     heartbeat: AlertUrl | None = Field(
         default=None,
         description="A URL that redkeep watch requests every minute. A service such as healthchecks.io tells you when "
-        "that stops.",
+        "the requests stop.",
     )
     language: Literal["en", "zh"] = Field(default="en", description="Language of the alerts.")

@@ -19,7 +19,7 @@ KeyPath = tuple[str | int, ...]
 
 #: PyYAML's C parser is ten times as fast, but not always installed.
 _LOADER: Any = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
-#: Limits in characters and nesting levels. They protect memory and stack if the wrong file is given.
+#: Limits in characters and nesting levels. They prevent running out of memory or stack if the wrong file is given.
 _MAX_TEXT, _MAX_DEPTH = 1_000_000, 20
 #: Maximum number of characters of one message.
 _MAX_MESSAGE = 300
@@ -83,7 +83,7 @@ def read(text: str, filename: str) -> Document:
     document = Document(filename)
     if len(text) > _MAX_TEXT:
         raise SpecError(
-            "too long for a deployment file", where=filename, next="name the deployment file with -f FILE"
+            "too long for a deployment file", where=filename, next="specify the deployment file with -f FILE"
         )
     try:
         # Check the depth with the event parser first, because the composer could overflow the C stack.

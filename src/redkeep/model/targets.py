@@ -20,7 +20,7 @@ _HINT = "write redis://HOST:PORT, rediss://HOST:PORT, sentinel://HOST:PORT/NAME 
 
 
 class Target(Value):
-    """One address that the user named. ``user`` and ``password`` are empty if the URL has none.
+    """One address that the user specified. ``user`` and ``password`` are empty if the URL has none.
 
     ``name`` is the name under which a Sentinel monitors the primary.
     """
@@ -33,13 +33,13 @@ class Target(Value):
     name: str = ""
 
     def __str__(self) -> str:
-        """Without the password."""
+        """Returns the URL without the password."""
         scheme = ("sentinel" if self.sentinel else "redis") + ("s" if self.tls else "")
         return f"{scheme}://{self.address}" + (f"/{self.name}" if self.name else "")
 
 
 class Access(Value):
-    """Credentials, and which servers may receive them. ``password`` is for targets whose URL has none.
+    """Credentials, and which servers may receive them. ``password`` is used if a target's URL has no password.
 
     ``vantages``: hosts from which reachability is tested. ``machines``: SSH logins of the nodes' hosts.
     ``cert`` and ``key``: the client certificate, for servers that require one.

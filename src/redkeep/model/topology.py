@@ -29,7 +29,7 @@ BUS_OFFSET = 10_000
 
 
 class Address(NamedTuple):
-    """An IP address (or host name) and a port, as clients or nodes get it."""
+    """An IP address (or host name) and a port, as announced to clients or other nodes."""
 
     host: str
     port: int
@@ -142,7 +142,7 @@ class SentinelEntry(Value):
 class NodeView(Value):
     """A server as it sees itself.
 
-    ``info`` is INFO as flat text values; ``config`` is CONFIG GET (empty where that was refused); ``acl`` the
+    ``info`` is INFO as flat text values; ``config`` is CONFIG GET (empty if the server refused it); ``acl`` is the
     lines of ACL LIST, in which passwords are SHA-256 digests.
     """
 
@@ -163,7 +163,7 @@ class NodeView(Value):
     acl: tuple[str, ...] = ()
     keys: int = 0
     certificate: str = ""  # SHA-256 of the certificate (DER) it presented to us; empty without TLS
-    peer_password: str = ""  # SHA-256 of a Sentinel's sentinel-pass; empty where it shows none
+    peer_password: str = ""  # SHA-256 of a Sentinel's sentinel-pass; empty if the Sentinel reports none
 
     @property
     def monitored_addresses(self) -> dict[str, Address]:
@@ -205,10 +205,10 @@ class HostFacts(Value):
     memory: int
     disk_free: int  # below the base folder
     clock_offset: float  # seconds that the host's clock is ahead of ours
-    clock_uncertainty: float  # half of the time that reading it took
+    clock_uncertainty: float  # half of the time that reading the clock took
     addresses: tuple[str, ...]  # interface addresses, except loopback and container bridges
     outgoing_address: str  # the source address of its default route
-    kernel: Mapping[str, str]  # vm.overcommit_memory, ...; "NAME:read-only" where we may not change it
+    kernel: Mapping[str, str]  # vm.overcommit_memory, ...; also "NAME:read-only" if we may not change NAME
     listeners: tuple[Listener, ...]
     tools: frozenset[str]  # installed tools, out of those that we may need
     digests: Mapping[str, str]  # absolute path -> SHA-256, of the files that we write
@@ -224,7 +224,8 @@ class HostFacts(Value):
     #: node folder -> "ADDRESS PORT" that its server replicates from after the next start; empty for a primary
     saved_primaries: Mapping[str, str] = field(default_factory=dict)
     unknown_files: tuple[str, ...] = ()  # files in the data folders of nodes that were never started
-    #: folders of former primaries that wait for a majority of hosts to start, as another primary may exist (gate.sh)
+    #: folders of former primaries whose start waits for a majority of hosts, because another primary may exist
+    #: (gate.sh)
     awaiting_majority: frozenset[str] = frozenset()
     #: (major, minor) of bash, and of systemd if we use it
     versions: Mapping[str, tuple[int, int]] = field(default_factory=dict)

@@ -38,7 +38,7 @@ class Value:
         return f"{type(self).__qualname__}({parts})"
 
     def as_json(self) -> dict[str, Any]:
-        """Returns all fields. Subclasses override this for other JSON."""
+        """Returns all fields. Subclasses override this method if their JSON has other keys."""
         return self.as_dict(*(f.name for f in fields(self)))  # type: ignore[arg-type]
 
     def as_dict(self, *names: str) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from typing import Any
 
 from redkeep.errors import HostError, RefusedError
 from redkeep.hosts.sessions import Sessions
-from redkeep.model.events import Approval, Approve, Emit, Kind, Note, confirm, question, steps_of
+from redkeep.model.events import Approval, Approve, Emit, Kind, Note, confirm, question, these_steps
 from redkeep.model.plan import Plan
 from redkeep.model.spec import Spec
 from redkeep.model.topology import Unreachable
@@ -403,7 +403,7 @@ async def _confirm_plan(
     destructive = sum(s.destructive for s in plan)
     detail = f"servers to remove: {destructive}; their data is kept" if destructive else ""
     changes = application_impact(deployment, state, plan)
-    approval = question(f"carry out {steps_of(len(list(plan)))}?", detail, applications=changes)
+    approval = question(f"carry out {these_steps(len(list(plan)))}?", detail, applications=changes)
     await confirm(approve, approval, where=str(deployment.file), next="to see the plan again: redkeep plan")
 
 

@@ -177,7 +177,7 @@ def _notes(
             "keeps their data"
         )
     if steps and spec.backup and spec.backup.every:
-        if spec.stores_writes(engine):
+        if spec.backs_up_writes(engine):
             yield "backup: servers keep an append-only file, and new writes are backed up every minute"
         else:
             why = (

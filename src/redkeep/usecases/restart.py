@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RefusedError, UsageError
-from redkeep.model.events import Approve, Emit, Note, confirm, question, steps_of
+from redkeep.model.events import Approve, Emit, Note, confirm, question, these_steps
 from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.planner import plan as whole_plan
@@ -64,7 +64,7 @@ async def restart(
         report = plan_report(deployment, state)
         show(replace(report, notes=()))
         count = len(list(report.plan))
-        approval = question(f"carry out {steps_of(count)}?", applications=report.applications)
+        approval = question(f"carry out {these_steps(count)}?", applications=report.applications)
         await confirm(approve, approval, next="run the command again")
         names = tuple(deployment.to_restart)
         request = {**(stored if remaining else {}), **deployment.to_restart}

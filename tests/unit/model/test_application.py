@@ -27,7 +27,11 @@ def parse_application(text: str) -> Application:
         ("allow: [replicaof]", "refused: with replicaof", "run it as the administrator"),
         ("allow: [client]", "refused: with client|pause", "list the individual commands"),
         ('allow: ["@dangerous"]', "refused", "list the individual commands"),
-        ("allow: [keys], deny: [keys]", "keys is in deny too", "remove it from allow or from deny"),
+        (
+            "allow: [keys], deny: [keys]",
+            "keys is also listed under `deny`",
+            "remove it from `allow` or from `deny`",
+        ),
         ('deny: ["@write"]', "Redkeep needs del, set", "add to allow: del, set"),
     ],
 )

@@ -154,7 +154,7 @@ class TestReading:
 
 #: The file's text, the line and key of the error, and parts of the error's ``what`` and ``next``.
 INVALID_FILES = [
-    ("", 1, "", "the file is empty", "write at least mode and hosts"),
+    ("", 1, "", "the file is empty", "write at least the keys `mode` and `hosts`"),
     ("# only a comment\n", 1, "", "the file is empty", ""),
     ("just words\n", 1, "", "not a mapping", ""),
     ("mode: cluster\n", 1, "hosts", "hosts is missing", "add hosts"),
@@ -200,7 +200,7 @@ INVALID_FILES = [
     ),
     ("mode: cluster\n\nshards: three\n" + LOCAL, 3, "shards", "not a whole number: three", ""),
     ("mode: cluster\nshards: 2\n" + LOCAL, 2, "shards", "needs 3 shards for a majority", "at least 3"),
-    ("mode: standalone\nshards: 2\n" + LOCAL, 2, "shards", "more than one shard needs mode: cluster", ""),
+    ("mode: standalone\nshards: 2\n" + LOCAL, 2, "shards", "2 shards need `mode: cluster`", ""),
     (
         "mode: sentinel\nreplicas: 0\n" + LOCAL,
         2,
@@ -293,10 +293,16 @@ INVALID_FILES = [
         "mode: cluster\nclients: public\nallow_from: [1.1.1.1]\nauth: none\n" + THREE_HOSTS,
         4,
         "auth",
-        "refused with clients: public",
+        "refused if the file sets `clients: public`",
         "",
     ),
-    ("mode: cluster\nengine: {source: tarball}\n" + THREE_HOSTS, 2, "engine", "needs a path", "add path"),
+    (
+        "mode: cluster\nengine: {source: tarball}\n" + THREE_HOSTS,
+        2,
+        "engine",
+        "needs a path",
+        "add the key `path`",
+    ),
     ("mode: cluster\nengine:\n  path: x\n" + THREE_HOSTS, 3, "engine.path", "takes no path", "remove it"),
     ("mode: cluster\nengine: {version: ../x}\n" + THREE_HOSTS, 2, "engine.version", "not a version", ""),
     (
@@ -360,7 +366,13 @@ INVALID_FILES = [
     ),
     ("mode: cluster\nsuppress: [{rule: x}]\n" + LOCAL, 2, "suppress[0].because", "because is missing", ""),
     ("mode: cluster\nhosts: []\n", 2, "hosts", "no hosts", "[local]"),
-    ("mode: cluster\nhosts: [local, {name: a}]\n", 2, "hosts[0]", "local cannot be combined", "alone"),
+    (
+        "mode: cluster\nhosts: [local, {name: a}]\n",
+        2,
+        "hosts[0]",
+        "`local` cannot be combined",
+        "only `local`",
+    ),
     (
         "mode: cluster\nhosts:\n - a@1.2.3.4\n",
         3,
@@ -439,8 +451,8 @@ INVALID_FILES = [
         "mode: standalone\nclients: public\nhosts:\n - {name: a}\n",
         4,
         "hosts[0]",
-        "and a has none",
-        "add public",
+        "but a has no public address",
+        "add the key `public`",
     ),
     (
         "mode: cluster\nhosts:\n - {name: a}\n",

@@ -23,7 +23,7 @@ def address_changed(checkup: Checkup) -> Iterator[Issue]:
         moved = [
             (node, old)
             for node, view in cluster.members
-            if (old := view.me.address) != node.address and old.host and checkup.nothing_at(old)
+            if (old := view.me.address) != node.address and old.host and checkup.connection_failed_at(old)
             if not is_loopback(node.address.host)
         ]
         if not moved or len(cluster.entries) < 2 or any(view.state_ok for _, view in cluster.members):
@@ -45,7 +45,9 @@ def _primary_moved(checkup: Checkup) -> Iterator[Issue]:
     )
     for old in dict.fromkeys([*sentinels_at, *orphans_of]):
         # Sentinels that list the address as a replica have done a failover, and repoint the replicas themselves
-        if not checkup.nothing_at(old) or any(old in entry.replicas for _, entry in checkup.monitored):
+        if not checkup.connection_failed_at(old) or any(
+            old in entry.replicas for _, entry in checkup.monitored
+        ):
             continue
         sentinels, orphans = sentinels_at.get(old, []), orphans_of.get(old, [])
         # skip promoted replicas: the Sentinels announce those themselves
@@ -65,7 +67,7 @@ def _primary_moved(checkup: Checkup) -> Iterator[Issue]:
             new.name,
             f"the primary is now at {new.address}, but its old address {old} is still used by {listed(users)}",
             (f"point these nodes to the new address{more}:", *follow_fix(checkup, new, orphans, sentinels)),
-            about=(new, old, *users, *filter(checkup.nothing_at, peers)),
+            about=(new, old, *users, *filter(checkup.connection_failed_at, peers)),
             why="The primary got a new address, or a replica was promoted by hand. Nothing answers at the old address. "
             "Replicas that use it get no data, and Sentinels that use it send applications there.",
         )

@@ -90,7 +90,7 @@ def _unlisted_primaries(checkup: Checkup, listed_addresses: set[Address]) -> Ite
     primary = checkup.at(entries[0].address) if len({e.address for e in entries}) == 1 else None
     if checkup.spec or primary is None or primary.role != "primary":
         return
-    gone = {a for e in entries for a in e.replicas if checkup.nothing_at(a)}
+    gone = {a for e in entries for a in e.replicas if checkup.connection_failed_at(a)}
     known = {str(checkup.at(address)) for address in listed_addresses}
     for node, view in checkup.primaries if gone else ():
         if node.name not in known and not view.cluster and not view.replicas:
