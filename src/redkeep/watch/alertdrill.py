@@ -22,11 +22,11 @@ _TIMEOUT = 900.0
 
 
 async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Incident:
-    """Pauses writes, and waits for both messages. Raises ``RedkeepError`` if one does not arrive.
+    """Pauses writes, and waits for the alert and the recovery message. Raises ``RedkeepError`` if one is missing.
 
     No write is lost: clients wait, and the server ends the pause by itself.
     """
-    # The pause also blocks the hello that a Sentinel publishes every two seconds, so the primary would seem down.
+    # The pause also blocks the Sentinels' hello messages (every two seconds), so the primary would seem down.
     if spec.mode == "sentinel" and spec.timing.detection_ms <= _PAUSE * 1000:
         raise RefusedError(
             f"the Sentinels would treat a pause of {_PAUSE:.0f} s as a failure",
@@ -40,7 +40,9 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
         )
     if spec.alerts is None or not spec.alerts.to:
         raise RefusedError(
-            "the deployment file has no address for messages", where=str(file), next="add alerts:"
+            "the deployment file has no address for messages",
+            where=str(file),
+            next="add the key `alerts` to the file",
         )
     async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
         state = await deployment.observe()

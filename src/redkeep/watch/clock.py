@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import time
 
-#: A sleep that ends late by at most this number of seconds is normal.
-_TOLERATED = 0.1
-#: Total seconds for which this process was suspended or overloaded. They do not count as server delays.
+#: A sleep may end this number of seconds late without counting as a delay.
+_TOLERATED_DELAY_S = 0.1
+#: Total seconds for which this process was suspended or overloaded. This time is not counted as a server delay.
 own_delay = 0.0
 
 _offset = time.time() - time.monotonic()
@@ -28,5 +28,5 @@ async def measure_own_delays() -> None:
     while True:
         before = time.monotonic()
         await asyncio.sleep(0.05)
-        if (delay := time.monotonic() - before - 0.05) > _TOLERATED:
+        if (delay := time.monotonic() - before - 0.05) > _TOLERATED_DELAY_S:
             own_delay += delay

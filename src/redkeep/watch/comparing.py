@@ -16,9 +16,9 @@ from redkeep.watch.texts import ENGLISH
 
 #: A difference is significant if its p-value is below this.
 _SIGNIFICANCE = 0.01
-#: Number of days that the table lists.
-_DAYS = 14
-#: Milliseconds from which a write counts as slow.
+#: Maximum number of days that the table lists.
+_MAX_DAYS = 14
+#: A write counts as slow if it takes at least this number of milliseconds.
 _SLOW_MS = 100
 
 
@@ -29,7 +29,7 @@ class OutageRecord(Value):
     #: seconds for which the watch ran
     watched: float
     outages: list[Outage]
-    #: minute -> its slowest write over all shards, in milliseconds
+    #: start of a minute (Unix time) -> the slowest write to any shard in that minute, in milliseconds
     slowest: dict[int, int]
 
     @classmethod
@@ -116,7 +116,7 @@ def table(first: OutageRecord, second: OutageRecord) -> str:
         ("slowest write, 1 of 100 minutes", *(r.percentile(0.99) for r in records)),
     ]
     totals, counts = len(rows), [record.by_day().values() for record in records]
-    for day in sorted({day for kinds in counts for kind in kinds for day in kind})[-_DAYS:]:
+    for day in sorted({day for kinds in counts for kind in kinds for day in kind})[-_MAX_DAYS:]:
         rows.append((f"  {day}", *(" / ".join(str(kind[day]) for kind in kinds) for kinds in counts)))
     widths = [max(len(row[i]) for row in rows) for i in range(3)]
     lines = [f"{a:{widths[0]}}  {b:>{widths[1]}}  {c:>{widths[2]}}" for a, b, c in rows]

@@ -30,7 +30,7 @@ RESUMABLE = ("apply", "restart", "reshard", "restore", "switchover")
 
 
 class Alerts(Value):
-    """``to``, ``heartbeat``: names of the environment variables that hold the URLs."""
+    """The alert settings. ``to`` and ``heartbeat`` are names of environment variables that hold URLs."""
 
     to: Sequence[str] = ()
     heartbeat: str = ""
@@ -45,7 +45,7 @@ class Alerts(Value):
 
 
 class WatchedDeployment(Value):
-    """A managed deployment was created by Redkeep, and has a ``description``. An external one has ``targets``."""
+    """Either managed (created by Redkeep; has a ``description``) or external (given by URL; has ``targets``)."""
 
     name: str
     file: Path
@@ -61,7 +61,7 @@ class WatchedDeployment(Value):
 
     @property
     def environment(self) -> dict[str, str]:
-        """The variables that other commands need in addition to ``arguments``."""
+        """The environment variables that other commands need in addition to ``arguments``."""
         return {"REDKEEP_PASSWORD": self.access.password} if self.targets else {}
 
     @property
@@ -86,7 +86,7 @@ async def read_managed(file: Path, version: str = "") -> WatchedDeployment | Non
 
 
 async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
-    """Returns how to reach the servers as the user ``watch``, as JSON. Empty if Redkeep did not create them."""
+    """Returns how to reach the servers as the Redis user ``watch``. Empty if Redkeep did not create them."""
     from redkeep.planning.identity import check_owner
     from redkeep.run.opening import open_deployment
 
@@ -113,7 +113,7 @@ async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
         "password": deployment.secrets.watch,
         "ca": (deployment.vault.read("pki/ca.crt") or b"").decode() if state.tls.on else "",
         "certificates": {name: facts[name].certificates for name in deployment.fleet.host_tls},
-        # This is the record of most hosts. A host that was down may have a stale one.
+        # The unfinished command that most hosts have recorded. A host that was down may have a stale record.
         "unfinished": next((name for name in RESUMABLE if name in deployment.unfinished.requests), ""),
     }
 

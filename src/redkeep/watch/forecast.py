@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-#: Windows for the growth rate, in seconds. The long one is also the forecast horizon.
-_SHORT, _LONG = 6 * 3600, 24 * 3600
+#: Periods over which the growth rate is measured, in seconds. The forecast looks ahead by the long period.
+_SHORT_PERIOD, _LONG_PERIOD = 6 * 3600, 24 * 3600
 
 
 def until_full(free: Sequence[tuple[int, int]]) -> float | None:
@@ -13,11 +13,11 @@ def until_full(free: Sequence[tuple[int, int]]) -> float | None:
 
     ``None`` if that is over a day, or the history is under six hours. ``free``: (time, free bytes), oldest first.
     """
-    if not free or free[-1][0] - free[0][0] < _SHORT:
+    if not free or free[-1][0] - free[0][0] < _SHORT_PERIOD:
         return None
     end, left = free[-1]
     rates = []
-    for span in (_SHORT, _LONG):
+    for span in (_SHORT_PERIOD, _LONG_PERIOD):
         start, before = next(row for row in free if row[0] >= end - span)
         if start == end:
             return None
@@ -25,4 +25,4 @@ def until_full(free: Sequence[tuple[int, int]]) -> float | None:
     if min(rates) <= 0:
         return None
     seconds = max(0, left) / min(rates)
-    return seconds if seconds < _LONG else None
+    return seconds if seconds < _LONG_PERIOD else None

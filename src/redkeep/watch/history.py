@@ -16,9 +16,9 @@ from redkeep.run.vault import Vault
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import Incident
 
-#: The watch was not running if it recorded no sign of life for this number of seconds.
+#: The watch counts as stopped if it did not call ``History.alive`` for this number of seconds.
 GAP = 60.0
-#: Seconds for which per-minute metrics are kept, and that one row of the table ``period`` covers.
+#: Seconds for which per-minute metrics are kept, and seconds that one row of the table ``period`` covers.
 RETENTION, PERIOD = 30 * 86400, 4 * 3600
 #: ``period`` is a summary of ``minute``, so that the page does not read every minute of 30 days.
 _TABLES = f"""
@@ -47,18 +47,18 @@ class History:
         self._file, self._name = file, name
         self._database: sqlite3.Connection | None = None
         self._began = self._last = 0.0
-        #: start -> an incident that could not be written
+        #: start time -> an incident that could not be written
         self._unsaved: dict[float, Incident] = {}
 
     def save(self, incident: Incident) -> None:
-        """If this fails, ``alive`` tries again."""
+        """Stores an incident. If this fails, the next call of ``alive`` tries again."""
         facts = json.dumps(asdict(incident))
         self._unsaved[incident.began] = incident
         if not self._write("insert or replace into incident values (?, ?)", incident.began, facts):
             del self._unsaved[incident.began]
 
     def minute(self, shard: int, commands: int, slowest: int, memory: int) -> None:
-        """``commands`` per second, the ``slowest`` write in milliseconds, ``memory`` in bytes."""
+        """Stores one minute: ``commands`` per second, the ``slowest`` write in milliseconds, ``memory`` in bytes."""
         time = int(now()) // 60 * 60
         self._write("delete from minute where time < ?", time - RETENTION)
         self._write("delete from period where time < ?", time - RETENTION)
@@ -141,7 +141,7 @@ def path(file: Path, name: str) -> Path:
 
 
 def read(file: Path, name: str, since: float) -> tuple[list[Incident], list[Period]]:
-    """Returns incidents and monitored periods, oldest first. Raises ``RedkeepError`` if there is no history."""
+    """Returns incidents and the periods in which a watch ran, oldest first. Raises ``RedkeepError`` without a history."""
     incidents, watched = read_raw(file, name, since)
     last_alive = max((ended for _, ended in watched), default=0.0)
     if now() - last_alive > GAP:  # the watch has stopped: close its open incidents at that time
@@ -178,7 +178,7 @@ def minutes(file: Path, name: str, since: float, step: int) -> dict[int, list[tu
     """
     columns: dict[int, list[tuple[int, int, int, int]]] = {}
     with _reading(file, name) as database:
-        database.execute("pragma cache_size = -128")  # KiB; each page is read only once
+        database.execute("pragma cache_size = -128")  # 128 KiB is enough: each page is read only once
         rows = database.execute(
             "select shard, time / ?1 * ?1, avg(commands), max(slowest), max(memory) "  # noqa: S608
             f"from {'period' if step == PERIOD else 'minute'} where time >= ?2 group by 1, 2",

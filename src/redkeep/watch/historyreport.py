@@ -34,7 +34,7 @@ def history_text(
     days: float,
     logged: Sequence[LogEvent] = (),
 ) -> str:
-    """Formats the history in local time, oldest first. ``logged``: log events from the gaps."""
+    """Formats the history in local time, oldest first. ``logged``: server log events from times in which no watch ran."""
     faults = [i for i in incidents if not i.planned]
     lines = [f"{name}: {len(faults) or 'no'} incident{'s' * (len(faults) != 1)} in the last {days:g} days."]
     totals: defaultdict[int, float] = defaultdict(float)

@@ -11,13 +11,13 @@ from typing import Any, Literal
 
 #: Seconds without writes before a message. Most failovers are faster, and are reported afterwards.
 NO_WRITES = 3.0
-#: Seconds without a replica in sync before that is an incident, and before a message.
+#: Seconds without a replica in sync until an incident begins, and until a message is sent.
 NO_REPLICA, NO_REPLICA_MESSAGE = 10.0, 300.0
 #: Seconds with writes, but without a replica in sync, before the message that writes work again.
 PARTIAL_RECOVERY = 60.0
-#: During a planned change, messages wait this many times as long.
+#: During a planned change, the delays before a message are multiplied by this factor.
 PLANNED_FACTOR = 10
-#: Seconds of health before an incident ends. Doubled for each incident that ended in the last ``RECENT`` seconds, so
+#: Seconds without faults before an incident ends. Doubled for each incident that ended in the last ``RECENT`` seconds, so
 #: that a flapping server does not cause a message each time.
 SETTLED, RECENT = 10.0, 600.0
 
@@ -54,9 +54,9 @@ class Incident:
     #: none of the hosts answered: most likely, the network of this machine failed
     unreachable: bool = False
     failover_possible: bool = False
-    #: number of replicas still missing at the end; their shards have other replicas
+    #: number of replicas still missing when the incident ended; each shard had at least one replica in sync by then
     missing: int = 0
-    #: the user who was changing the deployment meanwhile, and the command
+    #: the command that was changing the deployment during the incident, and its user
     planned: str = ""
     #: a command that stopped before it finished; such an incident has no outages
     interrupted: str = ""
@@ -111,13 +111,13 @@ class Incidents:
         """Returns the events that are due.
 
         ``new``: outages since the last call. ``no_replica_since``: a time for each shard without a replica in sync.
-        ``planned``: the command that explains the faults. ``maybe_planned``: the hosts have yet to say if there is one.
+        ``planned``: the command that explains the faults. ``maybe_planned``: it is not known yet if a command ran.
         """
         lasting = {shard: since for shard, since in no_replica_since.items() if now - since >= NO_REPLICA}
         events: list[tuple[Incident, IncidentEvent]] = []
         incident = self.current
         if incident and incident.planned and new and not planned and not incident.down:
-            # a fault soon after a change is not part of it
+            # a fault soon after a planned change gets its own incident
             events.append(self._end(incident, self._last_fault, "ended"))
             incident = None
         if incident is None:

@@ -23,21 +23,21 @@ from redkeep.watch.texts import ENGLISH, Texts
 if TYPE_CHECKING:
     from redkeep.watch.page import StatusPage
 
-#: Seconds between polls of the probes, between liveness records, and between reconnection attempts.
-_TICK, _ALIVE_INTERVAL, _RECONNECT_PAUSE = 0.2, 10.0, 10.0
+#: Seconds between polls of the probes, between records that the watch still runs, and between reconnection attempts.
+_POLL_INTERVAL, _ALIVE_INTERVAL, _RECONNECT_PAUSE = 0.2, 10.0, 10.0
 #: Seconds allowed for writes to recover after this machine's network returns: hosts do not all answer at once.
 _NETWORK_RECOVERY = 5.0
 #: Seconds for which a stopping watch waits for messages that it is sending.
 _STOP_TIMEOUT = 10.0
 #: Seconds that a message may be delayed to find out whether the fault is a planned change.
-_POLL_WAIT = 10.0
-#: Seconds between two surveys of a deployment that Redkeep did not create, and the timeout for reading logs.
+_MAX_MESSAGE_DELAY = 10.0
+#: Seconds between searches for the servers of a deployment that Redkeep did not create; timeout for reading logs.
 _SURVEY_INTERVAL, _LOG_TIMEOUT = 60.0, 60.0
 #: Seconds between repeated warnings, and between forecasts.
 _DAY, _FORECAST_INTERVAL = 86400, 600
 #: Seconds between runs of redkeep check: normally, while the page shows an error, and during an incident.
 _CHECK_INTERVAL, _CHECK_AFTER_ERROR, _CHECK_IN_INCIDENT = 3600.0, 300.0, 50.0
-#: Findings that cause a message: within days, they can stop writes or lose data.
+#: Rules of redkeep check whose findings cause a message: within days, these problems can stop writes or lose data.
 _ALERT_RULES = ("disk-low", "certificate-expiring", "backup-overdue", "backup-unproven")
 #: Event -> Apprise's notification type, if it is not "warning".
 _NOTIFICATION_TYPES = {"no writes": "failure", "recovered": "success"}
@@ -55,7 +55,7 @@ class Watch:
         self._urls = notify.urls(deployment.alerts)
         self._history = History(self.file, self.name)
         self._incidents = Incidents()
-        #: the open incident of an interrupted command; faults have their own incidents meanwhile
+        #: the open incident of an interrupted command; faults during that time get separate incidents
         self._interrupted: Incident | None = None
         self._probes: dict[int, Probe] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -70,17 +70,17 @@ class Watch:
         self._checking: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
-        """Runs until cancelled. Raises ``RedkeepError`` if the deployment is already watched, or unreachable at first."""
+        """Runs until cancelled. Raises ``RedkeepError`` if another watch runs, or if the first connection fails."""
         if current := asyncio.current_task():  # stop cleanly on systemd's SIGTERM, to complete the history
             asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, current.cancel)
         with watch_lock(self.file, self.name), closing(self._history):
             try:
                 await self._run()
             finally:
-                # Otherwise a message that is on its way would arrive, and the next watch would send it again.
+                # Wait for messages that are being sent. Otherwise the next watch would send them a second time.
                 if notify.sending:
                     await asyncio.wait(notify.sending, timeout=_STOP_TIMEOUT)
-                # Do not leave this to asyncio.run: it can hang if it cancels a task that is starting a subprocess.
+                # Cancel the tasks here: asyncio.run can hang if it cancels a task that is starting a subprocess.
                 for task in self._tasks:
                     task.cancel()
                 await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -159,7 +159,7 @@ class Watch:
                     clock.resync()
                 self._record_alive()
                 service.notify("WATCHDOG=1")
-            await asyncio.sleep(_TICK)
+            await asyncio.sleep(_POLL_INTERVAL)
 
     def _update_incidents(
         self, now: float, new: Sequence[Outage], changes: Changes, changes_as_of: float
@@ -172,7 +172,7 @@ class Watch:
         # Allow 2 s: the command's start time is in whole seconds, and from another machine's clock.
         explained = changes.since - 2 <= first and last <= min(changes_as_of, changes.until)
         planned = changes.planned if explained else ""
-        maybe_planned = self._managed and changes_as_of < last and now - last < _POLL_WAIT
+        maybe_planned = self._managed and changes_as_of < last and now - last < _MAX_MESSAGE_DELAY
         no_replica = {
             p.shard: p.no_replica_since for p in self._probes.values() if p.no_replica_since is not None
         }
@@ -201,7 +201,7 @@ class Watch:
                 await asyncio.sleep(_SURVEY_INTERVAL)
 
     def _track_interrupted(self, command: str | None) -> None:
-        """Begins or ends the incident of an interrupted command. ``command``: as in ``Changes``."""
+        """Begins or ends the incident of an interrupted command. ``command``: see ``Changes.interrupted``."""
         if command and not self._interrupted:
             self._interrupted = Incident(clock.now(), interrupted=command)
             self._announce(self._interrupted, "began")
@@ -221,7 +221,7 @@ class Watch:
             self._history.save(self._incidents.current)
         error = self._history.alive(clock.now())
         file = path(self.file, self.name)
-        self._notice("history", partial(Texts.no_history, file=file, error=error) if error else None)
+        self._update_warning("history", partial(Texts.no_history, file=file, error=error) if error else None)
 
     def _resume(self) -> None:
         """Resumes or closes the incidents that the previous watch left open, and sends its undelivered messages."""
@@ -255,11 +255,11 @@ class Watch:
             self._history.save(incident)
         for incident in incidents:
             for recipient, event in incident.unsent.items():
-                if recipient in self._urls and _still_true(incident, event):
+                if recipient in self._urls and _message_still_true(incident, event):
                     self._start(self._deliver(incident, event, recipient))
 
     def _mark_unreachable(self, incident: Incident, now: float) -> None:
-        """Blames this machine's network if there are several hosts, and none of them answers."""
+        """Marks the incident as a failure of this machine's network if there are several hosts and none answers."""
         if not incident.down:
             return
         hosts = {host for probe in self._probes.values() for host in probe.hosts}
@@ -302,9 +302,9 @@ class Watch:
         for host, free in (await source.free_disk()).items() if source.free_disk else ():
             full = until_full(self._history.disk(host, free))
             warning = None if full is None else partial(Texts.disk_full, host=host, seconds=full)
-            self._notice(f"disk {host}", warning)
+            self._update_warning(f"disk {host}", warning)
 
-    def _notice(self, topic: str, warning: Callable[[Texts], tuple[str, str]] | None) -> None:
+    def _update_warning(self, topic: str, warning: Callable[[Texts], tuple[str, str]] | None) -> None:
         """Shows a warning on the page and sends it. ``None``: the problem is over."""
         if self.page:
             self.page.notice(topic, warning)
@@ -363,7 +363,7 @@ class Watch:
     async def _deliver(self, incident: Incident, event: IncidentEvent, recipient: str) -> None:
         title, text = self._texts.message(self.name, incident, event)
         url, kind = self._urls[recipient], _NOTIFICATION_TYPES.get(event, "warning")
-        wanted = partial(_still_true, incident, event)
+        wanted = partial(_message_still_true, incident, event)
         if await notify.deliver(recipient, url, title, text, kind, report=self._print, wanted=wanted):
             incident.delivered[recipient] = incident.delivered.get(recipient, 0) + 1
         if incident.unsent.get(recipient) == event:
@@ -394,7 +394,7 @@ class Watch:
         self._history.save(incident)
 
 
-def _still_true(incident: Incident, event: IncidentEvent) -> bool:
+def _message_still_true(incident: Incident, event: IncidentEvent) -> bool:
     return event == "recovered" or bool(incident.down if event == "no writes" else not incident.ended)
 
 
@@ -405,7 +405,7 @@ async def wait_for_probes(probes: dict[int, Probe]) -> None:
 
 
 def failover_possible(probes: dict[int, Probe], source: WatchSource) -> bool:
-    """Whether every failed shard has a candidate, and a majority of voters is reachable."""
+    """Whether every failed shard has a replica to promote, and most Sentinels (or Cluster primaries) are reachable."""
     down = [probe for probe in probes.values() if probe.down]
     if source.mode == "cluster":
         majority = 2 * sum(not p.primary or p.primary in p.silent_servers for p in down) < len(probes)

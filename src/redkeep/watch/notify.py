@@ -1,4 +1,4 @@
-"""Sends messages through Apprise. Each uses a subprocess, since the library needs much memory."""
+"""Sends messages through Apprise. Each message is sent by a subprocess, because Apprise needs much memory."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from redkeep.watch.deployments import Alerts
 
 _PROGRAM = "from apprise.cli import main; main()"
 #: Seconds: the timeout of one attempt, and the delays between attempts.
-_TIMEOUT, _RETRIES = 60, (10, 30, 60, 300, 300, 900, 900, 900)
+_TIMEOUT, _RETRY_DELAYS = 60, (10, 30, 60, 300, 300, 900, 900, 900)
 #: The attempts of ``deliver`` that are in progress.
 sending: set[asyncio.Task[str]] = set()
 
@@ -59,7 +59,7 @@ async def send(url: str, title: str, text: str, kind: str) -> str:
     """Sends one message, and returns the error text or "". ``kind``: info, success, warning or failure."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-c", _PROGRAM, "-v", "--title", title, "--notification-type", kind),
-        # not an argument, because every user of this machine can read those
+        # The URL is secret, and every user of this machine could read it as a command-line argument.
         env={**os.environ, "APPRISE_URLS": url},
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
@@ -83,7 +83,10 @@ async def send(url: str, title: str, text: str, kind: str) -> str:
 
 
 async def heartbeat(variable: str) -> str:
-    """Requests the URL in ``variable``, whose service alerts when requests stop. Returns the error text or ""."""
+    """Requests the URL in an environment variable, and returns the error text or "".
+
+    The service behind the URL raises an alert when these requests stop.
+    """
     from urllib.request import urlopen
 
     try:
@@ -106,7 +109,7 @@ async def deliver(
     wanted: Callable[[], bool] = lambda: True,
 ) -> bool:
     """Sends a message, and retries for an hour while ``wanted()`` is true. Returns whether it was delivered."""
-    for pause in (*_RETRIES, 0):
+    for pause in (*_RETRY_DELAYS, 0):
         sending.add(attempt := asyncio.create_task(send(url, title, text, kind)))
         attempt.add_done_callback(sending.discard)
         try:

@@ -20,11 +20,11 @@ from redkeep.watch.texts import Texts, capitalized
 
 PORT, LOOPBACK = 7777, "127.0.0.1"
 TOKEN_FILE = "page-token"
-#: Hours that the page can show, and the seconds that one column stands for.
-_STEPS = {1: 60, 24: 600, 720: history.PERIOD}
+#: Time range of the chart in hours -> seconds that one column of the chart covers.
+_COLUMN_SECONDS = {1: 60, 24: 600, 720: history.PERIOD}
 #: Seconds after which the state is stale, as in ``page.js``.
 _STALE_SECONDS = 30
-#: Maximum number of incidents, and of lines for one incident. A flapping server can cause thousands.
+#: Maximum number of incidents on the page, and of lines for one incident. A flapping server can cause thousands.
 _MAX_INCIDENTS, _MAX_STEPS = 30, 30
 
 
@@ -42,7 +42,7 @@ class StatusPage:
     memory_full_in: dict[int, float | None] = field(default_factory=dict)
     #: topic -> a warning that is not about one shard, in each language
     notices: dict[str, dict[str, object]] = field(default_factory=dict)
-    #: ``None`` before the first redkeep check, and after an incident until the next one
+    #: ``None`` before the first redkeep check, and from the end of an incident until the next check
     findings: list[dict[str, Any]] | None = None
     #: language -> message formatter
     texts: dict[str, Texts] = field(default_factory=lambda: {"en": Texts("en"), "zh": Texts("zh")})
@@ -70,7 +70,7 @@ class StatusPage:
 
     @property
     def instructions(self) -> str:
-        """How to open the page. Names the token's file instead of the token, because the output is logged."""
+        """How to open the page. Gives the path of the token's file instead of the token, because the output is logged."""
         if self.certificate:
             token = Vault(self.file, self.name).folder / TOKEN_FILE
             return f"The page: https://{self.host_names[0]}:{self.port}/?token=TOKEN\nTOKEN is in {token}"
@@ -109,13 +109,13 @@ class StatusPage:
         }
 
     def notice(self, topic: str, warning: Callable[[Texts], tuple[str, str]] | None) -> None:
-        """Shows a warning below the sentence, or removes it."""
+        """Shows a warning below the page's status line. If ``warning`` is ``None``, removes the topic's warning."""
         self.notices.pop(topic, None)
         if warning:
             self.notices[topic] = self._translated(lambda texts: texts.notice(*warning(texts)))
 
     def show_findings(self, findings: list[dict[str, Any]]) -> None:
-        """Stores the errors and warnings of ``redkeep check``. The title is the summary of the rule's page."""
+        """Stores the errors and warnings of ``redkeep check``. Each title is the summary from the rule's help page."""
         self.findings = [
             finding
             | {"title": {code: texts.rule_summary(finding["rule"]) for code, texts in self.texts.items()}}
@@ -195,7 +195,7 @@ class StatusPage:
 
     def chart(self, hours: int) -> str:
         """Returns the chart data of the last 1, 24 or 720 hours, as JSON."""
-        step = _STEPS[hours]
+        step = _COLUMN_SECONDS[hours]
         end = now()
         since = (end - hours * 3600) // step * step
         incidents = self._incidents(since)

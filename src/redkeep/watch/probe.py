@@ -21,15 +21,15 @@ from redkeep.wire.client import Client
 
 #: Seconds between writes.
 INTERVAL = 0.1
-#: Seconds after which a write has failed, and all servers of the shard are tried. Clients also wait that long.
+#: Seconds after which a write has failed. Then all servers of the shard are tried. Clients also wait that long.
 WRITE_TIMEOUT = 1.0
 #: Seconds that a first write may take, with new sessions and connections.
 FIRST_TIMEOUT = 3.0
-#: Seconds between replica checks, and the lag at which a replica counts as lost.
+#: Seconds between replica checks, and seconds of lag above which a replica is no longer in sync.
 INFO_INTERVAL, MAX_LAG = 1.0, 10
 #: Seconds within which healthy servers answer.
 _ANSWER_TIME = 2.0
-#: Error prefixes that mean that nothing came from a host, and that nothing came from a server.
+#: Prefixes of the errors that mean "the host did not answer" and "the server did not answer".
 _HOST_SILENT = ("host: ", "no answer in time", "connection failed")
 _SERVER_SILENT = (*_HOST_SILENT, "no server listens")
 
@@ -50,10 +50,10 @@ class Probe:
         self.connect: Callable[[str], Awaitable[Client]]
         self.cluster = False
         self.interval = INTERVAL
-        #: new outages; the reader removes them
+        #: new outages; ``monitor.py`` removes them from the list
         self.outages: list[Outage] = []
         self.primary = ""
-        #: since when no replica is in sync; ``None`` if one is, or if none is configured
+        #: the time since which no replica is in sync; ``None`` if a replica is in sync, or if the shard has no replicas
         self.no_replica_since: float | None = None
         #: replicas that the deployment should have, and that are not in sync
         self.missing = 0
@@ -61,7 +61,7 @@ class Probe:
         self.commands, self.memory, self.limit = 0, 0, 0
         #: whether the server is a cache, for which full memory is normal
         self.evicts = False
-        #: slowest write in seconds; the reader resets it to 0
+        #: slowest write in seconds; ``monitor.py`` resets it to 0 each minute
         self.slowest = 0.0
         self._outage: Outage | None = None
         self._errors: dict[str, str] = {}
@@ -125,7 +125,7 @@ class Probe:
                 if primary is None and not surely_down:
                     primary = await self._find_primary(began, failed_primary)
                 if primary is None:
-                    primary = await self._wait(began)
+                    primary = await self._wait_for_primary(began)
                 self._has_written = True
                 # All probes wake at the same moments, which takes less processor time.
                 await asyncio.sleep(self.interval - now() % self.interval)
@@ -134,7 +134,7 @@ class Probe:
                 primary.client.close()
 
     async def _find_primary(self, began: float, before: str) -> _Primary | None:
-        """Searches for the primary briefly. Records an outage if it differs from ``before``, or answers slowly."""
+        """Searches for the primary briefly. Records an outage if the primary is no longer ``before``, or is slow."""
         for _ in range(3):
             start, own_delay, primary = now(), clock.own_delay, None
             with suppress(TimeoutError):
@@ -149,7 +149,7 @@ class Probe:
                 break
         return None
 
-    async def _wait(self, began: float) -> _Primary:
+    async def _wait_for_primary(self, began: float) -> _Primary:
         """Records an outage, and waits until a server accepts writes."""
         if self._outage is None:
             self._outage = Outage(self.shard, began, self.primary, errors=self._errors)
@@ -183,7 +183,7 @@ class Probe:
 
     async def _search(self) -> _Primary:
         """Tries all servers of the shard in parallel until one accepts a write, and returns it."""
-        tries = [asyncio.create_task(self._try(node)) for node in self.nodes]
+        tries = [asyncio.create_task(self._try_until_writable(node)) for node in self.nodes]
         first: asyncio.Task[_Primary] | None = None
         try:
             done, _ = await asyncio.wait(tries, return_when=asyncio.FIRST_COMPLETED)
@@ -195,7 +195,7 @@ class Probe:
                 if not task.cancel() and task is not first and not task.exception():
                     task.result().client.close()
 
-    async def _try(self, node: str) -> _Primary:
+    async def _try_until_writable(self, node: str) -> _Primary:
         client: Client | None = None
         primary: _Primary | None = None
         try:

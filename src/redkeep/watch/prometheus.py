@@ -1,6 +1,6 @@
 """``redkeep watch --prometheus``: writes a scrape configuration, alert rules and a Grafana dashboard.
 
-They work in every mode: no rule counts primaries, and redis_exporter scrapes each server by name.
+These files work in every mode: no rule counts primaries, and redis_exporter scrapes each server by name.
 """
 
 from __future__ import annotations
@@ -100,7 +100,7 @@ async def write(
             (folder / name).write_text(text, encoding="utf-8")
     except OSError as error:
         raise UsageError(
-            f"the files cannot be written: {error.strerror}", where=str(folder), next="name another folder"
+            f"the files cannot be written: {error.strerror}", where=str(folder), next="choose another folder"
         ) from None
     return {folder / name: purpose for name, (_, purpose) in files.items()}
 

@@ -21,11 +21,11 @@ if TYPE_CHECKING:
 
 Streams = tuple[Any, Any]
 #: Seconds without an answer after which a session counts as silent.
-_SILENT = 0.5
+_SILENT_AFTER = 0.5
 #: Seconds between two logins to one host, and the timeout of one connection attempt.
 _LOGIN_PAUSE, _TIMEOUT = 5.0, 5.0
 #: Maximum number of concurrent attempts to connect to one address.
-_ATTEMPTS = 4
+_MAX_ATTEMPTS = 4
 
 
 async def first_connection(opener: Opener) -> Streams:
@@ -33,8 +33,8 @@ async def first_connection(opener: Opener) -> Streams:
     attempts: list[asyncio.Future[Streams]] = []
     try:
         while True:
-            if len(attempts) == _ATTEMPTS:
-                _discard(attempts.pop(1))  # the first one stays, for networks that are merely slow
+            if len(attempts) == _MAX_ATTEMPTS:
+                _discard(attempts.pop(1))  # keep the first attempt: the network may only be slow
             attempts.append(asyncio.ensure_future(opener()))
             done, _ = await asyncio.wait(attempts, timeout=INTERVAL, return_when=asyncio.FIRST_COMPLETED)
             if done:
@@ -46,7 +46,7 @@ async def first_connection(opener: Opener) -> Streams:
 
 
 class ReconnectingSession:
-    """The SSH session with one host. It is replaced if it is silent although the host accepts connections."""
+    """The SSH session with one host. The session is replaced if it does not answer but the host accepts connections."""
 
     def __init__(self, new_host: Callable[[], SshHost]) -> None:
         self.host, self._new_host = new_host(), new_host
@@ -61,7 +61,7 @@ class ReconnectingSession:
             host, replacement = self.host, None
             attempt = asyncio.create_task(host.connect("127.0.0.1", port, timeout=_TIMEOUT))
             try:
-                await asyncio.wait([attempt], timeout=0 if self._silent else _SILENT)
+                await asyncio.wait([attempt], timeout=0 if self._silent else _SILENT_AFTER)
                 if not attempt.done():
                     self._silent, replacement = True, asyncio.create_task(self._replace(host))
                     await asyncio.wait([attempt, replacement], return_when=asyncio.FIRST_COMPLETED)

@@ -47,7 +47,7 @@ async def install(spec: Spec, deployment: WatchedDeployment, page: Sequence[str]
 
 
 def _files(name: str, spec: Spec, deployment: WatchedDeployment, page: Sequence[str]) -> list[RemoteFile]:
-    """Returns the unit and its environment file. It runs as the owner of ``.redkeep``, who has the SSH keys."""
+    """Returns the unit and its environment file. The service runs as the owner of ``.redkeep``, who has the SSH keys."""
     from redkeep.run.passwords import from_environment
 
     file, arguments = deployment.file, deployment.arguments
@@ -58,7 +58,7 @@ def _files(name: str, spec: Spec, deployment: WatchedDeployment, page: Sequence[
             next=f"sudo --preserve-env {Path(sys.argv[0]).resolve()} watch --install {shlex.join([*arguments, *page])}",
         )
     folder = Vault(file, spec.name).folder
-    directory = file.absolute().parent  # with a URL there is no file
+    directory = file.absolute().parent  # the file does not exist if the deployment is given by URL
     user = pwd.getpwuid(next(p for p in (folder, file, directory) if p.exists()).stat().st_uid)
     variables = urls(deployment.alerts)
     if heartbeat := deployment.alerts.heartbeat:

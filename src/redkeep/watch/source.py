@@ -38,8 +38,9 @@ if TYPE_CHECKING:
 
 
 #: The line that ``run/lock.py`` writes into the lock file.
-_HOLDER = re.compile(r"(?P<user>\S+) since (?P<since>[-0-9]+ [:0-9]+) UTC \((?P<command>.*)\)")
-#: With more shards than this, each is probed less often: 40 writes a second in total, but at least one per shard.
+_LOCK_HOLDER = re.compile(r"(?P<user>\S+) since (?P<since>[-0-9]+ [:0-9]+) UTC \((?P<command>.*)\)")
+#: With more shards than this, each is probed less often: 40 writes a second in total, but each shard once a second
+#: or more.
 _FULL_RATE_SHARDS = 4
 #: Seconds after which a command that stopped before its end counts as interrupted.
 _INTERRUPTED_AFTER = 30.0
@@ -50,14 +51,14 @@ class Changes(Value):
 
     #: the last command that changed the deployment, and its user
     planned: str = ""
-    #: its start and end (infinity while it runs)
+    #: start and end of that command, in Unix time; the end is infinity while it runs
     since: float = inf
     until: float = 0.0
     #: the nodes or passwords may differ from those that the probes use
     changed: bool = False
     #: the name of an interrupted command; empty if there is none, ``None`` if that is not known yet
     interrupted: str | None = None
-    #: a digest of the hosts' records, which each change alters
+    #: a digest of a host's files of unfinished commands and of secrets; a new digest means that the deployment changed
     version: str = ""
 
 
@@ -106,7 +107,7 @@ async def _probe_managed(
 async def _probe_external(
     targets: Sequence[Target], access: Access, probes: dict[int, Probe]
 ) -> AsyncIterator[WatchSource]:
-    """Passwords go only to servers that ``PasswordPolicy`` allows (``planning/analysis/trust.py``)."""
+    """Probes servers given by URL. Sends passwords only to servers that ``PasswordPolicy`` (``trust.py``) allows."""
     from redkeep.observe.discovery import explore
     from redkeep.observe.routes import Visitors
     from redkeep.observe.visits import visitor_for
@@ -136,7 +137,7 @@ async def _probe_external(
         raise UsageError(
             "these are several primaries without a Cluster",
             where=str(targets[0]),
-            next="name the one to watch: sentinel://HOST:PORT/NAME",
+            next="choose the primary to watch: sentinel://HOST:PORT/NAME",
         )
     initial = _shards(checkup)
     visits = {str(address): visit for address, visit in checkup.visits.items()}
@@ -144,7 +145,7 @@ async def _probe_external(
     async def connect(name: str) -> Client:
         host, _, port = name.rpartition(":")
         address = Address(host.strip("[]"), int(port))
-        # If the server was down, it is not yet known whether it may get the password.
+        # If the server was down, it is not yet known whether the password may be sent to it.
         if name not in visits or not visits[name].connects:
             visits[name] = await visitor.visit(address, from_trusted=True)
         visit = visits[name]
@@ -164,7 +165,7 @@ async def _probe_external(
 
 
 def _shards(checkup: Checkup) -> list[list[str]]:
-    """The addresses of each shard's servers, in the order of their slots."""
+    """The addresses of each shard's servers, with the shards ordered by their first slot."""
     view = next((v.cluster for _, v in checkup.servers if v.cluster), None)
     if view is None:
         sentinels = {s.address for _, v in checkup.sentinels for m in v.monitored for s in m.sentinel_details}
@@ -223,10 +224,10 @@ class _ManagedHosts:
         remote = [name for name, (ssh, _) in described["hosts"].items() if ssh != "local"]
         self.sessions = {name: ReconnectingSession(partial(self._ssh_host, name)) for name in remote}
         self._version = deployment.version
-        #: the unfinished command that is not running, and since when
+        #: an unfinished command that is not running, and the time at which that was first seen
         self._pending, self._since = "", 0.0
         lock = quote(f"{layout.base}/{OPERATOR_LOCK}")
-        # Prints the seconds since the lock was released (-1: it is held, see ``hosts/facts.py``), its last holder,
+        # Prints the seconds since the lock was released (-1: it is held, see ``hosts/facts.py``), the lock's last holder,
         # the unfinished commands, and a digest of the host's records.
         self._script = f"""
 age=$(echo "$(date +%s.%N) $(stat -c %.3Y {lock})" | awk '{{print $1 - $2}}')
@@ -265,7 +266,7 @@ echo "$age|$(cat {lock})|$request|$(cat {quote(layout.unfinished)} {quote(layout
                 if pending != self._pending:
                     self._pending, self._since = pending, clock.now()
                 known = not running and (not pending or clock.now() - self._since > _INTERRUPTED_AFTER)
-                match = _HOLDER.fullmatch(holder)
+                match = _LOCK_HOLDER.fullmatch(holder)
                 return Changes(
                     planned=f"redkeep {match['command']} by {match['user']}" if match else "",
                     since=datetime.fromisoformat(f"{match['since']}+00:00").timestamp() if match else inf,
@@ -279,7 +280,7 @@ echo "$age|$(cat {lock})|$request|$(cat {quote(layout.unfinished)} {quote(layout
         return Changes()
 
     async def free_disk(self) -> dict[str, int]:
-        """Leaves out the hosts that do not answer."""
+        """Returns host -> free bytes. Leaves out the hosts that do not answer."""
         free = {}
         for name in list(self._names):
             with suppress(RedkeepError, ValueError):

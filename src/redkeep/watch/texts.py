@@ -18,7 +18,7 @@ from redkeep.watch.probe import Probe
 #: Maximum number of server log events in a message, and in an incident on the page.
 _LOG_LINES = 8
 
-#: Error prefix -> key of its explanation in ``_TEXTS``, and key of the advice if it has one. The first match is used.
+#: Error prefix -> key of its explanation in ``_TEXTS``, and key of the advice (may be empty). The first match is used.
 _CAUSES = {
     "OOM": ("out of memory", "free memory"),
     "NOREPLICAS": ("needs replica", "start replicas"),
@@ -150,7 +150,7 @@ _TEXTS = {
 
 
 class Texts:
-    """Formats incidents in one language. ``check_command`` replaces all advice for an external deployment."""
+    """Formats incidents in one language. If Redkeep did not create the deployment, ``check_command`` is the only advice."""
 
     def __init__(self, language: str = "en", mode: str = "sentinel", check_command: str = "") -> None:
         self._language, self._mode, self._check_command = language, mode, check_command
@@ -165,7 +165,7 @@ class Texts:
         return self.say("sentence", capitalized(text))
 
     def status(self, probes: Collection[Probe], *, unreachable: bool = False) -> str:
-        """Describes the current state in one sentence. ``unreachable``: as in ``Incident``."""
+        """Describes the current state in one sentence. ``unreachable``: none of the hosts answers."""
         down = [probe.shard for probe in probes if probe.down]
         if down or unreachable:
             return self.sentence(self.no_writes(down, unreachable=unreachable))
@@ -230,14 +230,14 @@ class Texts:
         return title, "\n".join([*lines, self.say("what to do", findings[0]["fix"])])
 
     def rule_summary(self, rule: str) -> str:
-        """Returns the first paragraph of the page about a rule of ``redkeep check``."""
+        """Returns the first paragraph of the help page about a rule of ``redkeep check``."""
         page = files("redkeep").joinpath("pages", self._language, f"{rule}.md")
         return page.read_text(encoding="utf-8").split("\n\n")[1]
 
     def reason(
         self, down: Sequence[Outage], unreachable: bool = False, failover_possible: bool = False
     ) -> tuple[str, str]:
-        """Returns (cause, advice). The error of a former primary is preferred to those of other servers."""
+        """Returns (cause, advice). Looks at the former primary's error first, then at the other servers' errors."""
         if unreachable:
             return self.say("no host reachable"), self._advice("check network")
         usual_advice = "failover expected" if failover_possible else "failover uncertain"
@@ -278,7 +278,7 @@ class Texts:
         return self.outage_durations(durations)
 
     def outcome(self, incident: Incident) -> str:
-        """Names the failovers, and says whether the incident is over."""
+        """Lists the failovers, and says whether the incident is over."""
         sentences = [self.say("sentence", failover) for failover in self._failovers(incident)]
         if incident.ended:
             sentences.append(self.say("recovered after", self.duration(incident.ended - incident.began)))
@@ -312,7 +312,7 @@ class Texts:
         ]
 
     def shards(self, shards: Iterable[int]) -> str:
-        """Names the shards. Shard 0 stands for an unsharded deployment, and is called "the primary"."""
+        """Formats shard numbers. Shard 0 stands for an unsharded deployment, and is called "the primary"."""
         numbers = [str(shard) for shard in sorted(shards)]
         if numbers == ["0"]:
             return self.say("primary")

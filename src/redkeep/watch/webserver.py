@@ -40,7 +40,7 @@ _HEADERS = {
 
 
 class _Listener(socket.socket):
-    """Ends the oldest connection if there are too many. Otherwise idle clients, which need no token, could use up
+    """Closes the oldest connection if there are too many. Otherwise idle clients, which need no token, could use up
     the file descriptors that probes and messages need. Uvicorn limits only requests.
     """
 
@@ -105,7 +105,7 @@ async def _respond(page: StatusPage, request: Request) -> Response:
 async def _authorize(
     token: bytes, cookie: str, request: Request, call_next: RequestResponseEndpoint
 ) -> Response:
-    """Accepts the token as a bearer token or a cookie. Moves it from the URL to the cookie."""
+    """Accepts the token as a bearer token or a cookie. A token in the URL is moved into the cookie."""
     in_url = request.query_params.get("token")
     bearer = request.headers.get("authorization", "").removeprefix("Bearer ")
     if not secrets.compare_digest((in_url or bearer or request.cookies.get(cookie, "")).encode(), token):
@@ -113,6 +113,6 @@ async def _authorize(
     if not in_url:
         return await call_next(request)
     response = RedirectResponse("/", headers=_HEADERS)
-    # Not "strict", which would break links from a chat. The page changes nothing.
+    # samesite="strict" would break links from a chat. "lax" is safe, because the page is read-only.
     response.set_cookie(cookie, in_url, 365 * 86400, secure=True, httponly=True, samesite="lax")
     return response

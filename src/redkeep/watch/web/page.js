@@ -1,4 +1,4 @@
-// The read-only status page. Polls /state and /band twice a second.
+// The read-only status page. Polls /state and /band (the chart's data) twice a second.
 "use strict";
 
 const WORDS = {
@@ -13,7 +13,7 @@ const WORDS = {
         fine: "无。", unknown: "尚未检查，两分钟内开始下一次检查。", last: (time, length) => `上次中断：${time}，持续 ${length}。`,
         unwatched: "监控没有运行。", since: "上次检查：", stopped: "redkeep watch 没有响应。", copy: "复制", copied: "已复制" },
 };
-const HOURS = [1, 24, 720], MANY = 8;
+const HOURS = [1, 24, 720], MANY_SHARDS = 8;
 const $ = (id) => document.getElementById(id);
 let language = localStorage.language || (navigator.language.startsWith("zh") ? "zh" : "en");
 let hours = HOURS[0], measure = 0, state = null, band = null;
@@ -54,7 +54,7 @@ function buttons(id, names, chosen, choose) {
 function show() {
   const words = WORDS[language], silent = !state || state.age > 30, level = silent ? "error" : state.state;
   document.documentElement.lang = language;
-  document.body.className = level + (state && state.shards.length > MANY ? " many" : "");
+  document.body.className = level + (state && state.shards.length > MANY_SHARDS ? " many" : "");
   $("language").textContent = words.other;
   $("happened").textContent = words.happened;
   $("doing").textContent = words.doing;
@@ -75,7 +75,7 @@ function show() {
   if (!state) return;
   redraw("notices", state.notices, (parent) => state.notices.forEach((notice) => element(parent, "p", "", notice[language])));
   // with many shards, those with a fault come first
-  const rank = (shard) => (state.shards.length <= MANY ? 0 : !shard.writable ? -2 : shard.missing ? -1 : 0);
+  const rank = (shard) => (state.shards.length <= MANY_SHARDS ? 0 : !shard.writable ? -2 : shard.missing ? -1 : 0);
   state.shards.sort((a, b) => rank(a) - rank(b));
   redraw("shards", [state.shards, band, measure, innerWidth, document.fonts.status, matchMedia("(prefers-color-scheme: dark)").matches], (parent) => {
     const canvases = state.shards.map((shard) => row(parent, shard));
@@ -113,7 +113,8 @@ function row(parent, shard) {
   return canvas;
 }
 
-// Columns for each moment, an outage in red with its length, an amber line without a replica, a gap where the watch did not run.
+// Draws one shard's chart: a column for each time step, outages in red with their duration, and an amber line while
+// no replica was in sync. Times in which the watch did not run stay empty.
 function draw(canvas, number, width, height, highest) {
   const style = getComputedStyle(document.body), color = (name) => style.getPropertyValue(name);
   const ratio = devicePixelRatio, foot = height - 6;
@@ -164,7 +165,7 @@ function finding(parent, entry) {
   const created = element(parent, "article");
   element(created, "b", "", entry.title[language]);
   element(created, "p", "", `${entry.subject}: ${entry.evidence}`);
-  // a command may be right only under the condition before it
+  // Show the text lines too: they say when the command after them applies.
   for (const line of entry.fix.split("\n")) {
     if (!line.startsWith("  ")) { element(created, "p", "", line); continue; }
     const code = element(created, "code", "", line.trim()), copy = element(code, "button", "", WORDS[language].copy);
