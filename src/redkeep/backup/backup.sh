@@ -30,7 +30,7 @@ BASE=$(cd "${BASH_SOURCE[0]%/*}/.." && pwd)
 export RCLONE_CONFIG_BACKUP_PASSWORD
 unset BACKUP_KEY
 case ${1-} in
-    list | fetch | chains | appended) ;; # a restore waits for these
+    list | fetch | chains | appended) ;; # keep the normal priority: a restore waits for these commands
     *)
         renice -n 15 -p $$ >/dev/null 2>&1
         ionice -c 3 -p $$ 2>/dev/null
@@ -89,13 +89,13 @@ open_node() {
     . "$1/conf/gate.env"
     line=$(sed -n 's/^\(masterauth\|primaryauth\) "\(.*\)"$/\2/p' "$1/conf/managed.conf")
     printf -v PASSWORD '%b' "$line"
-    QUERY_SECONDS=20 # overrides the start gate's timeout
+    QUERY_SECONDS=20 # overrides the default timeout of a query
     CLI_OPTIONS=(${GATE_USER:+--user "$GATE_USER"} ${TLS_CA:+--tls --cacert "$TLS_CA" --cert "$TLS_CERT" --key "$TLS_KEY"})
 }
 
 query_node() { query "127.0.0.1,$PORT" "$@"; }
 
-# Prints the open node's snapshot. The server sends it as it would to a replica, without writing it to its disk.
+# Prints the snapshot of the node that open_node loaded. The server sends it as to a replica, without using its disk.
 snapshot() {
     if [ -n "$CLI" ]; then
         REDISCLI_AUTH=$PASSWORD VALKEYCLI_AUTH=$PASSWORD "$CLI" -h 127.0.0.1 -p "$PORT" --user replication \
@@ -126,9 +126,9 @@ snapshot() {
     [ "$(tr -d '\0' <"$TEMP/end")" = "${line#\$EOF:}" ] || { echo "the connection broke" >"$TEMP/engine.log" && return 1; }
 }
 
-# shard_slots: prints the slots of the open node's shard, or "all" without a Cluster. Queries the primary: only it
-# always reports migrating slots, whose keys the snapshot could miss. Prints nothing while slots migrate, or if the
-# primary cannot reach a majority of primaries, since it may have been replaced.
+# shard_slots: prints the slots of the open node's shard, or "all" without a Cluster. Asks the primary, because a
+# replica may not report migrating slots, whose keys the snapshot could miss. Prints nothing while slots migrate, or if
+# the primary cannot reach a majority of primaries, since it may have been replaced.
 shard_slots() {
     local nodes primary
     [ "$MODE" = cluster ] || { echo all && return; }
@@ -189,7 +189,7 @@ prove() {
     mkdir -p "$TEMP/server/own"
     mkfifo "$TEMP/server/dump.rdb"
     if [ "$EUID" = 0 ] && [ -n "$SERVICE_USER" ]; then
-        # Root must own the folder. Otherwise the service user could replace the pipe that root opens with a link.
+        # Root must own the folder. Otherwise the service user could put a link in place of a pipe that root opens.
         chown "$SERVICE_USER" "$TEMP/server/dump.rdb" "$TEMP/server/own"
         chmod 711 "$TEMP" "$TEMP/server"
         owner=$(as_service)
@@ -292,7 +292,7 @@ sentinels_agree() {
     [ $((count * 2)) -gt ${#TARGETS[@]} ]
 }
 
-# is_cluster_source NODES: the same in a Cluster, from CLUSTER NODES. A primary without slots has nothing to back up.
+# is_cluster_source NODES: like is_source for a Cluster, from CLUSTER NODES. A primary without slots has nothing to back up.
 is_cluster_source() {
     local -a line
     local id='' primary='' slots='' replicas=''
@@ -327,7 +327,7 @@ due() {
         status=$?
         [ $status != 2 ] || { failed=1 && continue; }
         if [ $status = 0 ]; then
-            # A new node must not add to a complete backup: it is the last backup of hosts that were lost.
+            # A new node must not add its snapshot to a complete backup: that backup comes from hosts that were lost.
             "$SELF" list >"$TEMP/all" || { failed=1 && continue; }
             if [ -e "$BASE/backup/done-$port" ] || ! complete_ids "$TEMP/all" | grep -qx "$id"; then
                 # Lost hosts may have had the same names. So a node overwrites only its own damaged snapshot.
@@ -366,7 +366,7 @@ prune() {
     [ -n "$proved" ] || return 0
     id_time "${proved%%$'\n'*}" >"$BASE/backup/proved" # redkeep check reads it
     proved=$(comm -12 <(sort <<<"$proved") <(grep '"keys": [1-9]' "$TEMP/all" | ids_and_names | cut -d ' ' -f 1 | sort -u) | sort -r)
-    [ -n "$proved" ] || return 0 # an empty backup never replaces another
+    [ -n "$proved" ] || return 0 # a backup without keys is no reason to delete older backups
     keep=$(
         for unit in "hour %Y%m%d%H $KEEP_HOURLY" "day %Y%m%d $KEEP_DAILY" "week %G%V $KEEP_WEEKLY"; do
             read -r _ format count <<<"$unit"
@@ -412,7 +412,7 @@ complete_ids() {
         sed -n 's/.*"id": "\([^"]*\)".*"slots": "\([^"]*\)".*/\1 \2/p' "$1" | while read -r id slots; do
             for range in ${slots//,/ }; do
                 [ "$range" != all ] || range=0-16383
-                [[ $range =~ ^[0-9]{1,5}(-[0-9]{1,5})?$ ]] || continue # every host can write receipts
+                [[ $range =~ ^[0-9]{1,5}(-[0-9]{1,5})?$ ]] || continue # validate it: any host can write receipts
                 echo "$id ${range%-*} ${range#*-}"
             done
         done | sort -k 1,1 -k 2,2n

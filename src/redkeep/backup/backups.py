@@ -22,16 +22,16 @@ _RECEIPT_FIELDS = ("name", "kind", "slots", "time", "bytes", "sha256", "installa
 
 
 class Chain(Value):
-    """An AOF base and the commands appended to it (see ``chain.sh``). Times are Unix seconds."""
+    """The base snapshot of an append-only file and the commands after it (``chain.sh``). Times are Unix seconds."""
 
     name: str
     id: str
     slots: frozenset[int]
     #: the chain has every write from this time on
     since: int
-    #: for each stored piece: its end offset, and the time up to which it has every write
+    #: for each uploaded piece of the commands: its end offset, and the time up to which it has every write
     pieces: tuple[tuple[int, int], ...]
-    #: the time up to which a clean server loaded the chain and had the same keys as the source, or 0
+    #: the time up to which the chain is verified (a temporary server loaded it and had the source's keys), or 0
     verified_until: int
     #: the time to which the host's clock was set back; later timestamps are wrong
     limit: int
@@ -49,7 +49,8 @@ class Chain(Value):
 class ShardSnapshot(Value):
     """The snapshot of one shard, taken from the node ``name`` (HOST-PORT).
 
-    ``kind``: see ``backup.sh``. ``installation``: see ``hosts.py``. ``keys``: the count from verification; ``None`` if
+    ``kind``: what started it: timer, now, restore or chain. ``installation``: a random ID that all hosts share; it
+    changes only if all hosts are replaced. ``keys``: the number of keys found by the verification; ``None`` if
     unverified. ``chain``: set for ``restore --at``.
     """
 
@@ -75,7 +76,7 @@ class Backup(Value):
 
     @property
     def has_duplicate_slots(self) -> bool:
-        """Whether two nodes stored the same slots. One of them was an isolated former primary with stale values."""
+        """Whether two nodes stored the same slots. If so, one of them was an isolated former primary with stale values."""
         return sum(len(slots_of(snapshot.slots)) for snapshot in self.snapshots) > SLOTS
 
     @property
@@ -119,7 +120,7 @@ class Backup(Value):
 
 def backups(documents: Iterable[Mapping[str, Any]]) -> list[Backup]:
     """Returns the complete backups, newest first. ``documents``: receipts and proofs in any order."""
-    # Every host can write into the store, and IDs and names become paths.
+    # Validate IDs and names: they are used in paths, and every host can write into the store.
     valid = [d for d in documents if _ID.fullmatch(str(d.get("id"))) and _NAME.fullmatch(str(d.get("name")))]
     verified_keys = {(proof["id"], proof["name"]): proof["keys"] for proof in valid if "proved" in proof}
     groups: defaultdict[tuple[str, str], list[ShardSnapshot]] = defaultdict(list)
@@ -128,7 +129,7 @@ def backups(documents: Iterable[Mapping[str, Any]]) -> list[Backup]:
             keys = verified_keys.get((receipt["id"], receipt["name"]))
             snapshot = ShardSnapshot(**{name: receipt[name] for name in _RECEIPT_FIELDS}, keys=keys)
             slots_of(snapshot.slots), datetime.fromisoformat(snapshot.time)  # these raise if it is malformed
-            # Snapshots of new, empty servers must not complete a backup that lost hosts began.
+            # Group by installation: snapshots of new, empty servers must not complete a backup of hosts that were lost.
             groups[receipt["id"], str(snapshot.installation)].append(snapshot)
     return [
         Backup(id_, tuple(sorted(snapshots, key=attrgetter("name"))))

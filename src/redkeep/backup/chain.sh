@@ -9,7 +9,7 @@
 # uploaded. A new base or a restart ends the chain: after a full resynchronization the keys may differ, and after a
 # restart the file may have been truncated.
 
-# Seconds until a write is certainly in the file: the server delays it by up to 2 while the disk is busy.
+# Seconds until a write is certainly in the file: the server delays it by up to 2 seconds while the disk is busy.
 WRITTEN=3
 DAY=86400
 
@@ -26,7 +26,7 @@ writes() {
     rm -f "$BASE/backup/problem-writes"
 }
 
-# upload_writes NODE_FOLDER: uploads new writes if the node was the source in this run and in the previous run.
+# upload_writes NODE_FOLDER: uploads new writes if is_source chose the node in this run and in the previous run.
 # Otherwise a replica's restart would make the primary upload a whole base. A primary also uploads for ten minutes after
 # a replica's full resynchronization, because that replica's chain lacks the writes just before its new base.
 upload_writes() {
@@ -59,7 +59,7 @@ upload_writes() {
     base=$(manifest_files b <<<"$manifest")
     case $base in
         *.rdb) ;;
-        appendonly.aof) # written by the start gate's keep_snapshot
+        appendonly.aof) # written by keep_snapshot in gate.sh
             query_node BGREWRITEAOF >/dev/null
             return
             ;;
@@ -141,7 +141,7 @@ link_files() {
     [ "$(<"$data/appendonly.aof.manifest")" = "$manifest" ] || fail "the server began a new base at this moment; the next try is in a minute"
 }
 
-# base_time FILE: when the server began to write it.
+# base_time FILE: prints the time at which the server began to write this base.
 base_time() {
     [[ $(head -c 200 "$1" | od -An -v -tx1 | tr -d ' \n') =~ 056374696d65c2(..)(..)(..)(..) ]] &&
         echo $((16#${BASH_REMATCH[4]}${BASH_REMATCH[3]}${BASH_REMATCH[2]}${BASH_REMATCH[1]}))
@@ -272,7 +272,7 @@ CONF
     [ -n "$DIGEST" ] || fail "a clean server does not load ${1##*/}: $(tail -n 1 "$TEMP/server.log")"
 }
 
-# appended NAME/ID: prints all commands of a chain up to the first that is missing or damaged.
+# appended NAME/ID: prints all commands of a chain up to the first piece that is missing or damaged.
 appended() {
     local start=0 piece file end until=0 next_until
     rm -rf "$TEMP/chain"

@@ -1,4 +1,7 @@
-"""Point-in-time restore: selects and truncates the AOF chains that ``chain.sh`` stores."""
+"""Point-in-time restore: selects and truncates the AOF chains that ``chain.sh`` stores.
+
+A chain is the base snapshot of an append-only file, and the commands appended to it, uploaded in pieces.
+"""
 
 from __future__ import annotations
 
@@ -61,10 +64,10 @@ def _contiguous(pieces: Sequence[tuple[int, ...]]) -> Iterator[tuple[int, int]]:
 
 
 def backup_at(available: Sequence[Chain], second: int) -> Backup:
-    """Returns a backup of the state at the end of ``second``. Raises ``UsageError`` if the chains do not cover it."""
-    chosen = _covering(available, second)
+    """Returns a backup of the data at the end of the Unix time ``second``. Raises ``UsageError`` if no chains cover it."""
+    chosen = _chains_covering(available, second)
     if not chosen:
-        later = [c.since for c in available if c.since > second and _covering(available, c.since)]
+        later = [c.since for c in available if c.since > second and _chains_covering(available, c.since)]
         near = filter(None, (last_second(available, before=second), min(later, default=0)))
         raise UsageError(
             f"the backups do not have all writes up to {iso(second)}",
@@ -80,10 +83,12 @@ def backup_at(available: Sequence[Chain], second: int) -> Backup:
 
 def last_second(available: Sequence[Chain], before: float = math.inf) -> int:
     """Returns the newest second that can be restored, or 0."""
-    return max((c.until for c in available if c.until < before and _covering(available, c.until)), default=0)
+    return max(
+        (c.until for c in available if c.until < before and _chains_covering(available, c.until)), default=0
+    )
 
 
-def _covering(available: Sequence[Chain], second: int) -> list[Chain]:
+def _chains_covering(available: Sequence[Chain], second: int) -> list[Chain]:
     """Returns for each hash slot the newest chain that covers ``second``; an empty list if any slot has none."""
     chosen: list[Chain] = []
     slots: frozenset[int] = frozenset()
@@ -103,7 +108,7 @@ def prepare_aof(path: Path, second: int) -> None:
     """Truncates an AOF after ``second``, and makes its HPERSIST commands independent of the time of the replay.
 
     Redis ignores HPERSIST if the field's old expiry has passed by now, even while it loads an AOF (t_hash.c:
-    hpersistCommand). So an HPEXPIREAT with a time in the far future is inserted before each.
+    hpersistCommand). So an HPEXPIREAT with a time in the far future is inserted before each HPERSIST.
     """
     if not path.stat().st_size:
         return
@@ -115,7 +120,7 @@ def prepare_aof(path: Path, second: int) -> None:
                 copied = 0
                 for start, stop in persists:
                     changed.write(view[copied:start])
-                    changed.write(_far_expiry(data[start:stop]))
+                    changed.write(_far_expiry_command(data[start:stop]))
                     copied = start
                 changed.write(view[copied:end])
             return
@@ -143,7 +148,7 @@ def _scan(data: mmap.mmap, second: int) -> tuple[int, list[tuple[int, int]]]:
     return end, persists
 
 
-def _far_expiry(persist: bytes) -> bytes:
+def _far_expiry_command(persist: bytes) -> bytes:
     """Turns ``HPERSIST key FIELDS ...`` into ``HPEXPIREAT key TIME FIELDS ...``, with a time in the year 2286."""
     match = _HPERSIST.match(persist)
     assert match is not None

@@ -51,16 +51,18 @@ async def take(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Backu
     """Takes and verifies a snapshot of every shard, from a healthy replica if there is one."""
     started = time.monotonic()
     async with open_for_backup(spec, file, approve, emit) as (deployment, state):
-        async with deployment.locked("backup"):  # no slots move meanwhile
+        async with deployment.locked("backup"):  # so that no slots move during the backup
             backup = await take_now(deployment, state, "now", emit)
         return BackupResult(backup, time.monotonic() - started)
 
 
 async def take_now(deployment: Deployment, state: State, kind: str, emit: Emit) -> Backup:
-    """Takes a backup. The caller must hold the deployment lock. ``kind``: see ``backup.sh``."""
+    """Takes a backup. The caller must hold the deployment lock. ``kind``: "now", or "restore" before a restore."""
     sources = _snapshot_sources(state)
     now = datetime.now(UTC)
-    id_ = f"{now.replace(second=now.second or 1):%Y%m%d-%H%M%S}"  # second 0 is reserved for the timer
+    id_ = (
+        f"{now.replace(second=now.second or 1):%Y%m%d-%H%M%S}"  # IDs with second 0 are for scheduled backups
+    )
     locks = {node.host: asyncio.Lock() for node in sources}  # one snapshot per host at a time
 
     async def take_snapshot(node: DesiredNode) -> None:
@@ -81,7 +83,7 @@ async def take_now(deployment: Deployment, state: State, kind: str, emit: Emit) 
 
 
 async def verify(spec: Spec, file: Path, id_: str, *, approve: Approve, emit: Emit) -> Backup:
-    """Loads every snapshot of a backup into a clean server, preferably on the host that took it."""
+    """Loads every snapshot of a backup into a temporary server, preferably on the host that took it."""
     async with open_for_backup(spec, file, approve, emit) as (deployment, state):
         chosen = choose(await read_backups(deployment, state), id_)
         for snapshot in chosen.snapshots:
@@ -110,7 +112,7 @@ async def read_backups(deployment: Deployment, state: State, emit: Emit = ignore
 
 
 def choose(available: Sequence[Backup], id_: str) -> Backup:
-    """The backup with this ID, or the newest. Raises ``UsageError``."""
+    """Returns the backup with this ID, or the newest if the ID is empty. Raises ``UsageError``."""
     for backup in available:
         if id_ in ("", backup.id):
             return backup
@@ -133,7 +135,7 @@ async def _verify_snapshot(
 
 
 def host_for(state: State, snapshot: ShardSnapshot) -> str:
-    """Returns the host that took the snapshot, or the first host if it has been removed."""
+    """Returns the host that took the snapshot, or the first host if that host has been removed."""
     hosts = server_hosts(state)
     return next((h for h in hosts if snapshot.name.rpartition("-")[0] == h), hosts[0])
 

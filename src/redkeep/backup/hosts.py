@@ -31,18 +31,18 @@ _TIMEOUT = 12 * 3600.0
 
 
 def applied_settings(deployment: Deployment) -> BackupSpec:
-    """Returns the backup settings. Raises ``UsageError`` if ``backup:`` is missing or has not been applied yet."""
+    """Returns the backup settings. Raises ``UsageError`` if the key ``backup`` is missing or not applied yet."""
     spec = deployment.spec.backup
     if spec is None:
         raise UsageError(
-            "the deployment file names no place for backups",
+            "the deployment file does not say where to store backups",
             where=str(deployment.file),
-            next="add backup: {to: s3:https://ENDPOINT/BUCKET}, then redkeep apply",
+            next="add `backup: {to: s3:https://ENDPOINT/BUCKET}` to the file, then run redkeep apply",
         )
     stored = deployment.vault.contents()
     if stored is None or stored.passwords.get(BACKUP) != deployment.secrets_file.passwords[BACKUP]:
         raise UsageError(
-            "the hosts do not have this key for backups yet",
+            "the hosts do not have the current encryption key for backups yet",
             where=str(deployment.file),
             next="redkeep apply",
         )
@@ -102,7 +102,8 @@ def server_hosts(state: State) -> list[str]:
 async def installation(deployment: Deployment, state: State) -> str:
     """Returns the random ID that the hosts write into their receipts, or "" before backups are set up.
 
-    An added host gets the ID of the others. So a receipt with another ID was written by hosts that are all gone.
+    A receipt is the JSON file stored with each snapshot. An added host gets the ID of the other hosts. So a receipt
+    with another ID was written by hosts that are all gone.
     """
     path = f"{deployment.layout.base}/backup/settings"
     texts = await asyncio.gather(*(deployment.fleet.hosts[name].read(path) for name in server_hosts(state)))
@@ -123,7 +124,11 @@ async def set_up(deployment: Deployment, state: State, emit: Emit) -> None:
     except RedkeepError as error:
         emit(Note(f"warning  backups are not set up: {error.what}. {error.next}"))
     if spec.every and not deployment.systemd:
-        emit(Note("warning  no scheduled backups: this machine has no systemd. redkeep backup now"))
+        emit(
+            Note(
+                "warning  no scheduled backups: this machine has no systemd. To take one: redkeep backup now"
+            )
+        )
 
 
 async def _require_shared(deployment: Deployment, names: Sequence[str], folder: str) -> None:

@@ -44,16 +44,17 @@ from redkeep.run.progress import ProgressMeter
 
 #: Number of databases of the temporary server, regardless of the deployment's setting.
 _DATABASES = 1024
-#: Key in unfinished.json on the hosts; backup.sh checks for it.
+#: Key in unfinished.json on the hosts. While it is there, backup.sh takes no scheduled backups.
 _REQUEST_KEY = "restore"
 #: Seconds until a write is certainly in the append-only file: WRITTEN in chain.sh.
 _WRITTEN_S = 3
 
 
 class RestoreOptions(Value):
-    """What to restore: the backup ``id``, or the state at the Unix time ``second``; with ``match``, only those keys.
+    """What to restore: the backup ``id``, or the data at the Unix time ``second``. ``match``: a pattern for key names.
 
-    Where to: the same deployment, ``into`` another one, or the RDB file ``out``. ``prefix`` is added to each key name.
+    The keys go into the same deployment, another deployment (``into``), or an RDB file (``out``). ``prefix`` is added
+    to each key name. ``server``: the server program that loads the snapshots on this machine.
     """
 
     id: str
@@ -66,7 +67,7 @@ class RestoreOptions(Value):
 
     @property
     def pattern(self) -> str:
-        """Matches the names that the restored keys get."""
+        """The pattern that matches the restored keys, including their prefix."""
         return re.sub(r"[*?[\\]", r"\\\g<0>", self.prefix) + (self.match or "*")
 
 
@@ -78,7 +79,7 @@ class Restored(Value):
     different: int
     kept: str
     seconds: float
-    #: The program that wrote the RDB files, unless it is the bundled Valkey.
+    #: The server program that wrote the RDB files; ``None`` for the bundled Valkey.
     server: Path | None
 
     def as_json(self) -> dict[str, Any]:
@@ -94,9 +95,10 @@ class Restored(Value):
 async def restore(
     spec: Spec, file: Path, options: RestoreOptions, *, approve: Approve, emit: Emit
 ) -> Restored:
-    """Saves the current keys, then replaces all of them. With ``options.match``, deletes nothing.
+    """Saves the current keys, then replaces all of them. If ``options.match`` is set, deletes nothing.
 
-    Nothing is deleted until the local engine, which may differ from that of the hosts, has loaded every snapshot.
+    Nothing is deleted until a temporary server on this machine has loaded every snapshot. That server's engine may
+    differ from the engine on the hosts.
     """
     started = time.monotonic()
     async with contextlib.AsyncExitStack() as stack:
@@ -109,10 +111,10 @@ async def restore(
             arguments += " " + shlex.join(["-f", str(file), "--into", str(deployment.file)])
         if not options.out:
             target = await enter(primaries_of_file(deployment.spec, deployment.file, approve))
-            resumed = await _saved_earlier(deployment, arguments) is not None
+            resumed = await _earlier_saved_keys(deployment, arguments) is not None
             await _confirm(deployment.spec.name, target, chosen, options, approve, resumed=resumed)
         await enter(deployment.locked("restore"))
-        folders = stack.enter_context(_folders(deployment, chosen, pattern_slot(options.match)))
+        folders = stack.enter_context(_temporary_folders(deployment, chosen, pattern_slot(options.match)))
 
         progress = ProgressMeter("downloading", sum(snapshot.bytes for snapshot in folders), emit)
         await asyncio.gather(*(_fetch(origin, state, chosen, p, f, progress) for p, f in folders.items()))
@@ -128,7 +130,7 @@ async def restore(
         kept, replaces_all = "", not (options.match or options.out)
         if replaces_all:
             require_memory(memory, target, emptied=True)
-            earlier = await _saved_earlier(deployment, arguments)
+            earlier = await _earlier_saved_keys(deployment, arguments)
             kept = await _save_all(deployment, target, binary, emit) if earlier is None else earlier
             await deployment.unfinished.put(_REQUEST_KEY, {"id": arguments, "kept": kept})
             await _flush_all(target)
@@ -160,7 +162,7 @@ def _needs_redis(folder: Path) -> bool:
 async def _choose(deployment: Deployment, state: State, options: RestoreOptions, emit: Emit) -> Backup:
     """Returns the backup to restore. Raises ``RefusedError`` if it is not verified.
 
-    The default is the newest snapshot, or after the loss of all hosts the last second that they stored.
+    The default is the newest snapshot. If all hosts were lost, it is the last second whose writes they stored.
     """
     if options.second is not None:
         return await _backup_at(deployment, state, options.second, emit)
@@ -200,8 +202,8 @@ async def _read_chains(deployment: Deployment, state: State) -> list[Chain]:
 
 
 async def _backup_at(deployment: Deployment, state: State, second: int, emit: Emit) -> Backup:
-    """If the store does not have that second yet, the hosts upload their writes without waiting for the timer."""
-    for _ in range(2):  # after a failover, a node uploads from its second run on
+    """Returns the backup at a Unix time. If the store lacks that second, makes the hosts upload their writes now."""
+    for _ in range(2):  # after a failover, a node uploads nothing on the first call
         with contextlib.suppress(UsageError):
             return backup_at(await _read_chains(deployment, state), second)
         emit(Note("storing the newest writes first"))
@@ -231,7 +233,7 @@ async def _confirm(
     await confirm(approve, question(text, detail), next="redkeep backup list")
 
 
-async def _saved_earlier(deployment: Deployment, arguments: str) -> str | None:
+async def _earlier_saved_keys(deployment: Deployment, arguments: str) -> str | None:
     """Returns where an interrupted run saved the keys ("" if there were none), or ``None`` if no such copy exists."""
     request = deployment.unfinished.requests.get(_REQUEST_KEY) or {}
     if request.get("id") != arguments:
@@ -290,7 +292,9 @@ def _has_functions(node: Primary) -> bool:
 
 
 @contextlib.contextmanager
-def _folders(deployment: Deployment, backup: Backup, slot: int | None) -> Iterator[dict[ShardSnapshot, Path]]:
+def _temporary_folders(
+    deployment: Deployment, backup: Backup, slot: int | None
+) -> Iterator[dict[ShardSnapshot, Path]]:
     """Yields a private temporary folder for each snapshot that covers ``slot``, beside the deployment file."""
     root = deployment.vault.folder / "restore"
     shutil.rmtree(root, ignore_errors=True)  # left over from a killed restore
@@ -304,7 +308,7 @@ def _folders(deployment: Deployment, backup: Backup, slot: int | None) -> Iterat
             folder.mkdir(mode=0o700, parents=True)
         yield folders
     except ReadingFailed as error:
-        error.where = f"backup {backup.id}"  # instead of the log, which is deleted with the folder
+        error.where = f"backup {backup.id}"  # not the server's log file: it is deleted with the folder
         raise
     finally:
         shutil.rmtree(root, ignore_errors=True)
@@ -403,7 +407,7 @@ async def _fetch(
 async def _download(
     deployment: Deployment, host: str, path: Path, words: Sequence[str], progress: ProgressMeter
 ) -> str:
-    """Saves the script's output to ``path`` and returns its SHA-256. Only the host needs access to the store."""
+    """Saves the output of backup.sh to ``path`` and returns its SHA-256. Only the host needs access to the store."""
     unpacker = zlib.decompressobj(wbits=31) if words[0] == "fetch" else None  # 31: gzip
     command = shlex.join([script_path(deployment.layout), *words])
     session = await deployment.fleet.hosts[host].session(f"exec {command}")
@@ -449,7 +453,7 @@ async def _add_prefix(source: Primaries, options: RestoreOptions) -> None:
 
 
 async def _copy(source: Primaries, target: Primaries, options: RestoreOptions, emit: Emit) -> tuple[int, int]:
-    """Returns how many keys were compared, and how many of them differ."""
+    """Copies the keys and compares them. Returns the number of compared keys, and of keys that differ."""
     libraries = {} if options.match else await copy_functions(source, target, replace=True)
     for name, refused in libraries.items():
         if refused:

@@ -1,15 +1,15 @@
-"""Converts ``backup.to`` of the deployment file to rclone settings."""
+"""Converts the key ``backup.to`` of the deployment file to rclone settings."""
 
 from __future__ import annotations
 
 from urllib.parse import urlsplit
 
-#: rclone's names for providers whose S3 differs from Amazon's, by the end of the endpoint's name.
+#: End of the endpoint's host name -> rclone's name for that S3 provider.
 _PROVIDERS = {"myqcloud.com": "TencentCOS", "aliyuncs.com": "Alibaba", "amazonaws.com": "AWS"}
 
 
 def remotes(to: str, deployment: str) -> dict[str, str]:
-    """Returns environment variables for two remotes: ``store``, and ``backup``, an encrypted folder in it.
+    """Returns environment variables that define two rclone remotes: ``store``, and its encrypted folder ``backup``.
 
     File names are not encrypted: otherwise, with a wrong key, rclone would list no files.
     """

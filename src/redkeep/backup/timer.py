@@ -8,8 +8,8 @@ from redkeep.model.files import RemoteFile
 from redkeep.planning.hostfiles.layout import Layout
 
 _FOLDER = "/etc/systemd/system"
-#: Script command -> (end of the unit's name, schedule). ``due`` runs more often than snapshots are due, so that a failure is
-#: retried soon. ``writes`` has its own unit, so that it never waits for a snapshot.
+#: Command of backup.sh -> (suffix of the unit's name, schedule). The command ``due`` runs more often than snapshots are
+#: needed, so that a failure is retried soon. The command ``writes`` has its own unit, so it never waits for a snapshot.
 _TIMERS = {"due": ("backup", "*:0/5"), "writes": ("backup-writes", "*:*")}
 
 
