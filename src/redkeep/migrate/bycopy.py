@@ -1,6 +1,6 @@
 """Migration by copying keys, where replication is impossible.
 
-The source is a Cluster, an incompatible version or a managed service, or it has too much data for one new server.
+This is needed if the source is a Cluster, an incompatible version or a managed service, or too big for one server.
 Keys are copied while applications write. ``--cut-over`` stops writes until the last changes are copied too. If it is
 interrupted, ``unfence.sh`` on a host allows writes again.
 """
@@ -91,7 +91,7 @@ async def copy_last(sides: Sides) -> tuple[CompareResult, int]:
                 where=sides.node.host,
                 next="redkeep migrate --cut-over",
             )
-        await _set_on_all(sides, FENCE)
+        await _configure_old_servers(sides, FENCE)
     return result, int((time.monotonic() - started) * 1000)
 
 
@@ -124,7 +124,7 @@ async def _write_counters(source: Primaries) -> list[tuple[str | None, ...]]:
 
 
 async def _stop_writes(sides: Sides) -> None:
-    """Makes the old server refuse writes, if it has the settings: managed services and Redis 4 do not."""
+    """Makes the old server refuse writes, if it has the settings in ``FENCE``. Managed services and Redis 4 do not."""
     if not sides.migration.settings:
         before: dict[str, str] = {}
         with contextlib.suppress(ReplyError):
@@ -139,7 +139,7 @@ async def _stop_writes(sides: Sides) -> None:
         "GATE_USER": migration.user if migration.user != "default" else "",
         "GATE_PASSWORD": migration.password,
         "TLS": "yes" if sides.tls else "",
-        # Without TLS the script speaks the protocol itself.
+        # unfence.sh needs the command-line client only for TLS.
         "CLI": (sides.state.installed[sides.node.host].cli or "") if sides.tls else "",
         "MIN_REPLICAS": migration.settings["min-replicas-to-write"],
         "MAX_LAG": migration.settings["min-replicas-max-lag"],
@@ -153,7 +153,9 @@ async def _stop_writes(sides: Sides) -> None:
     await sides.host.write([RemoteFile(f"{folder}/{n}", text.encode(), 0o600) for n, text in texts.items()])
     lock = shlex.quote(f"{sides.deployment.layout.base}/{OPERATOR_LOCK}")
     await sides.host.run(f"cd {folder} && setsid -f bash ./unfence {lock} </dev/null >/dev/null 2>&1")
-    await _set_on_all(sides, FENCE, save=False)  # until the copy is complete, a restart allows writes again
+    await _configure_old_servers(
+        sides, FENCE, save=False
+    )  # until the copy is complete, a restart allows writes again
 
 
 def _unfence_folder(sides: Sides) -> str:
@@ -162,12 +164,12 @@ def _unfence_folder(sides: Sides) -> str:
 
 async def allow_writes(sides: Sides) -> None:
     """Restores the old server's settings, so that it accepts writes again."""
-    await _set_on_all(sides, sides.migration.settings)
+    await _configure_old_servers(sides, sides.migration.settings)
     await sides.host.run(f"rm -rf {_unfence_folder(sides)}")
     await sides.store(phase="following", settings={})
 
 
-async def _set_on_all(sides: Sides, settings: Mapping[str, str], *, save: bool = True) -> None:
+async def _configure_old_servers(sides: Sides, settings: Mapping[str, str], *, save: bool = True) -> None:
     """Applies settings to all source nodes, and saves them if there is a configuration file."""
     if not settings:
         return
@@ -186,7 +188,7 @@ async def _each_server(sides: Sides, *, warn: bool = False) -> AsyncIterator[tup
     visitor = sides.visitor(sides.migration.source)
     for address in replicas:
         visitor.named |= {address}
-        with contextlib.suppress(RefusedError):  # a loopback address of another host
+        with contextlib.suppress(RefusedError):  # the replica has a loopback address on another host
             async with visitor.at(address, from_trusted=True) as contact:
                 if contact.client and contact.visit.login not in ("refused", "withheld"):
                     yield address, contact.client

@@ -23,7 +23,9 @@ async def check(sides: Sides) -> str:
     old, new = sides.old, sides.new
     if old.info.get("run_id") == new.info.get("run_id"):
         raise RefusedError(
-            "that is the same server as the new one", where=old.name, next="name the old server"
+            "that is the same server as the new one",
+            where=old.name,
+            next="give the address of the old server",
         )
     if old.info.get("redis_mode") == "sentinel":
         raise RefusedError(
@@ -32,13 +34,13 @@ async def check(sides: Sides) -> str:
             next=f"redkeep migrate sentinel://{old.name}/NAME (the name under which it watches the primary)",
         )
     if old.info.get("role") != "master":
-        raise RefusedError("that is a replica", where=old.name, next="name its primary")
+        raise RefusedError("that is a replica", where=old.name, next="give the address of its primary")
     reason = await _why_no_replication(sides) or _check_memory(sides)
     if not reason and sides.cluster and len(sides.old_address.host) > _MAX_ADDRESS:
         raise RefusedError(
             f"for a Cluster, the old server's name can have at most {_MAX_ADDRESS} characters",
             where=old.name,
-            next="name its IP address instead",
+            next="give its IP address instead",
         )
     await _check_databases(sides)
     await check_empty(sides)
@@ -69,11 +71,12 @@ async def _check_modules(sides: Sides, *, copied: bool) -> None:
             {str(replies.flat_map(module)["name"]) for module in await node.client.call("MODULE", "LIST")}
             for node in (sides.old, sides.new)
         ]
-    except ReplyError:  # not allowed; missing modules will show during the copy
+    except ReplyError:  # MODULE LIST is not allowed; the copy will fail if a module is missing
         return
     if "vectorset" in old_modules - new_modules:
         await _check_no_vector_sets(sides)
-    # Redis 8 and Valkey 9.1 list built-in parts as modules. Copying reports each key of a missing module.
+    # Redis 8 and Valkey 9.1 list built-in parts as modules. If keys are copied, the copy reports each key
+    # whose module is missing.
     if not copied and (missing := sorted(old_modules - new_modules - {"vectorset", "lua"})):
         raise RefusedError(
             f"the old server has modules that the new one lacks: {', '.join(missing)}",
@@ -106,14 +109,14 @@ async def _check_databases(sides: Sides) -> None:
         raise RefusedError(
             f"the old server has keys in database {needed - 1}, and the new one has databases 0 to {count - 1}",
             where=str(sides.deployment.file),
-            next=f"add settings: {{{name}: {needed}}} to the deployment file, then run redkeep apply"
+            next=f"add `settings: {{{name}: {needed}}}` to the deployment file, then run redkeep apply"
             if name in config
-            else "a Cluster of this version has database 0 only: move those keys there, or use mode: sentinel",
+            else "a Cluster of this version has database 0 only: move those keys there, or use `mode: sentinel`",
         )
 
 
 def _check_memory(sides: Sides) -> str:
-    """Returns a reason to copy if the data fits only into all shards together. Raises ``RefusedError``."""
+    """Returns a reason to copy keys if the data is too big for one shard. Raises ``RefusedError`` if too big for all."""
     new, used = sides.new, sides.source.memory
     limit = int(new.info.get("maxmemory") or 0) or int(new.info.get("total_system_memory") or 0) // 2
     if not limit or used <= limit:

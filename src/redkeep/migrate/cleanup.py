@@ -20,7 +20,7 @@ from redkeep.run.unfinished import MIGRATE
 
 
 async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> MigrationResult:
-    """Ends the migration: there is no way back after it."""
+    """Ends the migration. After this, applications cannot return to the old server."""
     async with open_sides(spec, file, approve, emit, ending=True) as sides:
         source, copied, alive = sides.migration.source, sides.migration.copied, bool(sides.source.nodes)
         if sides.migration.phase == "moved":
@@ -35,7 +35,7 @@ async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
                 await become_replica(sides.old, NOWHERE.host, NOWHERE.port)
                 await restore_old(sides)
                 await remove_monitor(sides)
-            # Otherwise our Sentinels would attach the old server as a replica again.
+            # Reset the new Sentinels. Otherwise they would make the old server a replica again.
             for node in () if copied else sides.state.desired.sentinels:
                 await sides.act(Step("reset", "reset-sentinel", node.host, node.name))
         elif alive and sides.migration.phase == "following":
@@ -65,7 +65,7 @@ async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
                 if not await is_primary(sides.new):
                     await promote(sides, sides.new)
                 await restore_new(sides)
-        await _end(sides)
+        await _clean_up(sides)
         return MigrationResult("finished", source, copied=copied)
 
 
@@ -95,17 +95,17 @@ async def cancel(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
         else:
             await restore_old(sides)
             await enable_failover(sides)
-            if not await is_primary(sides.new):  # a primary may have the applications' own writes: keep those
+            if not await is_primary(sides.new):  # if it is a primary, keep its keys: applications may use it
                 await promote(sides, sides.new)
                 await delete_all(sides.new.client)
                 if sides.cluster:  # apply reassigns the hash slots
                     await sides.new.client.call("CLUSTER", "RESET", "HARD")
             await restore_new(sides)
-        await _end(sides)
+        await _clean_up(sides)
         return MigrationResult("cancelled", source, copied=sides.migration.copied)
 
 
-async def _end(sides: Sides) -> None:
+async def _clean_up(sides: Sides) -> None:
     await write_to_disk(sides)
     await remove_append_only_file(sides)
     await sides.deployment.unfinished.put(MIGRATE, None)

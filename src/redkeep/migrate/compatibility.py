@@ -27,7 +27,7 @@ _MULTI_KEY = (
     "zunionstore zintercard zrangestore geosearchstore lmpop blmpop zmpop bzmpop blpop brpop bzpopmin bzpopmax "
     f"xread xreadgroup multi {_SCRIPTS}"
 )
-_NO_CLUSTER = "cannot use a Cluster: give it a deployment with mode: sentinel"
+_NO_CLUSTER = "cannot use a Cluster: give it a deployment with `mode: sentinel`"
 _FRAMEWORKS = {
     "Celery": _NO_CLUSTER,
     "Sidekiq": _NO_CLUSTER,
@@ -35,14 +35,14 @@ _FRAMEWORKS = {
 }
 #: A sample ends after this number of commands, because MONITOR slows a busy server down.
 _MAX_SAMPLE = 20_000
-#: How the slow log ends a shortened argument or command.
+#: Suffixes with which the slow log marks a shortened argument or command.
 _SHORTENED = (b" more bytes)", b" more arguments)")
 
 
 async def application_warnings(sides: Sides, sample_seconds: float) -> list[str]:
-    """Returns one line for each problem, with its remedy. ``sample_seconds``: also watch live commands."""
+    """Returns one line for each problem, with its remedy. ``sample_seconds``: how long to also run MONITOR."""
     old, warnings = sides.old, []
-    users = {replies.text(name) for name in await _optional(old, "ACL", "USERS")} - {APP}
+    users = {replies.text(name) for name in await _call_if_available(old, "ACL", "USERS")} - {APP}
     if users:
         warnings.append(f"users are not copied ({listed(sorted(users))}): applications must log in as {APP}")
     if old.info.get("config_file") == "":
@@ -56,26 +56,26 @@ async def application_warnings(sides: Sides, sample_seconds: float) -> list[str]
         await sides.source.select(database)
         names = [name for name in await job_queues(old.client) if name in _FRAMEWORKS]
         warnings += [f"keys {QUEUES[name]} suggest {name}, which {_FRAMEWORKS[name]}" for name in names]
-    calls = [(b"", entry[3]) for entry in await _optional(old, "SLOWLOG", "GET", "1024")]
+    calls = [(b"", entry[3]) for entry in await _call_if_available(old, "SLOWLOG", "GET", "1024")]
     if sample_seconds:
         calls += await _sample(sides, sample_seconds)
     examples = await _refused_calls(sides.new, calls)
     warnings += examples.values()
-    if used := _usage(stats, [name for name in _MULTI_KEY.split() if name not in examples]):
+    if used := _used_commands(stats, [name for name in _MULTI_KEY.split() if name not in examples]):
         hint = "" if sample_seconds else "; --sample 10 looks for examples"
         warnings.append(f"these commands fail unless all their keys have the same {{hash tag}}: {used}{hint}")
-    if used := _usage(stats, ["select", "move", "swapdb"]):
+    if used := _used_commands(stats, ["select", "move", "swapdb"]):
         warnings.append(f"most Cluster clients have only database 0, so use key prefixes instead of: {used}")
     return list(dict.fromkeys(warnings))
 
 
-async def _optional(node: Primary, *command: str) -> Any:
+async def _call_if_available(node: Primary, *command: str) -> Any:
     """Returns the reply, or an empty list if the server lacks or forbids the command."""
     (reply,) = await node.client.pipeline([command])
     return [] if isinstance(reply, ReplyError) else reply
 
 
-def _usage(stats: dict[str, str], names: Sequence[str]) -> str:
+def _used_commands(stats: dict[str, str], names: Sequence[str]) -> str:
     """Lists the commands that were used, most frequent first: ``MGET (1,200 calls)``."""
     counts = [(int(replies.fields(stats.get(f"cmdstat_{n}", "calls=0"))["calls"]), n) for n in names]
     return ", ".join(f"{n.upper()} ({count:,} calls)" for count, n in sorted(counts, reverse=True) if count)

@@ -1,8 +1,8 @@
 """Keeps a crash of the new primary from losing the migrated keys.
 
-A full synchronization leaves no snapshot. After a crash, the server would start empty, and the old server would copy
-that. So the keys are written to disk before the cutover, and a server without replicas keeps an append-only file until
-the migration ends (``Sides.disk_settings``).
+A full synchronization leaves no snapshot. After a crash, the new server would start empty, and the old server would
+replicate the empty dataset. So the keys are written to disk before the cutover, and a server without replicas keeps
+an append-only file until the migration ends (``Sides.disk_settings``).
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ async def write_to_disk(sides: Sides) -> None:
     async def write(node: DesiredNode) -> None:
         info = await wait(node)
         if sides.deployment.spec.rdb:
-            # another snapshot may have begun
+            # The reply is ignored: BGSAVE fails if another snapshot has begun.
             await (await fleet.client(node)).pipeline([("BGSAVE", "SCHEDULE")])
             info = await wait(node)
         if {info["rdb_last_bgsave_status"], info["aof_last_bgrewrite_status"]} != {"ok"}:
@@ -62,8 +62,9 @@ async def remove_append_only_file(sides: Sides) -> None:
 async def recover(sides: Sides) -> None:
     """Starts the new server if it is down, and finds a primary if it crashed during a change of roles.
 
-    After such a crash, the server's start gate waits for a failover that never comes, because the Sentinels are not
-    monitoring. So the server with the newest writes is made the primary: the old server, unless a new one is ahead.
+    After such a crash, ``gate.sh`` delays the server's start until a failover. That failover never comes, because the
+    Sentinels are not monitoring. So the server with the newest writes is made the primary: the old server, unless a
+    new server has a higher replication offset.
     """
     node, desired, fleet = sides.node, sides.state.desired, sides.deployment.fleet
     others = [n for n in desired.servers if n != node and n.name in sides.state.observed.views]
@@ -101,7 +102,7 @@ async def recover(sides: Sides) -> None:
 
 def two_primaries(sides: Sides, name: str) -> RefusedError:
     return RefusedError(
-        "both servers accept writes, and a change of roles would delete those of one",
+        "both servers accept writes, and a change of roles would delete the writes of one of them",
         where=f"{sides.old.name}, {name}",
         next="stop your applications, and decide which data to keep. Then, on the other server: REPLICAOF 127.0.0.1 1",
     )

@@ -58,7 +58,7 @@ _CHANGED_SETTINGS = (
     *("masteruser", "masterauth", "replica-priority", "repl-diskless-load", "tls-replication"),
     *("min-replicas-max-lag", "min-replicas-to-write"),
 )
-#: Timeout of the script in seconds; its own limits are shorter.
+#: Timeout for cutover.sh in seconds. The timeouts inside the script are shorter.
 _TIMEOUT = 60.0
 
 
@@ -72,14 +72,14 @@ async def cut_over(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> M
         await open_tunnels(sides, restart=False)
         await _check_one_primary(sides)
         if sides.migration.phase == "back":
-            await _undo(sides)
+            await _abort_role_change(sides)
         if sides.migration.phase == "following":
             await replicate_from_old(sides)
             result = await compare_sides(sides)
             if result.different:
                 return result
             await write_to_disk(sides)
-            await _confirm(sides, f"make {spec.name} the primary instead of {result.source}?")
+            await _confirm_role_change(sides, f"make {spec.name} the primary instead of {result.source}?")
             await _prepare_old(sides)
             await sides.store(phase="cut-over")
         if sides.migration.phase == "cut-over":
@@ -105,7 +105,7 @@ async def _cut_over_copied(sides: Sides) -> MigrationResult:
         _, seconds = await copy_all(sides)
         await write_to_disk(sides)
         text = f"make {sides.deployment.spec.name} the primary instead of {result.source}?"
-        await _confirm(sides, text, copy_seconds=seconds)
+        await _confirm_role_change(sides, text, copy_seconds=seconds)
         await sides.store(phase="cut-over")
         last, pause_ms = await copy_last(sides)
         await sides.store(phase="moved")
@@ -130,7 +130,7 @@ async def back(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Migra
         await open_tunnels(sides, restart=False)
         await _check_one_primary(sides)
         if sides.migration.phase == "cut-over":
-            await _undo(sides)
+            await _abort_role_change(sides)
         if sides.migration.phase == "moved":
             if not await replicate_from_new(sides) and (incompatibility(sides) or not can_full_sync(sides)):
                 raise RefusedError(
@@ -140,7 +140,7 @@ async def back(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Migra
                     next="there is no way back: redkeep migrate --finish",
                 )
             await wait_for_sync(sides.old, emit)
-            await _confirm(sides, f"make {source} the primary again?")
+            await _confirm_role_change(sides, f"make {source} the primary again?")
             await sides.store(phase="back", node=sides.node.name)
         if sides.migration.phase == "back":
             await _check_no_failover(sides)
@@ -154,8 +154,8 @@ async def back(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Migra
         return MigrationResult("back", source, writes_held_ms=pause_ms)
 
 
-async def _confirm(sides: Sides, text: str, *, copy_seconds: float = 0) -> None:
-    """Lists what applications must change, and asks. ``copy_seconds``: expected duration of the final copy."""
+async def _confirm_role_change(sides: Sides, text: str, *, copy_seconds: float = 0) -> None:
+    """Lists what applications must change, and asks the user. ``copy_seconds``: expected time of the final copy."""
     detail = "Writes fail for a moment, and none is lost. The other server becomes a read-only replica."
     changes = [
         "they must use the new primary: have their new settings ready, and restart them right after this"
@@ -195,12 +195,12 @@ async def _check_no_failover(sides: Sides) -> None:
         )
 
 
-async def _undo(sides: Sides) -> None:
+async def _abort_role_change(sides: Sides) -> None:
     """Aborts an interrupted change of roles: restores the former primary, unless the replica is already promoted."""
     forward = sides.migration.phase == "cut-over"
     primary, replica = (sides.old, sides.new) if forward else (sides.new, sides.old)
     lock = shlex.quote(_lock_path(sides))
-    # wait for a script that still runs
+    # wait if cutover.sh still runs
     await sides.host.run(f"[ ! -e {lock} ] || flock {lock} true", timeout=_TIMEOUT)
     promoted = await is_primary(replica)
     if not promoted:

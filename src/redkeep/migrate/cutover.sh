@@ -8,7 +8,7 @@
 # 2. When TO has caught up, TO becomes the primary. If that takes over a second, FROM becomes the primary again.
 # 3. FROM replicates from TO.
 #
-# CLUSTER names the server that is in cluster mode, if any. That server refuses REPLICAOF. So step 1 sets an
+# CLUSTER is FROM or TO if that server is in cluster mode. Such a server refuses REPLICAOF. So step 1 sets an
 # impossible min-replicas-to-write, step 2 takes over all hash slots, and step 3 needs a restart, which cutover.py
 # does.
 #
@@ -129,7 +129,7 @@ read_role TO
 [ "$from_role$ROLE" != mastermaster ] || { echo "unsure both servers accept writes" && exit; }
 if [ "$ROLE" != master ]; then # otherwise an earlier run already promoted TO
     [ "$ROLE" = slave ] || { echo "unsure the new primary does not answer" && exit; }
-    # Redis 6.2 disconnects its replicas when it becomes one itself. So TO gets the last writes before that.
+    # Redis 6.2 disconnects its replicas when it becomes one itself. So TO must get the last writes first.
     pause_writes
     while within_ms 500; do
         read_role FROM

@@ -1,7 +1,7 @@
-"""Migration into a Cluster: one server replicates from the old one, and has all hash slots until the others join.
+"""Migration into a Cluster: one new server replicates from the old server, and has all slots until the others join.
 
-Cluster mode refuses REPLICAOF. But a server replicates from the primary named in its ``nodes.conf``, even one outside
-any Cluster. This is undocumented, so ``tests/live/migrate/test_migrate.py`` tests it with every engine.
+Cluster mode refuses REPLICAOF. But a server replicates from the primary named in its ``nodes.conf``, even if that primary
+is in no Cluster. This is undocumented, so ``tests/live/migrate/test_migrate.py`` tests it with every engine.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from redkeep.wire import replies
 
 
 async def replicate_in_cluster(sides: Sides) -> None:
-    """Restarts the new server as a replica of the old one. If it has no keys yet, resets the Cluster first."""
+    """Restarts the new server as a replica of the old one. If the new server has no keys, resets the Cluster first."""
     context, node, new = sides.context(), sides.node, sides.new
     if not await new.client.call("DBSIZE"):
         for other in sides.state.desired.servers:
@@ -55,7 +55,7 @@ async def promote_in_cluster(sides: Sides) -> None:
 
 
 async def forget_old_server(sides: Sides) -> None:
-    """Removes the old server's node entry."""
+    """Removes the old server from the new server's list of Cluster nodes."""
     for line in replies.text(await sides.new.client.call("CLUSTER", "NODES")).splitlines():
         if "myself" not in line:
             await sides.new.client.call("CLUSTER", "FORGET", line.split()[0])

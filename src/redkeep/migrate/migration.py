@@ -34,14 +34,15 @@ from redkeep.wire import replies
 from redkeep.wire.client import Client, Opener, direct
 
 _CONNECT_SECONDS = 5.0
-#: The fields of ``Access`` that name TLS files.
+#: The fields of ``Access`` that hold paths of TLS files.
 CERTIFICATES = ("ca", "cert", "key")
-#: ``min-replicas-to-write`` of a Cluster's primary that must not accept writes.
+#: A value of ``min-replicas-to-write`` that can never be met, so that a primary refuses writes.
 NO_WRITES = 1_000_000_000
 #: The settings with which a primary refuses writes. Without a maximum lag, ``min-replicas-to-write`` has no effect.
 FENCE = {"min-replicas-max-lag": "10", "min-replicas-to-write": str(NO_WRITES)}
 #: Milliseconds for ``cluster-node-timeout``: ten years. The old server has no Cluster bus, so it counts as failed after
-#: that time. Then the new one refuses reads, and accepts writes only five seconds after it became the primary (measured).
+#: this timeout. The new server would then refuse reads, and refuse writes for five seconds after its promotion
+#: (measured).
 _NODE_TIMEOUT_MS = 10 * 365 * 86_400_000
 
 
@@ -50,7 +51,7 @@ class Migration(Value):
 
     #: the old server's URL, without a password
     source: str
-    #: the new server, which replicates from the old one
+    #: the name of the new server, which replicates from the old one
     node: str
     user: str = ""
     password: str = field(default="", repr=False)
@@ -80,7 +81,7 @@ class Migration(Value):
 
 @dataclass
 class Sides:
-    """Both sides of a migration: ``source`` is connected to the old server, and ``target`` to the new one, ``node``.
+    """Both sides of a migration: ``source`` is connected to the old server, and ``target`` to the new server (``node``).
 
     ``begun``: an earlier command stored the migration. ``access``: the credentials for the old server.
     """
@@ -113,7 +114,7 @@ class Sides:
 
     @property
     def disk_settings(self) -> dict[str, str]:
-        """Turns the append-only file on if the old server is the new one's only replica (``crashes.py``)."""
+        """Settings that turn the append-only file on if the old server is the new one's only replica (``crashes.py``)."""
         alone = self.cluster or len(self.state.desired.servers) == 1
         needed = alone and not self.deployment.spec.aof and not self.migration.copied
         return {"appendonly": "yes"} if needed else {}
@@ -128,7 +129,7 @@ class Sides:
             settings["tls-replication"] = "no"
         if self.cluster:
             return settings | {"cluster-node-timeout": str(_NODE_TIMEOUT_MS), "min-replicas-to-write": "0"}
-        # The old Sentinels may not promote it, so a failover that chose it would time out.
+        # The old Sentinels have no permission to promote the new server, so a failover to it would time out.
         return settings | {"replica-priority": "0"}
 
     @property
@@ -190,7 +191,7 @@ class Sides:
         return lambda: host.connect(ip, port, timeout=_CONNECT_SECONDS)
 
     def visitor(self, url: str) -> Visitor:
-        """Returns a visitor for the old server's replicas and Sentinels."""
+        """Returns a ``Visitor``, which connects and logs in to the old server's replicas and Sentinels."""
         visitor = visitor_for([parse_target(url)], self.access)
         visitor.route = self.route
         return visitor
@@ -208,7 +209,7 @@ async def open_sides(
     ending: bool = False,
     start: bool = True,
 ) -> AsyncIterator[Sides]:
-    """Locks the deployment, and connects to both sides. Raises ``UsageError`` without a migration and a ``url``.
+    """Locks the deployment, and connects to both sides. Raises ``UsageError`` if no migration is stored or given.
 
     ``url`` and ``access`` begin a migration, or renew the credentials of the current one.
     ``ending``: the old server may be unreachable; then ``source`` has no nodes.
@@ -256,7 +257,7 @@ def _stored_migration(deployment: Deployment) -> Migration | None:
 
 
 def _require_all_hosts(deployment: Deployment, state: State) -> None:
-    """Raises ``HostUnreachable``. During a change of roles, the error explains how to allow writes again."""
+    """Raises ``HostUnreachable`` if a host is down. During a change of roles, the error says how to allow writes."""
     try:
         deployment.require_all(state)
     except HostUnreachable as error:
@@ -323,7 +324,7 @@ def _requested_migration(url: str, access: Access, node: str) -> Migration:
 
 
 def _with_credentials(stored: Migration, requested: Migration, file: Path) -> Migration:
-    """Replaces the stored credentials with newly given ones. Raises ``RefusedError`` for another source."""
+    """Replaces the stored credentials with newly given ones. Raises ``RefusedError`` if the source differs."""
     if requested.source != stored.source:
         raise RefusedError(
             f"a migration from {stored.source} is under way",
@@ -350,7 +351,7 @@ def _stored_access(migration: Migration, folder: Path) -> Access:
 
 
 async def replication(node: Primary) -> dict[str, str]:
-    """Returns INFO replication. A Cluster primary that ``cutover.sh`` has fenced is reported as a replica."""
+    """Returns INFO replication. A Cluster primary whose writes ``cutover.sh`` has blocked counts as a replica."""
     info = replies.info(await node.client.call("INFO", "replication"))
     if node.info.get("cluster_enabled") == "1" and info["role"] == "master":
         config = await config_get(node.client, ["min-replicas-to-write"])
@@ -364,7 +365,7 @@ async def is_primary(node: Primary) -> bool:
 
 
 async def config_get(client: Client, names: Iterable[str]) -> dict[str, str]:
-    """Leaves out settings that the server does not have."""
+    """Returns name -> value. Leaves out settings that the server does not have."""
     answers = await client.all([("CONFIG", "GET", name) for name in names])
     return {name: value for answer in answers for name, value in replies.flat_map(answer).items()}
 

@@ -1,10 +1,10 @@
 """Keeps the old server's Sentinels from failing over during a migration.
 
-After ``down-after-milliseconds``, they treat a primary that reports the replica role as down, and would promote a
+After ``down-after-milliseconds``, Sentinels treat a primary that has become a replica as down, and would promote a
 second primary. So this timeout and the quorum are raised while the old server replicates from the new one.
 
-If they use the deployment's name, they receive the hello messages of its Sentinels through replication. Then they send
-their clients to the new primary, and list the new Sentinels as peers.
+If the old Sentinels monitor the primary under the deployment's name, they receive the new Sentinels' hello messages
+through replication. Then they send their clients to the new primary, and list the new Sentinels as peers.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ from redkeep.run.tasks import becomes_true
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
-#: Milliseconds: 23 days. Sentinels read it from their file as an ``int``.
+#: 23 days. It cannot be much higher: Sentinels read the value from their configuration file as a 32-bit ``int``.
 _DOWN_AFTER_MS = 2_000_000_000
 #: A quorum that can never be reached.
 _QUORUM = 1_000_000
 
 
 async def disable_failover(sides: Sides) -> None:
-    """Raises ``WireError`` if a Sentinel is unreachable, because it could still start a failover."""
+    """Disables failover. Raises ``WireError`` if a Sentinel is unreachable, because it could still start a failover."""
     target = parse_target(sides.migration.url)
     if not target.sentinel:
         return
     name, before = target.name, {}
     async for address, client in _each_sentinel(sides):
-        config = await _monitor(client, name)
+        config = await _sentinel_master(client, name)
         before[str(address)] = f"{config['down-after-milliseconds']} {config['quorum']}"
     await sides.store(sentinels={**before, **sides.migration.sentinels})
     async for _, client in _each_sentinel(sides):
@@ -66,10 +66,13 @@ async def enable_failover(sides: Sides) -> None:
 
 
 async def _wait_for_primary_role(client: Client, name: str, address: Address) -> None:
-    """A Sentinel reads the role every ten seconds. While it still lists a replica, it would fail over at once."""
+    """Waits until the Sentinel lists the old server as a primary. Before that, it would fail over at once.
+
+    A Sentinel reads the role every ten seconds.
+    """
 
     async def reported() -> bool:
-        return (await _monitor(client, name))["role-reported"] == "master"
+        return (await _sentinel_master(client, name))["role-reported"] == "master"
 
     if not await becomes_true(reported, within=30):
         what = "a Sentinel still lists the old server as a replica, so its failover stays disabled"
@@ -80,13 +83,15 @@ async def _announce_old_primary(sides: Sides, name: str) -> None:
     """Points the Sentinels to the old server with a higher epoch, and makes them forget the new Sentinels."""
 
     async def read(field: str) -> list[int]:
-        return [int((await _monitor(client, name))[field]) async for _, client in _each_sentinel(sides)]
+        return [
+            int((await _sentinel_master(client, name))[field]) async for _, client in _each_sentinel(sides)
+        ]
 
     epoch, old = max(await read("config-epoch")) + 1, sides.old_address
     hello = f"{NOWHERE.host},{NOWHERE.port},{'0' * 40},{epoch},{name},{old.host},{old.port},{epoch}"
     async for _, client in _each_sentinel(sides):
         await client.all([("PUBLISH", HELLO, hello), ("SENTINEL", "RESET", name)])
-    for _ in range(30):  # they announce themselves every two seconds
+    for _ in range(30):  # Sentinels announce themselves every two seconds
         if min(peers := await read("num-other-sentinels")) >= len(peers) - 1:
             return
         await asyncio.sleep(1)
@@ -104,13 +109,13 @@ async def remove_monitor(sides: Sides) -> None:
             await client.call("SENTINEL", "REMOVE", parse_target(sides.migration.url).name)
 
 
-async def _monitor(client: Client, name: str) -> dict[str, str]:
+async def _sentinel_master(client: Client, name: str) -> dict[str, str]:
     """Returns a Sentinel's state and settings for the primary ``name``."""
     return replies.flat_map(await client.call("SENTINEL", "MASTER", name))
 
 
 async def _each_sentinel(sides: Sides) -> AsyncIterator[tuple[Address, Client]]:
-    """Yields a connection to each old Sentinel. Uses the stored addresses if their peers may include new Sentinels."""
+    """Yields a connection to each old Sentinel. Uses stored addresses if a list of peers may include new Sentinels."""
     target = parse_target(sides.migration.url)
     visitor = sides.visitor(sides.migration.url)
     stored = [parse_target(address).address for address in sides.migration.sentinels]

@@ -32,7 +32,8 @@ _STALL_SECONDS = 30.0
 class MigrationResult(Value):
     """The result of a migrate command.
 
-    ``phase``: ``following``, ``cut-over`` (the deployment is the primary), ``back``, ``finished`` or ``cancelled``.
+    ``phase``: ``following`` (the old server is the primary), ``cut-over`` (the deployment is the primary), ``back``
+    (the old server is the primary again), ``finished`` or ``cancelled``.
     ``writes_held_ms``: the pause during the change of roles. ``clients``: remaining connections to the old server, as
     ADDRESS or ADDRESS (NAME). ``way_back``: the old server replicates from the new one. ``copied``: keys were copied
     instead of replicated; ``behind_ms`` is then the expected duration of the final copy.
@@ -72,14 +73,14 @@ async def migrate(
     async with open_sides(spec, file, approve, emit, url=url, access=access) as sides:
         migration = sides.migration
         if migration.phase != "following":
-            await sides.store()  # the password may be a new one
+            await sides.store()  # the user may have given a new password
             raise RefusedError(
                 "the roles have been changed already, or a change of roles was interrupted",
                 where=migration.source,
                 next="redkeep migrate --cut-over continues, and redkeep migrate --back returns to the old server",
             )
         copy_reason = "" if sides.begun else await check(sides)
-        if sample_seconds or not sides.begun:  # later statistics include the scripts that compare keys
+        if sample_seconds or not sides.begun:  # later, INFO also counts Redkeep's own scripts
             warnings = await application_warnings(sides, sample_seconds)
             sides.migration = replace(migration, warnings=warnings)
             for warning in warnings:
@@ -98,7 +99,7 @@ async def migrate(
         if sides.migration.copied:
             await sides.store()
             result, seconds = await copy_all(sides)
-            return _following(sides, result, seconds * 1000)
+            return _replication_result(sides, result, seconds * 1000)
         await open_tunnels(sides, restart=True)
         await replicate_from_old(sides)
         return await compare_sides(sides)
@@ -106,10 +107,10 @@ async def migrate(
 
 async def compare_sides(sides: Sides) -> MigrationResult:
     result = await compare_live(sides.source, sides.target, sides.emit)
-    return _following(sides, result, await wait_for_offset(sides.old, sides.new))
+    return _replication_result(sides, result, await wait_for_offset(sides.old, sides.new))
 
 
-def _following(sides: Sides, result: CompareResult, behind_ms: float) -> MigrationResult:
+def _replication_result(sides: Sides, result: CompareResult, behind_ms: float) -> MigrationResult:
     return MigrationResult(
         "following",
         sides.migration.source,
@@ -147,7 +148,7 @@ async def prepare_as_replica(sides: Sides) -> None:
     """Configures the new server to replicate from the old one, also after a restart."""
     settings = saved = sides.replica_settings
     if sides.cluster and "master_host" not in await replication(sides.new):
-        # Until its nodes.conf names the old server, it would start as a second primary.
+        # Until nodes.conf lists the old server as its primary, the new server would restart as a second primary.
         saved = settings | FENCE
         del settings["min-replicas-to-write"]
     await sides.save_settings(saved)

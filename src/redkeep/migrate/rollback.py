@@ -15,7 +15,7 @@ from redkeep.planning.hostfiles.acl import REPLICATION
 _TIMEOUT_MS = 300
 #: Seconds for the old server to connect: it tries once a second.
 _LINK_SECONDS = 5.0
-#: A user that no server has.
+#: A user name that exists on no server, so that a login with it fails.
 _INVALID_USER = "nobody-until-redkeep-migrate"
 
 

@@ -3,8 +3,8 @@
 A server trusts one CA for all its connections and does not check host names, and ``cutover.sh`` cannot use TLS. So
 ``tunnel.py`` runs on the new primary's host. It listens on ports without TLS, and connects to the servers with TLS:
 
-    PORT+3000, open to this host                     -> the old server, if that has TLS
-    PORT+2000, open to this host and the old server  -> the new primary, if that has TLS
+    PORT+3000, open to this host                     -> the old server, if it uses TLS
+    PORT+2000, open to this host and the old server  -> the new primary, if it uses TLS
 """
 
 from __future__ import annotations
@@ -69,14 +69,14 @@ async def open_tunnels(sides: Sides, *, restart: bool) -> None:
             return False
         return True
 
-    async def free() -> bool:
+    async def ports_are_free() -> bool:
         return not await listens()
 
     if not restart and await listens():
         return
     await close_tunnels(sides)
     numbers = " and ".join(str(port["listen"][1]) for port in ports)
-    if not await becomes_true(free, within=_TIMEOUT):
+    if not await becomes_true(ports_are_free, within=_TIMEOUT):
         raise EngineError(
             f"port {numbers} is in use", where=sides.node.host, next="stop the program that uses it"
         )

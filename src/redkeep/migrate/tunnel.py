@@ -1,8 +1,8 @@
 """A proxy from plain TCP ports to TLS servers. Runs on a host of the deployment during a migration.
 
 ``tls.py`` installs it with its configuration: a JSON list with an object for each port. ``listen``: address and port.
-``to``: name and port of the server. ``allowed``: the host that may connect, besides this one. ``ca``, ``cert``,
-``key``: PEM files, or empty. It exits when the configuration is deleted. Python 3.6 or later.
+``to``: name and port of the server. ``allowed``: the only other host that may connect. ``ca``, ``cert``,
+``key``: PEM files, or empty. The proxy exits when the configuration is deleted. Needs Python 3.6 or later.
 """
 
 import asyncio
@@ -13,13 +13,13 @@ import sys
 from pathlib import Path
 from typing import Any
 
-#: OpenSSL's X509_V_FLAG_PARTIAL_CHAIN: a server's own certificate can be named as its CA.
+#: OpenSSL's X509_V_FLAG_PARTIAL_CHAIN: a server's own certificate can be used as the CA file.
 PARTIAL_CHAIN = 0x80000
 
 
 def tls_context(port: "dict[str, Any]") -> ssl.SSLContext:
     tls = ssl.create_default_context(cafile=port["ca"] or None)
-    if port["ca"]:  # a user's own CA is trusted for any name
+    if port["ca"]:  # with the user's own CA, any host name is accepted
         tls.check_hostname = False
         tls.verify_flags |= PARTIAL_CHAIN
     if port["cert"]:

@@ -12,7 +12,7 @@ export LC_ALL=C
 exec 8>>"$1"
 for _ in {1..720}; do # an old server may be down or unreachable: try for an hour
     flock 8
-    # After the rename, Redkeep cannot delete `settings`, so it cannot report a successful cutover.
+    # Once `settings` is renamed, Redkeep fails to delete it, and so does not report a successful cutover.
     [ -e taken ] || mv settings taken || exit
     . ./taken
     CLI_OPTIONS=(${GATE_USER:+--user "$GATE_USER"})

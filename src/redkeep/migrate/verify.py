@@ -20,7 +20,7 @@ from redkeep.model.events import Emit
 
 #: Maximum pause in milliseconds, and number of keys compared per pause.
 _PAUSE_MS, _KEYS_PER_PAUSE = 300, 50
-#: Maximum number of comparisons of one batch, first without a pause and then with one.
+#: Maximum number of comparisons of one batch without a pause of writes, and again with a pause.
 _TRIES = 5
 #: Maximum number of comparisons if writes cannot be paused (before Redis 6.2).
 _MAX_RECHECKS = 200

@@ -306,7 +306,7 @@ def test_one_server_becomes_a_cluster(new: Binary, tmp_path: Path) -> None:
             old.client().mset({f"k{i}": i for i in range(KEYS)})
             old.client().function_load(FUNCTION)
             long_name = f"127.0.0.{'0' * 40}1"  # a name as long as those of managed services
-            site.run("migrate", f"{long_name}:{old.port}", "--yes").error(4, "name its IP address")
+            site.run("migrate", f"{long_name}:{old.port}", "--yes").error(4, "give its IP address")
             migrate(site, f"127.0.0.1:{old.port}")
             node_timeout = site.admin(site.port).config_get("cluster-node-timeout")["cluster-node-timeout"]
             assert int(node_timeout) > 365 * 86_400_000, "the old server must never be marked as failed"
