@@ -31,7 +31,7 @@ def cache() -> Path:
 
 
 class BuiltProgram(Value):
-    """``argv`` needs one more argument: ``settings`` (those of Redkeep) or ``naive`` (the library's defaults).
+    """``argv`` needs one more argument: ``settings`` (use Redkeep's settings) or ``naive`` (the library's defaults).
     ``library``: the library's name and version.
     """
 
@@ -50,7 +50,7 @@ class ClientProgram(Value):
     tools: tuple[str, ...]
 
     def missing(self) -> str:
-        """Returns a message that names the missing tools; empty if all are installed."""
+        """Returns a message that lists the missing tools; empty if all are installed."""
         absent = [tool for tool in self.tools if shutil.which(tool) is None]
         return f"not installed: {', '.join(absent)}" if absent else ""
 
@@ -174,7 +174,7 @@ def _run(argv: Sequence[str], folder: Path) -> None:
 def _tool_lock(tool: str) -> Iterator[None]:
     """Locks a build tool's shared folders against other processes, such as parallel tests."""
     cache().mkdir(parents=True, exist_ok=True)
-    cache().chmod(0o700)  # anyone who can open a lock file can lock it for ever
+    cache().chmod(0o700)  # otherwise another user could hold a lock forever
     with (cache() / f"{tool}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield

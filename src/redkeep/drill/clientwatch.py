@@ -24,7 +24,7 @@ from redkeep.wire.client import Client
 
 #: The time span of one counter in a program's output.
 BUCKET_MS = 10
-#: A pause of this length counts as an outage. Each tag is normally written every 10 ms.
+#: A pause of this length counts as an outage. The program normally writes to each hash tag every 10 ms.
 OUTAGE_MS = 250
 #: Timeouts for a program's first writes, and for its writes to resume after all nodes are healthy again.
 START_S, RESUME_S = 120.0, 30.0
@@ -35,8 +35,9 @@ WORKERS = 2
 class ClientOutage(Value):
     """The outage that one program measured, in milliseconds.
 
-    ``longest_gap_ms``: in writes to the failed primary's tags. ``resumed_ms``: the time from the fault to the end of
-    that gap; ``None`` if writes never resumed. ``failed``: the number of failed operations on all tags.
+    ``longest_gap_ms``: the longest time without a write to the failed primary's hash tags. ``resumed_ms``: the time
+    from the fault to the end of that gap; ``None`` if writes never resumed. ``failed``: the number of failed
+    operations on all hash tags.
     """
 
     resumed_ms: int | None
@@ -50,7 +51,7 @@ class RunningClient:
     """A running program. ``ok`` and ``failed``: hash tag -> milliseconds since the epoch -> number of operations.
 
     The program prints ``B START TAG OK,OK,... FAILED,FAILED,...`` with one counter for each ``BUCKET_MS``, and
-    ``E TAG TEXT`` for an error. ``tail`` has the last of its other lines.
+    ``E TAG TEXT`` for an error. ``tail`` has the last lines of all other output.
     """
 
     name: str
@@ -84,7 +85,7 @@ class RunningClient:
         return any(t >= at for t in list(self.ok.get(tag, ())))
 
     def is_healthy(self, tags: tuple[str, ...], at: int) -> bool:
-        """Whether every tag had writes and no errors in each of the last two seconds, both after ``at``."""
+        """Whether every tag had writes and no errors in each of the last two seconds. Both seconds must be after ``at``."""
         now = self.reported_until
         if now - 2000 < at:
             return False

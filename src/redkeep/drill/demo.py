@@ -50,7 +50,7 @@ async def demo(mode: Mode, *, emit: Emit, ready: Callable[[Demo], Awaitable[None
         first = free_block(23)
         file.write_text(
             f"name: demo\nmode: {mode}\nhosts: [local]\nport: {first}\nsentinel_port: {first + 20}\nfailover: fast\n"
-            # a single server keeps its writes in the append-only file
+            # without a replica, only the append-only file keeps the writes after a kill
             f"persistence: {'aof' if mode == 'standalone' else 'rdb'}\ndrills: allowed\n",
             encoding="utf-8",
         )

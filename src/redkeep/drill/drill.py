@@ -43,16 +43,16 @@ from redkeep.run.opening import open_deployment
 from redkeep.run.vault import Vault
 from redkeep.usecases import client as settings
 
-#: Duration of undisturbed load before the fault and after the recovery.
+#: Seconds of undisturbed load before the fault and after the recovery.
 BASELINE_S = 1.5
 #: Seconds between reads of a shard's last acknowledged write.
 READ_INTERVAL = 0.02
 
 
 class DrillOptions(Value):
-    """``target``: node, host or shard; by default the first that fits. ``rate``: writes per second to each shard.
+    """``target``: node, host or shard; by default the first suitable one. ``rate``: writes per second to each shard.
     ``keep``: leave the test keys until they expire. ``groups``: the two sides of a partition. ``client``: a client
-    library to measure as well.
+    library to measure as well. ``hold``: the duration of the fault in seconds.
     """
 
     faults: tuple[FaultKind, ...]
@@ -91,7 +91,7 @@ async def drill(
         runs: list[DrillRun] = []
         began = datetime.now(UTC)
         try:
-            async with deployment.locked("drill"), _crashes_allowed(deployment):
+            async with deployment.locked("drill"), _crash_limit_suspended(deployment):
                 for kind in options.faults * options.runs:
                     current = await _wait_for_next_run(deployment, state) if runs else state
                     emit(Note(f"run {len(runs) + 1} of {options.runs * len(options.faults)}: {kind}"))
@@ -110,7 +110,7 @@ async def drill(
 async def _wait_for_next_run(deployment: Deployment, state: State) -> State:
     await measure.until(partial(measure.is_healthy, deployment, state), "the deployment is not healthy")
     # A primary votes only once in two node timeouts for the same lost primary (clusterSendFailoverAuthIfNeeded in
-    # cluster_legacy.c), and Sentinels also wait between failovers. An earlier run would measure that wait.
+    # cluster_legacy.c), and Sentinels also wait between failovers. Without a pause, the next run would measure that wait.
     timing = deployment.spec.timing
     pause_ms = 2 * timing.detection_ms if deployment.spec.mode == "cluster" else timing.failover_timeout_ms
     await asyncio.sleep(pause_ms / 1000 + 1.0)
@@ -140,8 +140,8 @@ def _save_record(
 
 
 @contextlib.asynccontextmanager
-async def _crashes_allowed(deployment: Deployment) -> AsyncIterator[None]:
-    """The crash hook handles one crash of a shard in ten minutes. This suspends that limit, at most for half an hour."""
+async def _crash_limit_suspended(deployment: Deployment) -> AsyncIterator[None]:
+    """Suspends a limit of ``crashed.sh`` for at most half an hour: it handles one crash of a shard in ten minutes."""
     path = shlex.quote(deployment.layout.drill_until)
     hosts = list(deployment.fleet.answering.values())
     await asyncio.gather(*(h.run(f"echo $(( $(date +%s) + 1800 )) >{path}; chmod 644 {path}") for h in hosts))
@@ -189,7 +189,7 @@ async def _run(
     emit: Emit,
     client: BuiltProgram | None,
 ) -> DrillRun:
-    """Writes, causes one fault, waits for the recovery, and reads everything back."""
+    """Writes test keys, causes one fault, waits for the recovery, and reads all test keys back."""
     fault = prepare(deployment, state, target)
     shards = await measure.primaries(deployment, state)
     connect, _ = measure.connector(deployment, state, avoid=target.hosts)
@@ -251,7 +251,7 @@ async def _inject(
         log.add(target.subject, target.fault)
         await _drop_connections(deployment, state, target)
         if target.fault in ("full-disk", "slow-disk"):
-            await _snapshot(deployment, state, target)
+            await _start_snapshots(deployment, state, target)
         if target.fault in LASTING_FAULTS:
             await asyncio.sleep(max(0.0, target.hold - (time.monotonic() - at)))
     finally:
@@ -260,7 +260,7 @@ async def _inject(
         log.add(target.subject, "undone")
         await _drop_connections(deployment, state, target)
     if target.fault == "full-disk":
-        await _snapshot(deployment, state, target)
+        await _start_snapshots(deployment, state, target)
     else:
         for stream in affected:
             failure = f"writes to {stream.shard} did not come back"
@@ -284,7 +284,7 @@ async def _writes_resumed(stream: WriteStream, at: float) -> bool:
     return last > (failed[-1] if failed else at) and now - last < 0.5 and now - at > 1.0
 
 
-async def _snapshot(deployment: Deployment, state: State, target: FaultTarget) -> None:
+async def _start_snapshots(deployment: Deployment, state: State, target: FaultTarget) -> None:
     """Starts a snapshot. A server notices a full disk only when a snapshot fails, and recovers when one succeeds."""
     for name in target.nodes:
         node = state.desired.node(name)

@@ -12,7 +12,7 @@ from importlib.resources import files
 
 from redkeep.model.values import Value
 
-#: Delay between the planned end of a fault and the host's undo timer.
+#: Seconds between the planned end of a fault and the host's undo timer.
 GRACE_S = 15
 
 
@@ -42,7 +42,7 @@ def cause_script(fault: Fault, *, name: str, seconds: float, systemd: bool, fold
 def undo_script(fault: Fault, *, name: str, systemd: bool, folder: str, finished: bool = True) -> str:
     """Undoes the fault and cancels the timer. The script is idempotent.
 
-    ``finished``: the fault script is known to have ended. Otherwise the timer stays, and undoes the fault again.
+    ``finished``: the fault script is known to have ended. If not, the timer is kept, and undoes the fault again.
     """
     if not finished:
         return fault.undo
@@ -88,7 +88,7 @@ def _call(*words: object) -> str:
 
 
 def host_loss(processes: Sequence[Process], *, name: str, ssh_port: int) -> Fault:
-    """Simulates a lost host: blocks all traffic except SSH, then kills the servers, so that peers get no notice."""
+    """Simulates a lost host: blocks all traffic except SSH, then kills the servers, so no peer sees a TCP reset."""
     table = name.replace("-", "_")
     return Fault(f"{_call('cut_off', table, ssh_port)}\n{kill(processes).cause}", _delete_table(table))
 

@@ -1,6 +1,6 @@
 # Functions that cause the faults of a drill on a host. faults.py calls one of them, with set -e.
 
-# Prints the nft commands for a table whose chains run before those of the host.
+# Prints the nft commands for a table whose chains run before the host's own firewall rules.
 chains() { # TABLE
     echo "add table inet $1"
     for chain in input output; do
@@ -40,7 +40,7 @@ cut_off() { # TABLE SSH_PORT
 }
 
 # Drops traffic on these ports to and from these addresses. SSH through one of those hosts keeps working.
-partition() { # TABLE PORTS FAMILY ADDRESSES [FAMILY ADDRESSES]; lists have commas
+partition() { # TABLE PORTS FAMILY ADDRESSES [FAMILY ADDRESSES]; lists are comma-separated
     table=$1 ports=$2
     shift 2
     {
@@ -55,7 +55,7 @@ partition() { # TABLE PORTS FAMILY ADDRESSES [FAMILY ADDRESSES]; lists have comm
     } | nft -f -
 }
 
-# Fills the space available to this user, but not root's reserve. Fails without fallocate (some network disks).
+# Fills the space available to this user, but not the blocks reserved for root. Fails without fallocate (some network disks).
 full_disk() { # FOLDER FILE [USER]
     ${3:+runuser -u "$3" --} sh -c 'set -e
         free=$(df --output=avail -B1 "$1" | tail -n 1)
@@ -67,7 +67,7 @@ full_disk() { # FOLDER FILE [USER]
 # Limits the writes of these servers' control group only. Uses systemd's IOWriteIOPSMax (systemd.resource-control(5))
 # with cgroup v2, and blkio.throttle.write_iops_device (Documentation/admin-guide/cgroup-v1/blkio-controller.rst) with
 # v1.
-slow_disk() { # NAME WRITES FOLDER PIDS UNITS; no units without systemd
+slow_disk() { # NAME WRITES FOLDER PIDS UNITS; UNITS is empty without systemd
     dev=$(findmnt -n -o MAJ:MIN -T "$3" | head -n 1 | tr -d ' ')
     if [ ! -e "/sys/dev/block/$dev" ]; then
         kind=$(findmnt -n -o FSTYPE -T "$3" | head -n 1)

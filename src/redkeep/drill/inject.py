@@ -28,7 +28,10 @@ class PreparedFault(Value):
     finished: set[str] = field(default_factory=set)
 
     async def cause(self) -> None:
-        """Causes the fault on all hosts or none. Raises ``RefusedError`` if unsupported, ``HostError`` if it fails."""
+        """Causes the fault on all hosts or none.
+
+        Raises ``RefusedError`` if a host does not support the fault, and ``HostError`` if the script fails.
+        """
         for result in await asyncio.gather(*map(self._cause_on, self.faults), return_exceptions=True):
             if isinstance(result, BaseException):
                 await self.undo()
@@ -60,7 +63,7 @@ class PreparedFault(Value):
     async def undo(self) -> None:
         """Undoes the fault on all hosts.
 
-        A host's timer undoes it if the host is unreachable, or if the fault script still runs after an interruption.
+        If a host is unreachable, or its fault script still runs after an interruption, the timer there undoes the fault.
         """
         for result in await asyncio.gather(*map(self._undo_on, self.faults), return_exceptions=True):
             if isinstance(result, BaseException):

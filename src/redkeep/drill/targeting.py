@@ -13,7 +13,7 @@ from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.placing.placement import Placement, majority
 from redkeep.planning.placing.survival import after_loss
 
-#: Drills are refused above this fraction of memory in use: their keys could evict those of the application.
+#: Drills are refused above this fraction of memory in use: the test keys could evict the application's keys.
 MAX_MEMORY_USE = 0.8
 #: Seconds added to the default duration of a fault.
 _MARGIN_S = 5.0
@@ -25,7 +25,7 @@ def check_allowed(spec: Spec, file: str) -> None:
         raise RefusedError(
             "drills are refused for this deployment",
             where=f"{file}: drills: {spec.drills}",
-            next="a drill causes real failures. To allow that, write drills: allowed into the deployment file",
+            next="a drill causes real failures. To allow that, set `drills: allowed` in the deployment file",
         )
 
 
@@ -70,6 +70,7 @@ def choose_target(
 ) -> FaultTarget:
     """Returns the target of one run. ``requested`` is a node, a host, or a shard (``shard 1`` or ``1``), which means
     its current primary. Of the two ``groups`` of a partition, the target is the one whose loss the deployment survives.
+    ``hold``: the duration of the fault in seconds.
 
     Raises ``UsageError`` if nothing matches. Raises ``RefusedError`` if the deployment has problems, is nearly full, or
     would not recover by itself.
@@ -86,7 +87,7 @@ def choose_target(
         hosts, other_side = reversed(sides) if survivable[1] and not survivable[0] else sides
         nodes = [n for host in hosts for n in desired.on(host)]
     else:
-        node = _pick(kind, desired, roles, requested)
+        node = _pick_node(kind, desired, roles, requested)
         hosts = (node.host,)
         other_side = tuple(h for h in desired.hosts if h != node.host) if kind == "partition" else ()
         nodes = list(desired.on(node.host)) if kind in HOST_FAULTS else [node]
@@ -98,7 +99,7 @@ def choose_target(
     if not problem:
         _check_healthy(observed)
         _check_memory(desired, observed)
-        problem = _why_fatal(target, desired, observed, placement, roles)
+        problem = _why_no_recovery(target, desired, observed, placement, roles)
     if problem:
         raise RefusedError(
             f"the deployment would not survive {kind} of {target.subject} by itself",
@@ -108,7 +109,9 @@ def choose_target(
     return target
 
 
-def _pick(kind: FaultKind, desired: Desired, roles: dict[str, Role], requested: str | None) -> DesiredNode:
+def _pick_node(
+    kind: FaultKind, desired: Desired, roles: dict[str, Role], requested: str | None
+) -> DesiredNode:
     role: Role = "sentinel" if kind == "sentinel-kill" else "replica" if kind == "replica-kill" else "primary"
     candidates = [n for n in desired.nodes if roles.get(n.name) == role]
     if requested is None:
@@ -173,7 +176,7 @@ def _memory_error(where: str, reason: str) -> RefusedError:
     )
 
 
-def _why_fatal(
+def _why_no_recovery(
     target: FaultTarget, desired: Desired, observed: Observed, placement: Placement, roles: dict[str, Role]
 ) -> str:
     """Returns why the deployment would not recover from the fault by itself, or an empty string."""
@@ -189,7 +192,7 @@ def _why_fatal(
         case "primary-kill" if spec.mode == "standalone" and spec.replicas:
             return "in standalone mode, no replica is promoted automatically"
         case "primary-kill" if spec.mode == "standalone" and not spec.aof:
-            return f"with persistence: {spec.persistence} a killed process loses acknowledged writes"
+            return f"the file sets `persistence: {spec.persistence}`, so a killed process loses acknowledged writes"
         case "primary-kill" | "primary-hang" if spec.mode != "standalone":
             shard = desired.node(target.nodes[0]).shard
             if not any(n.shard == shard and roles.get(n.name) == "replica" for n in desired.servers):
