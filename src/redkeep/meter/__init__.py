@@ -1,1 +1,1 @@
-"""Clients that write continuously, and measure outages and lost writes. ``run/measure.py`` points them at a deployment."""
+"""Clients that write continuously, and measure outages and lost writes. ``run/measure.py`` runs them on a deployment."""

@@ -17,7 +17,7 @@ from redkeep.meter.load import AppAccess, WriteStream
 from redkeep.model.slots import key_slot
 from redkeep.wire.client import Client, Login
 
-#: Seconds; the same as for redis-py in ``load.py``.
+#: Timeout in seconds to connect and for each reply. redis-py gets the same timeout in ``load.py``.
 TIMEOUT = 1.0
 
 
@@ -53,7 +53,10 @@ class HostClient:
 async def connect_from_host(
     stream: WriteStream, *, access: AppAccess, vantage: Host, tls: ssl.SSLContext | None
 ) -> HostClient:
-    """Raises ``RedkeepError`` while no primary can be found or reached."""
+    """Connects from the host ``vantage`` to the primary of the stream's shard.
+
+    Raises ``RedkeepError`` if no primary can be found or reached.
+    """
     login = Login("default", access.password or "")
 
     async def open_client(host: str, port: int) -> Client:

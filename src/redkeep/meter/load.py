@@ -17,7 +17,7 @@ from typing import Any
 from redkeep.errors import RedkeepError
 from redkeep.model.values import Value
 
-#: Prefix of the test keys. They are removed at the end, and expire if Redkeep is killed.
+#: Prefix of the test keys. They are removed at the end. If Redkeep is killed, they expire after ``EXPIRY`` seconds.
 PREFIX = "redkeep:drill"
 EXPIRY = 3600
 #: Seconds to wait for the first acknowledged writes.
@@ -32,7 +32,7 @@ class AppAccess(Value):
     sentinels: tuple[tuple[str, int], ...] = ()
     primary_name: str = ""
     password: str | None = field(default=None, repr=False)
-    ca: str = ""
+    ca: str = ""  # path of the CA file; empty without TLS
 
 
 @dataclass
@@ -40,10 +40,12 @@ class WriteStream:
     """One shard's stream of numbered writes. Times are seconds on the monotonic clock."""
 
     shard: str
-    tag: str
+    tag: str  # the hash tag that puts all keys of the stream on this shard
+    #: for each acknowledged write: its number, the time of the reply, and its latency
     acknowledged: list[int] = field(default_factory=list)
     times: list[float] = field(default_factory=list)
     latencies: list[float] = field(default_factory=list)
+    #: for each failed write: the time and the error message
     errors: list[tuple[float, str]] = field(default_factory=list)
     sent: int = 0
     reads: int = 0  # reads that were answered
@@ -94,7 +96,9 @@ class Load:
         read_interval: float | None = None,
         limit: float = 1.0,
     ) -> None:
-        """``limit``: timeout in seconds for one command, including the client's own retries."""
+        """``tags``: shard name -> hash tag. ``interval``: seconds between two writes.
+        ``limit``: timeout in seconds for one command, including the client's own retries.
+        """
         self.streams = [WriteStream(shard, tag) for shard, tag in tags.items()]
         self._connect = connect
         self._interval = interval
